@@ -28,6 +28,8 @@ const MODULE: [(&str, &str); 3] = [
 const LDFLAGS: &str = "-s -w -X k8s.io/component-base/version.gitVersion=v1.36.3 \
      -X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=36 \
      -X k8s.io/component-base/version.gitTreeState=clean";
+/// No debug information, and inlining only in the standard library: a small cluster needs neither, and both take long.
+const GCFLAGS: [&str; 2] = ["-gcflags=all=-dwarf=false -l", "-gcflags=std=-dwarf=false"];
 
 /// How often a build reports its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
@@ -102,7 +104,8 @@ impl Binary {
 
     /// A hash of the inputs of the build: module, checksums, package and flags.
     fn fingerprint(self) -> String {
-        files::fingerprint(MODULE.map(|(_, content)| content).into_iter().chain([self.package().as_str(), LDFLAGS]))
+        let module = MODULE.map(|(_, content)| content);
+        files::fingerprint(module.into_iter().chain([self.package().as_str(), LDFLAGS]).chain(GCFLAGS))
     }
 }
 
@@ -232,8 +235,9 @@ async fn go_build(binaries: &[Binary], source: &Path, target: &Path) -> Result<(
     let listed = go(&["list", "-deps"]).args(&packages);
     let total = with_progress(listed, |lines| format!("fetched {lines} modules")).await?.lines().count();
     // With -v, go prints the name of each package that it compiles.
-    let build =
-        go(&["build", "-v", "-trimpath", "-buildvcs=false", "-ldflags", LDFLAGS, "-o"]).args([target]).args(&packages);
+    let build = go(&["build", "-v", "-trimpath", "-buildvcs=false", "-ldflags", LDFLAGS, "-o"]).args([target]);
+    // Compiler and linker are short-lived, so they can collect garbage less often.
+    let build = build.args(GCFLAGS).args(&packages).env("GOGC", "400").env("GOMEMLIMIT", "2GiB");
     with_progress(build, |lines| format!("compiled {lines} of {total} packages")).await.map(drop)
 }
 
