@@ -250,12 +250,19 @@ func (w *worker) next() *Command {
 
 // execute claims a command by its result, so that it is executed once, and reports what becomes of it.
 func (w *worker) execute(ctx context.Context, command *Command) {
+	if ctx.Err() != nil {
+		return
+	}
+	// A stop does not cancel these writes: the node might store the claim, and nobody would execute the command.
+	reporting, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(defaultTimeout, cancel) })()
 	result := &Result{State: Executing}
 	if command.ExpiresAt != 0 && time.Since(time.Unix(command.ExpiresAt, 0)) > clockAllowance {
 		result = &Result{State: Failed, Reason: "expired before the agent received it"}
 	}
 	w.states[command.ID] = result.State
-	if w.report(ctx, command, result, IfAbsent()) != nil || result.State == Failed {
+	if w.report(reporting, command, result, IfAbsent()) != nil || result.State == Failed {
 		return
 	}
 	output, err := w.handlers[command.Type](ctx, command)
@@ -266,10 +273,6 @@ func (w *worker) execute(ctx context.Context, command *Command) {
 	if err != nil {
 		result = &Result{State: Failed, Reason: err.Error()}
 	}
-	// What was executed is reported, even if the program is stopping.
-	reporting, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	defer cancel()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(defaultTimeout, cancel) })()
 	_ = w.report(reporting, command, result)
 }
 

@@ -144,6 +144,26 @@ func TestCommandIsExecutedOnceIfTheAnswerToItsClaimIsLost(t *testing.T) {
 	}
 }
 
+func TestCommandIsExecutedIfItsAgentStopsDuringTheClaim(t *testing.T) {
+	t.Parallel()
+	node := newNode(t)
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	proxy := newProxy(t, node, func(message []byte) bool {
+		if bytes.Contains(message, []byte(peat.Executing)) {
+			stop()
+		}
+		return false
+	})
+	id := send(t, node.client(t), peat.Command{Target: "aurora", Type: "note"})
+	note := func(context.Context, *peat.Command) (any, error) { return 1, nil }
+	err := newAgent(t, proxy.client(t), "aurora", nil).Commands(ctx, map[string]peat.Handler{"note": note})
+	if !errors.Is(err, context.Canceled) {
+		t.Fatal(err)
+	}
+	expectResult(t, node.client(t), "aurora", id, peat.Completed, "", "1")
+}
+
 func TestWaitingCommandsAreExecutedInTheOrderOfTheirCreation(t *testing.T) {
 	t.Parallel()
 	client, recorder := newNode(t).client(t), recorder{t: t}
