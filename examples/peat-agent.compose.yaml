@@ -20,6 +20,8 @@ services:
       PEAT_AGENT_VM_ENABLED: "false"
     volumes:
       - /run/docker.sock:/run/docker.sock
+      # For the usage of containers.
+      - /sys/fs/cgroup:/sys/fs/cgroup:ro
       # The same path on both sides, because Docker reads files of compose projects there.
       - /var/lib/peat-agent:/var/lib/peat-agent
       - /etc/peat-agent/certs:/etc/peat-agent/certs:ro

@@ -120,6 +120,10 @@ spec:
               readOnly: true
               # Otherwise the pod would keep what the host unmounts below this folder.
               mountPropagation: HostToContainer
+            # For the usage of containers.
+            - name: cgroups
+              mountPath: /sys/fs/cgroup
+              readOnly: true
             {{- end }}
             {{- if .Values.libvirt.enabled }}
             - name: libvirt
@@ -158,6 +162,8 @@ spec:
         {{- if .Values.docker.enabled }}
         - name: docker
           hostPath: { path: {{ dir .Values.docker.socket }}, type: DirectoryOrCreate }
+        - name: cgroups
+          hostPath: { path: /sys/fs/cgroup, type: Directory }
         {{- end }}
         {{- if .Values.libvirt.enabled }}
         - name: libvirt
