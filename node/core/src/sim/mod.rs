@@ -210,7 +210,10 @@ impl Run<'_> {
         check::acknowledged_writes_were_stored(&self.world)?;
         check::deletes_hold(&self.world)?;
         let (acknowledged, (payloads, redundant)) = (self.world.acknowledged(), self.world.payloads());
-        self.check_deletes()?;
+        // With gossip, the report counts what it takes to find each other.
+        if !self.scenario.gossip {
+            self.check_deletes()?;
+        }
         Ok(Report { acknowledged, rows, compactions, payloads, redundant, healed_in, ..self.world.report() })
     }
 
