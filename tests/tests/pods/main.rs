@@ -1,6 +1,7 @@
 //! Real pods on a real kubelet.
 
 mod chaos;
+mod fleet;
 mod mesh;
 mod node_chart;
 mod operator_outage;

@@ -17,7 +17,7 @@ const NAME: &str = "harbour-peat-node";
 const PODS: [&str; 2] = ["harbour-peat-node-0", "harbour-peat-node-1"];
 const CLAIMS: [&str; 2] = ["peat-node-data-harbour-peat-node-0", "peat-node-data-harbour-peat-node-1"];
 /// 32 bytes in base64.
-const KEY: &str = "KioqKioqKioqKioqKioqKioqKioqKioqKioqKioqKio=";
+pub(super) const KEY: &str = "KioqKioqKioqKioqKioqKioqKioqKioqKioqKioqKio=";
 
 #[tokio::test]
 async fn replicas_converge_and_keep_documents_and_identity() -> Result<()> {
