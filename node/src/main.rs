@@ -6,6 +6,7 @@ use peat_node::commands::{self, EXIT_USAGE};
 use peat_node::config::Config;
 use peat_node::run::RunError;
 use peat_node::{cli, run, shutdown, telemetry};
+use std::ffi::CStr;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -14,10 +15,17 @@ use std::time::Duration;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Few arenas, and free pages back to the system at once. jemalloc reads this symbol, a C string, before `main`.
+/// Few arenas and small caches. A thread returns free pages after a second; where jemalloc has none, they go at once.
+const OPTIONS: &CStr = if cfg!(all(target_os = "linux", target_env = "gnu")) {
+    c"narenas:2,tcache_max:4096,dirty_decay_ms:1000,background_thread:true,max_background_threads:1"
+} else {
+    c"narenas:2,tcache_max:4096,dirty_decay_ms:0"
+};
+
+/// jemalloc reads this symbol before `main`.
 #[expect(unsafe_code, reason = "the name belongs to jemalloc, and the type is that of its `const char *malloc_conf`")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 27] = b"narenas:2,dirty_decay_ms:0\0";
+static ALLOCATOR_OPTIONS: &u8 = &OPTIONS.to_bytes_with_nul()[0];
 
 /// Exit code after a second Ctrl-C: 128 and the number of SIGINT, as shells have it.
 const EXIT_ABORTED: u8 = 130;
@@ -78,7 +86,7 @@ fn run_node(config: Config) -> anyhow::Result<ExitCode> {
     config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     // The TLS provider of the mesh and the membership stream. Fails only if there is one already.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let runtime = tokio::runtime::Runtime::new().context("start the runtime")?;
+    let runtime = runtime().context("start the runtime")?;
     let result = runtime.block_on(async {
         let shutdown = shutdown::on_signals().context("listen for signals")?;
         run::run(config, shutdown.clone()).await.context("run the node")?;
@@ -86,4 +94,13 @@ fn run_node(config: Config) -> anyhow::Result<ExitCode> {
     });
     runtime.shutdown_timeout(BACKGROUND_TIMEOUT);
     result
+}
+
+/// Leaves one core to the driver's thread. With a worker on that core too, each commit wakes a thread for nothing.
+fn runtime() -> io::Result<tokio::runtime::Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        builder.worker_threads(std::thread::available_parallelism().map_or(1, |cores| cores.get().max(2) - 1));
+    }
+    builder.enable_all().build()
 }

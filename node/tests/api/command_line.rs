@@ -253,10 +253,10 @@ fn completions_and_man_pages_cover_subcommands() {
 }
 
 #[test]
-fn allocator_returns_free_memory_at_once() {
+fn allocator_has_the_options_of_the_code() {
     let output = peat_node(&["--version"]).env("_RJEM_MALLOC_CONF", "stats_print:true").output().unwrap();
     let options = String::from_utf8(output.stderr).unwrap();
-    for option in ["opt.narenas: 2\n", "opt.dirty_decay_ms: 0 "] {
+    for option in ["opt.narenas: 2\n", "opt.tcache_max: 4096\n"] {
         assert!(options.contains(option), "{options}");
     }
 }

@@ -19,6 +19,7 @@ use hyper_util::server::conn::auto::Builder;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
@@ -67,7 +68,8 @@ impl HttpServer {
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             let meter = memory.meter(request.body().size_hint().exact());
             let (running, incoming) = (RunningCall::new(&calls), IncomingRequest::new(&calls));
-            let response = responder.clone().respond(request, meter, incoming);
+            // It has some kilobytes, and hyper moves it several times.
+            let response = Box::pin(responder.clone().respond(request, meter, incoming));
             async {
                 let (response, encoding) = response.await;
                 Ok::<_, Infallible>(response.map(|body| ResponseBody::new(body, encoding, running)))
@@ -81,7 +83,7 @@ impl HttpServer {
         let mut closing = None;
         loop {
             tokio::select! {
-                result = connection.as_mut() => {
+                result = batch_writes(connection.as_mut(), &activity) => {
                     match result {
                         Err(error) if error.downcast_ref().is_some_and(hyper::Error::is_parse) => tracing::info!(
                             %error, "an API client did not send HTTP: if its URL begins with https, it must be http"
@@ -120,6 +122,20 @@ impl HttpServer {
                     timer.as_mut().reset(Instant::now() + wait);
                 }
             }
+        }
+    }
+}
+
+/// Drives a connection. While it has several calls, all other tasks that are ready run first, so that the answers of one
+/// commit share a write to the socket.
+async fn batch_writes<F: Future + Unpin>(mut connection: F, activity: &Activity) -> F::Output {
+    loop {
+        if let Poll::Ready(result) = futures::poll!(&mut connection) {
+            return result;
+        }
+        futures::pending!();
+        if activity.running() > 1 {
+            tokio::task::yield_now().await;
         }
     }
 }
