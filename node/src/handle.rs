@@ -9,6 +9,7 @@ mod documents;
 pub use documents::{Items, ListedDocument};
 
 use crate::changes::{FeedError, RecentChanges, Subscribers};
+use crate::command_policy::{CommandPolicy, CommandRefused};
 use crate::drain::{Drain, DrainError, DrainFor};
 use crate::driver::{Message, NodeView, Request};
 use crate::transport::{ConnectionInfo, ConnectionStats, TrafficStats};
@@ -40,6 +41,9 @@ pub enum HandleError {
     /// The engine refused the request or failed.
     #[error(transparent)]
     Request(#[from] RequestError),
+    /// The application may not write this command.
+    #[error(transparent)]
+    Command(#[from] CommandRefused),
     /// The store could not be read.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -120,6 +124,8 @@ pub(crate) struct Backend {
     /// Whether the driver has the peers of this node, from flags, the operator or the saved state.
     pub(crate) peers_known: watch::Receiver<bool>,
     pub(crate) document_cipher: DocumentCipher,
+    /// None: everybody may issue commands.
+    pub(crate) commands: Option<CommandPolicy>,
     /// How new documents merge.
     pub(crate) kinds: Kinds,
     /// How long tombstones are kept in collections whose policy sets no time.

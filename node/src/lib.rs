@@ -8,6 +8,7 @@ pub mod api;
 pub mod changes;
 mod checkpoint;
 pub mod cli;
+mod command_policy;
 pub mod commands;
 pub mod config;
 #[cfg(test)]

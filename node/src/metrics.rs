@@ -8,6 +8,7 @@ mod process;
 
 use crate::access_policy::AccessPolicyMetrics;
 use crate::api::ApiMetrics;
+use crate::command_policy::CommandMetrics;
 use crate::discovery::DiscoveryMetrics;
 use crate::driver::DriverMetrics;
 use crate::handle::NodeHandle;
@@ -35,6 +36,7 @@ pub struct Metrics {
     pub(crate) discovery: Arc<DiscoveryMetrics>,
     pub(crate) membership: Arc<MembershipMetrics>,
     pub(crate) access_policy: Arc<AccessPolicyMetrics>,
+    pub(crate) commands: Arc<CommandMetrics>,
     pub(crate) agent_sync: Arc<AgentSyncMetrics>,
 }
 
@@ -70,6 +72,7 @@ impl Metrics {
         self.discovery.register(registry);
         self.membership.register(registry);
         self.access_policy.register(registry);
+        self.commands.register(registry);
         self.agent_sync.register(registry);
         let mut text = String::new();
         encode(&mut text, &all)?;

@@ -11,6 +11,7 @@ pub use error::RunError;
 use crate::access_policy;
 use crate::admin::{self, AdminState};
 use crate::api::{self, Api};
+use crate::command_policy;
 use crate::config::{Config, IdentitySource, Listen};
 use crate::handle::NodeHandle;
 use crate::identity::{Identity, write_private_file};
@@ -43,6 +44,9 @@ pub fn check_files(config: &Config) -> Result<(), FileError> {
     api::check_files(&config.api.access)?;
     if let Some(path) = &config.mesh.access_policy_file {
         access_policy::read(path)?;
+    }
+    if let Some(path) = &config.mesh.command_issuers_file {
+        command_policy::open(path)?;
     }
     config.agent_sync.as_ref().map_or(Ok(()), peat_agent_sync::check_files)
 }

@@ -3,9 +3,11 @@
 //! INTERNAL is only for bugs of the node. Its message has an id that is also in the log.
 
 use super::query::QueryError;
+use crate::command_policy::CommandRefused;
 use crate::handle::HandleError;
 use crate::telemetry::FilterError;
 use connectrpc::ConnectError;
+use peat_issuers::Refusal;
 use peat_node_core::event::{RequestError, StorageFault};
 use peat_proto::sidecar::peat::node::v1 as proto;
 use peat_store::StoreError;
@@ -22,6 +24,10 @@ impl From<HandleError> for ConnectError {
                 Self::unavailable(error.to_string())
             }
             HandleError::Request(error) => request_error(&error),
+            HandleError::Command(CommandRefused::Number(_) | CommandRefused::Issuer(Refusal::Format(_))) => {
+                invalid_argument(error)
+            }
+            HandleError::Command(error) => Self::permission_denied(error.to_string()),
             HandleError::Store(error) => store_error(&error),
             HandleError::Encrypt(error) => internal(&error_chain(&error)),
             HandleError::Drain(error) => Self::deadline_exceeded(error.to_string()),

@@ -188,6 +188,11 @@ pub struct MeshFlags {
     /// Older name of `--access-policy-file`.
     #[arg(long, value_name = "FILE", hide = true)]
     pub rights_file: Option<String>,
+    /// Who may issue commands: a file with lines `NAME KEY [TYPE…]`, where KEY is an endpoint id or a public key.
+    /// Applications get only commands that one of them has signed, and a node that is named signs those of its
+    /// applications. It may change while the node runs [default: everybody may]
+    #[arg(long, value_name = "FILE")]
+    pub command_issuers_file: Option<String>,
     /// Relay for nodes that cannot reach each other directly: `https://HOST[:PORT]`, or `http://` in a trusted network.
     /// Run `iroh-relay` there, and set the same on all nodes [default: off]
     #[arg(long, value_name = "URL")]

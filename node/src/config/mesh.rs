@@ -22,6 +22,8 @@ pub struct MeshConfig {
     pub auto_sync: bool,
     /// File with the access policy for peers. None: they may read and write everything.
     pub access_policy_file: Option<PathBuf>,
+    /// File with those who may issue commands. None: everybody may.
+    pub command_issuers_file: Option<PathBuf>,
     /// Relay for peers that cannot be reached directly.
     pub relay: Option<Relay>,
 }
@@ -33,6 +35,7 @@ impl MeshConfig {
             bind: parsed("mesh-listen", &flags.mesh_listen, "an IP address")?,
             auto_sync: boolean("auto-sync", &flags.auto_sync, true)?,
             access_policy_file: path(&flags.access_policy_file).or_else(|| path(&flags.rights_file)),
+            command_issuers_file: path(&flags.command_issuers_file),
             relay: Relay::parse(&flags.relay, &flags.relay_ca)?,
         })
     }

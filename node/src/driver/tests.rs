@@ -122,6 +122,7 @@ impl Fixture {
     fn handle(&self) -> NodeHandle {
         let handle = NodeHandle::starting(ME);
         handle.attach(Backend {
+            commands: None,
             messages: self.messages.clone(),
             store: Arc::clone(&self.store) as Arc<dyn Store>,
             committed: self.running.committed.clone(),

@@ -1,7 +1,8 @@
 //! Documents of a node: reads, writes, lists, changes and backups.
 
-use super::{HandleError, NodeHandle};
+use super::{Backend, HandleError, NodeHandle};
 use crate::changes::{self, CollectionFilter, FeedEvent, FeedSource, blocking};
+use crate::command_policy::CommandPolicy;
 use crate::driver::Request;
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use peat_node_core::docs::Document;
@@ -35,9 +36,8 @@ impl NodeHandle {
     /// # Errors
     /// [`HandleError::Store`], also for a corrupt row; `Starting`.
     pub async fn get(&self, key: Key) -> Result<Option<Content>, HandleError> {
-        let backend = self.backend()?;
-        let (store, cipher) = (Arc::clone(&backend.store), backend.document_cipher.clone());
-        let found = blocking(move || store.read(&key)?.map_or(Ok(None), |row| content(&cipher, &key, &row))).await?;
+        let node = self.clone();
+        let found = blocking(move || Ok(node.get_blocking(&key))).await??;
         Ok(found.map(|(content, _)| content))
     }
 
@@ -47,7 +47,7 @@ impl NodeHandle {
     /// As [`NodeHandle::get`].
     pub fn get_blocking(&self, key: &Key) -> Result<Option<(Content, Version)>, HandleError> {
         let backend = self.backend()?;
-        let Some(row) = backend.store.read(key)? else { return Ok(None) };
+        let Some(row) = backend.read(key)? else { return Ok(None) };
         Ok(content(&backend.document_cipher, key, &row)?)
     }
 
@@ -56,7 +56,7 @@ impl NodeHandle {
     /// # Errors
     /// As [`NodeHandle::get`].
     pub fn exists(&self, key: &Key) -> Result<bool, HandleError> {
-        let Some(row) = self.backend()?.store.read(key)? else { return Ok(false) };
+        let Some(row) = self.backend()?.read(key)? else { return Ok(false) };
         Ok(parse(key, &row)?.is_live())
     }
 
@@ -110,6 +110,9 @@ impl NodeHandle {
         let backend = self.backend()?;
         let cipher = backend.document_cipher.clone();
         let rows = changes::rows(Arc::clone(&backend.store), start);
+        let node = self.clone();
+        let rows =
+            rows.try_filter(move |(key, row)| ready(node.backend().is_ok_and(|backend| backend.shows(key, row))));
         let items = rows.filter_map(move |row| {
             let item = row.and_then(|(key, row)| read(&cipher, key, &row));
             ready(item.map_err(HandleError::from).transpose())
@@ -145,6 +148,10 @@ impl NodeHandle {
         options: impl Into<WriteOptions>,
     ) -> Result<Option<Version>, HandleError> {
         let backend = self.backend()?;
+        let edit = match backend.policy_of(&key) {
+            Some(policy) => policy.authorize(&key, edit)?,
+            None => edit,
+        };
         let options @ WriteOptions { condition, ttl } = options.into();
         if !backend.document_cipher.is_enabled() || is_reserved(key.collection()) {
             return self.submit(key, edit, options).await;
@@ -230,6 +237,11 @@ impl NodeHandle {
         Ok(source.follow(after, filter, backend.document_cipher.clone()).map_err(HandleError::from).boxed())
     }
 
+    /// Whether applications may read a document of [`NodeHandle::changes`]. Ask last: it may check a signature.
+    pub(crate) fn shows(&self, key: &Key, document: &Document) -> bool {
+        self.backend().is_ok_and(|backend| backend.policy_of(key).is_none_or(|policy| policy.allows(key, document)))
+    }
+
     /// The number of open change feeds, and the number of changes that the slowest has not read yet.
     pub(crate) fn subscriber_lag(&self) -> (usize, Seq) {
         let (subscribers, slowest) = self.0.subscribers.slowest();
@@ -249,6 +261,29 @@ impl NodeHandle {
             Ok(piece.map(|piece| (piece, encoder)))
         });
         Ok(pieces.boxed())
+    }
+}
+
+impl Backend {
+    /// None: the document needs no signature.
+    fn policy_of(&self, key: &Key) -> Option<&CommandPolicy> {
+        self.commands.as_ref().filter(|_| peat_issuers::has_commands(key.collection()))
+    }
+
+    /// Reads a row for an application.
+    fn read(&self, key: &Key) -> Result<Option<Row>, StoreError> {
+        Ok(self.store.read(key)?.filter(|row| self.shows(key, row)))
+    }
+
+    /// False for a command that no issuer has signed.
+    fn shows(&self, key: &Key, row: &Row) -> bool {
+        let Some(policy) = self.policy_of(key) else { return true };
+        match content(&self.document_cipher, key, row) {
+            Ok(Some((Content::Plain(document), _))) => policy.allows(key, &document),
+            // No application can execute these.
+            Ok(Some((Content::Encrypted(_), _)) | None) => true,
+            Err(_) => false,
+        }
     }
 }
 

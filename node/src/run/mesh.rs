@@ -3,6 +3,7 @@
 use super::RunError;
 use crate::access_policy;
 use crate::checkpoint::{self, Checkpoint};
+use crate::command_policy::{self, CommandPolicy};
 use crate::config::{Config, ConfiguredPeer, ManagedMesh, MeshKey, Mode, Relay, UnmanagedMesh};
 use crate::discovery::{self, DiscoveryTasks};
 use crate::drain::{Drain, DrainError, DrainFor};
@@ -98,6 +99,7 @@ impl Mesh {
     pub(super) async fn start(setup: Setup<'_>) -> Result<Self, RunError> {
         let (messages, queue) = mpsc::channel(driver::QUEUE_CAPACITY);
         setup.metrics.driver.watch_inputs(messages.downgrade());
+        let commands = setup.command_policy()?;
         let authentication = setup.authentication();
         let transport = setup.bind_transport(&messages, &authentication).await?;
         let driver::Running { committed, recent, ended } = setup.start_driver(&messages, queue, &transport).await?;
@@ -109,6 +111,7 @@ impl Mesh {
             recent,
             peers_known: peers_known.clone(),
             document_cipher: setup.config.document_cipher.clone(),
+            commands,
             kinds: setup.config.kinds.clone(),
             tombstone_ttl: setup.config.gc.tombstone_ttl,
             relay: setup.relay(),
@@ -212,6 +215,15 @@ impl Setup<'_> {
                 Authentication::Unmanaged(mesh, Some(Arc::new(Keyring::new(mesh.app_id.clone(), keys))))
             }
         }
+    }
+
+    fn command_policy(&self) -> Result<Option<CommandPolicy>, RunError> {
+        let Some(path) = &self.config.mesh.command_issuers_file else { return Ok(None) };
+        Ok(Some(CommandPolicy {
+            issuers: command_policy::open(path)?.follow(self.stop.child_token()),
+            identity: self.identity.clone(),
+            metrics: Arc::clone(&self.metrics.commands),
+        }))
     }
 
     fn relay(&self) -> Option<Address> {

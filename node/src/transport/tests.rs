@@ -41,6 +41,7 @@ impl TestNode {
             bind: Some(Ipv4Addr::LOCALHOST.into()),
             auto_sync: true,
             access_policy_file: None,
+            command_issuers_file: None,
             relay: None,
         };
         let setup = Setup {

@@ -6,6 +6,7 @@ mod agent_sync;
 mod authentication;
 mod cancellation;
 mod collection_config;
+mod command_issuers;
 mod command_line;
 mod configuration;
 mod contract;

@@ -32,7 +32,7 @@ const DEFAULT_TIMEOUT: &str = "RPC_DEFAULT_TIMEOUT_SECS";
 const MAX_TIMEOUT: &str = "RPC_MAX_TIMEOUT_SECS";
 
 /// The variables without their prefix.
-const FORMS: [(&str, Form); 47] = [
+const FORMS: [(&str, Form); 48] = [
     ("MAX_DOCUMENT_BYTES", Number(1024, 2_097_152)),
     ("QUOTA_BYTES", Number(1, UNLIMITED)),
     ("QUOTA_DOCUMENTS", Number(1, UNLIMITED)),
@@ -58,6 +58,7 @@ const FORMS: [(&str, Form); 47] = [
     ("OTLP_ENDPOINT", Url),
     ("AGENT_ADDR", Url),
     ("ACCESS_POLICY_FILE", File),
+    ("COMMAND_ISSUERS_FILE", File),
     ("RIGHTS_FILE", File),
     ("STORE_KEY_FILE", File),
     ("ENCRYPTION_KEY_FILE", File),

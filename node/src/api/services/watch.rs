@@ -81,16 +81,17 @@ fn changes(
     let collections = collections.iter().map(|name| parse_collection(name)).collect::<Result<Vec<_>, _>>()?;
     let query = query.map_or(Ok(Query::All), Query::parse)?;
     let changes = handle.changes(after, CollectionFilter::new(collections))?;
-    Ok(changes.err_into().try_filter(move |event| ready(matches(&query, event))))
+    let handle = handle.clone();
+    Ok(changes.err_into().try_filter(move |event| ready(matches(&handle, &query, event))))
 }
 
-fn matches(query: &Query, event: &FeedEvent) -> bool {
+fn matches(handle: &NodeHandle, query: &Query, event: &FeedEvent) -> bool {
     match event {
         FeedEvent::SnapshotComplete { .. } => true,
         FeedEvent::Change(change) => match &change.document {
             // The deleted document may have matched.
             None => true,
-            Some(Content::Plain(document)) => query.matches(document.as_map()),
+            Some(Content::Plain(document)) => query.matches(document.as_map()) && handle.shows(&change.key, document),
             // The fields of an encrypted document are unknown.
             Some(Content::Encrypted(_)) => query.matches(&serde_json::Map::new()),
         },
