@@ -24,7 +24,7 @@ use clock::now;
 use order::{Decision, decide};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
-use peat_agent_core::record::Desired;
+use peat_agent_core::record::{Desired, Intent, Record};
 use peat_agent_core::spec::{Kind, Spec};
 use peat_agent_proto::persys::agent::v1 as proto;
 use runtimes::Supervised;
@@ -201,6 +201,18 @@ impl Manager {
             self.shared.runtimes.values().for_each(|runtime| runtime.check.notify_one());
         }
         Ok(decision.outcome)
+    }
+
+    /// Pulls the images of a spec, and changes no workload.
+    ///
+    /// # Errors
+    /// A pull fails, or the runtime is disabled or refuses the spec.
+    pub async fn prefetch(&self, id: WorkloadId, spec: Spec) -> Result<(), Failure> {
+        let Some(runtime) = self.shared.runtimes.get(&spec.kind()) else {
+            return Err(Failure::new(Cause::InvalidSpec, Refusal::Disabled(spec.kind()).to_string()));
+        };
+        let intent = Intent { desired: Desired::Stopped, revision: String::new(), generation: 0, spec };
+        runtime.runtime.prepare(&Record::new(id, intent, now()), &drop).await
     }
 
     /// The state of a workload, from memory.

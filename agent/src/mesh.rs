@@ -3,24 +3,24 @@
 //! The workloads never depend on it. While the node is away, nothing changes, and the newest reports wait.
 
 pub mod issue;
-mod issuers;
 mod node;
 mod orders;
 mod outbox;
+mod prefetch;
 mod report;
 
 use crate::manager::Manager;
 use connectrpc::ErrorCode;
-use issuers::Issuers;
 use node::{Batch, Node};
 use orders::Orders;
 use peat_agent_core::command::{COMMANDS, Command, DESIRED};
 use peat_agent_core::record::Time;
 use peat_client::{CallError, Client, Options, OptionsError};
-use peat_files::{Checked, FileError, FileSource, WatchedFiles, follow};
+use peat_files::FileError;
+use peat_issuers::{Issuers, IssuersFile};
 use report::Heartbeat;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{mpsc, watch};
@@ -113,7 +113,8 @@ pub fn start(config: Config, manager: Arc<Manager>, stop: &CancellationToken) ->
         return Err(MeshError::AgentId(agent_id));
     }
     Client::new(&options)?;
-    let issuers = issuers.map(|path| watch_issuers(&path, stop)).transpose()?;
+    let issuers = issuers.map(|path| IssuersFile::open("mesh-issuers", &path)).transpose()?;
+    let issuers = issuers.map(|file| file.follow(stop.clone()));
     let agent = Arc::new(Agent { id: agent_id, labels });
     let mesh = Mesh {
         heartbeat: Heartbeat::new(Arc::clone(&agent), heartbeat.max(MIN_HEARTBEAT)),
@@ -127,31 +128,6 @@ pub fn start(config: Config, manager: Arc<Manager>, stop: &CancellationToken) ->
     let stop = stop.clone();
     tokio::spawn(async move { stop.run_until_cancelled(mesh.run()).await });
     Ok(())
-}
-
-/// Reads the file of issuers, and again when it changes.
-fn watch_issuers(path: &Path, stop: &CancellationToken) -> Result<watch::Receiver<Issuers>, FileError> {
-    let parse = |[source]: [&FileSource; 1], [content]: [&[u8]; 1]| {
-        Issuers::parse(source.text(content)?).map_err(|reason| FileError::content(source, reason))
-    };
-    let (files, issuers) = WatchedFiles::open([FileSource::new("mesh-issuers", path)], Box::new(parse))?;
-    let (sender, receiver) = watch::channel(issuers);
-    let stop = stop.clone();
-    tokio::spawn(async move {
-        let apply = |checked: Checked<Issuers>| {
-            match checked.change {
-                Some(Ok(issuers)) => {
-                    info!("the file of issuers has changed");
-                    sender.send_replace(issuers);
-                }
-                Some(Err(error)) => warn!(%error, "the file of issuers is not used; the earlier one still holds"),
-                None => {}
-            }
-            std::future::ready(())
-        };
-        follow("issuers", files, WatchedFiles::check, apply, &stop).await;
-    });
-    Ok(receiver)
 }
 
 /// What outlives a connection to the node.

@@ -11,11 +11,12 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 use std::fmt;
 use std::sync::Arc;
-use steps::{MeasuredRuntime, Steps};
+use steps::{MeasuredRuntime, StepLabels, Steps};
 
 #[derive(Debug, Clone, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct WorkloadLabels {
@@ -36,7 +37,7 @@ struct OrderLabel {
 /// The metrics that are counted as things happen. The others are read from the manager for each scrape.
 #[derive(Debug)]
 pub struct Metrics {
-    steps: Steps,
+    steps: Family<StepLabels, Histogram, fn() -> Histogram>,
     orders: Family<OrderLabel, Counter>,
     /// 0 without TLS.
     certificate_expiry: Gauge,
@@ -72,8 +73,10 @@ impl Metrics {
     pub fn encode(&self, manager: &Manager) -> Result<String, fmt::Error> {
         let mut all = Registry::default();
         let registry = all.sub_registry_with_prefix("peat_agent");
-        registry.register("build", "Version of this agent", Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]));
-        registry.register("workloads", "Workloads by type and state", count(&manager.statuses(None)));
+        let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
+        registry.register("build", "Version of this agent", build);
+        let counts = count(&manager.statuses(None));
+        registry.register("workloads", "Workloads by type and state", counts);
         let up: Family<RuntimeLabel, Gauge> = Family::default();
         for (kind, result) in manager.runtimes() {
             up.get_or_create(&RuntimeLabel { runtime: kind.name() }).set(result.is_ok().into());

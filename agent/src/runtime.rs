@@ -30,7 +30,7 @@ pub trait Runtime: fmt::Debug + Send + Sync {
 
     /// Fetches what the workload needs, such as an image that is not on this machine. May take long, and changes nothing
     /// that runs.
-    async fn prepare(&self, record: &Record) -> Result<(), Failure>;
+    async fn prepare(&self, record: &Record, progress: Progress<'_>) -> Result<(), Failure>;
 
     /// Creates the instance of this record, or replaces one that was made from another spec, and starts it if it shall
     /// run. Data in volumes and on disks stays. If the new one does not start, the old one runs again and the call fails.
@@ -45,6 +45,11 @@ pub trait Runtime: fmt::Debug + Send + Sync {
     /// Removes the instance, with the volumes that are deleted with their workload. Other data stays.
     async fn remove(&self, id: &WorkloadId) -> Result<(), Failure>;
 
+    /// Removes volumes that are deleted with their workload and have outlived its instance, as after a crash.
+    async fn remove_leftovers(&self, _record: &Record) -> Result<(), Failure> {
+        Ok(())
+    }
+
     /// Workloads whose state may have changed. Ends when the connection to the runtime ends.
     async fn watch(&self) -> Result<BoxStream<'static, WorkloadId>, Failure>;
 
@@ -54,6 +59,9 @@ pub trait Runtime: fmt::Debug + Send + Sync {
     /// The present usage of all running workloads.
     async fn usage(&self) -> Result<BTreeMap<WorkloadId, Usage>, Failure>;
 }
+
+/// Takes a sentence for people about how far a long call is.
+pub type Progress<'a> = &'a (dyn Fn(String) + Sync);
 
 /// Which output to return.
 #[derive(Debug, Clone, Copy, Default)]

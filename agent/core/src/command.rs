@@ -20,9 +20,6 @@ pub const COMMANDS: &str = "commands";
 /// The collection of what shall run where. The id of a document is `AGENT:WORKLOAD`.
 pub const DESIRED: &str = "desired";
 
-/// Begins every signed text, so that no signature for another purpose fits an order.
-const SIGNED_PREFIX: &str = "peat-agent order 1";
-
 /// Families of command types. All others are for other programs.
 const FAMILIES: [&str; 3] = ["workload.", "node.", "image."];
 
@@ -94,6 +91,13 @@ pub struct Order {
 pub enum Action {
     /// Starts or ends maintenance of the machine.
     Drain(bool),
+    /// Pulls the images of a spec, and changes no workload.
+    Prefetch {
+        /// The workload that will need them.
+        id: WorkloadId,
+        /// Its future spec.
+        spec: SpecSource,
+    },
     /// Changes a workload.
     Workload {
         /// Which one.
@@ -207,18 +211,23 @@ impl Command {
 
     /// The content of the document that [`Self::read`] reads.
     pub fn document(&self) -> Value {
-        if self.collection == DESIRED {
-            return json!({ "payload_json": self.payload });
+        self.fields().into()
+    }
+
+    /// The fields of that document.
+    pub fn fields(&self) -> Map<String, Value> {
+        let mut fields = vec![("payload_json", json!(self.payload))];
+        if self.collection == COMMANDS {
+            fields.extend([
+                ("id", json!(self.id)),
+                ("target_id", json!(self.target)),
+                ("command_type", json!(self.command_type)),
+                ("status", json!(self.status)),
+                ("created_at", json!(self.created_at)),
+                ("expires_at", json!(self.expires_at)),
+            ]);
         }
-        json!({
-            "id": self.id,
-            "target_id": self.target,
-            "command_type": self.command_type,
-            "status": self.status,
-            "created_at": self.created_at,
-            "expires_at": self.expires_at,
-            "payload_json": self.payload,
-        })
+        fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
     /// Whether the command is for the agent with this id and these labels.
@@ -252,18 +261,6 @@ impl Command {
         hex::encode(Sha256::digest(content))
     }
 
-    /// The text that an issuer signs: a JSON array without white space and with sorted keys, as in RFC 8785. It has the
-    /// prefix, the collection, the id of the document, target, type, creation, expiry, and the payload without `sig`.
-    ///
-    /// # Errors
-    /// The payload is no JSON object.
-    pub fn signed_text(&self) -> Result<String, CommandError> {
-        let mut payload: Map<String, Value> = serde_json::from_str(&self.payload)?;
-        payload.remove("sig");
-        let Self { collection, id, target, command_type, created_at, expires_at, .. } = self;
-        Ok(json!([SIGNED_PREFIX, collection, id, target, command_type, created_at, expires_at, payload]).to_string())
-    }
-
     /// Later orders for the same workload have a higher one. Without one in the payload it is the time of creation in
     /// milliseconds, and 0 if there is neither.
     pub fn generation(&self) -> u64 {
@@ -294,6 +291,11 @@ impl Command {
             "workload.stop" => keep_spec(Desired::Stopped)?,
             "workload.start" => keep_spec(Desired::Running)?,
             "workload.apply" => self.apply(payload)?,
+            "image.prefetch" => {
+                let id = self.workload(payload.workload_id.as_deref())?;
+                let spec = SpecSource::new(&id, payload.spec_ref, &serde_json::from_str(&self.payload)?)?;
+                Action::Prefetch { id, spec }
+            }
             other => return Err(CommandError::Type(other.to_owned())),
         };
         Ok(Order { generation, action })
@@ -305,25 +307,11 @@ impl Command {
         if request.revision_id.is_empty() {
             return Err(CommandError::Revision);
         }
-        let kind = match request.r#type.as_known() {
-            Some(WorkloadType::Container) => Some(Kind::Container),
-            Some(WorkloadType::Compose) => Some(Kind::Compose),
-            Some(WorkloadType::Vm) => Some(Kind::Vm),
-            _ => None,
-        };
         let desired = match request.desired_state.as_known() {
             Some(DesiredState::Stopped) => Desired::Stopped,
             _ => Desired::Running,
         };
-        let spec = match payload.spec_ref {
-            Some(Reference { collection, doc, sha256 }) => {
-                SpecSource::Document(SpecDocument { collection, id: doc, sha256, kind })
-            }
-            None => {
-                let spec = request.spec.as_option().ok_or(CommandError::NoSpec)?;
-                SpecSource::Inline(Box::new(Spec::parse(&id, kind, spec)?))
-            }
-        };
+        let spec = SpecSource::new(&id, payload.spec_ref, &request)?;
         Ok(Action::Workload { id, desired, revision: request.revision_id, spec: Some(spec) })
     }
 
@@ -334,6 +322,26 @@ impl Command {
             (Some(in_id), Some(name)) if name != in_id => Err(CommandError::OtherWorkload(name.to_owned())),
             (in_id, name) => Ok(WorkloadId::parse(in_id.or(name).unwrap_or_default())?),
         }
+    }
+}
+
+impl SpecSource {
+    fn new(
+        id: &WorkloadId,
+        reference: Option<Reference>,
+        request: &proto::ApplyWorkloadRequest,
+    ) -> Result<Self, CommandError> {
+        let kind = match request.r#type.as_known() {
+            Some(WorkloadType::Container) => Some(Kind::Container),
+            Some(WorkloadType::Compose) => Some(Kind::Compose),
+            Some(WorkloadType::Vm) => Some(Kind::Vm),
+            _ => None,
+        };
+        if let Some(Reference { collection, doc, sha256 }) = reference {
+            return Ok(Self::Document(SpecDocument { collection, id: doc, sha256, kind }));
+        }
+        let spec = request.spec.as_option().ok_or(CommandError::NoSpec)?;
+        Ok(Self::Inline(Box::new(Spec::parse(id, kind, spec)?)))
     }
 }
 
@@ -374,6 +382,7 @@ impl Newest {
     /// Adds a command. False: a newer one is known, so that this one has no effect.
     pub fn add(&mut self, command: &Command, order: &Order) -> bool {
         let subject = match &order.action {
+            Action::Prefetch { .. } => return true,
             Action::Drain(_) => None,
             Action::Workload { id, .. } => Some(id.clone()),
         };

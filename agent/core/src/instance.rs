@@ -37,6 +37,13 @@ pub struct Instance {
     pub record: Option<Box<Record>>,
 }
 
+impl Instance {
+    /// A text that differs with each start of a container. None: it never ran.
+    pub(crate) fn run(&self) -> Option<&String> {
+        self.details.get("container.started_at")
+    }
+}
+
 /// Whether an instance runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InstanceState {

@@ -48,6 +48,14 @@ pub fn plan(record: &Record, observed: &Observed, now: Time) -> Step {
     }
 }
 
+/// The value of [`Attempts::run_before_start`] that must be stored before this step, so that a job runs once.
+pub fn run_to_store(record: &Record, observed: &Observed, step: &Step) -> Option<String> {
+    let is_job = matches!(&record.intent.spec, Spec::Container(container) if container.is_job());
+    let starts = record.attempts.must_start && matches!(step, Step::Deploy(_) | Step::Start(_));
+    let run = if let Observed::Present(instance) = observed { instance.run() } else { None };
+    (is_job && starts && record.attempts.run_before_start.is_none()).then(|| run.cloned().unwrap_or_default())
+}
+
 /// The next step, without regard to the back-off.
 fn next(record: &Record, observed: &Observed, now: Time) -> Step {
     let desired = record.intent.desired;
@@ -91,19 +99,21 @@ fn deploy(attempts: &Attempts) -> Step {
 fn keep_running(record: &Record, instance: &Instance, now: Time) -> Step {
     let attempts = &record.attempts;
     let crash = crash(instance);
-    let is_finished = crash.is_some() && !attempts.must_start && !restarts(&record.intent.spec, instance);
+    let has_run = attempts.run_before_start.as_ref().zip(instance.run()).is_some_and(|(before, run)| before != run);
+    let must_start = attempts.must_start && !(has_run && instance.drift.is_empty());
+    let is_finished = crash.is_some() && !must_start && !restarts(&record.intent.spec, instance);
     if is_finished || attempts.is_permanent() || instance.state == InstanceState::Paused {
         return Step::Wait(None);
     }
     if !instance.drift.is_empty() {
         let failure = Failure::new(Cause::Drift, format!("changed at the runtime: {}", instance.drift));
-        return Step::Deploy(Some(failure).filter(|_| !attempts.must_start));
+        return Step::Deploy(Some(failure).filter(|_| !must_start));
     }
     let Some(crash) = crash else { return Step::Wait(None) };
     // It may have ended long before, and have waited for the next attempt since.
     let started_at = instance.started_at.max(attempts.retry_at.seconds());
     let has_started = instance.started_at > 0 && now.seconds() >= started_at + START_SECONDS;
-    Step::Start(Some(crash).filter(|_| !attempts.must_start && !has_started))
+    Step::Start(Some(crash).filter(|_| !must_start && !has_started))
 }
 
 /// Replaces an instance of another spec. If that has failed, the old one goes on until the next attempt.

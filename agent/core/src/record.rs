@@ -88,6 +88,9 @@ pub struct Attempts {
     /// Whether the instance is to be started whatever its restart policy says: since the last start there was a new
     /// order, or the agent stopped it.
     pub must_start: bool,
+    /// The last run of a job before the agent began to start it. Another run proves that start, also after a crash.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub run_before_start: Option<String>,
 }
 
 impl Record {

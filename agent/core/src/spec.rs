@@ -3,10 +3,12 @@
 //! [`Spec::hash`] is part of every instance at the runtimes. If a release changed the JSON of an unchanged spec, all
 //! workloads would be replaced by the upgrade: new fields need `skip_serializing_if`, so that they are absent by default.
 
+mod compose_memory;
 mod parse;
 
 pub use parse::SpecError;
 
+use crate::id::WorkloadId;
 use peat_agent_proto::persys::agent::v1::WorkloadType;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -103,7 +105,7 @@ impl Spec {
     pub fn memory_bytes(&self) -> u64 {
         match self {
             Self::Container(container) => container.limits.memory_bytes.try_into().unwrap_or_default(),
-            Self::Compose(_) => 0,
+            Self::Compose(compose) => compose_memory::sum_of_limits(&compose.yaml, &compose.env),
             Self::Vm(vm) => vm.memory_mb.saturating_mul(1 << 20),
         }
     }
@@ -162,6 +164,13 @@ pub struct Container {
     pub networks: Vec<String>,
     /// Seconds from SIGTERM to SIGKILL.
     pub stop_seconds: u32,
+}
+
+impl Container {
+    /// Whether it is done once it has ended with success.
+    pub const fn is_job(&self) -> bool {
+        matches!(self.restart, Restart::No | Restart::OnFailure { .. })
+    }
 }
 
 /// A folder or file of the host in a container.
@@ -288,6 +297,27 @@ pub struct Vm {
     pub metadata: BTreeMap<String, String>,
 }
 
+impl Vm {
+    /// This spec with default MAC addresses that differ between agents, since one order may reach several agents in one
+    /// network. `in_use`: the addresses that the guest already has, which stay.
+    #[must_use]
+    pub fn on_node(&self, node_id: &str, id: &WorkloadId, in_use: &[String]) -> Self {
+        let mut vm = self.clone();
+        for (index, Interface { mac, .. }) in vm.networks.iter_mut().enumerate() {
+            if *mac == derived_mac(id.as_str(), index) && !in_use.contains(mac) {
+                *mac = derived_mac(&format!("{node_id}/{id}"), index);
+            }
+        }
+        vm
+    }
+}
+
+/// A MAC address with QEMU's prefix for a network card of `owner`.
+fn derived_mac(owner: &str, index: usize) -> String {
+    let digest = Sha256::digest(format!("{owner}/{index}"));
+    format!("52:54:00:{:02x}:{:02x}:{:02x}", digest[0], digest[1], digest[2])
+}
+
 /// A disk of a virtual machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disk {
@@ -320,7 +350,7 @@ pub enum DiskFormat {
 pub struct Interface {
     /// A libvirt network, or a bridge of the host.
     pub network: String,
-    /// `52:54:00:…`. Derived from the id of the workload if the request has none.
+    /// `52:54:00:…`. Derived from the id of the workload if the request has none; see [`Vm::on_node`].
     pub mac: String,
     /// An address that the network's DHCP server shall give.
     #[serde(skip_serializing_if = "Option::is_none", default)]

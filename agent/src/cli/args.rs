@@ -204,6 +204,9 @@ pub struct OrderArgs {
     /// Apply these manifests: a file, a folder, or `-` for standard input
     #[arg(short, long, value_name = "FILE")]
     pub filename: Option<String>,
+    /// Only pull the images of the manifests, so that a later order needs no registry
+    #[arg(long, requires = "filename", conflicts_with = "action")]
+    pub prefetch: bool,
     /// Name of an agent, `*` for all, or `label:NAME=VALUE` for those with a label
     #[arg(long, value_name = "AGENT")]
     pub to: String,

@@ -56,6 +56,7 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
 /// The type of the order, and its workloads. One without an id is the machine.
 pub(super) fn parse(args: &OrderArgs) -> Result<(&'static str, Vec<ApplyWorkloadRequest>), CommandError> {
     let command_type = match (args.action, &args.filename) {
+        (None, Some(filename)) if args.prefetch => return Ok(("image.prefetch", manifest::read(filename)?)),
         (None, Some(filename)) => return Ok(("workload.apply", manifest::read(filename)?)),
         (None, None) => return Err(CommandError::Usage("write `-f FILE`, or an action such as `stop ID`".to_owned())),
         (Some(OrderAction::Start), _) => "workload.start",

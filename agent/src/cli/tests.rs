@@ -306,6 +306,7 @@ async fn logs_end_with_the_stream() {
 #[test]
 fn order_names_a_workload_or_the_machine() {
     let args = |action, id: Option<&str>| OrderArgs {
+        prefetch: false,
         action,
         id: id.map(str::to_owned),
         filename: None,

@@ -12,7 +12,7 @@ use crate::store::{CommandState, Tables};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::Observed;
-use peat_agent_core::plan::{Step, plan};
+use peat_agent_core::plan::{Step, plan, run_to_store};
 use peat_agent_core::record::{Desired, Record, Time};
 use peat_agent_core::spec::Kind;
 use peat_agent_proto::persys::agent::v1::ActualState;
@@ -126,7 +126,13 @@ impl Shared {
         match plan(&planned, &observed, now()) {
             Step::Forget => match former {
                 Some(kind) => self.end_former(workload, &record, kind).await,
-                None => self.forget(workload, &record).await,
+                None => match runtime.runtime.remove_leftovers(&record).await {
+                    Ok(()) => self.forget(workload, &record).await,
+                    Err(failure) => {
+                        self.note(workload, &record, &Step::Remove, Err(failure)).await;
+                        Next::Wait(Some(workload.record().attempts.retry_at))
+                    }
+                },
             },
             Step::Deploy(_) if is_drained => Next::Wait(None),
             Step::Wait(until) => {
@@ -136,6 +142,11 @@ impl Shared {
                 Next::Wait(until)
             }
             step => {
+                if let Some(run) = run_to_store(&record, &observed, &step) {
+                    let store = move |record: &mut Record| record.attempts.run_before_start = Some(run.clone());
+                    self.update(workload, &record, store).await;
+                    return Next::Look;
+                }
                 let activity = Activity { step, ordered_at: record.updated_at };
                 // It would be repeated at full speed.
                 if last.as_ref() == Some(&activity) {
@@ -164,7 +175,8 @@ impl Shared {
         self.begin(workload, &record.id, activity);
         let ready = async {
             if matches!(step, Step::Deploy(_)) {
-                runtime.runtime.prepare(record).await?;
+                runtime.runtime.prepare(record, &|text| workload.state().progress = Some(text)).await?;
+                workload.state().progress = None;
             }
             let turns = if matches!(step, Step::Deploy(_) | Step::Start(_)) { &runtime.starts } else { &runtime.stops };
             Ok(turns.acquire().await)
@@ -265,7 +277,7 @@ impl Shared {
     fn begin(&self, workload: &Workload, id: &WorkloadId, activity: Activity) {
         let mut state = workload.state();
         let action = *state.action.get_or_insert_with(|| self.actions.add(&self.store, id, RECONCILE, now()));
-        state.activity = Some(activity);
+        (state.activity, state.progress) = (Some(activity), None);
         drop(state);
         self.actions.begin(&self.store, action, now());
         self.changed();

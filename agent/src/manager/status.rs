@@ -28,6 +28,9 @@ impl Shared {
         let record = &state.record;
         let step = state.activity.as_ref().map(|activity| &activity.step);
         let mut status = status(record, &state.observation, step, now());
+        if let Some(progress) = step.and(state.progress.as_ref()) {
+            status.message = format!("{}: {progress}", status.message);
+        }
         let is_drained = self.is_drained.load(Ordering::Relaxed) && record.intent.desired == Desired::Running;
         if is_drained && state.activity.is_none() && state.observation.outage.is_none() && !is_running {
             let is_new = state.observation.latest == Observed::Absent;

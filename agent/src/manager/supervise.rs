@@ -15,7 +15,7 @@ use tracing::{info, warn};
 
 /// Time until a runtime that does not answer is asked again. It doubles each time.
 const MIN_DELAY: Duration = Duration::from_millis(250);
-const MAX_DELAY: Duration = Duration::from_secs(10);
+const MAX_DELAY: Duration = Duration::from_secs(4);
 
 /// How often the usage of the workloads is measured.
 const USAGE_INTERVAL: Duration = Duration::from_secs(30);

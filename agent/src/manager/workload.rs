@@ -24,6 +24,8 @@ pub(super) struct State {
     pub(super) observation: Observation,
     /// The step that the task is making, or has made since the observation.
     pub(super) activity: Option<Activity>,
+    /// How far that step is with pulling images.
+    pub(super) progress: Option<String>,
     pub(super) usage: Option<(Usage, Time)>,
     /// The number of the action that is not finished.
     pub(super) action: Option<u64>,
@@ -47,6 +49,7 @@ impl Workload {
             record,
             observation: Observation::default(),
             activity: None,
+            progress: None,
             usage: None,
             action,
             has_result: false,

@@ -3,10 +3,11 @@
 use super::now;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use peat_agent_core::command::{COMMANDS, Command, CommandError};
+use peat_agent_core::command::{COMMANDS, Command};
 use peat_agent_proto::persys::agent::v1::ApplyWorkloadRequest;
+use peat_issuers::{CommandFields, FormatError};
 use rcgen::{KeyPair, PKCS_ED25519, SigningKey as _};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ pub enum IssueError {
     Crypto(#[from] rcgen::Error),
     /// The payload is no JSON object.
     #[error(transparent)]
-    Command(#[from] CommandError),
+    Command(#[from] FormatError),
 }
 
 /// The private key of an issuer, and the name that agents know it by.
@@ -73,12 +74,10 @@ impl Issuer {
     /// # Errors
     /// The payload is no JSON object.
     pub fn sign(&self, command: &mut Command) -> Result<(), IssueError> {
-        let mut payload: Map<String, Value> = serde_json::from_str(&command.payload).map_err(CommandError::from)?;
-        payload.insert("issuer".to_owned(), self.name.as_str().into());
-        command.payload = Value::from(payload.clone()).to_string();
-        let signature = self.key.sign(command.signed_text()?.as_bytes())?;
-        payload.insert("sig".to_owned(), BASE64.encode(signature).into());
-        command.payload = Value::from(payload).to_string();
+        let fields = command.fields();
+        let signed = CommandFields::read(command.collection, &command.id, &fields)?
+            .sign(&self.name, |text| self.key.sign(text))?;
+        command.payload = signed["payload_json"].as_str().unwrap_or_default().to_owned();
         Ok(())
     }
 }

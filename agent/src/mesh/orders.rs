@@ -1,8 +1,8 @@
 //! Follows the orders of the mesh: each takes effect once, and its result is reported.
 
-use super::issuers::Issuers;
 use super::node::{Batch, Change, Node};
 use super::outbox::{CommandStatus, DEPLOYMENTS, Outbox, RESULTS};
+use super::prefetch::Prefetch;
 use super::{Agent, now};
 use crate::manager::{self, Manager, Refusal};
 use crate::store::{CommandRecord, CommandState};
@@ -10,10 +10,11 @@ use peat_agent_core::command::{
     Action, COMMANDS, Command, Newest, Order, Precedence, SUPERSEDED, SpecSource, State, latest_generation, progress,
 };
 use peat_agent_core::id::WorkloadId;
-use peat_agent_core::record::Time;
+use peat_agent_core::record::{Desired, Time};
 use peat_agent_core::spec::Spec;
 use peat_agent_proto::persys::agent::v1::{ActualState, DesiredState, WorkloadStatus};
 use peat_client::CallError;
+use peat_issuers::Issuers;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +37,22 @@ struct CommandResult {
     digest: String,
 }
 
+/// An order that the agent works on.
+#[derive(Debug)]
+struct Open {
+    command: Command,
+    order: Order,
+    work: Work,
+}
+
+/// Where to look for the result of an order.
+#[derive(Debug)]
+enum Work {
+    Drain,
+    Prefetch(Prefetch),
+    Workload(WorkloadId, Desired),
+}
+
 /// The orders for this agent. Keys are those of [`Agent::key`].
 #[derive(Debug)]
 pub(super) struct Orders {
@@ -46,7 +63,7 @@ pub(super) struct Orders {
     newest: Newest,
     results: BTreeMap<String, CommandResult>,
     /// Stored, but not done.
-    open: BTreeMap<String, (Command, Order)>,
+    open: BTreeMap<String, Open>,
     /// Not stored yet.
     waiting: BTreeMap<String, Command>,
     /// What the documents of commands say that are for this agent alone.
@@ -112,9 +129,9 @@ impl Orders {
         self.follow(commands, node).await;
     }
 
-    /// Whether [`Self::retry`] has something to do.
+    /// Whether an order waits for something that causes no event.
     pub(super) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+        !self.waiting.is_empty() || self.open.values().any(|open| matches!(open.work, Work::Prefetch(_)))
     }
 
     /// Tries orders again that had to wait.
@@ -137,7 +154,7 @@ impl Orders {
         let mut orders = Vec::new();
         for (key, command) in commands {
             // The same again is a change of the status, such as this agent's own.
-            if self.open.get(&key).is_some_and(|(open, _)| open.digest() == command.digest()) {
+            if self.open.get(&key).is_some_and(|open| open.command.digest() == command.digest()) {
                 continue;
             }
             self.open.remove(&key);
@@ -167,7 +184,10 @@ impl Orders {
             return Ok(None);
         }
         if let Some(issuers) = &self.issuers {
-            issuers.borrow().check(command).map_err(|error| error.to_string())?;
+            issuers
+                .borrow()
+                .check(command.collection, &command.id, &command.fields())
+                .map_err(|error| error.to_string())?;
         }
         let order = command.order().map_err(|error| error.to_string())?;
         // It may have been taken in time, by a process that could not report it.
@@ -193,10 +213,10 @@ impl Orders {
 
     async fn execute(&mut self, key: String, command: Command, mut order: Order, node: &Node) {
         match self.store(&command, &mut order, node).await {
-            Ok(()) => {
+            Ok(work) => {
                 info!(order = key, target = command.target, "following an order of the mesh");
                 self.set_result(&key, &command, State::Executing, String::new());
-                self.open.insert(key, (command, order));
+                self.open.insert(key, Open { command, order, work });
             }
             Err((state, reason)) => {
                 self.set_result(&key, &command, state, reason);
@@ -208,15 +228,23 @@ impl Orders {
     }
 
     /// Lets the manager store an order. An error is the result of the command.
-    async fn store(&self, command: &Command, order: &mut Order, node: &Node) -> Result<(), (State, String)> {
+    async fn store(&self, command: &Command, order: &mut Order, node: &Node) -> Result<Work, (State, String)> {
         let (id, desired, revision, spec) = match &mut order.action {
             Action::Workload { id, desired, revision, spec } => (id, *desired, revision, spec.take()),
             Action::Drain(is_drained) => {
                 let set = self.manager.set_drained(*is_drained).await;
-                return set.map(drop).map_err(|error| (State::Pending, error.to_string()));
+                return set.map(|_| Work::Drain).map_err(|error| (State::Pending, error.to_string()));
+            }
+            Action::Prefetch { id, spec } => {
+                let spec = fetch(id, spec.clone(), node).await?;
+                return Ok(Work::Prefetch(Prefetch::start(Arc::clone(&self.manager), id.clone(), spec)));
             }
         };
-        let spec = fetch(id, spec, node).await?;
+        let spec = match spec {
+            Some(source) => Some(fetch(id, source, node).await?),
+            None => None,
+        };
+        let work = Work::Workload(id.clone(), desired);
         // What is desired may change under one id, so that its generation alone tells whether it was taken.
         let record = (command.collection == COMMANDS).then(|| CommandRecord {
             id: command.id.clone(),
@@ -229,22 +257,21 @@ impl Orders {
         });
         let (id, revision, generation) = (id.clone(), revision.clone(), Some(order.generation));
         let taken = self.manager.order(manager::Order { id, desired, revision, generation, spec }, record).await;
-        taken.map(drop).map_err(|refusal| refused(&refusal, command))
+        taken.map(|_| work).map_err(|refusal| refused(&refusal, command))
     }
 
     /// Updates the results of orders that are not done.
     pub(super) fn follow_up(&mut self) {
-        for (key, (command, order)) in std::mem::take(&mut self.open) {
-            let (state, reason) = match &order.action {
+        for (key, Open { command, order, work }) in std::mem::take(&mut self.open) {
+            let (state, reason) = match &work {
                 _ if !self.newest.add(&command, &order) => (State::Cancelled, SUPERSEDED.to_owned()),
-                Action::Drain(_) => drained(&self.manager),
-                Action::Workload { id, desired, .. } => {
-                    progress(*desired, order.generation, self.manager.status(id).as_ref())
-                }
+                Work::Drain => drained(&self.manager),
+                Work::Prefetch(prefetch) => prefetch.result(),
+                Work::Workload(id, desired) => progress(*desired, order.generation, self.manager.status(id).as_ref()),
             };
             self.set_result(&key, &command, state, reason);
             if !state.is_final() {
-                self.open.insert(key, (command, order));
+                self.open.insert(key, Open { command, order, work });
             }
         }
     }
@@ -283,16 +310,15 @@ impl Orders {
 }
 
 /// The spec of an order, from another document if it is there.
-async fn fetch(id: &WorkloadId, source: Option<SpecSource>, node: &Node) -> Result<Option<Spec>, (State, String)> {
+async fn fetch(id: &WorkloadId, source: SpecSource, node: &Node) -> Result<Spec, (State, String)> {
     let document = match source {
-        None => return Ok(None),
-        Some(SpecSource::Inline(spec)) => return Ok(Some(*spec)),
-        Some(SpecSource::Document(document)) => document,
+        SpecSource::Inline(spec) => return Ok(*spec),
+        SpecSource::Document(document) => document,
     };
     let missing = || (State::Pending, format!("waits for the document {}/{}", document.collection, document.id));
     let json = node.get(&document.collection, &document.id).await.ok().flatten().ok_or_else(missing)?;
     let spec = document.parse(id, &json).map_err(|error| (State::Failed, error.to_string()))?;
-    spec.map(Some).ok_or_else(missing)
+    spec.ok_or_else(missing)
 }
 
 /// The result of an order that the manager did not take.

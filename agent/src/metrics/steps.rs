@@ -1,6 +1,6 @@
 //! A runtime whose steps are measured.
 
-use crate::runtime::{LogOptions, LogStream, Runtime, Usage};
+use crate::runtime::{LogOptions, LogStream, Progress, Runtime, Usage};
 use futures::stream::BoxStream;
 use peat_agent_core::failure::Failure;
 use peat_agent_core::id::WorkloadId;
@@ -65,8 +65,8 @@ impl Runtime for MeasuredRuntime {
         self.runtime.observe(id).await
     }
 
-    async fn prepare(&self, record: &Record) -> Result<(), Failure> {
-        self.measure("prepare", self.runtime.prepare(record)).await
+    async fn prepare(&self, record: &Record, progress: Progress<'_>) -> Result<(), Failure> {
+        self.measure("prepare", self.runtime.prepare(record, progress)).await
     }
 
     async fn deploy(&self, record: &Record) -> Result<(), Failure> {
@@ -83,6 +83,10 @@ impl Runtime for MeasuredRuntime {
 
     async fn remove(&self, id: &WorkloadId) -> Result<(), Failure> {
         self.measure("remove", self.runtime.remove(id)).await
+    }
+
+    async fn remove_leftovers(&self, record: &Record) -> Result<(), Failure> {
+        self.runtime.remove_leftovers(record).await
     }
 
     async fn watch(&self) -> Result<BoxStream<'static, WorkloadId>, Failure> {

@@ -8,7 +8,7 @@ mod project;
 mod state;
 
 use super::docker::usage::Meter;
-use super::{LogOptions, LogStream, Runtime, Usage};
+use super::{LogOptions, LogStream, Progress, Runtime, Usage};
 use engine::{Engine, FOLDER};
 use folder::{COMPOSE_FILE, Folder};
 use futures::StreamExt as _;
@@ -113,7 +113,7 @@ impl Runtime for Compose {
         self.project(id).observe().await
     }
 
-    async fn prepare(&self, record: &Record) -> Result<(), Failure> {
+    async fn prepare(&self, record: &Record, progress: Progress<'_>) -> Result<(), Failure> {
         // Not in the folder of the project: that has the file of the running containers.
         let mut file = tempfile::Builder::new().suffix(COMPOSE_FILE).tempfile().map_err(internal)?;
         let spec = spec(record)?;
@@ -126,17 +126,21 @@ impl Runtime for Compose {
         if model.services.is_empty() {
             return Err(Failure::new(Cause::InvalidSpec, "compose.compose_yaml: it has no services"));
         }
-        let mut missing = Vec::new();
+        let mut missing = BTreeMap::new();
         for (name, service) in &model.services {
             // Images that are built, and those of profiles, which may be disabled, are left to `up`.
             if let Service { image: Some(image), build: None, profiles } = service
                 && profiles.is_empty()
                 && !self.engine.has_image(image).await?
             {
-                missing.push(name.as_str());
+                missing.entry(image).or_insert(name);
             }
         }
-        if missing.is_empty() { Ok(()) } else { self.program.run(&PULL, &file, &missing).await.map(drop) }
+        for (number, service) in (1..).zip(missing.values()) {
+            progress(format!("pulling image {number} of {}, for the service {service}", missing.len()));
+            self.program.run(&PULL, &file, &[service]).await?;
+        }
+        Ok(())
     }
 
     async fn deploy(&self, record: &Record) -> Result<(), Failure> {

@@ -13,7 +13,7 @@ mod settings;
 pub(crate) mod usage;
 mod volumes;
 
-use super::{LogOptions, LogPart, LogStream, Runtime, Usage};
+use super::{LogOptions, LogPart, LogStream, Progress, Runtime, Usage};
 use bollard::container::LogOutput;
 use bollard::query_parameters::LogsOptions;
 use client::{Client, Container};
@@ -166,8 +166,8 @@ impl Runtime for Docker {
         Ok(self.inspect(container).await?.map(|instance| containers.with_drift(instance)))
     }
 
-    async fn prepare(&self, record: &Record) -> Result<(), Failure> {
-        self.images.ensure(&self.client, &spec(record)?.image).await
+    async fn prepare(&self, record: &Record, progress: Progress<'_>) -> Result<(), Failure> {
+        self.images.ensure(&self.client, &spec(record)?.image, progress).await
     }
 
     async fn deploy(&self, record: &Record) -> Result<(), Failure> {
@@ -191,6 +191,13 @@ impl Runtime for Docker {
 
     async fn remove(&self, id: &WorkloadId) -> Result<(), Failure> {
         lifecycle::remove(&self.client, id).await
+    }
+
+    async fn remove_leftovers(&self, record: &Record) -> Result<(), Failure> {
+        let volumes = &spec(record)?.volumes;
+        let may_remove =
+            |name: &String| volumes.iter().any(|volume| volume.delete_with_workload && volume.name == *name);
+        volumes::remove(&self.client, &record.id, may_remove).await
     }
 
     async fn watch(&self) -> Result<BoxStream<'static, WorkloadId>, Failure> {

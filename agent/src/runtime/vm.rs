@@ -18,7 +18,7 @@ mod xml;
 
 pub use host::Acceleration;
 
-use super::{LogOptions, LogStream, Runtime, Usage};
+use super::{LogOptions, LogStream, Progress, Runtime, Usage};
 use domain::{Definition, Machine, REVISION, SPEC_HASH};
 use futures::stream::BoxStream;
 use host::Host;
@@ -153,6 +153,7 @@ impl Vm {
         };
         let uuid = domain::uuid(&self.config.node_id, &record.id);
         let old = domains.iter().find(|domain| domain.workload.as_ref() == Some(&record.id));
+        let vm = &vm.on_node(&self.config.node_id, &record.id, old.map_or(&[], |old| &old.definition.macs));
         let is_other = |domain: &&Domain| domain.workload.as_ref() != Some(&record.id);
         let takes_place = |domain: &&Domain| domain.uuid() == uuid || domain.statistics.name == vm.name;
         if let Some(other) = domains.iter().filter(is_other).find(takes_place) {
@@ -203,8 +204,7 @@ impl Vm {
         }
 
         // What only the previous revision needed.
-        let old = old.and_then(|old| old.definition.record());
-        for interface in old.iter().flat_map(interfaces) {
+        for interface in &old.map(|old| self.interfaces(old)).unwrap_or_default() {
             if !vm.networks.iter().any(|new| new.mac == interface.mac && new.address.is_some()) {
                 network::release(&self.virsh, interface).await;
             }
@@ -214,6 +214,13 @@ impl Vm {
             tracing::warn!(%failure, "an old seed image stays");
         }
         Ok(())
+    }
+
+    fn interfaces(&self, domain: &Domain) -> Vec<Interface> {
+        match domain.definition.record().map(|record| (record.id, record.intent.spec)) {
+            Some((id, Spec::Vm(vm))) => vm.on_node(&self.config.node_id, &id, &domain.definition.macs).networks,
+            _ => Vec::new(),
+        }
     }
 
     async fn boot(&self, id: &WorkloadId, uuid: Uuid, options: &[&str]) -> Result<(), Failure> {
@@ -279,7 +286,7 @@ impl Runtime for Vm {
     }
 
     /// Tries KVM, the first time.
-    async fn prepare(&self, _record: &Record) -> Result<(), Failure> {
+    async fn prepare(&self, _record: &Record, _progress: Progress<'_>) -> Result<(), Failure> {
         self.host().await.map(drop)
     }
 
@@ -324,7 +331,7 @@ impl Runtime for Vm {
         if let Some(domain) = &domain {
             // The guest writes to its disks first, because they stay. Callers wait a minute for a removal.
             self.shut_down(domain.uuid(), self.stop_grace / 2).await?;
-            for interface in domain.definition.record().iter().flat_map(interfaces) {
+            for interface in &self.interfaces(domain) {
                 network::release(&self.virsh, interface).await;
             }
         }
@@ -368,13 +375,6 @@ impl Runtime for Vm {
 
 fn missing(id: &WorkloadId) -> Failure {
     Failure::new(Cause::Internal, format!("there is no virtual machine of workload {id}"))
-}
-
-fn interfaces(record: &Record) -> &[Interface] {
-    match &record.intent.spec {
-        Spec::Vm(vm) => &vm.networks,
-        _ => &[],
-    }
 }
 
 fn begins_with(path: &Path, beginnings: &[&str]) -> bool {

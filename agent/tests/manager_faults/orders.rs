@@ -139,7 +139,11 @@ async fn a_newer_order_ends_a_pull() {
     machine.containers.stall_pulls(true);
     machine.apply("web", "r1").await.unwrap();
     machine.apply("db", "r1").await.unwrap();
-    machine.wait_for("web", PENDING).await;
+    let is_pulling = async || match machine.status("web").unwrap().message {
+        message if message.starts_with("revision r1 is being deployed: pulling ") => Ok(()),
+        message => Err(message),
+    };
+    peat_cluster::wait_for(Duration::from_secs(60), "the pull", is_pulling).await.unwrap();
     machine.delete("web").await.unwrap();
     machine.wait_until_gone("web").await;
     machine.apply("web", "r2").await.unwrap();

@@ -50,6 +50,12 @@ pub(crate) fn pair(test: &str) -> Option<(Node, Node)> {
 }
 
 impl Node {
+    /// Starts a node that is connected to this one only.
+    #[allow(dead_code, reason = "for the suite `runtimes`")]
+    pub(crate) fn neighbour(&self) -> Self {
+        Self::start(self.program.clone(), vec![self.address.clone()])
+    }
+
     fn start(program: PathBuf, peers: Vec<String>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let id = Command::new(&program).env_clear().arg("id").arg("--data-dir").arg(dir.path()).output().unwrap();
@@ -85,7 +91,7 @@ impl Node {
         self.dir.path().join("peat.sock")
     }
 
-    fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("unix://{}", self.socket().display())
     }
 

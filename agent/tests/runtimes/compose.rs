@@ -118,7 +118,7 @@ async fn an_update_touches_only_changed_services_and_keeps_volumes() {
     };
 
     let first = with_secret(record(&shop, "r1", yaml("")));
-    agent.compose.prepare(&first).await.unwrap();
+    agent.compose.prepare(&first, &drop).await.unwrap();
     assert!(!agent.folder(&shop).exists(), "changes nothing");
     agent.compose.deploy(&first).await.unwrap();
     let instance = agent.observe(&shop).await;
@@ -209,7 +209,7 @@ async fn a_file_that_cannot_be_used_is_refused_with_the_message_of_compose() {
         ("{}", Cause::InvalidSpec, "compose"),
         ("services: {web: {image: '127.0.0.1:1/none'}}", Cause::ImageMissing, "127.0.0.1:1"),
     ] {
-        let failure = agent.compose.prepare(&record(&id("broken"), "r1", yaml)).await.unwrap_err();
+        let failure = agent.compose.prepare(&record(&id("broken"), "r1", yaml), &drop).await.unwrap_err();
         assert_eq!(failure.cause, cause, "{failure}");
         assert!(failure.message.contains(message), "{failure}");
     }

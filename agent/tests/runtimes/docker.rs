@@ -1,6 +1,6 @@
 //! Containers.
 
-mod registry;
+pub mod registry;
 
 use super::daemons::{self, BUSYBOX};
 use bollard::models::{ContainerConfig, ContainerInspectResponse, NetworkCreateRequest};
@@ -428,7 +428,7 @@ async fn images_are_pulled_only_if_they_are_missing_and_with_credentials() {
     let Some(daemon) = daemons::Docker::shared().await else { return };
     let runtime = runtime(daemon);
     let prepare = async |image: &str| {
-        runtime.prepare(&running("image", "r1", Container { image: image.to_owned(), ..script("") })).await
+        runtime.prepare(&running("image", "r1", Container { image: image.to_owned(), ..script("") }), &drop).await
     };
     // Nothing listens at the address of its registry.
     prepare(BUSYBOX).await.unwrap();
@@ -463,6 +463,17 @@ async fn images_are_pulled_only_if_they_are_missing_and_with_credentials() {
 }
 
 #[tokio::test]
+async fn slow_pull_reports_its_progress() {
+    let Some(daemon) = daemons::Docker::shared().await else { return };
+    let image = Registry::start(&daemon.sandbox, Fault::Slow).image;
+    let reports = std::sync::Mutex::new(Vec::new());
+    let record = running("slow", "r1", Container { image, ..script("") });
+    runtime(daemon).prepare(&record, &|text| reports.lock().unwrap().push(text)).await.unwrap();
+    let reports = reports.into_inner().unwrap();
+    assert!(reports.iter().any(|text| text.ends_with(" of 3.0 MB, 0 of 1 layers done")), "{reports:?}");
+}
+
+#[tokio::test]
 async fn stalled_pull_does_not_hold_up_other_workloads() {
     let Some(daemon) = daemons::Docker::shared().await else { return };
     let runtime = runtime(daemon);
@@ -470,12 +481,12 @@ async fn stalled_pull_does_not_hold_up_other_workloads() {
     let stalled = running("stalled", "r1", Container { image: stalled.image, ..script("") });
     let other = running("not-stalled", "r1", script(SERVICE));
     let others = async {
-        runtime.prepare(&other).await.unwrap();
+        runtime.prepare(&other, &drop).await.unwrap();
         runtime.deploy(&other).await.unwrap();
         runtime.remove(&other.id).await.unwrap();
     };
     tokio::select! {
-        result = runtime.prepare(&stalled) => panic!("{result:?}"),
+        result = runtime.prepare(&stalled, &drop) => panic!("{result:?}"),
         () = others => {}
     }
 }

@@ -253,7 +253,7 @@ async fn guest_keeps_its_disk_from_the_first_boot_to_the_removal() {
 
     let mut changes = vm.watch().await.unwrap();
     let first = record(Desired::Running, spec.clone());
-    vm.prepare(&first).await.unwrap();
+    vm.prepare(&first, &drop).await.unwrap();
     vm.deploy(&first).await.unwrap();
     assert_eq!(changes.next().await, Some(id()));
     let text = boots(&vm, 1).await;

@@ -139,7 +139,7 @@ fn unusable_orders_are_refused_with_the_field() {
         ("workload.apply", with(json!({ "spec": null })), "spec: "),
         ("workload.apply", with(json!({ "spec": {} })), "spec: "),
         ("workload.apply", with(json!({ "spec": { "container": {} } })), "container.image: "),
-        ("image.prefetch", with(json!({})), "command_type: this agent does not support \"image.prefetch\""),
+        ("image.remove", with(json!({})), "command_type: this agent does not support \"image.remove\""),
     ] {
         let error = command(command_type, &payload).order().unwrap_err().to_string();
         assert!(error.starts_with(start), "{payload}: {error}");
@@ -184,16 +184,6 @@ fn digest_is_of_the_content_and_not_of_the_status() {
     ] {
         assert_ne!(first.digest(), other.digest(), "{other:?}");
     }
-}
-
-#[test]
-fn signed_text_is_the_same_on_every_machine() {
-    let command = Command {
-        expires_at: 1_800_003_600,
-        ..command("workload.stop", r#"{"workload_id":"wéb", "sig":"x", "generation":7, "a":{"c":1,"b":"\n\u001f"}}"#)
-    };
-    let expected = r#"["peat-agent order 1","commands","one","aurora","workload.stop",1800000000,1800003600,{"a":{"b":"\n\u001f","c":1},"generation":7,"workload_id":"wéb"}]"#;
-    assert_eq!(command.signed_text().unwrap(), expected);
 }
 
 #[test]

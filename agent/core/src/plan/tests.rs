@@ -47,6 +47,22 @@ fn plan_present(record: &Record, instance: Instance) -> Step {
 }
 
 #[test]
+fn job_runs_once_if_the_agent_is_killed_while_it_starts() {
+    for earlier in [None, Some("yesterday")] {
+        let mut job = record(Desired::Running, container(Restart::No));
+        job.attempts.must_start = true;
+        let [before, after] = [earlier, Some("today")].map(|run| {
+            let details = run.map(|run| ("container.started_at".to_owned(), run.to_owned())).into_iter().collect();
+            Observed::Present(Instance { details, ..instance(&job, exited(0)) })
+        });
+        job.attempts.run_before_start = run_to_store(&job, &before, &Step::Start(None));
+        assert_eq!(run_to_store(&job, &before, &Step::Start(None)), None, "it is stored once");
+        assert_eq!(plan(&job, &before, NOW), Step::Start(None), "killed before the start");
+        assert_eq!(plan(&job, &after, NOW), Step::Wait(None), "killed after it");
+    }
+}
+
+#[test]
 fn each_desired_state_is_reached_from_each_state() {
     use Desired::{Deleted, Running, Stopped};
     use InstanceState as State;
@@ -338,7 +354,13 @@ fn any_record() -> impl Strategy<Value = Record> {
     ];
     (desired, spec, cause, any::<u64>(), any::<(bool, bool, u32)>()).prop_map(
         |(desired, spec, cause, retry_at, (must_start, was_running, count))| {
-            let attempts = Attempts { count, retry_at: Time(retry_at), last: cause.map(failure), must_start };
+            let attempts = Attempts {
+                count,
+                retry_at: Time(retry_at),
+                last: cause.map(failure),
+                must_start,
+                run_before_start: None,
+            };
             Record { hash: SpecHash("current".to_owned()), attempts, was_running, ..record(desired, spec) }
         },
     )

@@ -174,14 +174,14 @@ impl Client {
         Ok(found.is_some())
     }
 
-    /// Pulls an image. `patience`: until the registry has answered. `credentials`: the value of `X-Registry-Auth`.
+    /// Pulls an image. `deadline`: until the registry has answered. `credentials`: the value of `X-Registry-Auth`.
     pub(super) fn pull(
         &self,
         options: CreateImageOptions,
         credentials: Option<HeaderValue>,
-        patience: Duration,
+        deadline: Duration,
     ) -> Result<BoxStream<'static, Result<CreateImageInfo, ApiError>>, ApiError> {
-        let mut docker = self.connect(patience)?;
+        let mut docker = self.connect(deadline)?;
         if let Some(credentials) = credentials {
             // Not by bollard's parameter: it writes `+` and `/`, which Docker cannot read and takes as no credentials.
             docker = docker.with_request_modifier(move |mut request| {

@@ -156,7 +156,7 @@ impl Deployment<'_> {
         let Some(previous) = previous else {
             return if self.shall_run() { start(self.client, new).await } else { Ok(()) };
         };
-        let started = if self.shall_run() { start_and_check(self.client, new).await } else { Ok(()) };
+        let started = if self.shall_run() { self.start_and_check(new).await } else { Ok(()) };
         let Err(mut failure) = started else { return self.client.remove(&previous.id, Volumes::Keep).await };
         // Docker has a problem, not the container: the next call goes on from here.
         if !matches!(failure.cause, Cause::Timeout | Cause::Unreachable) {
@@ -168,6 +168,15 @@ impl Deployment<'_> {
         Err(failure)
     }
 
+    async fn start_and_check(&self, new: &str) -> Result<(), Failure> {
+        // An interrupted update may have started it.
+        let has_run = |container| instance::instance(&container).started_at > 0;
+        if !(self.spec.is_job() && self.client.inspect(new).await?.is_some_and(has_run)) {
+            start(self.client, new).await?;
+        }
+        check(self.client, new).await
+    }
+
     /// Removes the new container and starts the previous one, whose name tells until then that it has to run.
     async fn go_back(&self, new: &str, previous: &str) -> Result<(), Failure> {
         stop(self.client, new).await?;
@@ -177,9 +186,8 @@ impl Deployment<'_> {
     }
 }
 
-/// Starts a container and waits until it has shown that it works.
-async fn start_and_check(client: &Client, id: &str) -> Result<(), Failure> {
-    start(client, id).await?;
+/// Waits until a container that was just started has shown that it works.
+async fn check(client: &Client, id: &str) -> Result<(), Failure> {
     let start = Instant::now();
     let mut restarts = None;
     let reason = loop {

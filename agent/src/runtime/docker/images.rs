@@ -3,17 +3,24 @@
 use super::client::Client;
 use super::credentials::Credentials;
 use super::failure::{ApiError, Request};
+use crate::runtime::Progress;
+use bollard::models::CreateImageInfo;
 use bollard::query_parameters::CreateImageOptions;
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use peat_agent_core::failure::{Cause, Failure};
+use std::collections::BTreeMap;
+use std::fmt;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// How long a pull may go on without progress.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Between two reports of a pull. Each is a line of `apply --wait`.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Pulls at a time. More would only share the link to the registry.
 const MAX_PULLS: usize = 2;
@@ -34,10 +41,11 @@ impl Images {
     }
 
     /// Pulls an image unless it is on this machine.
-    pub(super) async fn ensure(&self, client: &Client, image: &str) -> Result<(), Failure> {
+    pub(super) async fn ensure(&self, client: &Client, image: &str, progress: Progress<'_>) -> Result<(), Failure> {
         if client.has_image(image).await? {
             return Ok(());
         }
+        progress(format!("{image} waits for other pulls"));
         let _turn = self.turns[turn(image) % self.turns.len()].lock().await;
         // Another workload may have pulled it.
         if client.has_image(image).await? {
@@ -45,21 +53,31 @@ impl Images {
         }
         // Fails only if somebody closes the semaphore.
         let _pull = self.pulls.acquire().await;
-        self.pull(client, image).await
+        self.pull(client, image, progress).await
     }
 
-    async fn pull(&self, client: &Client, image: &str) -> Result<(), Failure> {
+    async fn pull(&self, client: &Client, image: &str, progress: Progress<'_>) -> Result<(), Failure> {
         let action = format!("pull the image {image}");
         let credentials = Credentials::read(&self.credentials, image).await;
         let credentials =
             credentials.map_err(|error| Failure::new(Cause::ImageAccess, format!("{action}: {error}")))?;
         let header = if let Credentials::Header(header) = &credentials { Some(header.clone()) } else { None };
-        let progress =
-            client.pull(options(image), header, PATIENCE).map_err(|error| error.during(Request::Pull, &action))?;
-        let mut result = wait_for_end(progress).await.map_err(|error| match error {
-            ApiError::Timeout => {
-                Failure::new(Cause::ImageMissing, format!("{action}: no progress for {} seconds", PATIENCE.as_secs()))
+        progress(format!("pulling {image}"));
+        let messages =
+            client.pull(options(image), header, STALL_TIMEOUT).map_err(|error| error.during(Request::Pull, &action))?;
+        let (mut layers, mut reported) = (Layers::default(), Instant::now());
+        let messages = messages.map_ok(|message| {
+            layers.update(message);
+            if reported.elapsed() >= PROGRESS_INTERVAL {
+                reported = Instant::now();
+                progress(format!("pulling {image}: {layers}"));
             }
+        });
+        let mut result = wait_for_end(messages).await.map_err(|error| match error {
+            ApiError::Timeout => Failure::new(
+                Cause::ImageMissing,
+                format!("{action}: no progress for {} seconds", STALL_TIMEOUT.as_secs()),
+            ),
             error => error.during(Request::Pull, &action),
         });
         if let (Err(failure), Credentials::Helper(helper)) = (&mut result, credentials) {
@@ -70,6 +88,44 @@ impl Images {
             );
         }
         result
+    }
+}
+
+/// The layers that a pull fetches, by id. Docker names the size of each only once its download begins.
+#[derive(Debug, Default)]
+struct Layers(BTreeMap<String, Layer>);
+
+#[derive(Debug, Default)]
+struct Layer {
+    downloaded: i64,
+    size: i64,
+    is_done: bool,
+}
+
+impl Layers {
+    fn update(&mut self, message: CreateImageInfo) {
+        let (Some(id), Some(status)) = (message.id, message.status) else { return };
+        let detail = message.progress_detail.unwrap_or_default();
+        match (status.as_str(), self.0.get_mut(&id)) {
+            ("Pulling fs layer", None) => _ = self.0.insert(id, Layer::default()),
+            ("Downloading", Some(layer)) => {
+                layer.downloaded = detail.current.unwrap_or_default();
+                layer.size = detail.total.unwrap_or_default().max(layer.downloaded);
+            }
+            ("Download complete", Some(layer)) => layer.downloaded = layer.size,
+            ("Pull complete", Some(layer)) => layer.is_done = true,
+            _ => {}
+        }
+    }
+}
+
+impl fmt::Display for Layers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let megabytes =
+            |bytes: fn(&Layer) -> i64| self.0.values().map(|layer| bytes(layer) as f64 / 1e6).fold(0.0, |a, b| a + b);
+        let (downloaded, size) = (megabytes(|layer| layer.downloaded), megabytes(|layer| layer.size));
+        let done = self.0.values().filter(|layer| layer.is_done).count();
+        write!(f, "{downloaded:.1} of {size:.1} MB, {done} of {} layers done", self.0.len())
     }
 }
 
@@ -88,7 +144,7 @@ fn options(image: &str) -> CreateImageOptions {
 
 /// Waits for the end of a pull. Errors can come long after the status 200.
 async fn wait_for_end<T>(mut progress: impl Stream<Item = Result<T, ApiError>> + Unpin) -> Result<(), ApiError> {
-    while let Some(part) = timeout(PATIENCE, progress.next()).await.map_err(|_| ApiError::Timeout)? {
+    while let Some(part) = timeout(STALL_TIMEOUT, progress.next()).await.map_err(|_| ApiError::Timeout)? {
         part?;
     }
     Ok(())
@@ -110,7 +166,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn pull_ends_without_progress_and_not_while_there_is_some() {
         let slow = stream::iter(0..5).then(async |part| {
-            tokio::time::sleep(PATIENCE / 2).await;
+            tokio::time::sleep(STALL_TIMEOUT / 2).await;
             Ok(part)
         });
         wait_for_end(Box::pin(slow)).await.unwrap();

@@ -58,7 +58,7 @@ pub(super) async fn remove(client: &Client, id: &WorkloadId) -> Result<(), Failu
     for volume in anonymous {
         client.remove_volume(&volume).await?;
     }
-    volumes::remove(client, id, &retained).await
+    volumes::remove(client, id, |name| !retained.contains(name)).await
 }
 
 /// The volumes that Docker created because the image has them, each with its path. Their names are random.

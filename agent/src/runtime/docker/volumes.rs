@@ -53,12 +53,16 @@ fn driver_options(volume: &Volume, nfs: Option<&Nfs>) -> Result<HashMap<String, 
     Ok(options.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
-/// Removes the volumes that are deleted with their workload, unless another container uses them. `retained`: names for
-/// which a later spec of the workload has changed that.
-pub(super) async fn remove(client: &Client, id: &WorkloadId, retained: &[String]) -> Result<(), Failure> {
+/// Removes the volumes that are deleted with their workload, unless another container uses them. `may_remove`: false for
+/// names for which a later spec of the workload has changed that.
+pub(super) async fn remove(
+    client: &Client,
+    id: &WorkloadId,
+    may_remove: impl Fn(&String) -> bool,
+) -> Result<(), Failure> {
     for volume in client.volumes(id).await? {
         let is_marked = volume.labels.get(labels::DELETE_WITH_WORKLOAD).is_some_and(|value| value == "true");
-        if is_marked && !retained.contains(&volume.name) {
+        if is_marked && may_remove(&volume.name) {
             client.remove_volume(&volume.name).await?;
         }
     }

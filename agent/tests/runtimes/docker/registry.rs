@@ -16,6 +16,8 @@ pub enum Fault {
     MissingLayer,
     /// It begins to send the content, and then sends nothing.
     StalledLayer,
+    /// It sends 3 MB in three seconds.
+    Slow,
     /// It wants the password [`Registry::PASSWORD`] of the user `peat`.
     Locked,
 }
@@ -76,7 +78,7 @@ impl Image {
         header[156] = b'0';
         let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
         header[148..155].copy_from_slice(format!("{sum:06o}\0").as_bytes());
-        let layer = [&header[..], &[0; 1024]].concat();
+        let layer = [&header[..], &vec![0; if fault == Fault::Slow { 3_000_000 } else { 1024 }]].concat();
         let config = serde_json::json!({
             "architecture": if cfg!(target_arch = "x86_64") { "amd64" } else { "arm64" },
             "os": "linux",
@@ -139,6 +141,11 @@ impl Image {
         if fault == Fault::StalledLayer && content == self.layer {
             // Until Docker gives up.
             let _ = BufReader::new(&stream).lines().count();
+        } else if fault == Fault::Slow && content == self.layer {
+            for part in content.chunks(100_000) {
+                thread::sleep(std::time::Duration::from_millis(100));
+                let _ = (&stream).write_all(part);
+            }
         } else if method == "GET" {
             let _ = (&stream).write_all(content);
         }

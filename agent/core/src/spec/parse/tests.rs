@@ -440,6 +440,20 @@ fn addresses_of_network_cards_stay_the_same() {
     assert_ne!(addresses("db"), addresses("web"));
 }
 
+#[test]
+fn default_addresses_differ_between_agents_unless_the_guest_has_them() {
+    let networks = json!([{ "network": "br0" }, { "network": "br0", "mac_address": "52:54:00:00:00:01" }]);
+    let spec = serde_json::from_value(json!({ "vm": { "vcpus": 1, "memory_mb": 1, "networks": networks } })).unwrap();
+    let id = WorkloadId::parse("db").unwrap();
+    let Ok(Spec::Vm(vm)) = Spec::parse(&id, None, &spec) else { panic!() };
+    let [aurora, boreas] = ["aurora", "boreas"].map(|node| vm.on_node(node, &id, &[]));
+    assert_ne!(aurora.networks[0], boreas.networks[0]);
+    assert_eq!(aurora.networks[1], vm.networks[1]);
+    for guest in [&vm, &aurora] {
+        assert_eq!(vm.on_node("aurora", &id, &[guest.networks[0].mac.clone()]), *guest);
+    }
+}
+
 const SECRET: &str = "hunter2";
 
 proptest! {

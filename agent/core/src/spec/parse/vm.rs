@@ -3,9 +3,8 @@
 use super::field::{At as _, MAX_SIZE, base64_or_text, distinct, each, error, name, number, path, text, word, wrong};
 use super::{SpecError, volume};
 use crate::id::WorkloadId;
-use crate::spec::{CloudInit, Disk, DiskFormat, Interface, Kernel, Vm};
+use crate::spec::{CloudInit, Disk, DiskFormat, Interface, Kernel, Vm, derived_mac};
 use peat_agent_proto::persys::agent::v1 as proto;
-use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 
 /// Most bytes of a file for cloud-init.
@@ -89,8 +88,11 @@ fn interfaces(id: &WorkloadId, specs: &[proto::NetworkConfig]) -> Result<Vec<Int
 }
 
 fn interface(id: &WorkloadId, index: usize, spec: &proto::NetworkConfig) -> Result<Interface, SpecError> {
-    let mac =
-        if spec.mac_address.is_empty() { derived_mac(id, index) } else { mac(&spec.mac_address).at("mac_address")? };
+    let mac = if spec.mac_address.is_empty() {
+        derived_mac(id.as_str(), index)
+    } else {
+        mac(&spec.mac_address).at("mac_address")?
+    };
     let address = match spec.ip_address.as_str() {
         "" => None,
         address => Some(address.parse().map_err(|_| wrong(address, "an IP address")).at("ip_address")?),
@@ -105,12 +107,6 @@ fn mac(text: &str) -> Result<String, SpecError> {
         && parts[0].as_ref().is_ok_and(|bytes| bytes[0] % 2 == 0);
     let right = "a unicast address such as `52:54:00:12:34:56`, or leave it out";
     if is_valid { Ok(text.to_ascii_lowercase()) } else { Err(wrong(text, right)) }
-}
-
-/// An address with QEMU's prefix, which stays the same for the life of the workload.
-fn derived_mac(id: &WorkloadId, index: usize) -> String {
-    let digest = Sha256::digest(format!("{id}/{index}"));
-    format!("52:54:00:{:02x}:{:02x}:{:02x}", digest[0], digest[1], digest[2])
 }
 
 /// Where both fields have user data, that of `cloud_init_config` counts.

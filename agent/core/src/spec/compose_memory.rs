@@ -1,0 +1,82 @@
+//! Adds up the memory limits in a compose file, for admission.
+//!
+//! An order is answered before compose has read its file. A limit that cannot be read here counts as none.
+
+use serde::Deserialize as _;
+use serde_yaml::Value;
+use std::collections::BTreeMap;
+
+type Variables = BTreeMap<String, String>;
+
+/// The limits of all containers that the project starts, in bytes.
+pub(super) fn sum_of_limits(yaml: &str, env: &Variables) -> u64 {
+    // Of several documents, the last that limits a service holds.
+    let mut limits = BTreeMap::new();
+    for mut file in serde_yaml::Deserializer::from_str(yaml).map_while(|document| Value::deserialize(document).ok()) {
+        // Compose refuses a file with a wrong merge key.
+        let _ = file.apply_merge();
+        let services = file["services"].as_mapping().into_iter().flatten();
+        limits.extend(services.filter_map(|(name, service)| Some((text(name, env)?, limit(service, env)?))));
+    }
+    limits.into_values().fold(0, u64::saturating_add)
+}
+
+fn limit(service: &Value, env: &Variables) -> Option<u64> {
+    let first = |values: [&Value; 2]| values.into_iter().find_map(|value| text(value, env));
+    let each = bytes(&first([&service["deploy"]["resources"]["limits"]["memory"], &service["mem_limit"]])?)?;
+    let replicas = first([&service["deploy"]["replicas"], &service["scale"]]).and_then(|count| count.parse().ok());
+    is_enabled(service, env).then(|| each.saturating_mul(replicas.unwrap_or(1)))
+}
+
+fn is_enabled(service: &Value, env: &Variables) -> bool {
+    let profiles = service["profiles"].as_sequence().map(Vec::as_slice).unwrap_or_default();
+    let mut active = env.get("COMPOSE_PROFILES").into_iter().flat_map(|names| names.split(','));
+    profiles.is_empty() || active.any(|name| name == "*" || profiles.iter().any(|profile| profile == name))
+}
+
+/// A number or string. A variable at its start is replaced: `$NAME`, `${NAME}`, `${NAME:-DEFAULT}` or `${NAME:?ERROR}`.
+fn text(value: &Value, env: &Variables) -> Option<String> {
+    if let Value::Number(number) = value {
+        return Some(number.to_string());
+    }
+    let text = value.as_str()?;
+    let Some(variable) = text.strip_prefix('$') else { return Some(text.to_owned()) };
+    let (variable, rest) = variable.strip_prefix('{').and_then(|inner| inner.split_once('}')).unwrap_or((variable, ""));
+    let (name, fallback) = variable.split_at(variable.find([':', '-', '?']).unwrap_or(variable.len()));
+    let default = fallback.trim_start_matches(':').strip_prefix('-');
+    let value = env.get(name).map(String::as_str).filter(|value| !value.is_empty()).or(default)?;
+    Some(format!("{value}{rest}"))
+}
+
+/// Parses `512m`, `1.5GB` and the like. Docker's units are powers of 1024.
+fn bytes(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let power = unit.chars().next().map_or(Some(0), |unit| "bkmgt".find(unit.to_ascii_lowercase()))?;
+    Some((number.trim().parse::<f64>().ok()? * (1_u64 << (10 * power)) as f64) as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_count_in_each_form() {
+        let env = [("SIZE", "64"), ("COMPOSE_PROFILES", "a,b")].map(|(name, value)| (name.into(), value.into())).into();
+        for (service, mebibytes) in [
+            ("image: web", 0),
+            ("mem_limit: 2097152", 2),
+            ("mem_limit: 1.5GB", 1536),
+            ("mem_limit: much", 0),
+            ("mem_limit: 3m, scale: 2", 6),
+            ("deploy: {replicas: 3, resources: {limits: {memory: 50M}}}", 150),
+            ("mem_limit: '${SIZE:-1}m'", 64),
+            ("mem_limit: '${OTHER:-1g}'", 1024),
+            ("<<: *small", 1),
+            ("mem_limit: 5m, profiles: [b]", 5),
+            ("mem_limit: 5m, profiles: [debug]", 0),
+        ] {
+            let yaml = format!("services:\n  db: &small {{mem_limit: 1m}}\n  web: {{{service}}}");
+            assert_eq!(sum_of_limits(&yaml, &env), (1 + mebibytes) << 20, "{service}");
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! The benchmark of the agent beside `docker` and `docker-compose` on the same daemon. It prints a Markdown table.
+#![allow(clippy::print_stdout, reason = "the table goes to standard output")]
+
+use crate::daemons::BUSYBOX;
+use crate::fleet::order;
+use crate::node::{Node, pair};
+use crate::process::{Machine, SERVE};
+use futures::stream::{self, StreamExt as _};
+use peat_agent_proto::persys::agent::v1::ActualState;
+use serde_json::{Value, json};
+use std::fs;
+use std::time::{Duration, Instant};
+
+const ROUNDS: usize = 20;
+const CONTAINERS: usize = 100;
+/// Two rounds of the agent's regular work.
+const IDLE: Duration = Duration::from_secs(60);
+
+/// Durations of one kind of work.
+#[derive(Default)]
+struct Times(Vec<Duration>);
+
+impl Times {
+    async fn of<T>(count: usize, work: impl AsyncFn(usize) -> T) -> Self {
+        let mut times = Self::default();
+        for round in 0..count {
+            times.add(work(round)).await;
+        }
+        times
+    }
+
+    async fn add(&mut self, work: impl Future) {
+        let start = Instant::now();
+        work.await;
+        self.0.push(start.elapsed());
+    }
+
+    fn millis(mut self, percentile: usize) -> f64 {
+        self.0.sort();
+        self.0[(self.0.len() * percentile).div_ceil(100) - 1].as_secs_f64() * 1000.0
+    }
+}
+
+fn row(work: &str, figure: f64, goal: f64, unit: &str, beside: &str) {
+    let verdict = if figure <= goal { "yes" } else { "**no**" };
+    let digits = usize::from(goal < 100.0);
+    println!("| {work} | {figure:.digits$} {unit} | {goal:.digits$} {unit}{beside} | {verdict} |");
+}
+
+fn service() -> Value {
+    json!({ "container": { "image": BUSYBOX, "command": ["sh", "-c", SERVE] } })
+}
+
+async fn docker_run(machine: &Machine, name: &str) {
+    machine
+        .run("docker", &["run", "--detach", "--restart=unless-stopped", "--name", name, BUSYBOX, "sh", "-c", SERVE])
+        .await;
+}
+
+async fn deploy(machine: &Machine, id: &str, spec: &Value) {
+    machine.apply(id, "r1", spec).await;
+    machine.wait_for(id, "r1", ActualState::Running).await;
+}
+
+async fn remove(machine: &Machine, id: &str) {
+    machine.delete(id).await;
+    machine.wait_until(id, |status| status.is_none()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a benchmark: docs/benchmarks.md has its command"]
+async fn measure() {
+    let (mut hub, near) = pair("benchmark").unwrap();
+    let far = near.neighbour();
+    let mut machine = Machine::start("far", &["--node-api", &far.url()]).await.unwrap();
+    println!("\n| work | figure | goal: at most | met |\n|---|---|---|---|");
+    one_container(&machine).await;
+    update(&machine).await;
+    compose(&machine).await;
+    through_the_mesh(&machine, &mut hub, &near).await;
+    many_containers(&machine).await;
+    idle(&machine).await;
+    repairs(&machine).await;
+    calls(&machine).await;
+    drop((hub, near, far));
+    restart_offline(&mut machine).await;
+}
+
+async fn one_container(machine: &Machine) {
+    let (mut raw, mut own) = (Times::default(), Times::default());
+    for _ in 0..ROUNDS {
+        raw.add(docker_run(machine, "raw")).await;
+        machine.run("docker", &["rm", "--force", "raw"]).await;
+        own.add(deploy(machine, "own", &service())).await;
+        remove(machine, "own").await;
+    }
+    let raw = raw.millis(50);
+    row(
+        "order to running container, p50",
+        own.millis(50),
+        raw + 50.0,
+        "ms",
+        &format!(": `docker run` ({raw:.0}) + 50"),
+    );
+}
+
+/// From the end of the old container to the start of the new one, by Docker's events.
+async fn update(machine: &Machine) {
+    for revision in ["r0", "r1", "r2", "r3", "r4", "r5"] {
+        let mut spec = machine.container(revision, SERVE);
+        spec["container"]["ports"] = json!([{ "host_port": 80, "container_port": 80 }]);
+        machine.apply("updated", revision, &spec).await;
+        machine.wait_for("updated", revision, ActualState::Running).await;
+    }
+    let events = "events --since=1h --until=0s -f label=peat.workload=updated -f event=die -f event=start --format={{.TimeNano}}";
+    let events = machine.run("docker", &events.split(' ').collect::<Vec<_>>()).await;
+    let nanos: Vec<u64> = events.lines().skip(1).map(|line| line.parse().unwrap()).collect();
+    let gaps = Times(nanos.chunks(2).map(|pair| Duration::from_nanos(pair[1] - pair[0])).collect());
+    row("gap of an update on one port, p50", gaps.millis(50), 300.0, "ms", "");
+    remove(machine, "updated").await;
+}
+
+async fn compose(machine: &Machine) {
+    let services: Value = (0..5).map(|n| (format!("s{n}"), service()["container"].take())).collect();
+    let yaml = json!({ "services": services }).to_string();
+    fs::write(machine.path("docker-compose.yml"), &yaml).unwrap();
+    let spec = json!({ "compose": { "compose_yaml": yaml } });
+    let (mut raw, mut own, mut again) = (Times::default(), Times::default(), Times::default());
+    for _ in 0..5 {
+        raw.add(machine.run("docker-compose", &["-p", "raw", "up", "--detach"])).await;
+        machine.run("docker-compose", &["-p", "raw", "down"]).await;
+        own.add(deploy(machine, "shop", &spec)).await;
+        again.add(deploy(machine, "shop", &spec)).await;
+        remove(machine, "shop").await;
+    }
+    let raw = raw.millis(50);
+    row(
+        "compose project of 5 services, p50",
+        own.millis(50),
+        0.7 * raw,
+        "ms",
+        &format!(": 0.7 × `docker-compose up` ({raw:.0})"),
+    );
+    row("the same order again, p50", again.millis(50), 20.0, "ms", "");
+}
+
+/// The hub is killed as soon as its neighbour has the command.
+async fn through_the_mesh(machine: &Machine, hub: &mut Node, near: &Node) {
+    let mut times = Times::default();
+    for round in 0..ROUNDS {
+        let id = format!("m{round}");
+        hub.restart();
+        hub.put("links", &id, &json!({ "is_up": true })).await;
+        near.wait_for("links", &id, json!({ "is_up": true })).await;
+        let command = async {
+            order(hub, "far", "workload.apply", &id, &service()).await;
+            near.wait_for("commands", &id, json!({ "target_id": "far" })).await;
+            hub.kill();
+            machine.wait_for(&id, "r1", ActualState::Running).await;
+        };
+        times.add(command).await;
+        remove(machine, &id).await;
+    }
+    row("command of a hub that dies to running container, two hops, p95", times.millis(95), 2000.0, "ms", "");
+    let heartbeat = near.get("platforms", "far").await.to_string();
+    row("size of a heartbeat", heartbeat.len() as f64, 1024.0, "bytes", "");
+}
+
+/// Leaves the workloads `c0` to `c99` running.
+async fn many_containers(machine: &Machine) {
+    let names: Vec<_> = (0..CONTAINERS).map(|n| format!("c{n}")).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    let raw =
+        Times::of(1, async |_| stream::iter(&names).for_each_concurrent(8, |name| docker_run(machine, name)).await)
+            .await;
+    machine.run("docker", &[&["rm", "--force"], &names[..]].concat()).await;
+    let own = Times::of(1, async |_| {
+        for name in &names {
+            machine.apply(name, "r1", &service()).await;
+        }
+        for name in &names {
+            machine.wait_for(name, "r1", ActualState::Running).await;
+        }
+    });
+    let (raw, own) = (raw.millis(50) / 1000.0, own.await.millis(50) / 1000.0);
+    row("100 containers", own, 1.2 * raw, "s", &format!(": 1.2 × `docker run`, 8 at a time ({raw:.1})"));
+}
+
+async fn idle(machine: &Machine) {
+    let read = |file: &str| fs::read_to_string(format!("/proc/{}/{file}", machine.agent.id().unwrap())).unwrap();
+    // User and system time, in hundredths of a second.
+    let ticks = || read("stat").split(' ').skip(13).take(2).map(|ticks| ticks.parse::<f64>().unwrap()).sum::<f64>();
+    let before = ticks();
+    tokio::time::sleep(IDLE).await;
+    row("idle with 100 containers, of one core", (ticks() - before) / IDLE.as_secs_f64(), 0.5, "%", "");
+    let kib: f64 =
+        read("smaps_rollup").split_whitespace().skip_while(|word| *word != "Pss:").nth(1).unwrap().parse().unwrap();
+    row("idle with 100 containers, memory (PSS)", kib / 1024.0, 20.0, "MiB", "");
+}
+
+async fn repairs(machine: &Machine) {
+    for (first, kind, command, goal) in
+        [(0, "killed", &["kill"][..], 1000.0), (ROUNDS, "removed", &["rm", "--force"], 2000.0)]
+    {
+        let times = Times::of(ROUNDS, async |round| {
+            let id = format!("c{}", first + round);
+            let before = machine.status(&id).await.unwrap().metadata["container.started_at"].clone();
+            machine.run("docker", &[command, &[&id]].concat()).await;
+            machine
+                .wait_until(&id, |status| {
+                    status.is_some_and(|status| {
+                        status.actual_state == ActualState::Running && status.metadata["container.started_at"] != before
+                    })
+                })
+                .await;
+        });
+        row(&format!("repair of a {kind} container, p95"), times.await.millis(95), goal, "ms", "");
+    }
+}
+
+async fn calls(machine: &Machine) {
+    let mut orders = Times::default();
+    for id in (0..CONTAINERS).map(|n| format!("s{n}")) {
+        orders
+            .add(machine.order(
+                json!({ "id": id, "revision_id": "r1", "desired_state": "DESIRED_STATE_STOPPED", "spec": service() }),
+            ))
+            .await;
+        machine.wait_for(&id, "r1", ActualState::Stopped).await;
+    }
+    row("`ApplyWorkload`, durable, p99", orders.millis(99), 10.0, "ms", "");
+    let client = &machine.client.workloads;
+    let health = Times::of(1000, async |_| client.health_check(Default::default()).await.unwrap()).await;
+    row("`HealthCheck`, p99", health.millis(99), 5.0, "ms", "");
+    let status = Times::of(1000, async |_| machine.status("c0").await).await;
+    row("`GetWorkloadStatus`, p99", status.millis(99), 2.0, "ms", "");
+    let list = Times::of(200, async |_| client.list_workloads(Default::default()).await.unwrap()).await;
+    row("`ListWorkloads` of 200, p99", list.millis(99), 20.0, "ms", "");
+}
+
+/// Counts from Docker's first answer. It starts containers before that.
+async fn restart_offline(machine: &mut Machine) {
+    for (work, restarts_agent, goal) in [("Docker", false, 5.0), ("Docker and agent, without a mesh", true, 10.0)] {
+        machine.docker.signal("TERM");
+        machine
+            .wait_until("c0", |status| status.is_some_and(|status| status.actual_state != ActualState::Running))
+            .await;
+        machine.docker.restart().await;
+        let start = Instant::now();
+        if restarts_agent {
+            machine.restart().await;
+        }
+        for n in 0..CONTAINERS {
+            machine.wait_for(&format!("c{n}"), "r1", ActualState::Running).await;
+        }
+        row(
+            &format!("100 containers reported running after a restart of {work}"),
+            start.elapsed().as_secs_f64(),
+            goal,
+            "s",
+            "",
+        );
+    }
+}
