@@ -29,7 +29,7 @@ const LDFLAGS: &str = "-s -w -X k8s.io/component-base/version.gitVersion=v1.36.3
      -X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=36 \
      -X k8s.io/component-base/version.gitTreeState=clean";
 /// No debug information, and inlining only in the standard library: a small cluster needs neither, and both take long.
-const GCFLAGS: [&str; 2] = ["-gcflags=all=-dwarf=false -l", "-gcflags=std=-dwarf=false"];
+const QUICK_BUILD: &[&str] = &["-gcflags=all=-dwarf=false -l", "-gcflags=std=-dwarf=false"];
 
 /// How often a build reports its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
@@ -103,9 +103,9 @@ impl Binary {
     }
 
     /// A hash of the inputs of the build: module, checksums, package and flags.
-    fn fingerprint(self) -> String {
+    fn fingerprint(self, flags: &[&str]) -> String {
         let module = MODULE.map(|(_, content)| content);
-        files::fingerprint(module.into_iter().chain([self.package().as_str(), LDFLAGS]).chain(GCFLAGS))
+        files::fingerprint(module.into_iter().chain([self.package().as_str(), LDFLAGS]).chain(flags.iter().copied()))
     }
 }
 
@@ -114,6 +114,8 @@ impl Binary {
 pub struct BinaryCache {
     dir: PathBuf,
     assets: Option<PathBuf>,
+    /// Further flags of `go build`.
+    flags: &'static [&'static str],
 }
 
 /// The paths of binaries.
@@ -145,7 +147,13 @@ impl BinaryCache {
     /// `$KUBEBUILDER_ASSETS` take precedence.
     pub fn from_env() -> Result<Self> {
         let dir = cache_root()?.join(format!("kube-{KUBERNETES_VERSION}"));
-        Ok(Self { dir, assets: folder_in_env("KUBEBUILDER_ASSETS") })
+        Ok(Self { dir, assets: folder_in_env("KUBEBUILDER_ASSETS"), flags: QUICK_BUILD })
+    }
+
+    /// A cache of binaries with all optimisations, as their makers release them, for benchmarks.
+    #[must_use]
+    pub fn optimised(self) -> Self {
+        Self { dir: self.dir.join("optimised"), flags: &[], ..self }
     }
 
     /// Returns the paths of `wanted`, after building the missing ones. On a cold machine this takes minutes, with
@@ -171,7 +179,8 @@ impl BinaryCache {
         let ready = self.assets.as_ref().map(|assets| assets.join(binary.name())).filter(|path| path.is_file());
         ready.or_else(|| {
             let path = self.dir.join(binary.name());
-            let current = files::read(&self.fingerprint_path(binary)).is_ok_and(|built| built == binary.fingerprint());
+            let current =
+                files::read(&self.fingerprint_path(binary)).is_ok_and(|built| built == binary.fingerprint(self.flags));
             (current && path.is_file()).then_some(path)
         })
     }
@@ -203,7 +212,7 @@ impl BinaryCache {
         let names: Vec<&str> = binaries.iter().map(|binary| binary.name()).collect();
         let names = names.join(", ");
         report(format_args!("compiling {names}: minutes the first time"));
-        go_build(binaries, &source, &built).await.map_err(|error| {
+        go_build(binaries, self.flags, &source, &built).await.map_err(|error| {
             // `go` did not start.
             if error.is::<std::io::Error>() {
                 return anyhow!(Unsupported(format!(
@@ -218,14 +227,14 @@ impl BinaryCache {
         for &binary in binaries {
             let path = self.dir.join(binary.name());
             files::at("rename", &path, std::fs::rename(built.join(binary.built_name()), &path))?;
-            files::write(&self.fingerprint_path(binary), binary.fingerprint())?;
+            files::write(&self.fingerprint_path(binary), binary.fingerprint(self.flags))?;
         }
         files::remove_tree(&built)
     }
 }
 
 /// Builds all `binaries` in one run, which compiles and links on every core, and reports its progress.
-async fn go_build(binaries: &[Binary], source: &Path, target: &Path) -> Result<()> {
+async fn go_build(binaries: &[Binary], flags: &[&str], source: &Path, target: &Path) -> Result<()> {
     let packages: Vec<String> = binaries.iter().map(|binary| binary.package()).collect();
     let go = |args: &[&str]| {
         let go = Run::new("go").args(args).dir(source).env("CGO_ENABLED", "0");
@@ -237,7 +246,7 @@ async fn go_build(binaries: &[Binary], source: &Path, target: &Path) -> Result<(
     // With -v, go prints the name of each package that it compiles.
     let build = go(&["build", "-v", "-trimpath", "-buildvcs=false", "-ldflags", LDFLAGS, "-o"]).args([target]);
     // Compiler and linker are short-lived, so they can collect garbage less often.
-    let build = build.args(GCFLAGS).args(&packages).env("GOGC", "400").env("GOMEMLIMIT", "2GiB");
+    let build = build.args(flags).args(&packages).env("GOGC", "400").env("GOMEMLIMIT", "2GiB");
     with_progress(build, |lines| format!("compiled {lines} of {total} packages")).await.map(drop)
 }
 
@@ -266,7 +275,7 @@ mod tests {
         let assets = std::env::temp_dir().join(format!("peat-assets-{}", std::process::id()));
         files::create_dir(&assets).unwrap();
         files::write(&assets.join("etcd"), "").unwrap();
-        let cache = BinaryCache { dir: assets.join("cache"), assets: Some(assets.clone()) };
+        let cache = BinaryCache { dir: assets.join("cache"), assets: Some(assets.clone()), flags: &[] };
         let binaries = cache.ensure(&[Binary::Etcd]).await.unwrap();
         assert_eq!(binaries.path(Binary::Etcd), assets.join("etcd"));
         assert!(!assets.join("cache").exists(), "nothing is built");

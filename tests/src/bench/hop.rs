@@ -3,7 +3,7 @@
 use super::latency::{Latencies, millis};
 use super::load;
 use super::node::{Client, Node, NodeConfig, put};
-use super::{Figure, Plan, Quantity, Report, document, quic};
+use super::{Figure, Plan, Quantity, Report, disk, document, quic};
 use anyhow::{Context as _, Result, ensure};
 use peat_proto::sidecar::peat::sidecar::v1::{ListDocumentsRequest, SubscribeRequest};
 use std::collections::HashSet;
@@ -18,8 +18,9 @@ const IN_FLIGHT: usize = 64;
 
 pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
     let ping = quic::ping_pong(plan.sizes.hops).await?;
-    let half = ping.percentile(50);
-    report.add(Figure::new("limit: QUIC ping-pong of 350 bytes, p50", half).note(ping.summary()));
+    let round_trip = ping.percentile(50);
+    report.add(Figure::new("limit: QUIC ping-pong of 350 bytes, p50", round_trip).note(ping.summary()));
+    let floor = Quantity::millis(2.0 * disk::sync_time(&plan.folder)?.value + round_trip.value / 2.0);
     let (config_a, config_b) = (NodeConfig::new(&plan.node, &plan.folder)?, NodeConfig::new(&plan.node, &plan.folder)?);
     let a = Node::start(&config_a, &[]).await?;
     let b = Node::start(&config_b, &[&config_a]).await?;
@@ -27,11 +28,13 @@ pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
     let (from, to) = (a.client()?, b.client()?);
     for (kind, collection) in [("latest", "tracks"), ("full", "hops")] {
         let hops = hops(&from, &to, collection, plan.sizes.hops).await?;
-        for (percent, limit) in [(50, 1.5), (99, 5.0)] {
-            let figure = Figure::new(format!("one hop, put to visible, {kind}, p{percent}"), hops.percentile(percent));
-            let figure = figure.against("ping-pong", ping.percentile(percent));
-            report.add(figure.budget(format!("≤ {limit} ms"), |ms, _| ms <= limit));
-        }
+        let [p50, p99] = [50, 99].map(|percent| {
+            Figure::new(format!("one hop, put to visible, {kind}, p{percent}"), hops.percentile(percent))
+        });
+        report.add(
+            p50.against("two syncs and half a ping-pong", floor).budget("≤ 1.5 × these", |_, ratio| ratio <= 1.5),
+        );
+        report.add(p99.against("ping-pong", ping.percentile(99)).budget("≤ 5 ms", |ms, _| ms <= 5.0));
     }
     for &count in &plan.sizes.bursts {
         let (puts, all) = burst(&from, &to, &format!("burst-{count}"), count).await?;

@@ -10,6 +10,7 @@ mod document;
 mod edits;
 mod etcd;
 mod figure;
+mod grpc;
 mod hop;
 mod latency;
 mod load;
@@ -61,8 +62,13 @@ pub async fn run(plan: &Plan, groups: &[Group], report: &mut Report) {
 }
 
 /// Finds or builds Kubernetes binaries. Without a Go toolchain, `what` is left out of the report.
-async fn ensure_binaries(report: &mut Report, what: &str, wanted: &[Binary]) -> Result<Option<Binaries>> {
-    match BinaryCache::from_env()?.ensure(wanted).await {
+async fn ensure_binaries(
+    report: &mut Report,
+    what: &str,
+    cache: BinaryCache,
+    wanted: &[Binary],
+) -> Result<Option<Binaries>> {
+    match cache.ensure(wanted).await {
         Ok(binaries) => Ok(Some(binaries)),
         Err(error) => {
             report.leave_out(what, error.downcast::<Unsupported>()?.to_string());

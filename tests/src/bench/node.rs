@@ -45,7 +45,7 @@ impl NodeConfig {
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) process: Process,
-    api: u16,
+    pub(super) api: u16,
     admin: SocketAddr,
     /// Time from the start of the process until it accepts documents.
     pub(super) startup: Duration,

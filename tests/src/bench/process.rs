@@ -59,6 +59,11 @@ impl Process {
         resident_mib(&status)
     }
 
+    /// The part of it that no other process can share: without the pages of the program.
+    pub(super) fn own_mib(&self) -> Result<f64> {
+        mebibytes(&std::fs::read_to_string(format!("/proc/{}/status", self.child.id()))?, "RssAnon:")
+    }
+
     /// Processor time used so far, in steps of 10 ms. Unlike wall-clock time, it hardly depends on other load.
     pub(super) fn processor_time(&self) -> Result<Duration> {
         processor_time(&std::fs::read_to_string(format!("/proc/{}/stat", self.child.id()))?)
@@ -94,7 +99,12 @@ impl Drop for Process {
 
 /// Parses `VmRSS` in `/proc/<pid>/status`, in MiB.
 pub(super) fn resident_mib(status: &str) -> Result<f64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS in /proc")?;
+    mebibytes(status, "VmRSS:")
+}
+
+fn mebibytes(status: &str, name: &str) -> Result<f64> {
+    let line =
+        status.lines().find_map(|line| line.strip_prefix(name)).with_context(|| format!("no {name} in /proc"))?;
     let kib: f64 = line.trim().trim_end_matches(" kB").parse()?;
     Ok(kib / 1024.0)
 }

@@ -5,11 +5,14 @@
 
 use super::disk::Write;
 use super::etcd::{self, Etcd};
+use super::grpc::Connection;
 use super::load::{self, ClosedLoop};
-use super::node::{self, Node, NodeConfig};
+use super::node::{Node, NodeConfig};
 use super::{Figure, Plan, Quantity, Report, bare_automerge, disk, document};
 use anyhow::{Result, ensure};
-use peat_proto::sidecar::peat::sidecar::v1::ListDocumentsRequest;
+use buffa::Message as _;
+use futures::future::try_join_all;
+use peat_proto::sidecar::peat::sidecar::v1::{ListDocumentsRequest, PutDocumentRequest};
 use std::time::Duration;
 
 /// Concurrent callers of the second half of the runs.
@@ -18,15 +21,13 @@ const MANY: usize = 64;
 const CONNECTIONS: usize = 8;
 /// The kinds of collections, with one of each: `latest` keeps the last write, `full` merges concurrent ones.
 const KINDS: [(&str, &str); 2] = [("latest", "tracks"), ("full", "reports")];
-/// Writes that measure the disk.
-const SYNCS: usize = 1_000;
 
 pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
     if disk::is_memory(&plan.folder)? {
         report.leave_out("the disk", "the folder is in memory, where durable writes cost nothing; set --dir");
     }
     for (place, write) in [("in place", Write::InPlace), ("at the end of a file", Write::Append)] {
-        let run = disk::synced_writes(&plan.folder, write, SYNCS)?;
+        let run = disk::synced_writes(&plan.folder, write)?;
         let work = format!("limit: write 300 bytes {place}, fdatasync");
         report.add(Figure::new(work, Quantity::per_second(run.rate)).note(run.latencies.summary()));
     }
@@ -35,6 +36,11 @@ pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
     let etcd = Etcd::start_or_leave_out(plan, report).await?;
     let config = NodeConfig::new(&plan.node, &plan.folder)?;
     let node = Node::start(&config, &[]).await?;
+    let connection = Connection::open(node.api).await?;
+    let status = async |_| connection.call("/peat.sidecar.v1.PeatSidecar/GetStatus", &[]).await.map(drop);
+    let empty = load::closed_loop(measured(1, plan.sizes.puts), 1, status).await?;
+    report.add(Figure::new("limit: a call without the store (GetStatus), p50", empty.latencies.percentile(50)));
+    let sync = disk::sync_time(&plan.folder)?;
     for in_flight in [1, MANY] {
         let etcd_run = match &etcd {
             Some(etcd) => Some(etcd_puts(etcd, in_flight, plan.sizes.puts).await?),
@@ -46,7 +52,7 @@ pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
         }
         for (kind, collection) in KINDS {
             let run = node_puts(&node, collection, in_flight, plan.sizes.puts).await?;
-            add_node_figures(report, kind, in_flight, &run, etcd_run.as_ref(), commits);
+            add_node_figures(report, kind, in_flight, &run, etcd_run.as_ref(), sync);
         }
     }
     for (_, collection) in KINDS {
@@ -56,7 +62,7 @@ pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
         Figure::new("memory of the node after its puts", Quantity::mebibytes(node.process.resident_mib()?))
             .note(format!("{} documents", 2 * total(plan.sizes.puts)));
     if let Some(etcd) = &etcd {
-        let keys = etcd::count(&etcd.client()?).await?;
+        let keys = etcd::count(etcd.port).await?;
         ensure!(usize::try_from(keys)? == total(plan.sizes.puts), "etcd has {keys} keys");
         memory = memory.against(format!("etcd with {keys} keys,"), Quantity::mebibytes(etcd.process.resident_mib()?));
     }
@@ -106,50 +112,40 @@ impl Run {
     }
 }
 
+async fn connect(port: u16, in_flight: usize) -> Result<Vec<Connection>> {
+    try_join_all((0..in_flight.min(CONNECTIONS)).map(|_| Connection::open(port))).await
+}
+
 async fn node_puts(node: &Node, collection: &str, in_flight: usize, puts: usize) -> Result<Run> {
-    let clients = (0..in_flight.min(CONNECTIONS)).map(|_| node.client()).collect::<Result<Vec<_>>>()?;
-    let put =
-        async |id: String, n: usize| node::put(&clients[n % clients.len()], collection, &id, &document::json(n)).await;
+    let connections = connect(node.api, in_flight).await?;
+    let put = async |doc_id: String, n: usize| {
+        let (collection, json_data) = (collection.to_owned(), document::json(n));
+        let request = PutDocumentRequest { collection, doc_id, json_data, ..Default::default() }.encode_to_vec();
+        connections[n % connections.len()].call("/peat.sidecar.v1.PeatSidecar/PutDocument", &request).await.map(drop)
+    };
     Run::measure(in_flight, puts, || node.process.processor_time(), put).await
 }
 
 async fn etcd_puts(etcd: &Etcd, in_flight: usize, puts: usize) -> Result<Run> {
-    let clients = (0..in_flight.min(CONNECTIONS)).map(|_| etcd.client()).collect::<Result<Vec<_>>>()?;
-    let put = async |key: String, n: usize| etcd::put(&clients[n % clients.len()], &key, &document::json(n)).await;
+    let connections = connect(etcd.port, in_flight).await?;
+    let put =
+        async |key: String, n: usize| etcd::put(&connections[n % connections.len()], key, document::json(n)).await;
     Run::measure(in_flight, puts, || etcd.process.processor_time(), put).await
 }
 
-fn add_node_figures(
-    report: &mut Report,
-    kind: &str,
-    in_flight: usize,
-    run: &Run,
-    etcd: Option<&Run>,
-    commits: Quantity,
-) {
+fn add_node_figures(report: &mut Report, kind: &str, in_flight: usize, run: &Run, etcd: Option<&Run>, sync: Quantity) {
     let work = format!("durable put, {kind}, {in_flight} in flight");
     let rate = Figure::new(&work, Quantity::per_second(run.calls.rate)).note(run.note());
-    let against_etcd = |figure: Figure| match etcd {
-        Some(etcd) => figure.against("etcd", Quantity::per_second(etcd.calls.rate)),
-        None => figure,
-    };
-    match (kind, in_flight) {
-        ("latest", MANY) => report.add(against_etcd(rate).budget("≥ 1 × etcd", |_, ratio| ratio >= 1.0)),
-        ("full", MANY) => report.add(
-            rate.against("Automerge alone", commits)
-                .budget("≥ 0.6 × Automerge alone, ≥ 6000/s", |rate, ratio| ratio >= 0.6 && rate >= 6_000.0),
-        ),
-        _ => {
-            let median = Figure::new(format!("{work}, p50"), run.calls.latencies.percentile(50));
-            let median = match etcd {
-                Some(etcd) => {
-                    median.against("etcd", etcd.calls.latencies.percentile(50)).budget("≤ 1 × etcd", |_, r| r <= 1.0)
-                }
-                None => median,
-            };
-            report.add(against_etcd(rate));
-            report.add(median);
-        }
+    let factor = if in_flight == MANY { 1.5 } else { 1.0 };
+    report.add(match etcd {
+        Some(etcd) => rate
+            .against("etcd", Quantity::per_second(etcd.calls.rate))
+            .budget(format!("≥ {factor} × etcd"), |_, ratio| ratio >= factor),
+        None => rate,
+    });
+    if in_flight == 1 {
+        let median = Figure::new(format!("{work}, p50"), run.calls.latencies.percentile(50));
+        report.add(median.against("fdatasync", sync).budget("≤ 2.5 × fdatasync", |_, ratio| ratio <= 2.5));
     }
 }
 

@@ -31,5 +31,7 @@ pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
     }
     report.add(start.budget("≤ 50 ms", |ms, _| ms <= 50.0));
     report.add(memory.budget("≤ 25 MiB", |mib, _| mib <= 25.0));
+    let own = Figure::new("memory of a node, idle, without its program", Quantity::mebibytes(node.process.own_mib()?));
+    report.add(own.budget("≤ 4 MiB", |mib, _| mib <= 4.0));
     Ok(())
 }

@@ -11,7 +11,7 @@ use crate::envtest::wait_for_ready_mesh;
 use anyhow::{Result, ensure};
 use http::Method;
 use kube::api::{Api, PostParams};
-use peat_cluster::binaries::Binary;
+use peat_cluster::binaries::{Binary, BinaryCache};
 use peat_cluster::{Cluster, EnvtestOptions};
 use peat_crds::{PeatMesh, PeatMeshSpec};
 use serde_json::{Value, json};
@@ -28,7 +28,8 @@ const SETTLE: Duration = Duration::from_secs(3);
 const MESH: &str = "harbour";
 
 pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
-    if ensure_binaries(report, "webhook and operator", Binary::CONTROL_PLANE).await?.is_none() {
+    if ensure_binaries(report, "webhook and operator", BinaryCache::from_env()?, Binary::CONTROL_PLANE).await?.is_none()
+    {
         return Ok(());
     }
     let cluster = Cluster::envtest(EnvtestOptions::default()).await?;

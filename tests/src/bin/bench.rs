@@ -64,7 +64,8 @@ struct Args {
     json: Option<PathBuf>,
 }
 
-#[tokio::main]
+// One thread leaves the other cores to the servers, and adds no switch between threads to a latency.
+#[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let args = Args::parse();
     let (plan, groups) = (plan(&args)?, groups(&args.only));
