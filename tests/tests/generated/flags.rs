@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use clap::{Arg, Args as _, Command, CommandFactory as _};
+use clap::{Arg, Args as _, Command, CommandFactory as _, Subcommand as _};
 use peat_node::cli::{self, Cli, ClientArgs};
 use peat_operator::{check::CheckArgs, cleanup::CleanupArgs, config::Args};
 
@@ -15,7 +15,7 @@ fn reference_of_flags_is_current() {
     text += "A flag wins over its variable, and a variable over the file of `--config`.\n\n";
     text += &node_flags(&node);
     text += "## Commands of peat-node\n\n";
-    let api = ClientArgs::augment_args(Command::new("api"));
+    let api = ClientArgs::augment_args(Command::new("a node"));
     for command in node.get_subcommands() {
         text += &subcommand("peat-node", command, &api);
     }
@@ -34,10 +34,23 @@ fn reference_of_flags_is_current() {
     }
     text += "### Cluster and output\n\nAll commands of the plugin take these flags.\n\n";
     text += &flags(plugin.get_arguments(), environment);
+    text += "## peat-agent\n\nEach variable is also read with the prefix `PERSYS_`.\n\n";
+    let agent = peat_agent::config::Config::augment_args(Command::new("peat-agent"));
+    text += &by_heading(&agent, |arg| {
+        let flag = arg.get_long().filter(|flag| *flag != "print-config")?;
+        Some(format!("PEAT_AGENT_{}", flag.to_uppercase().replace('-', "_")))
+    });
+    text += "## Commands of peat-agent\n\n";
+    let api = peat_agent::cli::ApiArgs::augment_args(Command::new("an agent"));
+    for command in peat_agent::cli::Command::augment_subcommands(agent).get_subcommands() {
+        text += &subcommand("peat-agent", command, &api);
+    }
+    text += "### Reaching an agent\n\nAll commands that talk to a running agent take these flags.\n\n";
+    text += &flags(api.get_arguments(), environment);
     page("flags", "the command lines of the binaries", &text);
 }
 
-/// The flags that run a node, a table for each heading of its help.
+/// The flags that run a node.
 fn node_flags(node: &Command) -> String {
     // The node looks up its variables itself, so they are those that it asks for.
     let variables = RefCell::new(Vec::new());
@@ -52,10 +65,15 @@ fn node_flags(node: &Command) -> String {
         // That of a list may have a plural name.
         variables.iter().find(|variable| **variable == name || **variable == format!("{name}S")).cloned()
     };
-    let mut headings: Vec<&str> = node.get_arguments().filter_map(Arg::get_help_heading).collect();
+    by_heading(node, variable)
+}
+
+/// A table for each heading of the help.
+fn by_heading(command: &Command, variable: impl Fn(&Arg) -> Option<String> + Copy) -> String {
+    let mut headings: Vec<&str> = command.get_arguments().filter_map(Arg::get_help_heading).collect();
     headings.dedup();
     let tables = headings.iter().map(|heading| {
-        let args = node.get_arguments().filter(|arg| arg.get_help_heading() == Some(heading));
+        let args = command.get_arguments().filter(|arg| arg.get_help_heading() == Some(heading));
         format!("### {heading}\n\n{}", flags(args, variable))
     });
     tables.collect()
@@ -73,9 +91,11 @@ fn subcommand(parent: &str, command: &Command, api: &Command) -> String {
     });
     let usage = positionals.collect::<String>();
     let is_shared = |arg: &&Arg| api.get_arguments().any(|shared| shared.get_id() == arg.get_id());
-    let talks_to_node = command.get_arguments().any(|arg| arg.get_id() == "api");
-    let own = command.get_arguments().filter(|arg| !(talks_to_node && is_shared(arg)));
-    let shared = if talks_to_node { "Also takes the flags for [reaching a node](#reaching-a-node).\n\n" } else { "" };
+    let calls_api = command.get_arguments().any(|arg| arg.get_id() == "api");
+    let own = command.get_arguments().filter(|arg| !(calls_api && is_shared(arg)));
+    let (server, anchor) = (api.get_name(), api.get_name().replace(' ', "-"));
+    let shared =
+        if calls_api { &format!("Also takes the flags for [reaching {server}](#reaching-{anchor}).\n\n") } else { "" };
     format!("### {name}\n\n`{name}{usage}`: {}.\n\n{}{shared}", about(command), flags(own, environment))
 }
 

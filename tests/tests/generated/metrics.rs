@@ -15,7 +15,7 @@ use super::{code, page, table};
 
 #[test]
 fn reference_of_metrics_is_current() {
-    let [node, operator] = ["node", "operator"].map(|name| {
+    let [node, operator, agent] = ["node", "operator", "agent"].map(|name| {
         let source = Source::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name));
         source.metrics(&format!("peat_{name}_"))
     });
@@ -23,11 +23,12 @@ fn reference_of_metrics_is_current() {
     assert_listed(&node, &peat_node::metrics::Metrics::default().encode(&starting).unwrap());
     assert_listed(&operator, &peat_operator::metrics::Metrics::new().text().unwrap());
     let text = format!(
-        "# Metrics\n\nMetrics with labels appear with their first value.\n\n## peat-node\n\n{}## peat-operator\n\n{}",
+        "# Metrics\n\nMetrics with labels appear with their first value.\n\n## peat-node\n\n{}## peat-operator\n\n{}## peat-agent\n\n{}",
         rows(node),
-        rows(operator)
+        rows(operator),
+        rows(agent)
     );
-    page("metrics", "the source of both binaries", &text);
+    page("metrics", "the source of the binaries", &text);
 }
 
 /// Fails if a metric that a new process serves was not found in the source.
@@ -113,7 +114,7 @@ impl Source {
         let definition = Regex::new(&format!(r"struct {name} \{{([^}}]+)\}}")).unwrap();
         let fields =
             self.0.iter().find_map(|file| Some(definition.captures(file)?.get(1)?.as_str())).unwrap_or_default();
-        let field = Regex::new(r"(\w+): &'static str").unwrap();
+        let field = Regex::new(r"(\w+): (?:&'static str|String)").unwrap();
         field.captures_iter(fields).map(|field| field[1].to_owned()).collect()
     }
 }
