@@ -94,6 +94,8 @@ func TestModuleIsImportedFromAFolderOrGit(t *testing.T) {
 			t.Fatal(err)
 		}
 		run(t, folder, nil, "go", "mod", "init", "example")
+		// With the checksums of the dependencies, go needs no checksum database.
+		run(t, ".", nil, "cp", "go.sum", folder)
 		run(t, folder, nil, "go", "mod", "edit", "-replace", "peat.mesh/clients/go="+source)
 		return folder
 	}

@@ -2,6 +2,7 @@ package peat_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"iter"
@@ -88,9 +89,10 @@ func TestWatchReadsABrokenSnapshotAnew(t *testing.T) {
 	node := newNode(t)
 	proxy := newProxy(t, node, func([]byte) bool { return false })
 	direct := node.client(t)
-	// Together they are larger than what is sent ahead of the reader.
+	// Together they are larger than what is sent ahead of the reader, also when they are compressed.
 	const count = 12
-	large := map[string]string{"text": strings.Repeat("x", 1<<20)}
+	large := map[string][]byte{"data": make([]byte, 768<<10)}
+	_, _ = rand.Read(large["data"])
 	for i := range count {
 		if _, err := direct.Put(t.Context(), "ships", fmt.Sprint(10+i), large); err != nil {
 			t.Fatal(err)
