@@ -16,10 +16,17 @@ const DEFAULT_GRACE: i64 = 10;
 pub(super) async fn start(client: &Client, id: &str) -> Result<(), Failure> {
     let inspected = client.inspect(id).await?.unwrap_or_default();
     let spec = spec(&inspected).unwrap_or_default();
+    let has_anonymous_volumes = anonymous_volumes(&inspected).next().is_some();
     if inspected.host_config.and_then(|host| host.restart_policy) != Some(settings::restart_policy(spec.restart)) {
         client.set_restart_policy(id, spec.restart).await?;
     }
     let mut started = client.start(id).await;
+    // A Docker that was killed during a start can leave a task in containerd, and then never starts this container. The
+    // next attempt creates another one, which would not find anonymous volumes.
+    let is_stuck = |failure: &Failure| failure.message.contains(&format!("task {id}: already exists"));
+    if started.as_ref().is_err_and(is_stuck) && !has_anonymous_volumes {
+        client.remove(id, Volumes::Keep).await?;
+    }
     let ports = settings::host_ports(&spec);
     if let Err(failure) = &mut started
         && failure.cause == Cause::PortInUse
