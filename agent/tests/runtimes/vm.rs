@@ -46,6 +46,9 @@ const UNPACKED: Packages = Packages {
 const START: &str = r#"
 cd "$1"
 for folder in etc lib cache log; do mkdir -p $folder; done
+# Guests are emulated on every machine. With a KVM that QEMU's user cannot open, libvirt probes QEMU for each call.
+if [ -c /dev/kvm ]; then install -m 600 /dev/null no-kvm; mount --bind no-kvm /dev/kvm; fi
+echo 'cgroup_device_acl = ["/dev/null", "/dev/zero", "/dev/random", "/dev/urandom", "/dev/ptmx"]' > etc/qemu.conf
 mount --bind etc /etc/libvirt
 mount --bind lib /var/lib/libvirt
 mount --bind cache /var/cache/libvirt

@@ -66,8 +66,8 @@ async fn boots(virsh: &Virsh, domain_type: &str, dir: &Path) -> Result<bool, Fai
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").await.unwrap_or_default();
     let kernel = PathBuf::from(format!("/boot/vmlinuz-{}", release.trim()));
     if !fs::try_exists(&kernel).await.is_ok_and(|exists| exists) {
-        tracing::info!(kernel = %kernel.display(), "KVM is used untried: the host's kernel is not there to boot it");
-        return Ok(true);
+        tracing::info!(kernel = %kernel.display(), "KVM is tried without a guest: the host's kernel is not there");
+        return starts(virsh, domain_type).await;
     }
     // libvirt changes the owner of a domain's files.
     let copy = dir.join("probe-kernel");
@@ -91,6 +91,23 @@ async fn boots(virsh: &Virsh, domain_type: &str, dir: &Path) -> Result<bool, Fai
         Err(failure) if failure.cause == Cause::Unreachable => Err(failure),
         _ => {
             tracing::warn!("no kernel boots under KVM: virtual machines are emulated, which is slow");
+            Ok(false)
+        }
+    }
+}
+
+/// Whether QEMU starts for a domain of this type. libvirt also offers a KVM that QEMU's user may not open.
+async fn starts(virsh: &Virsh, domain_type: &str) -> Result<bool, Failure> {
+    let xml = format!(
+        "<domain type='{domain_type}'><name>peat-probe-{}</name><memory unit='MiB'>64</memory>\
+         <os><type>hvm</type></os></domain>",
+        Uuid::new_v4()
+    );
+    match run(&mut virsh.command(&["create /dev/stdin --paused --autodestroy"]), &xml, LONG_DEADLINE).await?.checked() {
+        Ok(_) => Ok(true),
+        Err(failure) if failure.cause == Cause::Unreachable => Err(failure),
+        Err(failure) => {
+            tracing::warn!(%failure, "QEMU does not start with KVM: virtual machines are emulated, which is slow");
             Ok(false)
         }
     }
