@@ -256,7 +256,12 @@ fn completions_and_man_pages_cover_subcommands() {
 fn allocator_has_the_options_of_the_code() {
     let output = peat_node(&["--version"]).env("_RJEM_MALLOC_CONF", "stats_print:true").output().unwrap();
     let options = String::from_utf8(output.stderr).unwrap();
-    for option in ["opt.narenas: 2\n", "opt.tcache_max: 4096\n"] {
+    let decay: &[&str] = if cfg!(all(target_os = "linux", target_env = "gnu")) {
+        &["opt.dirty_decay_ms: 1000 ", "opt.background_thread: true "]
+    } else {
+        &["opt.dirty_decay_ms: 0 "]
+    };
+    for option in ["opt.narenas: 2\n", "opt.tcache_max: 4096\n"].iter().chain(decay) {
         assert!(options.contains(option), "{options}");
     }
 }
