@@ -37,6 +37,7 @@ struct OrderLabel {
 /// The metrics that are counted as things happen. The others are read from the manager for each scrape.
 #[derive(Debug)]
 pub struct Metrics {
+    /// [`Steps`] in full, because the generated reference reads type and labels here.
     steps: Family<StepLabels, Histogram, fn() -> Histogram>,
     orders: Family<OrderLabel, Counter>,
     /// 0 without TLS.

@@ -99,6 +99,7 @@ fn deploy(attempts: &Attempts) -> Step {
 fn keep_running(record: &Record, instance: &Instance, now: Time) -> Step {
     let attempts = &record.attempts;
     let crash = crash(instance);
+    // The agent may have been killed after it started a job. If that was in an update, the update is completed first.
     let has_run = attempts.run_before_start.as_ref().zip(instance.run()).is_some_and(|(before, run)| before != run);
     let must_start = attempts.must_start && !(has_run && instance.drift.is_empty());
     let is_finished = crash.is_some() && !must_start && !restarts(&record.intent.spec, instance);

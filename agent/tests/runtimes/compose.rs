@@ -1,6 +1,7 @@
 //! Compose projects.
 
 use super::daemons::{BUSYBOX, Docker, leave_out};
+use super::process::SERVE;
 use bollard::models::{ContainerCreateBody, RestartPolicyNameEnum};
 use bollard::query_parameters::{ListContainersOptions, RemoveContainerOptions};
 use futures::StreamExt as _;
@@ -22,9 +23,6 @@ use tempfile::TempDir;
 
 /// Compose is slow on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The command of a service that ends with success when it is stopped.
-const SERVE: &str = "trap 'exit 0' TERM; sleep 100000 & wait";
 
 /// The runtime under test, with a folder of its own.
 struct Agent {

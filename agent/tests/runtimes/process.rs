@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
 
-/// A script that runs until SIGTERM.
+/// A script that runs until SIGTERM, and then ends with success.
 pub const SERVE: &str = "trap 'exit 0' TERM; sleep 100000 & wait";
 
 /// Short, because benchmarks wait with it too.
