@@ -1,62 +1,45 @@
 //! Compiles the protos without protoc: protox writes a descriptor set, the generators read it.
 
 use std::error::Error;
-use std::path::PathBuf;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed=peat");
-    println!("cargo::rerun-if-changed=grpc");
-    let out = PathBuf::from(std::env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?);
-    sidecar(&out)?;
-    membership()?;
+    for folder in ["grpc", "peat", "persys"] {
+        println!("cargo::rerun-if-changed={folder}");
+    }
+    #[cfg(feature = "sidecar")]
+    connect(
+        "sidecar",
+        &["peat/sidecar/v1/sidecar.proto", "peat/node/v1/node.proto", "grpc/health/v1/health.proto"],
+        // Upstream's former JSON names of two fields; their numbers are the same.
+        &[
+            (".peat.sidecar.v1.Cell.node_count", r#"#[serde(alias = "platformCount", alias = "platform_count")]"#),
+            (".peat.sidecar.v1.Track.source_node", r#"#[serde(alias = "sourcePlatform", alias = "source_platform")]"#),
+        ],
+    )?;
+    #[cfg(feature = "agent")]
+    connect("agent", &["persys/agent/v1/agent.proto", "peat/agent/v1/agent.proto"], &[])?;
+    #[cfg(feature = "membership")]
+    tonic_prost_build::configure()
+        .build_transport(false)
+        .compile_fds(protox::compile(["peat/membership/v1/membership.proto"], ["."])?)?;
     Ok(())
 }
 
-#[cfg(feature = "sidecar")]
-fn sidecar(out: &std::path::Path) -> Result<(), Box<dyn Error>> {
-    use prost::Message;
-    let files = ["peat/sidecar/v1/sidecar.proto", "peat/node/v1/node.proto", "grpc/health/v1/health.proto"];
+/// Generates the code of `files` into the folder `module`, with further attributes on some fields.
+#[cfg(feature = "connect")]
+fn connect(module: &str, files: &[&str], attributes: &[(&str, &str)]) -> Result<(), Box<dyn Error>> {
+    use prost::Message as _;
+    let out = std::path::PathBuf::from(std::env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?).join(module);
+    std::fs::create_dir_all(&out)?;
     let mut compiler = protox::Compiler::new(["."])?;
     compiler.include_source_info(true).include_imports(true).open_files(files)?;
-    let set = out.join("sidecar.bin");
+    let set = out.join("descriptors.bin");
     std::fs::write(&set, compiler.file_descriptor_set().encode_to_vec())?;
-    // The generator names this file as one to watch. Written just now, it would be newer than this run, and everything
-    // that depends on the protos would be compiled again each time; whoever changes a proto is seen by the folder.
+    // The generator watches this file. If it were newer than this run, every build would compile the protos again.
     std::fs::File::options().write(true).open(&set)?.set_modified(std::time::UNIX_EPOCH)?;
-    // The first era's JSON names of two fields; on the wire both eras are equal.
     let mut code = connectrpc_build::CodeGenConfig::default();
     code.generate_json = true;
-    code.field_attributes = vec![
-        (".peat.sidecar.v1.Cell.node_count".to_owned(), alias("platformCount", "platform_count")),
-        (".peat.sidecar.v1.Track.source_node".to_owned(), alias("sourcePlatform", "source_platform")),
-    ];
-    connectrpc_build::Config::new()
-        .buffa_config(code)
-        .descriptor_set(&set)
-        .files(&files)
-        .include_file("_connectrpc.rs")
-        .compile()?;
-    Ok(())
-}
-
-#[cfg(feature = "sidecar")]
-fn alias(camel: &str, snake: &str) -> String {
-    format!("#[serde(alias = \"{camel}\", alias = \"{snake}\")]")
-}
-
-#[cfg(not(feature = "sidecar"))]
-fn sidecar(_out: &std::path::Path) -> Result<(), Box<dyn Error>> {
-    Ok(())
-}
-
-#[cfg(feature = "membership")]
-fn membership() -> Result<(), Box<dyn Error>> {
-    let set = protox::compile(["peat/membership/v1/membership.proto"], ["."])?;
-    tonic_prost_build::configure().build_transport(false).compile_fds(set)?;
-    Ok(())
-}
-
-#[cfg(not(feature = "membership"))]
-fn membership() -> Result<(), Box<dyn Error>> {
-    Ok(())
+    code.field_attributes = attributes.iter().map(|&(field, text)| (field.to_owned(), text.to_owned())).collect();
+    let config = connectrpc_build::Config::new().buffa_config(code).descriptor_set(&set).files(files);
+    Ok(config.out_dir(out).include_file("_connectrpc.rs").compile()?)
 }

@@ -26,7 +26,7 @@ use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::record::{Desired, Intent, Record};
 use peat_agent_core::spec::{Kind, Spec};
-use peat_agent_proto::persys::agent::v1 as proto;
+use peat_proto::agent::persys::agent::v1 as proto;
 use runtimes::Supervised;
 use shared::Shared;
 use status::has_failed;

@@ -5,7 +5,7 @@ mod steps;
 use crate::manager::Manager;
 use crate::runtime::Runtime;
 use peat_agent_core::spec::Kind;
-use peat_agent_proto::persys::agent::v1::WorkloadStatus;
+use peat_proto::agent::persys::agent::v1::WorkloadStatus;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;

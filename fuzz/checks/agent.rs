@@ -2,9 +2,9 @@
 //!
 //! Input: a response body, which is decoded as that of each of the three endpoints.
 
-use peat_agent_sync::StatusCollection;
-use peat_agent_sync::documents::DocumentMapper;
 use peat_node_core::docs::Document;
+use peat_uds::StatusCollection;
+use peat_uds::documents::DocumentMapper;
 
 /// Maximum size of a document in bytes.
 const LIMIT: usize = 2048;

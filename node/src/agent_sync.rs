@@ -3,10 +3,10 @@
 use crate::changes::blocking;
 use crate::handle::{HandleError, ListedDocument, NodeHandle};
 use futures::stream::StreamExt as _;
-use peat_agent_sync::{DocumentError, Documents, StoredDocument};
 use peat_node_core::event::{Condition, Edit, RequestError};
 use peat_node_core::ids::{Collection, Key};
 use peat_store::StoreError;
+use peat_uds::{DocumentError, Documents, StoredDocument};
 
 impl Documents for NodeHandle {
     async fn get(&self, key: &Key) -> Result<Option<StoredDocument>, DocumentError> {

@@ -15,7 +15,7 @@ use crate::handle::NodeHandle;
 use crate::membership::MembershipMetrics;
 use crate::telemetry::SpanMetrics;
 use crate::transport::TransportMetrics;
-use peat_agent_sync::AgentSyncMetrics;
+use peat_uds::AgentSyncMetrics;
 use process::ProcessMetrics;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::info::Info;

@@ -19,9 +19,9 @@ use crate::metrics::Metrics;
 use crate::shutdown::{Shutdown, calls_timeout, drain_timeout};
 use crate::telemetry::traces;
 use mesh::Mesh;
-use peat_agent_sync::Node as SyncedNode;
 use peat_files::FileError;
 use peat_store::{DiskStore, Store, StoreError};
+use peat_uds::Node as SyncedNode;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -48,7 +48,7 @@ pub fn check_files(config: &Config) -> Result<(), FileError> {
     if let Some(path) = &config.mesh.command_issuers_file {
         command_policy::open(path)?;
     }
-    config.agent_sync.as_ref().map_or(Ok(()), peat_agent_sync::check_files)
+    config.agent_sync.as_ref().map_or(Ok(()), peat_uds::check_files)
 }
 
 /// Runs a node until a request to stop, then shuts it down in order.
@@ -133,7 +133,7 @@ impl Node {
         if let Some(agent) = &config.agent_sync {
             let node =
                 SyncedNode { documents: handle.clone(), id: &node_id, document_limit: config.api.document_limit };
-            peat_agent_sync::start(agent, node, &metrics.agent_sync, &stop_agent_sync)?;
+            peat_uds::start(agent, node, &metrics.agent_sync, &stop_agent_sync)?;
         }
         let (agent_sync_guard, grace) = (stop_agent_sync.drop_guard(), config.grace_period);
         let abort = CancellationToken::new();

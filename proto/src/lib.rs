@@ -1,7 +1,7 @@
 //! Generated code of the Peat protocol buffers, one module per package.
 //!
-//! Feature `sidecar` has the application API by connectrpc and buffa, feature `membership` has `peat.membership.v1` by
-//! tonic and prost.
+//! Each module has a feature of its name. `sidecar` and `agent` are by connectrpc and buffa, `membership` by tonic and
+//! prost.
 #![allow(
     missing_docs,
     unreachable_pub,
@@ -15,10 +15,19 @@
 /// `peat.sidecar.v1`, `peat.node.v1` and `grpc.health.v1`: applications to their node, over gRPC, gRPC-Web and Connect.
 #[cfg(feature = "sidecar")]
 pub mod sidecar {
-    connectrpc::include_generated!();
+    include!(concat!(env!("OUT_DIR"), "/sidecar/_connectrpc.rs"));
 
     /// The encoded `FileDescriptorSet`, for gRPC reflection.
-    pub const DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/sidecar.bin"));
+    pub const DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/sidecar/descriptors.bin"));
+}
+
+/// `persys.agent.v1` and `peat.agent.v1`: the API of the workload agent.
+#[cfg(feature = "agent")]
+pub mod agent {
+    include!(concat!(env!("OUT_DIR"), "/agent/_connectrpc.rs"));
+
+    /// The encoded `FileDescriptorSet`, for gRPC reflection.
+    pub const DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/agent/descriptors.bin"));
 }
 
 /// `peat.membership.v1`: nodes to the operator, over gRPC.

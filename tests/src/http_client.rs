@@ -16,7 +16,7 @@ use tokio_rustls::TlsConnector;
 type Sender = SendRequest<Full<Bytes>>;
 
 /// Sends a GET request without TLS and returns status code and body.
-pub(crate) async fn get(address: SocketAddr, path: &str) -> Result<(u16, String)> {
+pub async fn get(address: SocketAddr, path: &str) -> Result<(u16, String)> {
     let (mut sender, connection) = handshake(TokioIo::new(TcpStream::connect(address).await?)).await?;
     tokio::spawn(connection);
     let answer = exchange(&mut sender, http::Method::GET, address, path, Bytes::new()).await?;
@@ -25,7 +25,8 @@ pub(crate) async fn get(address: SocketAddr, path: &str) -> Result<(u16, String)
 
 /// A pool of keep-alive connections to one server. It grows to the highest number of concurrent requests.
 #[derive(Clone)]
-pub(crate) struct Pool {
+#[expect(missing_debug_implementations, reason = "a TLS connector has none")]
+pub struct Pool {
     address: SocketAddr,
     tls: TlsConnector,
     idle: Arc<Mutex<Vec<Sender>>>,
@@ -34,7 +35,7 @@ pub(crate) struct Pool {
 
 impl Pool {
     /// A pool that trusts the certificates in `ca` (PEM).
-    pub(crate) fn new(address: SocketAddr, ca: &[u8]) -> Result<Self> {
+    pub fn new(address: SocketAddr, ca: &[u8]) -> Result<Self> {
         let mut roots = rustls::RootCertStore::empty();
         for certificate in CertificateDer::pem_slice_iter(ca) {
             roots.add(certificate.context("read the CA")?)?;
@@ -47,12 +48,12 @@ impl Pool {
     }
 
     /// The number of connections opened so far.
-    pub(crate) fn opened(&self) -> usize {
+    pub fn opened(&self) -> usize {
         self.opened.load(Ordering::Relaxed)
     }
 
     /// Sends a request on an idle connection, or on a new one if there is none.
-    pub(crate) async fn call(&self, method: http::Method, path: &str, body: Vec<u8>) -> Result<(u16, Bytes)> {
+    pub async fn call(&self, method: http::Method, path: &str, body: Vec<u8>) -> Result<(u16, Bytes)> {
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let mut sender = match idle.filter(|sender| !sender.is_closed()) {
             Some(sender) => sender,

@@ -1,9 +1,8 @@
 //! Shared code of the suites in `tests/` and of the benchmarks.
 
-pub mod bench;
 pub mod e2e;
 pub mod envtest;
-mod http_client;
+pub mod http_client;
 pub mod metrics;
 
 /// The folder of the operator's chart.

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use tokio::process::Command;
 
 /// The benchmark's own crate is compiled without optimisation for tests. Here it must not slow down the measurements.
-const OPTIMISED: &str = "profile.dev.package.peat-tests.opt-level=2";
+const OPTIMISED: &str = "profile.dev.package.peat-bench.opt-level=2";
 
 /// What to measure.
 #[derive(Debug, clap::Args)]

@@ -20,7 +20,7 @@ const CARGO_DENY: Packages = Packages {
 const NOT_FINAL: &[&str] = &["hexane", "bollard-stubs"];
 
 /// Workspaces with a lock file of their own. No test builds them, so only this check finds an outdated lock file.
-const OTHER_WORKSPACES: [&str; 2] = ["fuzz", "tests/src/bench/peers/iroh_docs"];
+const OTHER_WORKSPACES: [&str; 2] = ["fuzz", "bench/src/peers/iroh_docs"];
 
 /// Runs every check.
 pub(crate) async fn run() -> Result<()> {

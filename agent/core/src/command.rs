@@ -8,7 +8,7 @@ mod tests;
 use crate::id::{IdError, WorkloadId};
 use crate::record::{Desired, Time};
 use crate::spec::{Kind, Spec, SpecError};
-use peat_agent_proto::persys::agent::v1::{self as proto, ActualState, DesiredState, WorkloadType};
+use peat_proto::agent::persys::agent::v1::{self as proto, ActualState, DesiredState, WorkloadType};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};

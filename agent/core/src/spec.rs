@@ -9,7 +9,7 @@ mod parse;
 pub use parse::SpecError;
 
 use crate::id::WorkloadId;
-use peat_agent_proto::persys::agent::v1::WorkloadType;
+use peat_proto::agent::persys::agent::v1::WorkloadType;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;

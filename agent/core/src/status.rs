@@ -10,7 +10,7 @@ use crate::record::{Attempts, Desired, Record, Time};
 use crate::spec::Kind;
 use buffa::Enumeration as _;
 use buffa_types::google::protobuf::Timestamp;
-use peat_agent_proto::persys::agent::v1::{self as proto, ActualState, DesiredState, WorkloadType};
+use peat_proto::agent::persys::agent::v1::{self as proto, ActualState, DesiredState, WorkloadType};
 
 /// What the runtime last reported about a workload.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -118,7 +118,7 @@ impl Interceptor for Access {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use peat_agent_proto::{peat, persys};
+    use peat_proto::agent::{peat, persys};
 
     #[test]
     fn only_methods_that_change_nothing_are_open_to_readers() {

@@ -2,8 +2,8 @@
 
 use connectrpc::{ConnectError, RequestContext, Response, ServiceRequest, ServiceResult, ServiceStream};
 use futures::stream::{self, StreamExt as _};
-use peat_agent_proto::peat::agent::v1::AGENT_SERVICE_NAME;
-use peat_agent_proto::persys::agent::v1::AGENT_SERVICE_SERVICE_NAME;
+use peat_proto::agent::peat::agent::v1::AGENT_SERVICE_NAME;
+use peat_proto::agent::persys::agent::v1::AGENT_SERVICE_SERVICE_NAME;
 use peat_proto::sidecar::grpc::health::v1::health_check_response::ServingStatus;
 use peat_proto::sidecar::grpc::health::v1::{Health, HealthCheckRequest, HealthCheckResponse};
 use std::future::ready;

@@ -13,8 +13,8 @@ use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::{IdError, WorkloadId};
 use peat_agent_core::record::Desired;
 use peat_agent_core::spec::{Kind, Spec, SpecError};
-use peat_agent_proto::peat::agent::v1::{Agent, DrainRequest, DrainResponse, LogsRequest, LogsResponse};
-use peat_agent_proto::persys::agent::v1::{
+use peat_proto::agent::peat::agent::v1::{Agent, DrainRequest, DrainResponse, LogsRequest, LogsResponse};
+use peat_proto::agent::persys::agent::v1::{
     ActualState, AgentService, ApplyWorkloadRequest, ApplyWorkloadResponse, DeleteWorkloadRequest,
     DeleteWorkloadResponse, DesiredState, GetWorkloadStatusRequest, GetWorkloadStatusResponse, HealthCheckRequest,
     HealthCheckResponse, ListActionsRequest, ListActionsResponse, ListWorkloadsRequest, ListWorkloadsResponse,

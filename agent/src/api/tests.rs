@@ -10,7 +10,7 @@ use crate::store::Store;
 use clap::Parser;
 use client::{Authority, Client};
 use connectrpc::ErrorCode;
-use peat_agent_proto::persys::agent::v1::HealthCheckRequest;
+use peat_proto::agent::persys::agent::v1::HealthCheckRequest;
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;

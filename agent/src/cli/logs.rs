@@ -3,7 +3,7 @@
 use super::client::Agent;
 use super::{CommandError, Format, LogsArgs, output};
 use connectrpc::ErrorCode;
-use peat_agent_proto::peat::agent::v1::{LogsRequest, LogsResponse};
+use peat_proto::agent::peat::agent::v1::{LogsRequest, LogsResponse};
 use std::io::{self, Write};
 
 pub(super) async fn print(args: LogsArgs) -> Result<(), CommandError> {

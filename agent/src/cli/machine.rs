@@ -3,8 +3,8 @@
 use super::client::Agent;
 use super::output::{age, fields, one_line, print, span, table};
 use super::{ApiArgs, CommandError, WaitArgs};
-use peat_agent_proto::peat::agent::v1::{DrainRequest, DrainResponse};
-use peat_agent_proto::persys::agent::v1::{AgentAction, HealthCheckRequest, ListActionsRequest};
+use peat_proto::agent::peat::agent::v1::{DrainRequest, DrainResponse};
+use peat_proto::agent::persys::agent::v1::{AgentAction, HealthCheckRequest, ListActionsRequest};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

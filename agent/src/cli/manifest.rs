@@ -7,9 +7,9 @@ use buffa_descriptor::DescriptorPool;
 use fields::Message;
 use peat_agent_core::id::{IdError, WorkloadId};
 use peat_agent_core::spec::{Kind, Spec, SpecError};
-use peat_agent_proto::DESCRIPTOR_SET;
-use peat_agent_proto::persys::agent::v1::{ApplyWorkloadRequest, WorkloadType};
 use peat_files::text;
+use peat_proto::agent::DESCRIPTOR_SET;
+use peat_proto::agent::persys::agent::v1::{ApplyWorkloadRequest, WorkloadType};
 use serde::de::DeserializeSeed as _;
 use serde_json::{Map, Value};
 use std::fs::{self, File};
@@ -183,8 +183,8 @@ fn complete(mut fields: Map<String, Value>) -> Result<ApplyWorkloadRequest, Work
 mod tests {
     use super::*;
     use peat_agent_core::spec::REVISION_DIGITS;
-    use peat_agent_proto::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
-    use peat_agent_proto::persys::agent::v1::{ContainerSpec, DesiredState, PortMapping, VolumeMount};
+    use peat_proto::agent::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
+    use peat_proto::agent::persys::agent::v1::{ContainerSpec, DesiredState, PortMapping, VolumeMount};
     use std::error::Error as _;
 
     fn read_text(text: &str) -> Result<Vec<ApplyWorkloadRequest>, String> {

@@ -95,7 +95,7 @@ pub(super) fn size(bytes: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use peat_agent_proto::persys::agent::v1::{ActualState, WorkloadType};
+    use peat_proto::agent::persys::agent::v1::{ActualState, WorkloadType};
 
     #[test]
     fn columns_are_aligned_without_trailing_spaces() {

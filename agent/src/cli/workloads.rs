@@ -4,7 +4,7 @@ use super::client::Agent;
 use super::output::{age, enum_name, fields, one_line, print, size, table};
 use super::{ApiArgs, CommandError, SwitchArgs, WaitArgs};
 use connectrpc::ErrorCode;
-use peat_agent_proto::persys::agent::v1::{
+use peat_proto::agent::persys::agent::v1::{
     ActualState, ApplyWorkloadRequest, DeleteWorkloadRequest, DesiredState, GetWorkloadStatusRequest,
     ListWorkloadsRequest, WorkloadStatus,
 };

@@ -4,7 +4,7 @@ use super::lock;
 use crate::store::{MAX_ACTIONS, Store};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::record::{Desired, Time};
-use peat_agent_proto::persys::agent::v1::AgentAction;
+use peat_proto::agent::persys::agent::v1::AgentAction;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 

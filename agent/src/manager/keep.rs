@@ -15,7 +15,7 @@ use peat_agent_core::instance::Observed;
 use peat_agent_core::plan::{Step, plan, run_to_store};
 use peat_agent_core::record::{Desired, Record, Time};
 use peat_agent_core::spec::Kind;
-use peat_agent_proto::persys::agent::v1::ActualState;
+use peat_proto::agent::persys::agent::v1::ActualState;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

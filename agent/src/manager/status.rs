@@ -7,7 +7,7 @@ use peat_agent_core::instance::Observed;
 use peat_agent_core::record::Desired;
 use peat_agent_core::spec::Kind;
 use peat_agent_core::status::status;
-use peat_agent_proto::persys::agent::v1::{ActualState, WorkloadStatus, WorkloadUsageSnapshot};
+use peat_proto::agent::persys::agent::v1::{ActualState, WorkloadStatus, WorkloadUsageSnapshot};
 use std::sync::atomic::Ordering;
 
 /// Whether a workload is as the latest order wants it.

@@ -12,9 +12,9 @@ use peat_agent_core::command::{
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::record::{Desired, Time};
 use peat_agent_core::spec::Spec;
-use peat_agent_proto::persys::agent::v1::{ActualState, DesiredState, WorkloadStatus};
 use peat_client::CallError;
 use peat_issuers::Issuers;
+use peat_proto::agent::persys::agent::v1::{ActualState, DesiredState, WorkloadStatus};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};

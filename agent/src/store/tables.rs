@@ -4,7 +4,7 @@ use super::{CommandRecord, CommandState};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::record::{Desired, Record, Time};
 use peat_agent_core::spec::Kind;
-use peat_agent_proto::persys::agent::v1::AgentAction;
+use peat_proto::agent::persys::agent::v1::AgentAction;
 use redb::{Database, Error, ReadableDatabase as _, ReadableTable as _, ReadableTableMetadata as _};
 use redb::{Table, TableDefinition, WriteTransaction};
 use serde::Serialize;

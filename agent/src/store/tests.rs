@@ -3,7 +3,7 @@ use crate::store::tables::FORMAT;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::record::{Desired, Intent, Record};
 use peat_agent_core::spec::{Container, Kind, Spec};
-use peat_agent_proto::persys::agent::v1::AgentAction;
+use peat_proto::agent::persys::agent::v1::AgentAction;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use std::fs;

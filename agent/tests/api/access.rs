@@ -3,8 +3,8 @@
 use super::client::{Authority, Client};
 use super::{Agent, TIMEOUT};
 use connectrpc::ErrorCode;
-use peat_agent_proto::peat::agent::v1::{DrainRequest, LogsRequest};
-use peat_agent_proto::persys::agent::v1::{
+use peat_proto::agent::peat::agent::v1::{DrainRequest, LogsRequest};
+use peat_proto::agent::persys::agent::v1::{
     ApplyWorkloadRequest, DeleteWorkloadRequest, GetWorkloadStatusRequest, HealthCheckRequest, ListActionsRequest,
     ListWorkloadsRequest,
 };

@@ -3,8 +3,8 @@
 use connectrpc::Protocol;
 use connectrpc::client::{ClientConfig, Http2Connection, SharedHttp2Connection};
 use hyper_util::rt::TokioIo;
-use peat_agent_proto::peat::agent::v1::AgentClient;
-use peat_agent_proto::persys::agent::v1::AgentServiceClient;
+use peat_proto::agent::peat::agent::v1::AgentClient;
+use peat_proto::agent::persys::agent::v1::AgentServiceClient;
 use rcgen::string::Ia5String;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use rustls::RootCertStore;

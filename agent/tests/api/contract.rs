@@ -4,8 +4,8 @@ use super::client::Client;
 use super::{Agent, TIMEOUT};
 use connectrpc::ErrorCode;
 use connectrpc::client::CallOptions;
-use peat_agent_proto::peat::agent::v1::LogsRequest;
-use peat_agent_proto::persys::agent::v1::{
+use peat_proto::agent::peat::agent::v1::LogsRequest;
+use peat_proto::agent::persys::agent::v1::{
     ActualState, ApplyWorkloadRequest, ApplyWorkloadResponse, ContainerSpec, DeleteWorkloadRequest, DesiredState,
     GetWorkloadStatusRequest, HealthCheckRequest, ListActionsRequest, ListWorkloadsRequest, WorkloadSpec,
     WorkloadStatus, WorkloadType,

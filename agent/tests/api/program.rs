@@ -4,7 +4,7 @@ use super::TIMEOUT;
 use super::client::Client;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use peat_agent_proto::persys::agent::v1::HealthCheckRequest;
+use peat_proto::agent::persys::agent::v1::HealthCheckRequest;
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;

@@ -14,7 +14,7 @@ use peat_agent::store::Store;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::record::Desired;
 use peat_agent_core::spec::{Container, Kind, Limits, Spec, Vm};
-use peat_agent_proto::persys::agent::v1::{ActualState, WorkloadStatus};
+use peat_proto::agent::persys::agent::v1::{ActualState, WorkloadStatus};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,7 +11,7 @@ mod older_sidecar;
 use machine::{AGENT, Machine};
 use node::{Node, pair};
 use peat_agent::mesh::issue::{Issuer, command};
-use peat_agent_proto::persys::agent::v1::ApplyWorkloadRequest;
+use peat_proto::agent::persys::agent::v1::ApplyWorkloadRequest;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use std::fmt::Display;

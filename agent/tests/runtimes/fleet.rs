@@ -4,7 +4,7 @@ use crate::docker::registry::{Fault, Registry};
 use crate::node::{Node, pair};
 use crate::process::{Machine, SERVE};
 use peat_agent::mesh::issue::command;
-use peat_agent_proto::persys::agent::v1::ActualState;
+use peat_proto::agent::persys::agent::v1::ActualState;
 use serde_json::{Value, json};
 
 /// Writes an order for revision `r1` of a workload at a node. The command has the id of the workload.

@@ -6,7 +6,7 @@ use crate::fleet::order;
 use crate::node::{Node, pair};
 use crate::process::{Machine, SERVE};
 use futures::stream::{self, StreamExt as _};
-use peat_agent_proto::persys::agent::v1::ActualState;
+use peat_proto::agent::persys::agent::v1::ActualState;
 use serde_json::{Value, json};
 use std::fs;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! An agent on real Docker that is killed at any point.
 
 use crate::process::{Machine, SERVE};
-use peat_agent_proto::persys::agent::v1::{ActualState, DesiredState};
+use peat_proto::agent::persys::agent::v1::{ActualState, DesiredState};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};

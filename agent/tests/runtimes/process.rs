@@ -4,7 +4,7 @@ use crate::client::Client;
 use crate::daemons::{BUSYBOX, Docker};
 use crate::{TIMEOUT, wait_for};
 use connectrpc::ErrorCode;
-use peat_agent_proto::persys::agent::v1::{
+use peat_proto::agent::persys::agent::v1::{
     ActualState, DeleteWorkloadRequest, GetWorkloadStatusRequest, HealthCheckRequest, WorkloadStatus,
 };
 use serde_json::{Value, json};

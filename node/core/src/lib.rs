@@ -10,10 +10,10 @@ mod batch;
 #[cfg(test)]
 mod corpus;
 pub mod docs;
+mod engine;
 pub mod event;
 pub mod ids;
-pub mod membership;
-mod node;
+pub mod peers;
 pub mod policy;
 mod replica;
 pub mod rows;
@@ -22,8 +22,8 @@ pub mod sim;
 pub mod sync;
 pub mod timestamp;
 
+pub use engine::{Config, MeshEngine, PeerState, PeerView, Replication, Stats};
 pub use event::{Input, NetworkAction, Outputs};
-pub use node::{Config, MeshEngine, PeerState, PeerView, Replication, Stats};
 pub use replica::RowSummary;
 pub use rows::{ReadError, Rows};
 pub use timestamp::Now;

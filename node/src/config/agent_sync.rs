@@ -4,8 +4,8 @@ use super::ConfigError;
 use super::address::check_host_port;
 use super::value::{given, invalid, seconds, tls_files};
 use crate::cli::AgentFlags;
-use peat_agent_sync::{AgentAddress, AgentSyncConfig, StatusCollection};
 use peat_files::pem::TlsFiles;
+use peat_uds::{AgentAddress, AgentSyncConfig, StatusCollection};
 use rustls_pki_types::ServerName;
 
 /// Returns none without `--agent-addr`. `node_id`: the name of the node, if it is known already.

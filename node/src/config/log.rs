@@ -29,7 +29,7 @@ impl LogConfig {
 }
 
 /// Crates that were modules of `peat_node`. A filter for `peat_node` covers them too.
-const FORMER_MODULES: [&str; 3] = ["peat_agent_sync", "peat_files", "peat_store"];
+const FORMER_MODULES: [&str; 3] = ["peat_uds", "peat_files", "peat_store"];
 
 /// Parses a level or a filter.
 ///
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn filter_for_the_node_covers_its_former_modules() {
         let filter = filter("info,peat_node=debug,peat_store=warn");
-        for directive in ["peat_node=debug", "peat_agent_sync=debug", "peat_files=debug", "peat_store=warn"] {
+        for directive in ["peat_node=debug", "peat_uds=debug", "peat_files=debug", "peat_store=warn"] {
             assert!(filter.split(',').any(|found| found == directive), "{filter}");
         }
     }

@@ -15,7 +15,7 @@ use peat_node_core::docs::Document;
 use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_core::event::{Address, Condition, Edit, PeerAddresses, Source, WriteOptions, candidate_changes};
 use peat_node_core::ids::{ADDRESS_COLLECTION, Collection, Key, PeerId};
-use peat_node_core::membership::gossip::choose_peers;
+use peat_node_core::peers::gossip::choose_peers;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;

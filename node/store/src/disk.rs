@@ -7,8 +7,8 @@
 mod backup_readers;
 
 use crate::damage::{DamagedParts, DamagedRecords, MarkedForRepair, needs_rebuild};
+use crate::db::{FjallStore, Incarnations, OpenError, Written, history, is_damage};
 use crate::encryption::at_rest::StoreKeys;
-use crate::engine::{FjallStore, Incarnations, OpenError, Written, history, is_damage};
 use crate::error::Source;
 use crate::fail_point::{FailPoint, reach};
 use crate::fjall_files::journal;

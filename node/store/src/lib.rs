@@ -9,10 +9,10 @@
 pub mod backup;
 mod codec;
 mod damage;
+mod db;
 mod disk;
 pub mod disk_space;
 pub mod encryption;
-mod engine;
 mod error;
 mod fail_point;
 mod fjall_files;

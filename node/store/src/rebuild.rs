@@ -7,8 +7,8 @@ mod readable_copy;
 
 pub(crate) use readable_copy::{JOURNALS, ReadableCopy};
 
+use crate::db::{BatchSize, FjallStore};
 use crate::encryption::at_rest::StoreKeys;
-use crate::engine::{BatchSize, FjallStore};
 use crate::fail_point::{FailPoint, reach};
 use crate::{StoreError, StoreId, fjall_files, sync};
 use fjall::PersistMode;

@@ -3,9 +3,9 @@
 //! There are two kinds of places: quarantined stores, which are read as far as possible, and the keyspace of
 //! quarantined rows and histories in the current store.
 
+use crate::db::{FjallStore, ROWS};
 use crate::encryption::at_rest::StoreKeys;
 use crate::encryption::documents::DocumentCipher;
-use crate::engine::{FjallStore, ROWS};
 use crate::rebuild::{JOURNALS, QUARANTINED, ReadableCopy};
 use crate::{FOLDER, StoreError, codec, fjall_files};
 use peat_node_core::docs::row::RowView;

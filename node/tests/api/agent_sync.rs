@@ -15,9 +15,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// Agent responses in proto3 JSON: 64-bit integers and enums are strings.
-const STRINGS: &str = include_str!("../../agent-sync/src/documents/strings.json");
+const STRINGS: &str = include_str!("../../uds/src/documents/strings.json");
 /// The same responses with numbers.
-const NUMBERS: &str = include_str!("../../agent-sync/src/documents/numbers.json");
+const NUMBERS: &str = include_str!("../../uds/src/documents/numbers.json");
 
 /// The responses of a healthy agent.
 fn healthy(fixture: &str) -> [(&'static str, Answer); 3] {

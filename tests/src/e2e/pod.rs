@@ -42,7 +42,7 @@ impl Member {
     }
 
     /// Runs a script in the container "shell". `$SIDECAR` is the PID of the sidecar's process.
-    pub(crate) async fn run_script(&self, script: &str) -> Result<String> {
+    pub async fn run_script(&self, script: &str) -> Result<String> {
         // `[p]` excludes grep itself.
         let pid = "SIDECAR=$(ps -o pid,args | grep '[p]eat-node$' | while read -r pid rest; do echo $pid; done)";
         self.exec("shell", &["sh", "-c", &format!("{pid}; {script}")]).await

@@ -11,8 +11,8 @@ mod volume;
 use super::{Kind, Spec};
 use crate::id::WorkloadId;
 use field::At as _;
-use peat_agent_proto::persys::agent::v1 as proto;
-use peat_agent_proto::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
+use peat_proto::agent::persys::agent::v1 as proto;
+use peat_proto::agent::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
 
 /// A field that cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

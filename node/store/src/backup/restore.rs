@@ -5,8 +5,8 @@
 
 use super::Counts;
 use super::read::{BackupError, Decoder, open};
+use crate::db::{BatchSize, FjallStore};
 use crate::encryption::at_rest::StoreKeys;
-use crate::engine::{BatchSize, FjallStore};
 use crate::fjall_files::journal;
 use crate::{FOLDER, StoreError, sync};
 use std::fs;

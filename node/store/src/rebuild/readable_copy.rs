@@ -6,8 +6,8 @@
 //! journals contain is there.
 
 use crate::StoreError;
+use crate::db::{FjallStore, KEYSPACES, OpenError, copy_data_key_file};
 use crate::encryption::at_rest::StoreKeys;
-use crate::engine::{FjallStore, KEYSPACES, OpenError, copy_data_key_file};
 use crate::fjall_files::{Journals, copy_readable};
 use crate::format;
 use peat_node_core::event::StorageFault;

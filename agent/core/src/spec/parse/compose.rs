@@ -4,7 +4,7 @@ use super::SpecError;
 use super::field::{At as _, base64_or_text, error, missing, variables, wrong};
 use crate::id::WorkloadId;
 use crate::spec::Compose;
-use peat_agent_proto::persys::agent::v1 as proto;
+use peat_proto::agent::persys::agent::v1 as proto;
 use serde::Deserialize as _;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@ use super::SpecError;
 use super::field::{At as _, MAX_SIZE, distinct, each, error, name, number, path, texts, variables, word, wrong};
 use super::volume;
 use crate::spec::{Container, Limits, Mount, Port, Protocol, Restart, Volume};
-use peat_agent_proto::persys::agent::v1 as proto;
+use peat_proto::agent::persys::agent::v1 as proto;
 use std::collections::BTreeMap;
 
 /// Docker's own default.

@@ -4,7 +4,7 @@ use super::field::{At as _, MAX_SIZE, base64_or_text, distinct, each, error, nam
 use super::{SpecError, volume};
 use crate::id::WorkloadId;
 use crate::spec::{CloudInit, Disk, DiskFormat, Interface, Kernel, Vm, derived_mac};
-use peat_agent_proto::persys::agent::v1 as proto;
+use peat_proto::agent::persys::agent::v1 as proto;
 use std::collections::BTreeMap;
 
 /// Most bytes of a file for cloud-init.

@@ -3,7 +3,7 @@
 use super::SpecError;
 use super::field::{At as _, MAX_SIZE, error, name, number, word, wrong};
 use crate::spec::Volume;
-use peat_agent_proto::persys::agent::v1 as proto;
+use peat_proto::agent::persys::agent::v1 as proto;
 
 /// Parses a volume. Its path is for the caller. `access_mode` and `fs_type` have no meaning on a single machine.
 pub(super) fn parse(spec: &proto::ManagedVolumeSpec) -> Result<Volume, SpecError> {

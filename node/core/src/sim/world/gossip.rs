@@ -5,7 +5,7 @@ use super::{Event, Node, World};
 use crate::docs::Document;
 use crate::event::{Condition, Edit, Input, PeerAddresses, Source, candidate_changes};
 use crate::ids::{ADDRESS_COLLECTION, PeerId, RequestId};
-use crate::membership::gossip::choose_peers;
+use crate::peers::gossip::choose_peers;
 use rand::Rng as _;
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ const MAX_DIALS: usize = 32;
 /// Neighbours that a node wants before it dials only for the ring, in a mesh of any size. As many more dial it.
 pub(super) const ENOUGH: usize = 8;
 /// Successors in the ring that a node wants among its neighbours.
-pub(in crate::membership) const SUCCESSORS: usize = 4;
+pub(in crate::peers) const SUCCESSORS: usize = 4;
 
 /// Peers that became due within the same window are dialled in the order of the ring. A retry is due later, so peers
 /// that never answer do not delay the first dial of others. Peers that are needed only for the ring wait this long,

@@ -1,15 +1,15 @@
 //! The operator in its own process, with its webhook registered by URL at a real API server.
 
 use super::process::{Process, free_ports};
-use crate::envtest::operator::{
-    NAMESPACE, SIDECAR_IMAGE, WEBHOOK_CONFIGURATION, install_prerequisites, register_webhook, wait_for_ca_bundle,
-};
-use crate::http_client::{self, Pool};
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 use kube::Client;
 use kube::api::Api;
 use peat_cluster::Cluster;
+use peat_tests::envtest::operator::{
+    NAMESPACE, SIDECAR_IMAGE, WEBHOOK_CONFIGURATION, install_prerequisites, register_webhook, wait_for_ca_bundle,
+};
+use peat_tests::http_client::{self, Pool};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::Command;

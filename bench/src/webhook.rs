@@ -6,14 +6,14 @@ use super::load;
 use super::operator::Operator;
 use super::process;
 use super::{Figure, Plan, Quantity, Report, ensure_binaries};
-use crate::envtest::pods::annotated_pod;
-use crate::envtest::wait_for_ready_mesh;
 use anyhow::{Result, ensure};
 use http::Method;
 use kube::api::{Api, PostParams};
 use peat_cluster::binaries::{Binary, BinaryCache};
 use peat_cluster::{Cluster, EnvtestOptions};
 use peat_crds::{PeatMesh, PeatMeshSpec};
+use peat_tests::envtest::pods::annotated_pod;
+use peat_tests::envtest::wait_for_ready_mesh;
 use serde_json::{Value, json};
 use std::time::Duration;
 

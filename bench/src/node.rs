@@ -1,11 +1,11 @@
 //! Node processes and clients of their API.
 
 use super::process::{Process, free_ports, free_udp_port};
-use crate::{http_client, metrics};
 use anyhow::{Context as _, Result, ensure};
 use connectrpc::Protocol;
 use connectrpc::client::{ClientConfig, Http2Connection, SharedHttp2Connection};
 use peat_proto::sidecar::peat::sidecar::v1::{GetStatusRequest, NodePhase, PeatSidecarClient, PutDocumentRequest};
+use peat_tests::{http_client, metrics};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -16,8 +16,8 @@ use crate::docs::compaction::CompactionLimits;
 use crate::docs::full::FullError;
 use crate::event::{CloseReason, Input, NetworkAction, Outputs, Priority, Reply, RequestError, StorageFault};
 use crate::ids::{ConnId, Key, PeerId, RequestId};
-use crate::membership::PeerTable;
-use crate::membership::peer_table::Admission;
+use crate::peers::PeerTable;
+use crate::peers::peer_table::Admission;
 use crate::replica::{Changed, MAX_CONTENT, Replica, ReplicaError, RowSummary, Settings};
 use crate::rows::Rows;
 use crate::sync::broadcast::FirstSenders;
@@ -33,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use write_concern::Waiters;
 
-pub use crate::membership::{PeerState, PeerView};
+pub use crate::peers::{PeerState, PeerView};
 pub use stats::{Replication, Stats};
 
 /// The settings of a node.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// Each peer with the file that pins its version, and the text before the version.
 const PINNED: [(&str, &str, &str); 3] = [
-    ("etcd", include_str!("../../cluster/kube/go.mod"), "go.etcd.io/etcd/server/v3 v"),
+    ("etcd", include_str!("../../tests/cluster/kube/go.mod"), "go.etcd.io/etcd/server/v3 v"),
     ("automerge-repo", include_str!("peers/automerge_repo/package.json"), r#""@automerge/automerge-repo": ""#),
     ("iroh-docs", include_str!("peers/iroh_docs/Cargo.lock"), "name = \"iroh-docs\"\nversion = \""),
 ];

@@ -3,7 +3,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Parser, ValueEnum as _};
-use peat_tests::bench::{Group, Machine, Plan, Report, Sizes, run};
+use peat_bench::{Group, Machine, Plan, Report, Sizes, run};
 use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\

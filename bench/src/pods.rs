@@ -5,14 +5,14 @@
 
 use super::latency::Latencies;
 use super::{Figure, Plan, Quantity, Report, process};
-use crate::e2e::Release;
-use crate::e2e::mesh::{self, Mesh};
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, DeleteParams, LogParams, PostParams};
 use peat_cluster::{ClusterId, Flavor, Unsupported, wait_for};
 use peat_crds::names::annotation;
+use peat_tests::e2e::Release;
+use peat_tests::e2e::mesh::{self, Mesh};
 use serde_json::{Value, json};
 use std::time::Duration;
 
