@@ -1,6 +1,6 @@
 //! The corpora of the fuzz targets of this crate, replayed.
 //!
-//! Inputs: `fuzz/corpus`. What must hold is in `fuzz/checks`, which the targets themselves run; see `docs/fuzzing.md`.
+//! Inputs: `fuzz/corpus`. Checks: `fuzz/checks`, which the targets run too. See `docs/internals/fuzzing.md`.
 
 #[path = "../../fuzz/checks/agent.rs"]
 mod agent;

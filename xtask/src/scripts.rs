@@ -30,7 +30,7 @@ const NPM: Packages = Packages {
 };
 
 /// A page of the documentation that prints programs.
-const PAGE: &str = "docs/first-application.md";
+const PAGE: &str = "docs/apps/first-application.md";
 /// Flags for the scripts of the node's page, which browsers run as they are.
 const TSC: &str = "--noEmit --allowJs --checkJs --strict false --target esnext --module esnext \
                    --moduleResolution bundler --lib esnext,dom,dom.iterable xtask/src/scripts/page.d.ts";

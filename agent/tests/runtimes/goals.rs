@@ -68,7 +68,7 @@ async fn remove(machine: &Machine, id: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "a benchmark: docs/benchmarks.md has its command"]
+#[ignore = "a benchmark: docs/internals/benchmarks.md has its command"]
 async fn measure() {
     let (mut hub, near) = pair("benchmark").unwrap();
     let far = near.neighbour();

@@ -12,7 +12,7 @@ groups:
           description: >-
             Prometheus has had no metrics of the agent on {{ $labels.instance }} for 10 minutes. Its workloads go on, but
             nobody repairs them.
-          runbook: docs/workload-agent.md#peatagentdown
+          runbook: docs/workloads/monitoring.md#peatagentdown
       - alert: PeatAgentRuntimeDown
         expr: peat_agent_runtime_up == 0
         for: 5m
@@ -22,7 +22,7 @@ groups:
           summary: A workload agent does not reach Docker or libvirt
           description: >-
             The agent on {{ $labels.instance }} has had no answer for workloads of type {{ $labels.runtime }} for 5 minutes.
-          runbook: docs/workload-agent.md#peatagentruntimedown
+          runbook: docs/workloads/monitoring.md#peatagentruntimedown
       - alert: PeatWorkloadsFailing
         # The agent tries again at intervals of up to 5 minutes. In between, a workload that crashes looks well for a
         # moment, and so does one whose old revision goes on after a failed update.
@@ -37,7 +37,7 @@ groups:
           description: >-
             On {{ $labels.instance }}, workloads of type {{ $labels.type }} have not started, stopped or changed as ordered
             for 15 minutes.
-          runbook: docs/workload-agent.md#peatworkloadsfailing
+          runbook: docs/workloads/monitoring.md#peatworkloadsfailing
       - alert: PeatAgentCertificateExpires
         # Certificates with a lifetime of hours or days are renewed before they count as unchanged.
         expr: >-
@@ -52,4 +52,4 @@ groups:
           description: >-
             The certificate of the agent on {{ $labels.instance }} expires within a week. After that, no scheduler can call
             it.
-          runbook: docs/workload-agent.md#peatagentcertificateexpires
+          runbook: docs/workloads/monitoring.md#peatagentcertificateexpires

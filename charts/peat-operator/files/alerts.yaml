@@ -10,7 +10,7 @@ groups:
         annotations:
           summary: No Peat operator is running
           description: Pods that request a sidecar are not created, and new nodes cannot join. Running nodes go on.
-          runbook: docs/operations.md#peatoperatordown
+          runbook: docs/operate/alerts.md#peatoperatordown
       - alert: PeatPodsRejected
         # A few failures are normal while the only replica restarts. Controllers retry at intervals of up to 17 minutes.
         expr: >-
@@ -24,7 +24,7 @@ groups:
         annotations:
           summary: Pods are not created, because the API server gets no answer from Peat's webhook
           description: The API server rejects pods that request a sidecar, after calls to {{ $labels.name }} have failed.
-          runbook: docs/operations.md#peatpodsrejected
+          runbook: docs/operate/alerts.md#peatpodsrejected
       - alert: PeatPodsWithoutSidecar
         # The second part is for the first pod of a reason, whose counter starts at 1.
         expr: >-
@@ -35,7 +35,7 @@ groups:
         annotations:
           summary: Pods have started without the Peat sidecar that they request
           description: The reason is {{ $labels.reason }}.
-          runbook: docs/operations.md#peatpodswithoutsidecar
+          runbook: docs/operate/alerts.md#peatpodswithoutsidecar
       - alert: PeatReconciliationFailing
         expr: sum by (controller) (rate(peat_operator_reconciles_total{outcome="error"}[5m])) > 0
         for: 15m
@@ -44,7 +44,7 @@ groups:
         annotations:
           summary: The Peat operator cannot update objects of the cluster
           description: Its controller {{ $labels.controller }} has been failing for 15 minutes.
-          runbook: docs/operations.md#peatreconciliationfailing
+          runbook: docs/operate/alerts.md#peatreconciliationfailing
 
   - name: peat-node
     rules:
@@ -57,7 +57,7 @@ groups:
         annotations:
           summary: A Peat node does not reach the operator
           description: "{{ $labels.namespace }}/{{ $labels.pod }} has had no connection to the operator for 15 minutes."
-          runbook: docs/operations.md#peatnodenotjoined
+          runbook: docs/operate/alerts.md#peatnodenotjoined
       - alert: PeatNodeWithoutPeers
         expr: peat_node_peers_connected == 0 and sum without (source) (peat_node_peers_wanted) > 0
         for: 10m
@@ -68,7 +68,7 @@ groups:
           description: >-
             {{ $labels.namespace }}/{{ $labels.pod }} knows peers, but has not been connected to any for 10 minutes. Its
             documents are not replicated.
-          runbook: docs/operations.md#peatnodewithoutpeers
+          runbook: docs/operate/alerts.md#peatnodewithoutpeers
       - alert: PeatCertificateNotRenewed
         # Nodes renew after a third of the lifetime. So a short remaining time is normal only with frequent renewals.
         expr: >-
@@ -81,7 +81,7 @@ groups:
         annotations:
           summary: The certificate of a Peat node expires soon
           description: "{{ $labels.namespace }}/{{ $labels.pod }} should have renewed its certificate long ago."
-          runbook: docs/operations.md#peatcertificatenotrenewed
+          runbook: docs/operate/alerts.md#peatcertificatenotrenewed
       - alert: PeatNodeWritesFailing
         expr: peat_node_commits_failing == 1
         for: 1m
@@ -90,7 +90,7 @@ groups:
         annotations:
           summary: A Peat node cannot write to its disk
           description: "{{ $labels.namespace }}/{{ $labels.pod }} refuses writes of its application and documents of peers."
-          runbook: docs/operations.md#peatnodewritesfailing
+          runbook: docs/operate/alerts.md#peatnodewritesfailing
       - alert: PeatStoreFillingUp
         # Without a quota, the limit is unknown. 512 MiB are half of the default of spec.sidecar.storage.sizeLimit.
         expr: >-
@@ -106,7 +106,7 @@ groups:
           description: >-
             {{ $labels.namespace }}/{{ $labels.pod }} nears its quota, its volume's limit or the end of its disk. All pods
             of a mesh have the same documents, so all get there together.
-          runbook: docs/operations.md#peatstorefillingup
+          runbook: docs/operate/alerts.md#peatstorefillingup
       - alert: PeatStoreDamaged
         expr: >-
           peat_node_rows_set_aside > max_over_time(peat_node_rows_set_aside[1h] offset 15m)
@@ -116,7 +116,7 @@ groups:
         annotations:
           summary: A Peat node has found damaged data on its disk
           description: "{{ $labels.namespace }}/{{ $labels.pod }} has moved damaged parts of its store aside."
-          runbook: docs/operations.md#peatstoredamaged
+          runbook: docs/operate/alerts.md#peatstoredamaged
       - alert: PeatDocumentsRefused
         expr: >-
           increase(peat_node_merges_failed_total[15m]) > 0
@@ -126,7 +126,7 @@ groups:
         annotations:
           summary: A Peat node does not take documents of its peers
           description: "{{ $labels.namespace }}/{{ $labels.pod }} lacks documents or changes that its peers have."
-          runbook: docs/operations.md#peatdocumentsrefused
+          runbook: docs/operate/alerts.md#peatdocumentsrefused
       - alert: PeatClockWrong
         expr: count by (namespace) (increase(peat_node_timestamps_ahead_total[15m]) > 0)
         labels:
@@ -136,4 +136,4 @@ groups:
           description: >-
             In {{ $labels.namespace }}, {{ $value }} nodes get documents with timestamps in the future. Newer changes can
             lose against those.
-          runbook: docs/operations.md#peatclockwrong
+          runbook: docs/operate/alerts.md#peatclockwrong

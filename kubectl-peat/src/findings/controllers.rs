@@ -8,7 +8,7 @@ use peat_crds::names::{annotation, label};
 use super::{Finding, ObjectName};
 use crate::objects::{Objects, Workload};
 
-const REQUEST: &str = "docs/operator.md#request-a-sidecar";
+const REQUEST: &str = "docs/kubernetes/sidecars.md#request-a-sidecar";
 
 /// Age of Events that still count, in seconds. Controllers create a pod again after at most 1,000 seconds.
 const EVENT_SECONDS: i64 = 1_200;
@@ -68,5 +68,11 @@ fn not_created(objects: &Objects, event: &Event, now: Timestamp) -> Option<Findi
     let object = ObjectName::new(&text(&owner.kind), &text(&owner.namespace), &text(&owner.name));
     let problem = format!("its pods are not created, because the operator's webhook does not answer: {message}");
     let hint = "start the operator; the controller then tries again by itself";
-    Some(Finding::new("PodsNotCreated", object, problem, hint, "docs/operator.md#when-a-pod-gets-no-sidecar"))
+    Some(Finding::new(
+        "PodsNotCreated",
+        object,
+        problem,
+        hint,
+        "docs/kubernetes/sidecars.md#when-a-pod-gets-no-sidecar",
+    ))
 }

@@ -10,8 +10,8 @@ use serde_json::Value;
 use super::{Finding, ObjectName, pods};
 use crate::objects::{Objects, is_inject_webhook};
 
-const INSTALL: &str = "docs/operator-install.md#install";
-const FAILURES: &str = "docs/operator-install.md#when-something-fails";
+const INSTALL: &str = "docs/kubernetes/install.md#install";
+const FAILURES: &str = "docs/kubernetes/install.md#when-something-fails";
 
 pub(super) fn find(objects: &Objects) -> Vec<Finding> {
     let mut findings = definitions(objects);

@@ -9,8 +9,8 @@ use peat_operator_core::mesh::status::condition;
 use super::{Finding, ObjectName, is_overdue};
 use crate::objects::Objects;
 
-const MESH: &str = "docs/operator.md#peatmesh";
-const AUTHORITY: &str = "docs/operator-install.md#the-authority-of-a-mesh-is-lost";
+const MESH: &str = "docs/kubernetes/sidecars.md#peatmesh";
+const AUTHORITY: &str = "docs/kubernetes/install.md#the-authority-of-a-mesh-is-lost";
 
 pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
     let meshes = objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata));
@@ -24,7 +24,7 @@ fn mesh_faults(objects: &Objects, mesh: &PeatMesh, now: Timestamp) -> Vec<Findin
     let unmet = |kind: &str| find_condition(conditions, kind).filter(|condition| condition.status != "True");
     if let Some(ready) = unmet(condition::READY).filter(|ready| ready.reason == "NoOperator") {
         let hint = "install the operator again, or delete the mesh";
-        let docs = "docs/operator-install.md#uninstall";
+        let docs = "docs/kubernetes/install.md#uninstall";
         return vec![Finding::new("MeshWithoutOperator", object(), ready.message.clone(), hint, docs)];
     }
     if conditions.is_empty() && is_overdue(&mesh.metadata, now) {
@@ -72,7 +72,13 @@ fn external_peer(peer: &PeatPeer, now: Timestamp) -> Option<Finding> {
         }
         None => return None,
     };
-    Some(Finding::new("ExternalPeerNotReady", object, problem, hint, "docs/operator.md#nodes-outside-the-cluster"))
+    Some(Finding::new(
+        "ExternalPeerNotReady",
+        object,
+        problem,
+        hint,
+        "docs/kubernetes/sidecars.md#nodes-outside-the-cluster",
+    ))
 }
 
 /// The condition of this type.

@@ -13,7 +13,7 @@ use peat_crds::names::{env, port, sidecar};
 use super::{Finding, ObjectName};
 use crate::objects::Objects;
 
-const JOIN: &str = "docs/operator.md#how-a-pod-joins";
+const JOIN: &str = "docs/kubernetes/sidecars.md#how-a-pod-joins";
 
 /// Why a pod that has not joined cannot reach the operator.
 pub(super) fn unreachable_operator(objects: &Objects, pod: &Pod) -> Option<Finding> {

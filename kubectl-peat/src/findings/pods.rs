@@ -12,8 +12,8 @@ use peat_operator_core::names::NamespacedName;
 use super::{Finding, ObjectName, is_overdue, is_past_grace, network};
 use crate::objects::{Objects, concerns_peat, has_sidecar, is_live, mesh_key};
 
-const NO_SIDECAR: &str = "docs/operator.md#when-a-pod-gets-no-sidecar";
-const JOIN: &str = "docs/operator.md#how-a-pod-joins";
+const NO_SIDECAR: &str = "docs/kubernetes/sidecars.md#when-a-pod-gets-no-sidecar";
+const JOIN: &str = "docs/kubernetes/sidecars.md#how-a-pod-joins";
 
 pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
     let (meshes, config) = (objects.mesh_index(), objects.inject_config());

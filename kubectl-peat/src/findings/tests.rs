@@ -179,14 +179,14 @@ fn every_planted_fault_is_found_and_explained() {
             vec![("/peers/1/status/conditions/0", condition("Ready", "NoAddress"))],
         ),
     ];
-    let manual = read("docs/kubectl-peat.md");
+    let manual = read("docs/kubernetes/kubectl-peat.md");
     for (reason, words, changes) in faults {
         let mut cluster = healthy();
         changes.into_iter().for_each(|(pointer, value)| set(&mut cluster, pointer, value));
         let findings = find_at(&cluster, NOW);
         assert_eq!(findings.iter().map(|finding| finding.reason).collect::<Vec<_>>(), [reason], "{findings:?}");
         assert!(format!("{:?}", findings[0]).contains(words), "{words}: {findings:?}");
-        assert!(manual.contains(&format!("`{reason}`")), "docs/kubectl-peat.md does not explain {reason}");
+        assert!(manual.contains(&format!("`{reason}`")), "docs/kubernetes/kubectl-peat.md does not explain {reason}");
         let (page, anchor) = findings[0].docs.split_once('#').unwrap();
         assert!(read(page).lines().any(|line| anchor_of(line) == anchor), "{} does not exist", findings[0].docs);
     }

@@ -36,7 +36,10 @@ pub(super) fn check(args: Vec<OsString>) -> Result<(), CommandError> {
     for warning in config.warnings {
         writeln!(output, "check  {warning}")?;
     }
-    writeln!(output, "This node starts with these flags. It has a store and a mesh of its own: see docs/upgrading.md")?;
+    writeln!(
+        output,
+        "This node starts with these flags. It has a store and a mesh of its own: see docs/operate/migration.md"
+    )?;
     Ok(())
 }
 

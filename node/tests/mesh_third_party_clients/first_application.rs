@@ -1,4 +1,4 @@
-//! Follows docs/first-application.md: saves its programs, types its commands and compares what they print.
+//! Follows docs/apps/first-application.md: saves its programs, types its commands and compares what they print.
 
 use super::process::network::Network;
 use super::process::{ok_or_leave_out, within};
@@ -9,7 +9,7 @@ use std::io::{BufReader, Read as _, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-const PAGE: &str = include_str!("../../../docs/first-application.md");
+const PAGE: &str = include_str!("../../../docs/apps/first-application.md");
 
 const TYPESCRIPT: Packages = Packages {
     name: "npm-typescript",

@@ -161,13 +161,13 @@ fn alerts_and_dashboard_use_metrics_that_the_agent_registers() -> Result<()> {
 
 #[test]
 fn every_alert_has_an_entry_in_the_manual() -> Result<()> {
-    let manual = include_str!("../../../docs/workload-agent.md");
+    let manual = include_str!("../../../docs/workloads/monitoring.md");
     let file: Value = serde_yaml::from_str(ALERTS)?;
     for rule in file["groups"][0]["rules"].as_array().context("no rules")? {
         let alert = rule["alert"].as_str().context("no name")?;
         let notes = &rule["annotations"];
         assert!(notes["summary"].is_string() && notes["description"].is_string(), "{alert}");
-        assert_eq!(notes["runbook"], format!("docs/workload-agent.md#{}", alert.to_lowercase()));
+        assert_eq!(notes["runbook"], format!("docs/workloads/monitoring.md#{}", alert.to_lowercase()));
         assert!(manual.contains(&format!("\n### {alert}\n")), "{alert}");
     }
     Ok(())

@@ -24,7 +24,8 @@ mod field {
 fn reference_of_the_api_is_current() {
     let set = FileDescriptorSet::decode(peat_proto::sidecar::DESCRIPTOR_SET).unwrap();
     let mut text =
-        "# API\n\nCalls and messages of a node. [The guide](../applications.md) shows how to use them.\n\n".to_owned();
+        "# API\n\nCalls and messages of a node. [The guide](../apps/applications.md) shows how to use them.\n\n"
+            .to_owned();
     for file in set.file.iter().filter(|file| file.package().starts_with("peat.")) {
         text += &Proto::new(file).text();
     }

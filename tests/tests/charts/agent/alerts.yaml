@@ -50,7 +50,7 @@ tests:
             exp_annotations:
               summary: A workload agent does not reach Docker or libvirt
               description: The agent on quay has had no answer for workloads of type container for 5 minutes.
-              runbook: docs/workload-agent.md#peatagentruntimedown
+              runbook: docs/workloads/monitoring.md#peatagentruntimedown
 
   - name: only a certificate that nobody renews fires
     interval: 5m

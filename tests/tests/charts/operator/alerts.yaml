@@ -109,4 +109,4 @@ tests:
               description: >-
                 coast/alone knows peers, but has not been connected to any for 10 minutes. Its documents are not
                 replicated.
-              runbook: docs/operations.md#peatnodewithoutpeers
+              runbook: docs/operate/alerts.md#peatnodewithoutpeers

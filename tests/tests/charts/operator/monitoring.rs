@@ -84,12 +84,12 @@ fn alerts_and_dashboard_use_metrics_of_the_reference() -> Result<()> {
 
 #[test]
 fn every_alert_has_an_entry_in_the_manual() -> Result<()> {
-    let manual = include_str!("../../../../docs/operations.md");
+    let manual = include_str!("../../../../docs/operate/alerts.md");
     for rule in rules()? {
         let alert = rule["alert"].as_str().context("no name")?;
         let notes = &rule["annotations"];
         assert!(notes["summary"].is_string() && notes["description"].is_string(), "{alert}");
-        assert_eq!(notes["runbook"], format!("docs/operations.md#{}", alert.to_lowercase()));
+        assert_eq!(notes["runbook"], format!("docs/operate/alerts.md#{}", alert.to_lowercase()));
         assert!(manual.contains(&format!("\n### {alert}\n")), "{alert}");
     }
     Ok(())
