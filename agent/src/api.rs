@@ -3,17 +3,14 @@
 //! There are two listeners: a port for schedulers, with TLS and roles, and a Unix socket for commands on this machine.
 
 mod access;
-mod health;
 mod http;
 mod load;
 mod services;
-mod socket;
 #[cfg(test)]
 mod tests;
 mod tls;
 
-pub(crate) use http::accept_tls;
-pub use http::serve;
+pub(crate) use http::{accept_tls, serve};
 
 use crate::config::{ApiConfig, DEFAULT_SOCKET};
 use crate::manager::Manager;
@@ -21,7 +18,6 @@ use crate::metrics::Metrics;
 use access::{Access, PeerCertificates};
 use connectrpc::{ConnectRpcService, PeerAddr, Router};
 use connectrpc_reflection::{ReflectionError, Reflector};
-use health::HealthService;
 use http::accept;
 
 use hyper::Request;
@@ -33,9 +29,12 @@ use peat_proto::agent::DESCRIPTOR_SET;
 use peat_proto::agent::peat::agent::v1::{AGENT_SERVICE_NAME, AgentExt};
 use peat_proto::agent::persys::agent::v1::{AGENT_SERVICE_SERVICE_NAME, AgentServiceExt};
 use peat_proto::sidecar::DESCRIPTOR_SET as HEALTH_DESCRIPTOR_SET;
-use peat_proto::sidecar::grpc::health::v1::{HEALTH_SERVICE_NAME, HealthExt};
+use peat_proto::sidecar::grpc::health::v1::HEALTH_SERVICE_NAME;
+use peat_serve::grpc_health;
+use peat_serve::socket::{self, SocketError, SocketFile};
 use rustls_pki_types::CertificateDer;
 use services::Services;
+use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -46,6 +45,9 @@ use tokio::task::JoinSet;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
+
+/// Only the user of the agent, mostly root, may connect to the socket.
+const SOCKET_MODE: u32 = 0o600;
 
 /// Why the API cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -70,7 +72,7 @@ pub enum ApiError {
         /// The path.
         path: PathBuf,
         /// The cause.
-        source: io::Error,
+        source: SocketError,
     },
     /// A file of `--tls-*` cannot be used.
     #[error(transparent)]
@@ -86,7 +88,7 @@ pub struct Listeners {
     config: ApiConfig,
     port: TcpListener,
     address: SocketAddr,
-    socket: Option<UnixListener>,
+    socket: Option<(UnixListener, SocketFile)>,
     tls: Option<(Arc<Tls>, TlsFiles)>,
 }
 
@@ -131,6 +133,7 @@ impl Listeners {
         let version = config.reported_version.unwrap_or_else(|| env!("CARGO_PKG_VERSION").to_owned());
         let services = Services { manager, metrics, load: load::measure(), version, stop: stop.clone() };
         let service = ConnectRpcService::new(router(services)?);
+        let (socket, socket_file) = socket.unzip();
         if let Some(socket) = socket {
             let service = TowerToHyperService::new(service.clone());
             tasks.spawn(serve(UnixListenerStream::new(socket), move |_| service.clone(), stop.clone()));
@@ -149,7 +152,7 @@ impl Listeners {
                 tasks.spawn(serve(accept(port), service, stop.clone()));
             }
         }
-        Ok(Api { stop, tasks })
+        Ok(Api { stop, tasks, _socket_file: socket_file })
     }
 }
 
@@ -186,6 +189,7 @@ impl<S: Service<Request<Incoming>>> Service<Request<Incoming>> for WithPeer<S> {
 pub struct Api {
     stop: CancellationToken,
     tasks: JoinSet<()>,
+    _socket_file: Option<SocketFile>,
 }
 
 impl Api {
@@ -197,23 +201,24 @@ impl Api {
 }
 
 /// Opens the socket at `path`, or at the default path if that is possible.
-fn open_socket(path: Option<&Path>) -> Result<Option<UnixListener>, ApiError> {
+fn open_socket(path: Option<&Path>) -> Result<Option<(UnixListener, SocketFile)>, ApiError> {
     let Some(path) = path else {
-        let socket = socket::bind(DEFAULT_SOCKET.as_ref());
+        let socket = socket::bind(DEFAULT_SOCKET.as_ref(), SOCKET_MODE);
         let socket = socket.inspect_err(|error| {
             tracing::warn!(%error, "no socket at {DEFAULT_SOCKET}: commands on this machine need --socket or a certificate");
         });
         return Ok(socket.ok());
     };
-    socket::bind(path).map(Some).map_err(|source| ApiError::Socket { path: path.to_owned(), source })
+    socket::bind(path, SOCKET_MODE).map(Some).map_err(|source| ApiError::Socket { path: path.to_owned(), source })
 }
 
 fn router(services: Services) -> Result<Router, ReflectionError> {
-    let health = HealthService { stop: services.stop.clone() };
+    // The agent serves until it stops. The RPC `HealthCheck` reports the runtimes.
+    let names = &[AGENT_SERVICE_SERVICE_NAME, AGENT_SERVICE_NAME];
+    let router = grpc_health::register(Router::new(), names, || true, ready(()), services.stop.clone());
     let services = Arc::new(services);
-    let router = AgentServiceExt::register(Arc::clone(&services), Router::new());
+    let router = AgentServiceExt::register(Arc::clone(&services), router);
     let router = AgentExt::register(services, router);
-    let router = HealthExt::register(Arc::new(health), router);
     let mut reflector = Reflector::from_descriptor_set_bytes(DESCRIPTOR_SET)?;
     reflector.add_descriptor_set_bytes(HEALTH_DESCRIPTOR_SET)?;
     // The second set has services of the node too.

@@ -15,13 +15,13 @@ use peat_agent::runtime::docker::{self, Docker, Nfs};
 use peat_agent::runtime::vm::{self, Vm};
 use peat_agent::store::Store;
 use peat_agent_core::spec::Kind;
+use peat_serve::shutdown::{self, AbortOn};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -44,7 +44,7 @@ impl UsageError {
 
 /// Runs the agent until SIGTERM or SIGINT. The workloads go on.
 pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
-    let mut signals = Signals::new().context("listen for signals")?;
+    let shutdown = shutdown::on_signals(AbortOn::AnySignal).context("listen for signals")?;
     let listeners = Listeners::open(config.api).await.map_err(|error| match error {
         ApiError::File(error) => UsageError::new(error).into(),
         error => anyhow::Error::from(error),
@@ -73,7 +73,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     systemd::notify("READY=1");
 
     tokio::select! {
-        () = signals.next() => {}
+        () = shutdown.stop.cancelled() => {}
         () = systemd::report_life(&manager) => {}
     }
     info!("the agent stops, the workloads go on; Ctrl-C (again) ends it at once");
@@ -87,7 +87,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     };
     tokio::select! {
         () = stopped => Ok(ExitCode::SUCCESS),
-        () = signals.next() => Ok(EXIT_ABORTED.into()),
+        () = shutdown.abort.cancelled() => Ok(EXIT_ABORTED.into()),
     }
 }
 
@@ -168,20 +168,4 @@ fn node_id(config: &AgentConfig) -> anyhow::Result<String> {
     };
     fs::write(&path, &node_id).with_context(|| format!("write {}", path.display()))?;
     Ok(node_id)
-}
-
-/// SIGTERM and SIGINT.
-struct Signals(Signal, Signal);
-
-impl Signals {
-    fn new() -> std::io::Result<Self> {
-        Ok(Self(signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?))
-    }
-
-    async fn next(&mut self) {
-        tokio::select! {
-            _ = self.0.recv() => {}
-            _ = self.1.recv() => {}
-        }
-    }
 }

@@ -1,34 +1,23 @@
-//! Health checks and metrics, over HTTP on a listener of their own, without authentication and without secrets.
+//! Health checks and metrics of the node, and `/peer`: its endpoint id and UDP ports, for nodes that found it in DNS.
 //!
-//! - `/livez`: the process works, or is still starting. If it fails, a restart helps.
-//! - `/readyz`: the store is open, and the last write was durable.
-//! - `/metrics`: OpenMetrics text.
-//! - `/peer`: endpoint id and UDP ports, for nodes that found this address in DNS.
-//!
-//! Health never depends on peers: the application of an isolated node must keep its traffic.
-//!
-//! Requests of browsers are not checked, as those of the API are. All paths only read, and a page can read no more than
-//! everybody who reaches the listener. Probes and scrapers may use any host name.
-
-mod accept;
+//! The node is ready when the store is open and the last write was durable. Health never depends on peers: the
+//! application of an isolated node must keep its traffic.
 
 use crate::discovery::peer_info::{PEER_PATH, PeerInfo};
 use crate::driver::CommitState;
 use crate::handle::{NodeHandle, Phase};
 use crate::metrics::Metrics;
-use axum::extract::State;
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::Json;
+use axum::http::StatusCode;
 use axum::routing::get;
-use axum::{Json, Router};
+use peat_serve::admin::{self, Admin};
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 const STORE_NOT_OPEN: &str = "the store is not open yet";
-
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Time to measure disk usage for `/metrics`. A disk that hangs must not hide the other metrics.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,31 +32,34 @@ pub struct AdminState {
 }
 
 /// Serves until `stop` is cancelled.
-pub async fn serve(listener: TcpListener, admin: AdminState, stop: CancellationToken) {
-    let routes = Router::new()
-        .route("/livez", get(livez))
-        .route("/readyz", get(readyz))
-        .route("/metrics", get(metrics))
-        .route(PEER_PATH, get(peer))
-        .with_state(admin);
-    accept::serve(listener, routes, accept::LIMITS, stop).await;
+pub async fn serve(listener: TcpListener, state: AdminState, stop: CancellationToken) {
+    let node = state.node.clone();
+    let peer = async move || match node.udp_addresses() {
+        Ok(bound) => Ok(Json(PeerInfo::new(node.status().endpoint, bound))),
+        Err(_) => Err((StatusCode::SERVICE_UNAVAILABLE, format!("{STORE_NOT_OPEN}\n"))),
+    };
+    admin::serve(listener, admin::routes(state).route(PEER_PATH, get(peer)), stop).await;
 }
 
-async fn livez(State(admin): State<AdminState>) -> Response {
-    // While the node starts, it has no driver yet.
-    let has_ended = admin.node.status().phase != Phase::Initializing && !admin.node.is_driver_alive();
-    health(liveness_failure(has_ended, admin.metrics.driver.health().is_stuck()))
-}
+impl Admin for AdminState {
+    async fn liveness(&self) -> Result<(), String> {
+        // While the node starts, it has no driver yet.
+        let has_ended = self.node.status().phase != Phase::Initializing && !self.node.is_driver_alive();
+        let failure = liveness_failure(has_ended, self.metrics.driver.health().is_stuck());
+        failure.map_or(Ok(()), |reason| Err(reason.into()))
+    }
 
-async fn readyz(State(admin): State<AdminState>) -> Response {
-    health(readiness_failure(admin.node.status().phase, admin.metrics.driver.health().last_commit()))
-}
+    async fn readiness(&self) -> Result<(), String> {
+        let failure = readiness_failure(self.node.status().phase, self.metrics.driver.health().last_commit());
+        failure.map_or(Ok(()), |reason| Err(reason.into()))
+    }
 
-/// 200, or 503 with the reason of the failure.
-fn health(failure: Option<&'static str>) -> Response {
-    match failure {
-        None => (StatusCode::OK, "ok\n").into_response(),
-        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
+    async fn metrics(&self) -> Result<String, fmt::Error> {
+        let measured = Arc::clone(&self.metrics);
+        let measuring = tokio::task::spawn_blocking(move || measured.measure());
+        // After the timeout, the last measurement is reported.
+        let _ = tokio::time::timeout(MEASURE_TIMEOUT, measuring).await;
+        self.metrics.encode(&self.node)
     }
 }
 
@@ -87,25 +79,6 @@ const fn readiness_failure(phase: Phase, commits: CommitState) -> Option<&'stati
         (_, CommitState::DiskFull) => Some("writes fail: the disk is full"),
         (_, CommitState::StoreClosed) => Some("writes fail: the store was closed by a failure and does not open"),
         (_, CommitState::Failed) => Some("writes fail: see the log"),
-    }
-}
-
-async fn peer(State(admin): State<AdminState>) -> Response {
-    let node = &admin.node;
-    match node.udp_addresses() {
-        Ok(bound) => Json(PeerInfo::new(node.status().endpoint, bound)).into_response(),
-        Err(_) => health(Some(STORE_NOT_OPEN)),
-    }
-}
-
-async fn metrics(State(admin): State<AdminState>) -> Response {
-    let measured = Arc::clone(&admin.metrics);
-    let measuring = tokio::task::spawn_blocking(move || measured.measure());
-    // After the timeout, the last measurement is reported.
-    let _ = tokio::time::timeout(MEASURE_TIMEOUT, measuring).await;
-    match admin.metrics.encode(&admin.node) {
-        Ok(text) => ([(header::CONTENT_TYPE, OPEN_METRICS)], text).into_response(),
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }
 

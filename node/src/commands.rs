@@ -55,7 +55,7 @@ pub fn main(command: Command) -> ExitCode {
 /// Runs a subcommand until its end or the first SIGTERM or SIGINT. Without a handler, the first process of a container
 /// would ignore these signals.
 async fn until_signal(command: Command) -> Result<(), CommandError> {
-    let stop = crate::shutdown::on_signals()?.stop;
+    let stop = peat_serve::shutdown::on_signals(peat_serve::shutdown::AbortOn::Interrupt)?.stop;
     // A watch ends only by a signal, so that is its success.
     let is_watch = matches!(command, Command::Doc(DocCommand::Watch { .. }));
     let interrupted = if is_watch { Ok(()) } else { Err(CommandError::Interrupted) };

@@ -24,7 +24,7 @@ pub mod membership;
 pub mod metrics;
 pub mod quota;
 pub mod run;
-pub mod shutdown;
+mod shutdown;
 pub mod telemetry;
 pub mod transport;
 

@@ -5,7 +5,8 @@ use peat_node::cli::UsageError;
 use peat_node::commands::{self, EXIT_USAGE};
 use peat_node::config::Config;
 use peat_node::run::RunError;
-use peat_node::{cli, run, shutdown, telemetry};
+use peat_node::{cli, run, telemetry};
+use peat_serve::shutdown::{self, AbortOn};
 use std::ffi::CStr;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -88,7 +89,7 @@ fn run_node(config: Config) -> anyhow::Result<ExitCode> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = runtime().context("start the runtime")?;
     let result = runtime.block_on(async {
-        let shutdown = shutdown::on_signals().context("listen for signals")?;
+        let shutdown = shutdown::on_signals(AbortOn::Interrupt).context("listen for signals")?;
         run::run(config, shutdown.clone()).await.context("run the node")?;
         Ok(if shutdown.abort.is_cancelled() { EXIT_ABORTED.into() } else { ExitCode::SUCCESS })
     });

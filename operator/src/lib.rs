@@ -2,7 +2,7 @@
 //!
 //! It is a library, so that tests can run it against a real API server. Its decisions are in `peat-operator-core`.
 
-pub mod admin;
+mod admin;
 pub mod authority;
 pub mod caches;
 pub mod check;
@@ -21,7 +21,6 @@ pub mod records;
 pub mod reflector;
 mod run;
 pub mod settings;
-pub mod shutdown;
 mod status;
 pub mod telemetry;
 pub mod tls;

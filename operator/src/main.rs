@@ -7,7 +7,8 @@ use std::process::ExitCode;
 use anyhow::Context;
 use peat_operator::cli::{self, Command};
 use peat_operator::config::LogFormat;
-use peat_operator::{Listeners, check, cleanup, run, shutdown, telemetry};
+use peat_operator::{Listeners, check, cleanup, run, telemetry};
+use peat_serve::shutdown::{self, AbortOn};
 
 fn main() -> ExitCode {
     match cli::parse().map(execute) {
@@ -32,7 +33,7 @@ async fn execute(command: Command) -> anyhow::Result<()> {
         Command::Check(args) => Ok(check::run(args, client).await?),
         Command::Run(config) => {
             let listeners = Listeners::bind(&config).await?;
-            Ok(run(config, listeners, client, shutdown::on_signal()?).await?)
+            Ok(run(config, listeners, client, shutdown::on_signals(AbortOn::Interrupt)?.stop).await?)
         }
     }
 }

@@ -8,13 +8,14 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client};
 use peat_operator_core::mesh::status::WebhookState;
+use peat_serve::admin;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::admin;
+use crate::admin::AdminState;
 use crate::authority::mesh::MeshAuthorities;
 use crate::authority::secret::AuthoritySecret;
 use crate::config::{Config, ListenAddresses};
@@ -141,8 +142,8 @@ impl Operator {
     /// Starts the admin server first, so that the kubelet can probe it. The controllers wait for the caches.
     async fn start(&self, listeners: Listeners) -> Result<(), RunError> {
         let Listeners { webhook, membership, admin } = listeners;
-        let (metrics, readiness) = (Arc::clone(&self.metrics), self.readiness.clone());
-        self.tasks.spawn(admin::serve(admin, metrics, readiness, self.stop.clone()));
+        let state = AdminState { metrics: Arc::clone(&self.metrics), readiness: self.readiness.clone() };
+        self.tasks.spawn(admin::serve(admin, admin::routes(state), self.stop.clone()));
         let watches = Watches {
             context: self.context.clone(),
             operator_namespace: self.config.namespace.clone(),

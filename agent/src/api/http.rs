@@ -68,8 +68,8 @@ pub(crate) fn accept_tls(
     handshakes.buffer_unordered(MAX_HANDSHAKES).filter_map(ready)
 }
 
-/// Serves all connections until `stop`, then waits for the running calls. `service`: makes that of a connection.
-pub async fn serve<C, S, B>(
+/// Serves all connections until `stop`, then waits for the running calls. `service` creates the service for a connection.
+pub(crate) async fn serve<C, S, B>(
     connections: impl Stream<Item = io::Result<C>>,
     service: impl Fn(&C) -> S,
     stop: CancellationToken,

@@ -3,7 +3,6 @@
 mod collection_config;
 mod deadline;
 mod documents;
-mod health;
 mod node;
 mod peers;
 mod read;
@@ -17,16 +16,15 @@ mod write;
 pub(super) use startup::StartupGate;
 
 use super::metrics::ApiMetrics;
-use crate::handle::NodeHandle;
+use crate::handle::{NodeHandle, Phase};
 use connectrpc::{ConnectError, Router};
 use connectrpc_reflection::{ReflectionError, Reflector};
 use documents::Documents;
 use futures::stream::{self, BoxStream, Stream, StreamExt as _};
-use health::HealthService;
 use peat_proto::sidecar::DESCRIPTOR_SET;
-use peat_proto::sidecar::grpc::health::v1::HealthExt;
-use peat_proto::sidecar::peat::node::v1::NodeExt;
-use peat_proto::sidecar::peat::sidecar::v1::PeatSidecarExt;
+use peat_proto::sidecar::peat::node::v1::{NODE_SERVICE_NAME, NodeExt};
+use peat_proto::sidecar::peat::sidecar::v1::{PEAT_SIDECAR_SERVICE_NAME, PeatSidecarExt};
+use peat_serve::grpc_health;
 use std::future::ready;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -58,11 +56,15 @@ impl Services {
 
     /// Routes for both services, health and reflection.
     pub(super) fn router(self) -> Result<Router, ReflectionError> {
-        let health = HealthService { handle: self.handle.clone(), shutdown: self.shutdown.clone() };
+        let (handle, starting) = (self.handle.clone(), self.handle.clone());
+        // The node serves when its store is open, with or without peers.
+        let is_serving = move || matches!(handle.status().phase, Phase::Ready | Phase::Syncing);
+        let started = async move { starting.wait_until_started().await };
+        let names = &[PEAT_SIDECAR_SERVICE_NAME, NODE_SERVICE_NAME];
+        let router = grpc_health::register(Router::new(), names, is_serving, started, self.shutdown.clone());
         let services = Arc::new(self);
-        let router = NodeExt::register(Arc::clone(&services), Router::new());
+        let router = NodeExt::register(Arc::clone(&services), router);
         let router = PeatSidecarExt::register(services, router);
-        let router = HealthExt::register(Arc::new(health), router);
         Ok(connectrpc_reflection::install(router, Reflector::from_descriptor_set_bytes(DESCRIPTOR_SET)?))
     }
 

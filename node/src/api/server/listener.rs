@@ -3,13 +3,12 @@
 use super::connection::HttpServer;
 use crate::api::access::{Acceptor, CallerIdentity};
 use crate::config::Listen;
+use peat_serve::socket::{self, SocketError, SocketFile};
 use socket2::{SockRef, TcpKeepalive};
-use std::fs;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
@@ -67,9 +66,7 @@ pub(in crate::api) enum Listener {
 }
 
 impl Listener {
-    /// Binds an address. Creates the parent folders of a Unix socket, and replaces a socket that no process serves.
-    ///
-    /// `socket_mode`: permission bits of a Unix socket.
+    /// Binds an address. `socket_mode`: permission bits of a Unix socket.
     pub(in crate::api) fn bind(listen: &Listen, socket_mode: u32) -> Result<Self, ListenError> {
         let bind_error = |source: io::Error| match source.kind() {
             io::ErrorKind::AddrInUse => ListenError::InUse { listen: listen.clone() },
@@ -77,13 +74,11 @@ impl Listener {
         };
         match listen {
             Listen::Tcp(address) => bind_tcp(*address).map(Self::Tcp).map_err(bind_error),
-            Listen::Unix(path) => {
-                remove_stale_socket(path, bind_error)?;
-                let listener = UnixListener::bind(path).map_err(bind_error)?;
-                fs::set_permissions(path, fs::Permissions::from_mode(socket_mode)).map_err(bind_error)?;
-                let file = SocketFile::new(path).map_err(bind_error)?;
-                Ok(Self::Unix(listener, file))
-            }
+            Listen::Unix(path) => match socket::bind(path, socket_mode) {
+                Ok((listener, file)) => Ok(Self::Unix(listener, file)),
+                Err(SocketError::NotASocket) => Err(ListenError::NotASocket { path: path.clone() }),
+                Err(SocketError::Io(source)) => Err(bind_error(source)),
+            },
         }
     }
 
@@ -91,7 +86,7 @@ impl Listener {
     pub(in crate::api) fn address(&self) -> io::Result<Listen> {
         match self {
             Self::Tcp(listener) => listener.local_addr().map(Listen::Tcp),
-            Self::Unix(_, file) => Ok(Listen::Unix(file.path.clone())),
+            Self::Unix(_, file) => Ok(Listen::Unix(file.path().to_owned())),
         }
     }
 
@@ -125,47 +120,6 @@ fn detect_lost_caller(stream: &TcpStream, caller: IpAddr) -> io::Result<()> {
         socket.set_tcp_user_timeout(Some(KEEPALIVE_TIME + KEEPALIVE_INTERVAL * KEEPALIVE_RETRIES))?;
     }
     Ok(())
-}
-
-fn remove_stale_socket(path: &Path, bind_error: impl Fn(io::Error) -> ListenError) -> Result<(), ListenError> {
-    if let Some(parent) = path.parent() {
-        fs::create_dir_all(parent).map_err(&bind_error)?;
-    }
-    match fs::symlink_metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(bind_error(error)),
-        Ok(file) if !file.file_type().is_socket() => Err(ListenError::NotASocket { path: path.to_owned() }),
-        Ok(_) if std::os::unix::net::UnixStream::connect(path).is_ok() => {
-            Err(ListenError::InUse { listen: Listen::Unix(path.to_owned()) })
-        }
-        Ok(_) => fs::remove_file(path).map_err(bind_error),
-    }
-}
-
-/// The file of our Unix socket. Removed when dropped, unless another process has replaced it.
-#[derive(Debug)]
-pub(in crate::api) struct SocketFile {
-    path: PathBuf,
-    device_and_inode: (u64, u64),
-}
-
-impl SocketFile {
-    fn new(path: &Path) -> io::Result<Self> {
-        Ok(Self { path: path.to_owned(), device_and_inode: device_and_inode(path)? })
-    }
-}
-
-impl Drop for SocketFile {
-    fn drop(&mut self) {
-        if device_and_inode(&self.path).is_ok_and(|current| current == self.device_and_inode) {
-            // A file that remains is removed at the next start.
-            let _ = fs::remove_file(&self.path);
-        }
-    }
-}
-
-fn device_and_inode(path: &Path) -> io::Result<(u64, u64)> {
-    fs::symlink_metadata(path).map(|file| (file.dev(), file.ino()))
 }
 
 /// A TCP or Unix listener.
@@ -254,10 +208,6 @@ async fn accept_loop<L: Accept>(listener: L, acceptor: Acceptor, server: HttpSer
 mod tests {
     use super::*;
 
-    fn bind(path: &Path) -> Result<Listener, ListenError> {
-        Listener::bind(&Listen::Unix(path.to_owned()), 0o640)
-    }
-
     #[tokio::test]
     async fn lost_callers_are_detected_within_a_minute() {
         let listener = bind_tcp("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -275,32 +225,6 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn unix_socket_has_its_mode_and_is_removed_with_its_listener() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("run/peat/peat.sock");
-        let listener = bind(&path).unwrap();
-        let file = fs::metadata(&path).unwrap();
-        assert!(file.file_type().is_socket());
-        assert_eq!(file.permissions().mode() & 0o777, 0o640);
-        drop(listener);
-        assert!(!path.exists());
-    }
-
-    #[tokio::test]
-    async fn only_a_stale_socket_is_replaced() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("peat.sock");
-        // The standard library's listener leaves its file, as a killed process does.
-        drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
-        let listener = bind(&path).unwrap();
-        assert!(matches!(bind(&path), Err(ListenError::InUse { .. })));
-        drop(listener);
-        fs::write(&path, "a user's file").unwrap();
-        assert!(matches!(bind(&path), Err(ListenError::NotASocket { .. })));
-        assert_eq!(fs::read_to_string(&path).unwrap(), "a user's file");
-    }
-
-    #[tokio::test]
     async fn port_in_use_is_named_with_the_flag() {
         let first = bind_tcp("127.0.0.1:0".parse().unwrap()).unwrap();
         let listen = Listen::Tcp(first.local_addr().unwrap());
@@ -309,18 +233,5 @@ mod tests {
             error.starts_with(&format!("listen on {listen}: another process")) && error.contains("--listen"),
             "{error}"
         );
-    }
-
-    #[tokio::test]
-    async fn replaced_socket_file_is_not_removed() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("peat.sock");
-        let first = bind(&path).unwrap();
-        fs::remove_file(&path).unwrap();
-        let second = bind(&path).unwrap();
-        drop(first);
-        assert!(path.exists());
-        drop(second);
-        assert!(!path.exists());
     }
 }

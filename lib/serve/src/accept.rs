@@ -5,8 +5,8 @@
 //! restart the process.
 
 use axum::Router;
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,28 +17,31 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 /// Many times what a kubelet and some scrapers need.
-pub(super) const LIMITS: Limits =
+pub(crate) const LIMITS: Limits =
     Limits { connections: 64, header_timeout: Duration::from_secs(10), timeout: Duration::from_secs(30) };
 
 /// Largest request header in bytes. Probes and scrapers send a few hundred.
-const MAX_HEADER_BYTES: usize = 16 * 1024;
+const MAX_HEADER_BYTES: u16 = 16 * 1024;
+
+/// Most requests at a time on one HTTP/2 connection.
+const MAX_STREAMS: u32 = 8;
 
 /// Pause after a failed accept, so that the loop does not spin while file descriptors are used up.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Limits on connections.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
+pub(crate) struct Limits {
     /// Most open connections.
-    pub(super) connections: usize,
+    pub(crate) connections: usize,
     /// Time to send the header of a request.
-    pub(super) header_timeout: Duration,
+    pub(crate) header_timeout: Duration,
     /// Time from the accept to the end of the response.
-    pub(super) timeout: Duration,
+    pub(crate) timeout: Duration,
 }
 
-/// Serves `routes` until `stop` is cancelled, then finishes the open connections.
-pub(super) async fn serve(listener: TcpListener, routes: Router, limits: Limits, stop: CancellationToken) {
+/// Serves `routes` until `stop` is cancelled, then closes all connections.
+pub(crate) async fn serve(listener: TcpListener, routes: Router, limits: Limits, stop: CancellationToken) {
     let mut connections = JoinSet::new();
     let mut oldest_first = VecDeque::new();
     loop {
@@ -59,8 +62,6 @@ pub(super) async fn serve(listener: TcpListener, routes: Router, limits: Limits,
             }
         }
     }
-    drop(listener);
-    while connections.join_next().await.is_some() {}
 }
 
 /// Closes connections until there are fewer than `max`.
@@ -72,13 +73,19 @@ fn close_oldest(oldest_first: &mut VecDeque<AbortHandle>, max: usize) {
     }
 }
 
-/// Answers one request.
+/// Answers one request of HTTP/1, or those of an HTTP/2 connection until its timeout.
 async fn serve_connection(stream: TcpStream, routes: Router, limits: Limits) {
-    let mut builder = http1::Builder::new();
+    // The header timeout of hyper begins only when the first bytes have shown the version of HTTP.
+    if timeout(limits.header_timeout, stream.readable()).await.is_err() {
+        return;
+    }
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder.http2().max_concurrent_streams(MAX_STREAMS).max_header_list_size(MAX_HEADER_BYTES.into());
     builder
+        .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(limits.header_timeout)
-        .max_buf_size(MAX_HEADER_BYTES)
+        .max_buf_size(MAX_HEADER_BYTES.into())
         // An idle connection between two requests would look like a silent caller.
         .keep_alive(false);
     let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes));
@@ -92,9 +99,8 @@ async fn serve_connection(stream: TcpStream, routes: Router, limits: Limits) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use axum::body::Body;
+    use axum::body::{Body, Bytes};
     use axum::routing::get;
-    use bytes::Bytes;
     use futures::stream;
     use std::convert::Infallible;
     use std::io::ErrorKind;
@@ -157,6 +163,15 @@ mod tests {
         let response = receive(send(address, &twice).await).await;
         assert!(response.contains("connection: close"), "{response}");
         assert_eq!(response.matches("HTTP/1.1 200").count(), 1, "{response}");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn http2_is_spoken_without_tls() {
+        const SETTINGS_FRAME: u8 = 4;
+        let (address, _stop) = start(LIMITS).await;
+        let mut frame_header = [0; 9];
+        send(address, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.read_exact(&mut frame_header).await.unwrap();
+        assert_eq!(frame_header[3], SETTINGS_FRAME);
     }
 
     #[tokio::test(flavor = "multi_thread")]
