@@ -67,6 +67,10 @@ pub struct AgentConfig {
     /// Port of the metrics for Prometheus: `http://ADDRESS:PORT/metrics`
     #[arg(long, value_name = "PORT", default_value_t = 8089)]
     pub metrics_port: u16,
+    /// Exit if that port is taken, instead of running without it. Set this if a probe asks its `/health`
+    #[arg(long, value_name = "BOOL", default_value = "false", action = ArgAction::Set, value_parser = value::boolean)]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    pub metrics_required: bool,
     /// YAML file with values for these flags, such as `grpc-port: 50052`. Flags and variables win over it
     #[arg(long, value_name = "FILE", alias = "config-file")]
     pub config: Option<PathBuf>,

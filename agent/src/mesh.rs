@@ -1,6 +1,6 @@
-//! The connection to a Peat mesh: orders come as documents through the node beside the agent, and reports go the same way.
+//! The connection to a Peat mesh: the agent watches its local node for commands, and writes results and reports to it.
 //!
-//! The workloads never depend on it. While the node is away, nothing changes, and the newest reports wait.
+//! Workloads do not depend on the connection. While the node is unreachable they keep running, and reports are queued.
 
 pub mod issue;
 mod node;
@@ -9,12 +9,13 @@ mod outbox;
 mod prefetch;
 mod report;
 
+use crate::clock::jitter;
 use crate::manager::Manager;
 use connectrpc::ErrorCode;
 use node::{Batch, Node};
-use orders::Orders;
+use orders::Executor;
+use peat_agent_core::backoff::Backoff;
 use peat_agent_core::command::{COMMANDS, Command, DESIRED};
-use peat_agent_core::record::Time;
 use peat_client::{CallError, Client, Options, OptionsError};
 use peat_files::FileError;
 use peat_issuers::{Issuers, IssuersFile};
@@ -22,7 +23,7 @@ use report::Heartbeat;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -32,23 +33,21 @@ use tracing::{info, warn};
 /// Each heartbeat is a document that every node of the mesh stores.
 const MIN_HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Time until the second attempt to reach the node. It doubles with each failure.
-const MIN_DELAY: Duration = Duration::from_millis(250);
-const MAX_DELAY: Duration = Duration::from_secs(10);
+const RECONNECT: Backoff = Backoff { min: 250, max: 10_000, failures: 0 };
 
-/// A workload changes its state several times while it starts, and all of that is one report.
-const GATHER_TIME: Duration = Duration::from_millis(100);
+/// Debounces reports: a starting workload changes its state several times.
+const DEBOUNCE: Duration = Duration::from_millis(100);
 
-/// How often an order is tried again that has to wait, such as for the document with its spec.
+/// How often pending commands are retried, such as one that waits for the document with its spec.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Batches of orders that are followed before their results are written.
+/// The most batches of commands that are processed before their results are written.
 const MAX_BATCHES: usize = 256;
 
 /// The connection to the mesh.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The node beside the agent.
+    /// How to reach the local node.
     pub options: Options,
     /// The name of this agent in the mesh, without `:`.
     pub agent_id: String,
@@ -56,8 +55,8 @@ pub struct Config {
     pub labels: BTreeMap<String, String>,
     /// How often the agent reports its state without a change; at least a second.
     pub heartbeat: Duration,
-    /// File of the issuers whose orders the agent follows: `NAME PUBLIC-KEY [TYPE…]` on each line. None: it follows
-    /// everybody who may write the documents.
+    /// File of the issuers whose commands the agent executes: `NAME PUBLIC-KEY [TYPE…]` on each line. Without it,
+    /// commands need no signature.
     pub issuers: Option<PathBuf>,
 }
 
@@ -92,7 +91,7 @@ impl Agent {
         command.is_for(&self.id, &self.labels)
     }
 
-    /// Names an order in results: the id of a command, or `desired/WORKLOAD`. None: it is for another agent.
+    /// The key of a command in results: its id, or `desired/WORKLOAD`. None for another agent's document of `desired`.
     fn key(&self, collection: &str, id: &str) -> Option<String> {
         match collection {
             COMMANDS => Some(id.to_owned()),
@@ -101,7 +100,7 @@ impl Agent {
     }
 }
 
-/// Follows the orders of the mesh and reports to it until `stop`.
+/// Executes the commands of the mesh and reports to it until `stop`.
 ///
 /// Must be called within a Tokio runtime.
 ///
@@ -118,76 +117,61 @@ pub fn start(config: Config, manager: Arc<Manager>, stop: &CancellationToken) ->
     let agent = Arc::new(Agent { id: agent_id, labels });
     let mesh = Mesh {
         heartbeat: Heartbeat::new(Arc::clone(&agent), heartbeat.max(MIN_HEARTBEAT)),
-        orders: Orders::new(Arc::clone(&agent), Arc::clone(&manager), issuers.clone()),
+        executor: Executor::new(Arc::clone(&agent), Arc::clone(&manager), issuers.clone()),
         agent,
-        manager,
+        manager: Arc::clone(&manager),
         issuers,
         options,
         token: Vec::new(),
     };
-    let stop = stop.clone();
-    tokio::spawn(async move { stop.run_until_cancelled(mesh.run()).await });
+    manager.spawn("mesh".to_owned(), stop.clone().run_until_cancelled_owned(mesh.run()));
     Ok(())
 }
 
-/// What outlives a connection to the node.
+/// The state that is kept across connections to the node.
 #[derive(Debug)]
 struct Mesh {
     agent: Arc<Agent>,
     manager: Arc<Manager>,
     issuers: Option<watch::Receiver<Issuers>>,
     options: Options,
-    orders: Orders,
+    executor: Executor,
     heartbeat: Heartbeat,
-    /// Continues the stream of orders after the last one that was followed. Empty: from the beginning.
+    /// The resume token of the last processed batch. If it is empty, the watch starts with a snapshot.
     token: Vec<u8>,
 }
 
 impl Mesh {
     async fn run(mut self) {
-        let mut delay = MIN_DELAY;
-        let mut logged = String::new();
+        let (mut backoff, mut logged) = (RECONNECT, String::new());
         loop {
             let started = Instant::now();
-            let reason = match self.connect().await {
-                Ok(()) => continue,
-                Err(reason) => reason,
-            };
-            if started.elapsed() > MAX_DELAY {
-                (delay, logged) = (MIN_DELAY, String::new());
-            }
-            if reason != logged {
-                warn!(reason, "no connection to the mesh; the workloads go on");
-                logged = reason;
-            }
-            tokio::time::sleep(delay).await;
-            delay = (delay * 2).min(MAX_DELAY);
-        }
-    }
-
-    /// Works with the node until it is gone. Returns without an error to read all orders again.
-    async fn connect(&mut self) -> Result<(), String> {
-        // The files of the options may have changed.
-        let client = Client::new(&self.options).map_err(|error| error.to_string())?;
-        match self.work(client).await {
-            // The node cannot continue from this token: it has another store.
-            Err(error) if error.code == ErrorCode::FailedPrecondition && !self.token.is_empty() => {
+            let Err(error) = self.session().await else { continue };
+            // The node rejects the token if its store was replaced. Read all commands again.
+            if error.code == ErrorCode::FailedPrecondition && !self.token.is_empty() {
                 self.token.clear();
-                Ok(())
+                continue;
             }
-            Err(error) => Err(error.message),
-            Ok(()) => Ok(()),
+            if backoff.reset_if_stable(started.elapsed()) || error.message != logged {
+                warn!(reason = error.message, "no connection to the mesh; the workloads go on");
+                logged = error.message;
+            }
+            tokio::time::sleep(backoff.next_delay(jitter())).await;
         }
     }
 
-    async fn work(&mut self, client: Client) -> Result<(), CallError> {
+    /// Serves one connection to the node until it fails. Returns `Ok` to reconnect at once.
+    async fn session(&mut self) -> Result<(), CallError> {
+        // A new client reads the certificate and token files again.
+        let unusable = |error: OptionsError| CallError { code: ErrorCode::Unavailable, message: error.to_string() };
+        let client = Client::new(&self.options).map_err(unusable)?;
         let node = Node::connect(client).await?;
         if self.token.is_empty() {
-            self.orders.load(&node).await?;
+            self.executor.load(&node).await?;
         }
         let (sender, mut batches) = mpsc::channel(MAX_BATCHES);
-        let follow = node.clone().follow(Arc::clone(&self.agent), self.token.clone(), sender);
-        let follow = AbortOnDropHandle::new(tokio::spawn(follow));
+        let watch = node.clone().watch_commands(Arc::clone(&self.agent), self.token.clone(), sender);
+        let watch = AbortOnDropHandle::new(tokio::spawn(watch));
         info!("connected to the mesh");
         let mut changes = self.manager.changes();
         let [mut beats, mut retries] = [self.heartbeat.interval, RETRY_INTERVAL].map(interval);
@@ -198,37 +182,32 @@ impl Mesh {
             tokio::select! {
                 count = batches.recv_many(&mut received, MAX_BATCHES) => {
                     if count == 0 {
-                        return follow.await.map_or(Ok(()), Err);
+                        return watch.await.map_or(Ok(()), Err);
                     }
-                    for batch in received.drain(..) {
-                        self.receive(batch, &node).await;
+                    for Batch { changes, is_snapshot, token } in received.drain(..) {
+                        self.executor.receive(changes, is_snapshot, &node).await;
+                        self.token = token;
                     }
                 }
                 _ = beats.tick() => self.heartbeat.beat(&node, &self.manager).await?,
-                _ = retries.tick(), if self.orders.has_waiting() => self.orders.retry(&node).await,
-                // It ends only with the manager.
-                _ = changes.changed() => tokio::time::sleep(GATHER_TIME).await,
+                _ = retries.tick(), if self.executor.needs_polling() => self.executor.retry_pending(&node).await,
+                _ = changes.changed() => tokio::time::sleep(DEBOUNCE).await,
+                // Check all commands against the new issuers.
                 () = changed(&mut self.issuers) => {
                     self.token.clear();
                     return Ok(());
                 }
             }
-            self.orders.follow_up();
-            let outbox = &mut self.orders.outbox;
+            self.executor.update_results();
+            let outbox = &mut self.executor.outbox;
             report::deployments(&self.agent, &self.manager, outbox);
             self.heartbeat.report(&self.manager, outbox);
             outbox.flush(&node).await?;
         }
     }
-
-    async fn receive(&mut self, batch: Batch, node: &Node) {
-        let token = batch.token.clone();
-        self.orders.take(batch, node).await;
-        self.token = token;
-    }
 }
 
-/// Waits for other issuers; for ever without a file of them.
+/// Waits until the issuers change. Never returns if there is no file of issuers.
 async fn changed(issuers: &mut Option<watch::Receiver<Issuers>>) {
     if let Some(issuers) = issuers
         && issuers.changed().await.is_ok()
@@ -236,9 +215,4 @@ async fn changed(issuers: &mut Option<watch::Receiver<Issuers>>) {
         return;
     }
     std::future::pending().await
-}
-
-fn now() -> Time {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    Time(u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
 }

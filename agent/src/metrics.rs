@@ -1,4 +1,4 @@
-//! Metrics for Prometheus.
+//! Metrics for Prometheus, and the health checks that share their port.
 
 mod steps;
 
@@ -6,6 +6,7 @@ use crate::manager::Manager;
 use crate::runtime::Runtime;
 use peat_agent_core::spec::Kind;
 use peat_proto::agent::persys::agent::v1::WorkloadStatus;
+use peat_serve::admin::Admin;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -92,6 +93,25 @@ impl Metrics {
         let mut text = String::new();
         encode(&mut text, &all)?;
         Ok(text)
+    }
+}
+
+/// What the metrics port serves.
+#[derive(Debug)]
+pub struct Monitoring(pub Arc<Metrics>, pub Arc<Manager>);
+
+impl Admin for Monitoring {
+    async fn liveness(&self) -> Result<(), String> {
+        self.1.check_liveness().await.map_err(|stuck| stuck.to_string())
+    }
+
+    /// The API answers before this server starts.
+    async fn readiness(&self) -> Result<(), String> {
+        self.liveness().await
+    }
+
+    async fn metrics(&self) -> Result<String, fmt::Error> {
+        self.0.encode(&self.1)
     }
 }
 

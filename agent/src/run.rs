@@ -1,6 +1,5 @@
 //! The agent from start to shutdown.
 
-mod metrics_server;
 mod systemd;
 
 use anyhow::Context as _;
@@ -8,20 +7,23 @@ use peat_agent::api::{ApiError, Listeners};
 use peat_agent::config::{AgentConfig, Config, MeshConfig, RuntimesConfig};
 use peat_agent::manager::{Manager, Runtimes};
 use peat_agent::mesh;
-use peat_agent::metrics::Metrics;
+use peat_agent::metrics::{Metrics, Monitoring};
 use peat_agent::runtime::Runtime;
 use peat_agent::runtime::compose::{self, Compose};
 use peat_agent::runtime::docker::{self, Docker, Nfs};
 use peat_agent::runtime::vm::{self, Vm};
 use peat_agent::store::Store;
 use peat_agent_core::spec::Kind;
+use peat_serve::admin;
 use peat_serve::shutdown::{self, AbortOn};
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -49,6 +51,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
         ApiError::File(error) => UsageError::new(error).into(),
         error => anyhow::Error::from(error),
     })?;
+    let metrics_listener = metrics_listener(&config.agent).await?;
     // Absolute, because Docker and libvirt have another working folder.
     let folder = std::path::absolute(config.agent.data_dir()).context("--state-path")?;
     fs::create_dir_all(&folder).with_context(|| format!("--state-path: create {}", folder.display()))?;
@@ -63,7 +66,9 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     let address = listeners.address();
     let api = listeners.serve(Arc::clone(&manager), Arc::clone(&metrics))?;
     let stop = CancellationToken::new();
-    metrics_server::start(&config.agent, metrics, Arc::clone(&manager), &stop).await;
+    if let Some(listener) = metrics_listener {
+        tokio::spawn(admin::serve(listener, admin::routes(Monitoring(metrics, Arc::clone(&manager))), stop.clone()));
+    }
     if let Some(config) = mesh_config(config.mesh, node_id) {
         // Its errors name the flags of peat-node's own client.
         let started = mesh::start(config, Arc::clone(&manager), &stop);
@@ -88,6 +93,18 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     tokio::select! {
         () = stopped => Ok(ExitCode::SUCCESS),
         () = shutdown.abort.cancelled() => Ok(EXIT_ABORTED.into()),
+    }
+}
+
+/// If the port is taken, the agent runs without it, unless a probe needs it: monitoring must not stop workloads.
+async fn metrics_listener(config: &AgentConfig) -> anyhow::Result<Option<TcpListener>> {
+    let address = SocketAddr::new(config.metrics_addr, config.metrics_port);
+    match TcpListener::bind(address).await.with_context(|| format!("--metrics-port: cannot listen on {address}")) {
+        Err(error) if !config.metrics_required => {
+            warn!("no metrics and no /health: {error:#}; choose another port");
+            Ok(None)
+        }
+        listener => listener.map(Some),
     }
 }
 

@@ -12,7 +12,18 @@ use peat_agent_core::record::Record;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What runs the workloads of one type.
+/// The labels of containers and of libvirt domains, by which the agent finds its instances.
+mod label {
+    pub(crate) const WORKLOAD: &str = "peat.workload";
+    /// The node id of the agent.
+    pub(crate) const NODE: &str = "peat.node";
+    pub(crate) const REVISION: &str = "peat.revision";
+    pub(crate) const SPEC_HASH: &str = "peat.spec-hash";
+    /// The whole record, from which a lost state file is rebuilt.
+    pub(crate) const RECORD: &str = "peat.record";
+}
+
+/// Runs the workloads of one type. An instance is the container, compose project or virtual machine of a workload.
 ///
 /// Every call has a deadline of its own and can be repeated. A call that is cancelled may have had its effect. An error
 /// with `Cause::Unreachable` or `Cause::Timeout` says nothing about any workload.
@@ -21,8 +32,8 @@ pub trait Runtime: fmt::Debug + Send + Sync {
     /// Fails unless the runtime answers.
     async fn ping(&self) -> Result<(), Failure>;
 
-    /// The instances of all workloads that belong to this agent, in one or two calls whatever their number. Foreign
-    /// ones are left out, also if they have the name of a workload.
+    /// The instances of all workloads that belong to this agent, with a constant number of calls. Instances of
+    /// other owners are left out, even if they have the name of a workload.
     async fn list(&self) -> Result<BTreeMap<WorkloadId, Instance>, Failure>;
 
     /// The instance of one workload, `None` if the runtime has none.
@@ -32,14 +43,14 @@ pub trait Runtime: fmt::Debug + Send + Sync {
     /// that runs.
     async fn prepare(&self, record: &Record, progress: Progress<'_>) -> Result<(), Failure>;
 
-    /// Creates the instance of this record, or replaces one that was made from another spec, and starts it if it shall
+    /// Creates the instance of this record, or replaces one that was made from another spec, and starts it if it is to
     /// run. Data in volumes and on disks stays. If the new one does not start, the old one runs again and the call fails.
     async fn deploy(&self, record: &Record) -> Result<(), Failure>;
 
     /// Starts a stopped instance.
     async fn start(&self, id: &WorkloadId) -> Result<(), Failure>;
 
-    /// Stops a running instance and keeps it, also over a restart of the runtime.
+    /// Stops a running instance without removing it. It stays stopped when the runtime restarts.
     async fn stop(&self, id: &WorkloadId) -> Result<(), Failure>;
 
     /// Removes the instance, with the volumes that are deleted with their workload. Other data stays.
@@ -50,7 +61,7 @@ pub trait Runtime: fmt::Debug + Send + Sync {
         Ok(())
     }
 
-    /// Workloads whose state may have changed. Ends when the connection to the runtime ends.
+    /// Streams the ids of workloads whose state may have changed. Ends when the connection to the runtime ends.
     async fn watch(&self) -> Result<BoxStream<'static, WorkloadId>, Failure>;
 
     /// The output of a workload.
@@ -60,13 +71,13 @@ pub trait Runtime: fmt::Debug + Send + Sync {
     async fn usage(&self) -> Result<BTreeMap<WorkloadId, Usage>, Failure>;
 }
 
-/// Takes a sentence for people about how far a long call is.
+/// Receives progress messages of a long call, such as an image pull.
 pub type Progress<'a> = &'a (dyn Fn(String) + Sync);
 
 /// Which output to return.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LogOptions {
-    /// Go on with new output.
+    /// Whether to keep streaming new output.
     pub follow: bool,
     /// The number of last lines. None: all.
     pub tail: Option<u32>,

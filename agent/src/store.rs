@@ -1,4 +1,4 @@
-//! The state of the agent on disk: orders, commands, and the latest actions.
+//! The state of the agent on disk: records of workloads and commands, tombstones, and the latest actions.
 
 mod file;
 mod tables;
@@ -8,16 +8,16 @@ mod writer;
 
 pub(crate) use tables::{MAX_ACTIONS, State, Tables};
 
-use peat_agent_core::record::Time;
-use redb::Database;
-use serde::{Deserialize, Serialize};
+use peat_agent_core::order::Refusal;
+use peat_agent_core::record::CommandRecord;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, RwLock};
-use tokio::sync::oneshot;
+use std::time::Duration;
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 use writer::{Change, Writer};
 
-/// Most changes that wait for the disk. More are refused, so that a slow disk cannot fill the memory.
+/// The most changes that may wait for the disk. More are refused, so that a slow disk cannot fill the memory.
 const MAX_WAITING: usize = 4096;
 
 /// The state cannot be read or written.
@@ -31,49 +31,19 @@ impl From<redb::Error> for StoreError {
     }
 }
 
-/// The file while it can be written. All writes come from one thread.
-type SharedDatabase = Arc<RwLock<Option<Database>>>;
+impl From<StoreError> for Refusal {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error.to_string())
+    }
+}
 
-/// The state of the agent: workloads, commands, latest actions.
+/// The state file. One thread owns it, and runs all transactions.
 #[derive(Debug)]
 pub struct Store {
-    database: SharedDatabase,
     changes: SyncSender<Change>,
+    busy_since: watch::Receiver<Option<Instant>>,
     loaded: State,
     folder: PathBuf,
-}
-
-/// A command of the mesh, kept so that it is never executed twice.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CommandRecord {
-    /// The id of its document.
-    pub id: String,
-    /// SHA-256 of its content: another command with the same id is refused.
-    pub digest: String,
-    /// The workload that it is for. Empty: for the machine.
-    pub workload: String,
-    /// The generation of the order that it became.
-    pub generation: u64,
-    /// How far it is.
-    pub state: CommandState,
-    /// Why it failed, or what replaced it.
-    pub reason: String,
-    /// When the agent took it.
-    pub at: Time,
-}
-
-/// How far a command is. Numbers are those of `peat.sidecar.v1.CommandStatus`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum CommandState {
-    /// Stored, not yet done.
-    Executing,
-    /// Done.
-    Completed,
-    /// Refused, or it cannot succeed.
-    Failed,
-    /// Replaced by a newer one before it was done.
-    Cancelled,
 }
 
 impl Store {
@@ -84,22 +54,27 @@ impl Store {
     /// The file cannot be read, created or renamed, or another program wrote or uses it.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         let (database, loaded) = file::open(path)?;
-        let database = Arc::new(RwLock::new(database));
         let (changes, queue) = sync_channel(MAX_WAITING);
-        let writer = Writer::new(path, Arc::clone(&database), queue);
+        let (busy, busy_since) = watch::channel(None);
+        let writer = Writer { path: path.to_owned(), database, queue, busy_since: busy };
         let thread = std::thread::Builder::new().name("state".to_owned());
         thread.spawn(move || writer.run()).map_err(|error| StoreError(format!("cannot start a thread: {error}")))?;
-        Ok(Self { database, changes, loaded, folder: file::folder(path).to_owned() })
+        Ok(Self { changes, busy_since, loaded, folder: file::folder(path).to_owned() })
     }
 
-    /// A command that the agent has taken before.
+    /// The record of a command that the agent has accepted.
     ///
     /// # Errors
     /// [`StoreError`]
-    pub fn command(&self, id: &str) -> Result<Option<CommandRecord>, StoreError> {
-        let database = self.database.read().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let database = database.as_ref().ok_or_else(|| StoreError("the file cannot be written".to_owned()))?;
-        Ok(tables::command(database, id)?)
+    pub async fn command(&self, id: &str) -> Result<Option<CommandRecord>, StoreError> {
+        let id = id.to_owned();
+        Ok(self.write(move |tables| tables.command(&id), |_| {}).await??)
+    }
+
+    /// How long the current transaction has been running: zero if there is none, and `None` if the thread has ended.
+    pub(crate) fn busy_for(&self) -> Option<Duration> {
+        self.busy_since.has_changed().ok()?;
+        Some(self.busy_since.borrow().map(|since| since.elapsed()).unwrap_or_default())
     }
 
     /// The folder of the file.
@@ -107,24 +82,24 @@ impl Store {
         &self.folder
     }
 
-    /// What the file had when it was opened. Only the first call gets it.
+    /// Takes the content that the file had when it was opened.
     pub(crate) fn take_loaded(&mut self) -> State {
         std::mem::take(&mut self.loaded)
     }
 
-    /// Makes a change, and calls `committed` with its result before the next change. Changes that wait at the same time
-    /// share a transaction. The file is synced if the change asks for it.
+    /// Runs `change` in a transaction, which concurrent changes may share. After the commit, the store's thread calls
+    /// `on_commit`, in the order of the changes. The commit is synced to disk only if a change calls [`Tables::sync`].
     pub(crate) async fn write<T: Send + 'static>(
         &self,
         change: impl FnOnce(&mut Tables<'_>) -> T + Send + 'static,
-        committed: impl FnOnce(&T) + Send + 'static,
+        on_commit: impl FnOnce(&T) + Send + 'static,
     ) -> Result<T, StoreError> {
         let (answer, answered) = oneshot::channel();
         let (failed, failure) = oneshot::channel();
         let apply = Box::new(move |tables: &mut Tables<'_>| {
             let result = change(tables);
             let finish = move || {
-                committed(&result);
+                on_commit(&result);
                 // The caller may have gone.
                 let _ = answer.send(result);
             };
@@ -137,7 +112,7 @@ impl Store {
         }
     }
 
-    /// Makes a change that may be lost in a crash of the next seconds.
+    /// Queues a change without waiting for it. A crash within the next seconds may lose it.
     pub(crate) fn write_later(&self, change: impl FnOnce(&mut Tables<'_>) -> Result<(), redb::Error> + Send + 'static) {
         let apply = Box::new(move |tables: &mut Tables<'_>| {
             let result = change(tables);
@@ -146,9 +121,9 @@ impl Store {
         log_failure(self.send(Change { apply, failed: oneshot::channel().0 }));
     }
 
-    /// Syncs and closes the file, once all changes before are made.
+    /// Syncs and closes the file, after all queued changes.
     pub(crate) async fn close(&self) {
-        // Without an answer the thread has ended, which closes the file too.
+        // An error means that the thread has ended, which has closed the file too.
         let _ = self.write(|tables| tables.close(), |()| {}).await;
     }
 

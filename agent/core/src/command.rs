@@ -1,29 +1,27 @@
-//! Orders that arrive as documents of the mesh: what they order, for which agents, and which of them is the newest.
+//! Parses commands, the documents of the mesh that carry orders, and finds the newest one for each workload.
 //!
-//! A document of [`COMMANDS`] orders one thing once. A document of [`DESIRED`] says what a workload shall be from then on.
+//! A document of [`COMMANDS`] is executed once. A document of [`DESIRED`] stays in force until it changes.
 
 #[cfg(test)]
 mod tests;
 
 use crate::id::{IdError, WorkloadId};
-use crate::record::{Desired, Time};
+use crate::order::Order;
+use crate::record::{CommandState, Desired, Time};
 use crate::spec::{Kind, Spec, SpecError};
-use peat_proto::agent::persys::agent::v1::{self as proto, ActualState, DesiredState, WorkloadType};
-use serde::{Deserialize, Serialize};
+use crate::status::generation_of;
+pub use peat_names::command::{COMMANDS, DESIRED};
+use peat_names::command::{desired_target, desired_type};
+use peat_proto::agent::persys::agent::v1::{self as proto, DesiredState, WorkloadType};
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 
-/// The collection of single orders, which has the fields of `peat.sidecar.v1.Command`.
-pub const COMMANDS: &str = "commands";
+/// Prefixes of the agent's command types. Other types are for other programs.
+const TYPE_PREFIXES: [&str; 3] = ["workload.", "node.", "image."];
 
-/// The collection of what shall run where. The id of a document is `AGENT:WORKLOAD`.
-pub const DESIRED: &str = "desired";
-
-/// Families of command types. All others are for other programs.
-const FAMILIES: [&str; 3] = ["workload.", "node.", "image."];
-
-/// How long after its expiry a command is still executed, because clocks differ.
+/// Milliseconds for which an expired command is still executed, to allow for clock skew.
 const CLOCK_ALLOWANCE: u64 = 5 * 60 * 1000;
 
 /// No agent ran before 2026. A clock that shows an earlier time was never set: many devices boot in 1970 or 2000.
@@ -32,7 +30,7 @@ const EARLIEST: Time = Time(1_767_225_600_000);
 /// Seconds of the year 5138. Some programs write milliseconds into fields for seconds.
 const MAX_SECONDS: u64 = 100_000_000_000;
 
-/// An order as its document has it. Nothing is checked before [`Self::order`].
+/// A document of [`COMMANDS`] or [`DESIRED`]. Nothing is validated before [`Self::parse`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
     /// [`COMMANDS`] or [`DESIRED`].
@@ -41,7 +39,7 @@ pub struct Command {
     pub id: String,
     /// The id of an agent, `*` for all, or `label:KEY=VALUE` for those with a label.
     pub target: String,
-    /// Such as `workload.apply`. In [`DESIRED`] that or `workload.delete`.
+    /// Such as `workload.apply`. In [`DESIRED`] it is `workload.apply` or `workload.delete`.
     pub command_type: String,
     /// In seconds since the Unix epoch, 0 if unknown.
     pub created_at: i64,
@@ -49,15 +47,15 @@ pub struct Command {
     pub expires_at: i64,
     /// A number of `peat.sidecar.v1.CommandStatus`.
     pub status: i64,
-    /// A JSON object with the fields of [`Payload`].
+    /// A JSON object that names the workload and has its spec.
     pub payload: String,
 }
 
 /// Seconds for which the document of an expired command is kept, so that its sender can read the status.
 const KEPT_EXPIRED: u64 = 7 * 24 * 3600;
 
-/// The payload of an order, beside the fields of `persys.agent.v1.ApplyWorkloadRequest` in proto JSON. Its `id` is
-/// `workload_id` here.
+/// The fields that a payload has in addition to those of `persys.agent.v1.ApplyWorkloadRequest`. `workload_id` replaces
+/// that request's `id`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default)]
 struct Payload {
@@ -77,46 +75,23 @@ struct Reference {
     sha256: String,
 }
 
-/// What a command orders. Every field is checked.
+/// What a command tells the agent to do, with every field validated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Order {
-    /// See [`Command::generation`].
-    pub generation: u64,
-    /// What to do.
-    pub action: Action,
-}
-
-/// What to do.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Action {
-    /// Starts or ends maintenance of the machine.
+pub enum Operation {
+    /// Change a workload. If the spec is in another document, the order has none until that document is fetched.
+    Order(Box<Order>, Option<SpecDocument>),
+    /// Pull the images of a workload's future spec, without changing the workload.
+    Prefetch(WorkloadId, SpecSource),
+    /// Start or end maintenance of the machine.
     Drain(bool),
-    /// Pulls the images of a spec, and changes no workload.
-    Prefetch {
-        /// The workload that will need them.
-        id: WorkloadId,
-        /// Its future spec.
-        spec: SpecSource,
-    },
-    /// Changes a workload.
-    Workload {
-        /// Which one.
-        id: WorkloadId,
-        /// Whether it shall run.
-        desired: Desired,
-        /// The caller's name for the spec; empty without a spec.
-        revision: String,
-        /// None: that of the workload stays.
-        spec: Option<SpecSource>,
-    },
 }
 
 /// Where the spec of a workload is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SpecSource {
-    /// In the order.
+    /// In the command.
     Inline(Box<Spec>),
-    /// In another document, which may arrive later than the order.
+    /// In another document, which may arrive later than the command.
     Document(SpecDocument),
 }
 
@@ -146,21 +121,24 @@ pub enum CommandError {
     /// This release has no such type.
     #[error("command_type: this agent does not support {0:?}")]
     Type(String),
-    /// The workload is not named, or in a way that cannot be used. The text of [`IdError`] begins with `id: `.
+    /// The id of the workload is missing or invalid. The text of [`IdError`] begins with `id: `.
     #[error("workload_{0}")]
     Id(#[from] IdError),
     /// The id of the document names another workload.
     #[error("workload_id: {0:?} is not the workload in the id of the document")]
     OtherWorkload(String),
-    /// Nothing tells which order is newer.
+    /// The command has neither a generation nor a time of creation.
     #[error("generation: missing; write a number that grows with each order, such as the time in milliseconds")]
     Generation,
-    /// The spec has no name.
+    /// The spec has no revision.
     #[error("revision_id: missing; write a text that changes with the spec")]
     Revision,
     /// There is nothing to run.
     #[error("spec: missing; write `spec` with container, compose or vm, or `spec_ref`")]
     NoSpec,
+    /// The command arrived after its `expires_at`.
+    #[error("expired before the agent received it")]
+    Expired,
     /// A field of the spec cannot be used.
     #[error(transparent)]
     Spec(#[from] SpecError),
@@ -173,7 +151,7 @@ impl From<serde_json::Error> for CommandError {
 }
 
 impl Command {
-    /// Reads a document. None: it is in another collection, or no order.
+    /// Reads a document. Returns `None` if it is not a command.
     pub fn read(collection: &str, id: &str, json: &str) -> Option<Self> {
         let document: Map<String, Value> = serde_json::from_str(json).ok()?;
         let text = |name: &str| document.get(name).and_then(Value::as_str);
@@ -191,14 +169,14 @@ impl Command {
                 payload: text("payload_json").filter(|text| !text.is_empty()).unwrap_or("{}").to_owned(),
             }),
             DESIRED => {
-                // One text is replaced whole, while fields of two writers would merge.
+                // Writers may wrap the payload in one string, so that concurrent writes do not merge field by field.
                 let payload = text("payload_json").unwrap_or(json);
                 let is_deleted = serde_json::from_str(payload).is_ok_and(|Payload { deleted, .. }| deleted);
                 Some(Self {
                     collection: DESIRED,
-                    target: id.split_once(':')?.0.to_owned(),
+                    target: desired_target(&id)?.to_owned(),
                     id,
-                    command_type: if is_deleted { "workload.delete" } else { "workload.apply" }.to_owned(),
+                    command_type: desired_type(is_deleted).to_owned(),
                     created_at: 0,
                     expires_at: 0,
                     status: 0,
@@ -232,7 +210,7 @@ impl Command {
 
     /// Whether the command is for the agent with this id and these labels.
     pub fn is_for(&self, agent: &str, labels: &BTreeMap<String, String>) -> bool {
-        let is_known = FAMILIES.iter().any(|family| self.command_type.starts_with(family));
+        let is_known = TYPE_PREFIXES.iter().any(|prefix| self.command_type.starts_with(prefix));
         let has_label = |label: &str| {
             label.split_once('=').is_some_and(|(key, value)| labels.get(key).is_some_and(|found| found == value))
         };
@@ -240,29 +218,28 @@ impl Command {
             && (self.target == agent || self.target == "*" || self.target.strip_prefix("label:").is_some_and(has_label))
     }
 
-    /// Whether the command came too late. Never, if the clock of this machine was not set.
-    pub fn is_expired(&self, now: Time) -> bool {
+    /// Whether the command has expired. Always false if the clock of this machine was never set.
+    fn is_expired(&self, now: Time) -> bool {
         let end = millis(self.expires_at);
         end > 0 && now >= EARLIEST && now.0 > end.saturating_add(CLOCK_ALLOWANCE)
     }
 
-    /// For how many seconds its document is kept: a week longer than it is valid. 0: for ever.
-    pub fn seconds_kept(&self, now: Time) -> u64 {
+    /// The time to live of its document: until a week after the command expires. 0 means unlimited.
+    pub fn ttl_secs(&self, now: Time) -> u64 {
         match millis(self.expires_at) {
             0 => 0,
             end => (end.saturating_sub(now.0) / 1000 + KEPT_EXPIRED).min(u32::MAX.into()),
         }
     }
 
-    /// Differs between commands with the same id but another content. The status is no part of it.
+    /// A hash of the content without the status. It tells apart commands that reuse an id.
     pub fn digest(&self) -> String {
         let content =
             json!([self.target, self.command_type, self.created_at, self.expires_at, self.payload]).to_string();
         hex::encode(Sha256::digest(content))
     }
 
-    /// Later orders for the same workload have a higher one. Without one in the payload it is the time of creation in
-    /// milliseconds, and 0 if there is neither.
+    /// The generation in the payload, or else the time of creation in milliseconds, or else 0.
     pub fn generation(&self) -> u64 {
         match serde_json::from_str(&self.payload) {
             Ok(Payload { generation: generation @ 1.., .. }) => generation,
@@ -270,49 +247,64 @@ impl Command {
         }
     }
 
-    /// The order in the payload.
+    /// Ranks the command among those for the same workload.
+    pub fn precedence(&self) -> Precedence {
+        (self.generation(), millis(self.created_at), self.id.clone())
+    }
+
+    /// Whether the agent ignores the command: it has failed here, or it had ended before this agent saw it. `result` is
+    /// the final state that this agent has reported for it.
+    pub fn is_ignored(&self, result: Option<CommandState>) -> bool {
+        result.map_or(self.status > CommandState::Executing as i64, |result| result == CommandState::Failed)
+    }
+
+    /// Parses a command that has no final result yet. `status` looks up the status of a workload.
+    ///
+    /// # Errors
+    /// A field cannot be used, or the command has expired.
+    pub fn parse_unexpired(
+        &self,
+        now: Time,
+        status: impl Fn(&WorkloadId) -> Option<proto::WorkloadStatus>,
+    ) -> Result<Operation, CommandError> {
+        let operation = self.parse()?;
+        // The agent may have stored the order in time, and restarted before it could report that.
+        let is_stored = || match &operation {
+            Operation::Order(order, _) => {
+                status(&order.id).is_some_and(|status| generation_of(&status) == order.generation)
+            }
+            _ => false,
+        };
+        if self.is_expired(now) && !is_stored() { Err(CommandError::Expired) } else { Ok(operation) }
+    }
+
+    /// Parses and validates the payload.
     ///
     /// # Errors
     /// The first field that cannot be used.
-    pub fn order(&self) -> Result<Order, CommandError> {
-        let payload: Payload = serde_json::from_str(&self.payload)?;
-        let generation = self.generation();
-        if generation == 0 {
-            return Err(CommandError::Generation);
-        }
-        let keep_spec = |desired| {
-            let id = self.workload(payload.workload_id.as_deref())?;
-            Ok::<_, CommandError>(Action::Workload { id, desired, revision: String::new(), spec: None })
-        };
-        let action = match self.command_type.as_str() {
-            "node.drain" => Action::Drain(true),
-            "node.undrain" => Action::Drain(false),
-            "workload.delete" => keep_spec(Desired::Deleted)?,
-            "workload.stop" => keep_spec(Desired::Stopped)?,
-            "workload.start" => keep_spec(Desired::Running)?,
-            "workload.apply" => self.apply(payload)?,
+    pub fn parse(&self) -> Result<Operation, CommandError> {
+        let Payload { workload_id, spec_ref, .. } = serde_json::from_str(&self.payload)?;
+        let generation @ 1.. = self.generation() else { return Err(CommandError::Generation) };
+        let id = || self.workload(workload_id.as_deref());
+        let order =
+            |id, desired| Order { id, desired, revision: String::new(), generation: Some(generation), spec: None };
+        Ok(match self.command_type.as_str() {
+            "node.drain" => Operation::Drain(true),
+            "node.undrain" => Operation::Drain(false),
+            "workload.delete" => Operation::Order(order(id()?, Desired::Deleted).into(), None),
+            "workload.stop" => Operation::Order(order(id()?, Desired::Stopped).into(), None),
+            "workload.start" => Operation::Order(order(id()?, Desired::Running).into(), None),
+            "workload.apply" => {
+                let request = serde_json::from_str(&self.payload)?;
+                apply(order(id()?, Desired::Running), request, spec_ref)?
+            }
             "image.prefetch" => {
-                let id = self.workload(payload.workload_id.as_deref())?;
-                let spec = SpecSource::new(&id, payload.spec_ref, &serde_json::from_str(&self.payload)?)?;
-                Action::Prefetch { id, spec }
+                let id = id()?;
+                let spec = SpecSource::new(&id, spec_ref, &serde_json::from_str(&self.payload)?)?;
+                Operation::Prefetch(id, spec)
             }
             other => return Err(CommandError::Type(other.to_owned())),
-        };
-        Ok(Order { generation, action })
-    }
-
-    fn apply(&self, payload: Payload) -> Result<Action, CommandError> {
-        let request: proto::ApplyWorkloadRequest = serde_json::from_str(&self.payload)?;
-        let id = self.workload(payload.workload_id.as_deref())?;
-        if request.revision_id.is_empty() {
-            return Err(CommandError::Revision);
-        }
-        let desired = match request.desired_state.as_known() {
-            Some(DesiredState::Stopped) => Desired::Stopped,
-            _ => Desired::Running,
-        };
-        let spec = SpecSource::new(&id, payload.spec_ref, &request)?;
-        Ok(Action::Workload { id, desired, revision: request.revision_id, spec: Some(spec) })
+        })
     }
 
     /// The workload: named by the payload, and in [`DESIRED`] by the id of the document.
@@ -323,6 +315,25 @@ impl Command {
             (in_id, name) => Ok(WorkloadId::parse(in_id.or(name).unwrap_or_default())?),
         }
     }
+}
+
+/// Completes the order of a `workload.apply` with the revision, the desired state and the spec of the request.
+fn apply(
+    mut order: Order,
+    request: proto::ApplyWorkloadRequest,
+    spec_ref: Option<Reference>,
+) -> Result<Operation, CommandError> {
+    if request.revision_id.is_empty() {
+        return Err(CommandError::Revision);
+    }
+    if request.desired_state == DesiredState::Stopped {
+        order.desired = Desired::Stopped;
+    }
+    let (spec, document) = match SpecSource::new(&order.id, spec_ref, &request)? {
+        SpecSource::Inline(spec) => (Some(*spec), None),
+        SpecSource::Document(document) => (None, Some(document)),
+    };
+    Ok(Operation::Order(Order { revision: request.revision_id, spec, ..order }.into(), document))
 }
 
 impl SpecSource {
@@ -346,7 +357,7 @@ impl SpecSource {
 }
 
 impl SpecDocument {
-    /// Reads the spec from the document's JSON. None: the document has another content, such as an earlier one.
+    /// Reads the spec from the document's JSON. Returns `None` if the hash differs, as for an earlier version.
     ///
     /// # Errors
     /// The first field that cannot be used.
@@ -359,100 +370,31 @@ impl SpecDocument {
     }
 }
 
-/// Orders the commands for one workload or for the machine: a command replaces those that are less.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Precedence {
-    generation: u64,
-    created_at: u64,
-    id: String,
-}
+/// Generation, time of creation and id of a command. The command with the greatest precedence wins.
+pub type Precedence = (u64, u64, String);
 
-impl Precedence {
-    /// The precedence of a command.
-    pub fn new(command: &Command, order: &Order) -> Self {
-        Self { generation: order.generation, created_at: millis(command.created_at), id: command.id.clone() }
-    }
-}
-
-/// The newest command for each workload, and for the machine.
+/// The newest command for each workload, and under `None` for the machine.
 #[derive(Debug, Default)]
 pub struct Newest(BTreeMap<Option<WorkloadId>, Precedence>);
 
 impl Newest {
-    /// Adds a command. False: a newer one is known, so that this one has no effect.
-    pub fn add(&mut self, command: &Command, order: &Order) -> bool {
-        let subject = match &order.action {
-            Action::Prefetch { .. } => return true,
-            Action::Drain(_) => None,
-            Action::Workload { id, .. } => Some(id.clone()),
+    /// Adds a command. Returns false if a newer one supersedes it.
+    pub fn add(&mut self, command: &Command, operation: &Operation) -> bool {
+        let subject = match operation {
+            Operation::Prefetch(..) => return true,
+            Operation::Drain(_) => None,
+            Operation::Order(order, _) => Some(order.id.clone()),
         };
-        let precedence = Precedence::new(command, order);
-        let newest = self.0.entry(subject).or_insert_with(|| precedence.clone());
-        if precedence >= *newest {
+        let (precedence, newest) = (command.precedence(), self.0.entry(subject).or_default());
+        let is_newest = precedence >= *newest;
+        if is_newest {
             *newest = precedence;
-            return true;
         }
-        false
+        is_newest
     }
 }
 
-/// How far a command is. The numbers are those of `peat.sidecar.v1.CommandStatus`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
-pub enum State {
-    /// Something is missing that may come, such as the document with the spec.
-    Pending = 1,
-    /// The agent has stored it, and works on it.
-    Executing,
-    /// The workload is as ordered, or was never touched because a newer order had come before.
-    Completed,
-    /// Refused, or trying again cannot help.
-    Failed,
-    /// Replaced by a newer order before it was done.
-    Cancelled,
-}
-
-impl State {
-    /// Whether it stays so.
-    pub const fn is_final(self) -> bool {
-        !matches!(self, Self::Pending | Self::Executing)
-    }
-}
-
-/// The reason of a command that a newer order has replaced.
-pub const SUPERSEDED: &str = "superseded by a newer order";
-
-/// The generation of the latest order that a workload has.
-pub fn latest_generation(status: &proto::WorkloadStatus) -> Option<u64> {
-    status.metadata.get("generation")?.parse().ok()
-}
-
-/// How far a stored order is, by the state of its workload, with a reason if there is one.
-pub fn progress(desired: Desired, generation: u64, status: Option<&proto::WorkloadStatus>) -> (State, String) {
-    let done = (State::Completed, String::new());
-    let Some(status) = status else {
-        return if desired == Desired::Deleted { done } else { (State::Executing, String::new()) };
-    };
-    let metadata = |name: &str| status.metadata.get(name).map(String::as_str);
-    let latest = latest_generation(status);
-    if latest > Some(generation) {
-        return (State::Cancelled, SUPERSEDED.to_owned());
-    }
-    let is_current = latest == Some(generation) && metadata("target_revision").is_none();
-    match (desired, status.actual_state.as_known()) {
-        (_, Some(ActualState::Failed)) if latest == Some(generation) => (State::Failed, status.message.clone()),
-        (Desired::Running, Some(ActualState::Running)) | (Desired::Stopped, Some(ActualState::Stopped))
-            if is_current =>
-        {
-            done
-        }
-        // A job that ended with success, unlike a workload that waits for the end of a maintenance.
-        (Desired::Running, Some(ActualState::Stopped)) if metadata("reason") == Some("finished") => done,
-        _ => (State::Executing, metadata("failure_message").unwrap_or_default().to_owned()),
-    }
-}
-
-/// Milliseconds since the Unix epoch of a field in seconds.
+/// Converts a time field to milliseconds, unless its writer has put milliseconds into it.
 fn millis(seconds: i64) -> u64 {
     match u64::try_from(seconds).unwrap_or_default() {
         seconds @ ..MAX_SECONDS => seconds * 1000,

@@ -49,7 +49,7 @@ impl Cause {
         }
     }
 
-    /// Whether trying the same again can never help. Everything else is tried for ever, ever more rarely.
+    /// Whether a retry can never help. Other failures are retried for ever, with exponential back-off.
     pub const fn is_permanent(self) -> bool {
         matches!(self, Self::InvalidSpec)
     }
@@ -67,7 +67,7 @@ impl fmt::Display for Cause {
 pub struct Failure {
     /// The cause.
     pub cause: Cause,
-    /// For people: what failed, why, and what to do. Without secrets.
+    /// What failed, why, and what to do. Without secrets.
     pub message: String,
 }
 

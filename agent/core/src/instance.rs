@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 /// The state of a workload at its runtime.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Observed {
-    /// The runtime did not answer. It says nothing about the workload, so that nothing may be deleted for it.
+    /// The runtime did not answer. The workload may still exist, so nothing may be deleted.
     Unknown {
         /// Why there is no answer.
         reason: String,
@@ -23,11 +23,11 @@ pub enum Observed {
 pub struct Instance {
     /// The revision it was made from.
     pub revision: String,
-    /// The hash of the spec it was made from. None: not known, as of instances that another agent made.
+    /// The hash of the spec it was made from. Instances that another program created have none.
     pub hash: Option<SpecHash>,
     /// Whether it runs.
     pub state: InstanceState,
-    /// Settings that somebody changed at the runtime, such as a missing service. Empty: as it was made.
+    /// How the instance was changed outside the agent, such as by a removed service. Empty if it was not.
     pub drift: String,
     /// Seconds since the Unix epoch, 0 if it never ran.
     pub started_at: i64,
@@ -38,8 +38,8 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// A text that differs with each start of a container. None: it never ran.
-    pub(crate) fn run(&self) -> Option<&String> {
+    /// Identifies one start of a container. Returns `None` if it never ran.
+    pub(crate) fn run_id(&self) -> Option<&String> {
         self.details.get("container.started_at")
     }
 }
@@ -53,7 +53,7 @@ pub enum InstanceState {
     Running,
     /// It runs, but its health check fails.
     Unhealthy(String),
-    /// It runs, but gets no processor: somebody paused it. The agent leaves it alone.
+    /// A user has paused it. The agent does not resume it.
     Paused,
     /// It ended or never started.
     Exited {

@@ -1,13 +1,22 @@
-//! Decisions of the workload agent, without I/O, clock or randomness.
+//! The decisions of the workload agent, as pure functions: no I/O, clock or randomness.
 //!
-//! [`spec`] parses what callers send, [`record`] is what the agent stores about a workload, [`instance`] what a runtime
-//! reports about it. [`plan`] compares the two and names the next step, [`status`] tells callers where things stand.
+//! In the sequence in which an order meets them:
+//!
+//! 1. [`command`] parses a document of the mesh into an order, and [`spec`] parses the workload in it.
+//! 2. [`order`] decides whether the order replaces the stored [`record`], and [`admission`] whether the workload fits.
+//! 3. [`plan`] compares the record with the [`instance`] that a runtime reports, and returns the next step. After a
+//!    [`failure`] the step is retried with [`backoff`].
+//! 4. [`status`] derives the status of the workload, and [`progress`] the result of the command.
 
+pub mod admission;
+pub mod backoff;
 pub mod command;
 pub mod failure;
 pub mod id;
 pub mod instance;
+pub mod order;
 pub mod plan;
+pub mod progress;
 pub mod record;
 pub mod spec;
 pub mod status;

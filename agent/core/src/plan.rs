@@ -3,56 +3,57 @@
 #[cfg(test)]
 mod tests;
 
+use crate::backoff::Backoff;
 use crate::failure::{Cause, Failure};
 use crate::instance::{Instance, InstanceState, Observed};
 use crate::record::{Attempts, Desired, Record, Time};
 use crate::spec::{Restart, Spec};
 
-/// Milliseconds until the second attempt. Each further failure doubles them.
+/// The back-off between failed steps, in milliseconds.
 const MIN_DELAY: u64 = 250;
 const MAX_DELAY: u64 = 5 * 60 * 1000;
 
-/// After so many milliseconds without a failure, the next one counts as the first.
+/// The back-off starts over after this many milliseconds without a failure.
 const RESET_AFTER: u64 = 10 * 60 * 1000;
 
-/// An instance that runs for so many seconds has started. Docker's own restarts have the same limit.
+/// An instance that exits within this many seconds of its start is crash-looping. Docker uses the same limit.
 const START_SECONDS: i64 = 10;
 
 /// What to do next. Each step can be repeated: after a crash the agent observes and plans again.
 ///
-/// A step with a failure repairs what broke soon after the last step. It counts as a failed attempt even if it succeeds.
-/// So a workload that always crashes, or that somebody is editing, is repaired ever more rarely.
+/// A step that carries a [`Failure`] repairs an early crash or drift. It counts as a failed attempt even if it succeeds,
+/// so that a crash loop is repaired with exponential back-off.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing, until the runtime reports a change, a new order arrives, or this time.
+    /// Wait until the runtime reports a change, a new order arrives, or this time has come.
     Wait(Option<Time>),
-    /// Create the instance, or replace one that was made from another spec or that somebody changed.
+    /// Create the instance, or replace one that has another spec or has drifted.
     Deploy(Option<Failure>),
-    /// Start the instance that is there.
+    /// Start the existing instance.
     Start(Option<Failure>),
-    /// Stop it and keep it.
+    /// Stop the instance without removing it.
     Stop,
     /// Remove it, with the volumes that are deleted with their workload.
     Remove,
-    /// Delete the record: the runtime has confirmed that nothing is left.
-    Forget,
+    /// Replace the record with a tombstone: the runtime has confirmed that the instance is gone.
+    Tombstone,
 }
 
 /// The next step for a workload.
 pub fn plan(record: &Record, observed: &Observed, now: Time) -> Step {
     let attempts = &record.attempts;
     match next(record, observed, now) {
-        step @ (Step::Wait(_) | Step::Forget) => step,
+        step @ (Step::Wait(_) | Step::Tombstone) => step,
         step if attempts.is_due(now) => step,
         _ => Step::Wait(Some(attempts.retry_at)),
     }
 }
 
-/// The value of [`Attempts::run_before_start`] that must be stored before this step, so that a job runs once.
-pub fn run_to_store(record: &Record, observed: &Observed, step: &Step) -> Option<String> {
+/// The value to store in [`Attempts::run_before_start`] before this step, so that a job runs only once.
+pub fn job_run_to_store(record: &Record, observed: &Observed, step: &Step) -> Option<String> {
     let is_job = matches!(&record.intent.spec, Spec::Container(container) if container.is_job());
     let starts = record.attempts.must_start && matches!(step, Step::Deploy(_) | Step::Start(_));
-    let run = if let Observed::Present(instance) = observed { instance.run() } else { None };
+    let run = if let Observed::Present(instance) = observed { instance.run_id() } else { None };
     (is_job && starts && record.attempts.run_before_start.is_none()).then(|| run.cloned().unwrap_or_default())
 }
 
@@ -61,46 +62,46 @@ fn next(record: &Record, observed: &Observed, now: Time) -> Step {
     let desired = record.intent.desired;
     let instance = match observed {
         Observed::Unknown { .. } => return Step::Wait(None),
-        Observed::Absent if desired == Desired::Deleted => return Step::Forget,
+        Observed::Absent if desired == Desired::Deleted => return Step::Tombstone,
         Observed::Absent => return deploy(&record.attempts),
         Observed::Present(_) if desired == Desired::Deleted => return Step::Remove,
         Observed::Present(instance) => instance,
     };
     match &instance.state {
         InstanceState::Removing => Step::Wait(None),
-        InstanceState::Exited { .. } if desired == Desired::Stopped && !is_at_rest(record, instance) => Step::Stop,
+        InstanceState::Exited { .. } if desired == Desired::Stopped && !stays_stopped(record, instance) => Step::Stop,
         InstanceState::Exited { .. } if desired == Desired::Stopped && is_current(record, instance) => Step::Wait(None),
         InstanceState::Exited { .. } if desired == Desired::Stopped => deploy(&record.attempts),
         _ if desired == Desired::Stopped => Step::Stop,
-        _ if is_current(record, instance) => keep_running(record, instance, now),
+        _ if is_current(record, instance) => ensure_running(record, instance, now),
         _ => update(record, instance),
     }
 }
 
-/// Whether an instance that has ended stays so. Docker starts a crashed container again unless it was stopped, and the
+/// Whether an exited instance stays stopped. Docker starts a crashed container again unless it was stopped, and the
 /// other services of a project may still run.
-fn is_at_rest(record: &Record, instance: &Instance) -> bool {
+fn stays_stopped(record: &Record, instance: &Instance) -> bool {
     let has_own_restarts = matches!(record.intent.spec, Spec::Container(_) | Spec::Compose(_));
     let made_from = instance.record.as_ref().filter(|_| has_own_restarts && instance.drift.is_empty());
     made_from.is_none_or(|made_from| made_from.intent.desired == Desired::Stopped)
 }
 
-/// Whether an instance was made from the present spec.
+/// Whether an instance was created from the record's spec.
 pub(crate) fn is_current(record: &Record, instance: &Instance) -> bool {
     instance.hash.as_ref().map_or(instance.revision == record.intent.revision, |hash| *hash == record.hash)
 }
 
-/// A permanent failure waits for a new order.
+/// Deploys, except after a permanent failure: that needs a new order.
 fn deploy(attempts: &Attempts) -> Step {
     if attempts.is_permanent() { Step::Wait(None) } else { Step::Deploy(None) }
 }
 
-/// Starts and repairs an instance of the present spec.
-fn keep_running(record: &Record, instance: &Instance, now: Time) -> Step {
+/// Starts and repairs an instance that has the record's spec.
+fn ensure_running(record: &Record, instance: &Instance, now: Time) -> Step {
     let attempts = &record.attempts;
     let crash = crash(instance);
     // The agent may have been killed after it started a job. If that was in an update, the update is completed first.
-    let has_run = attempts.run_before_start.as_ref().zip(instance.run()).is_some_and(|(before, run)| before != run);
+    let has_run = attempts.run_before_start.as_ref().zip(instance.run_id()).is_some_and(|(before, run)| before != run);
     let must_start = attempts.must_start && !(has_run && instance.drift.is_empty());
     let is_finished = crash.is_some() && !must_start && !restarts(&record.intent.spec, instance);
     if is_finished || attempts.is_permanent() || instance.state == InstanceState::Paused {
@@ -111,23 +112,23 @@ fn keep_running(record: &Record, instance: &Instance, now: Time) -> Step {
         return Step::Deploy(Some(failure).filter(|_| !must_start));
     }
     let Some(crash) = crash else { return Step::Wait(None) };
-    // It may have ended long before, and have waited for the next attempt since.
+    // Time spent in back-off does not count as running time.
     let started_at = instance.started_at.max(attempts.retry_at.seconds());
-    let has_started = instance.started_at > 0 && now.seconds() >= started_at + START_SECONDS;
-    Step::Start(Some(crash).filter(|_| !must_start && !has_started))
+    let was_stable = instance.started_at > 0 && now.seconds() >= started_at + START_SECONDS;
+    Step::Start(Some(crash).filter(|_| !must_start && !was_stable))
 }
 
-/// Replaces an instance of another spec. If that has failed, the old one goes on until the next attempt.
+/// Replaces an instance of another spec. After a failed update, the old instance runs until the next attempt.
 fn update(record: &Record, old: &Instance) -> Step {
     let spec = old.record.as_ref().map_or(&record.intent.spec, |record| &record.intent.spec);
-    let goes_on = record.was_running && record.attempts.last.is_some() && restarts(spec, old);
+    let restores_old = record.was_running && record.attempts.last.is_some() && restarts(spec, old);
     match crash(old) {
-        Some(crash) if goes_on => Step::Start(Some(crash)),
+        Some(crash) if restores_old => Step::Start(Some(crash)),
         _ => deploy(&record.attempts),
     }
 }
 
-/// Whether an instance that has ended by itself starts again.
+/// Whether the restart policy asks to restart an exited instance.
 fn restarts(spec: &Spec, instance: &Instance) -> bool {
     let InstanceState::Exited { code, restarts, .. } = instance.state else { return false };
     match spec {
@@ -150,7 +151,7 @@ fn crash(instance: &Instance) -> Option<Failure> {
     }
 }
 
-/// For people: how an instance has ended.
+/// Describes an exit for a status message.
 pub(crate) fn describe_exit(code: i64, reason: &str) -> String {
     let separator = if reason.is_empty() { "" } else { ": " };
     format!("ended with exit code {code}{separator}{reason}")
@@ -159,14 +160,13 @@ pub(crate) fn describe_exit(code: i64, reason: &str) -> String {
 impl Attempts {
     /// Records a failed step. `jitter`: any random number.
     pub fn failed(&mut self, failure: Failure, now: Time, jitter: u64) {
-        if self.is_over(now) {
+        if self.has_expired(now) {
             self.count = 0;
         }
-        // 16 doublings are more than the longest delay.
-        let delay = (MIN_DELAY << self.count.min(16)).min(MAX_DELAY);
-        self.count = self.count.saturating_add(1);
-        self.retry_at = now.plus(delay - jitter % (delay / 2));
-        // It was started: its restart policy decides whether it starts again.
+        let mut backoff = Backoff { min: MIN_DELAY, max: MAX_DELAY, failures: self.count };
+        self.retry_at = now.plus(backoff.next_delay(jitter).as_millis() as u64);
+        self.count = backoff.failures;
+        // A crashed instance did start, so from now on its restart policy applies.
         self.must_start &= failure.cause != Cause::Crashed;
         self.last = Some(failure);
     }
@@ -180,13 +180,13 @@ impl Attempts {
         self.must_start = *step == Step::Stop;
     }
 
-    /// A time that is too far away was set by a wrong clock.
+    /// Whether the next attempt is due. A `retry_at` beyond the longest delay comes from a wrong clock, and is ignored.
     fn is_due(&self, now: Time) -> bool {
         now >= self.retry_at || self.retry_at > now.plus(MAX_DELAY)
     }
 
-    /// Whether the last failure is so long past that it does not matter any more.
-    pub(crate) fn is_over(&self, now: Time) -> bool {
+    /// Whether the last failure is old enough for the back-off to start over.
+    pub(crate) fn has_expired(&self, now: Time) -> bool {
         now >= self.retry_at.plus(RESET_AFTER)
     }
 

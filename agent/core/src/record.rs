@@ -1,11 +1,12 @@
-//! What the agent stores about a workload.
+//! The records that the agent stores: one for each workload, and one for each command. Their JSON is a stored format.
 
 use crate::failure::Failure;
 use crate::id::WorkloadId;
 use crate::spec::{Kind, Spec, SpecHash};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde::{Deserialize, Serialize};
+use serde::de::IntoDeserializer as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeSet;
 
 /// Milliseconds since the Unix epoch.
@@ -26,7 +27,7 @@ impl Time {
     }
 }
 
-/// Whether a workload shall run.
+/// The desired state of a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Desired {
@@ -34,20 +35,20 @@ pub enum Desired {
     Running,
     /// It is stopped, and keeps its data.
     Stopped,
-    /// It is removed, then forgotten.
+    /// Its instance is removed, and a tombstone replaces its record.
     Deleted,
 }
 
-/// What a caller ordered.
+/// The sum of all orders for a workload: the latest desired state and generation, with the latest spec.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Intent {
-    /// Whether it shall run.
+    /// The desired state.
     pub desired: Desired,
     /// The caller's name for this spec.
     pub revision: String,
-    /// Orders the intents of one workload: an older one never replaces a newer one, however late it arrives.
+    /// Increases with each order. An order with a lower generation is stale, however late it arrives.
     pub generation: u64,
-    /// What shall run.
+    /// What to run.
     pub spec: Spec,
 }
 
@@ -56,26 +57,26 @@ pub struct Intent {
 pub struct Record {
     /// Its id.
     pub id: WorkloadId,
-    /// The latest order.
+    /// What was ordered.
     pub intent: Intent,
     /// [`Spec::hash`] of the intent's spec.
     pub hash: SpecHash,
     /// When it was first ordered.
     pub created_at: Time,
-    /// When it was last ordered.
+    /// When it was last ordered. It differs for each order, and so identifies the latest one.
     pub updated_at: Time,
     /// Failures since the last success or order.
     #[serde(default)]
     pub attempts: Attempts,
-    /// Other types that the workload had. Their runtimes may still have its instance, which is removed first.
+    /// Earlier types of the workload. Their runtimes may still have an instance of it, which is removed first.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former_kinds: BTreeSet<Kind>,
-    /// Whether the workload was to run before this order. Its instance then goes on until this order is carried out.
+    /// Whether the workload was running before this order. The old instance then keeps running if the update fails.
     #[serde(default)]
     pub was_running: bool,
 }
 
-/// Failed attempts in a row. The planner has their rules.
+/// Consecutive failed attempts. [`crate::plan`] updates them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Attempts {
@@ -85,16 +86,17 @@ pub struct Attempts {
     pub retry_at: Time,
     /// The last failure.
     pub last: Option<Failure>,
-    /// Whether the instance is to be started whatever its restart policy says: since the last start there was a new
-    /// order, or the agent stopped it.
+    /// Whether to start the instance regardless of its restart policy. A new order sets it, and so does a stop by the
+    /// agent.
     pub must_start: bool,
-    /// The last run of a job before the agent began to start it. Another run proves that start, also after a crash.
+    /// The start time that a job had before the agent started it. If the runtime reports another one, the job has run,
+    /// even if the agent crashed before it could record that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run_before_start: Option<String>,
 }
 
 impl Record {
-    /// A new order for a workload.
+    /// The record for a new order.
     pub fn new(id: WorkloadId, intent: Intent, now: Time) -> Self {
         let hash = intent.spec.hash();
         let attempts = Attempts { must_start: true, ..Attempts::default() };
@@ -110,7 +112,7 @@ impl Record {
         }
     }
 
-    /// Takes over what the new order does not change.
+    /// Carries over from the previous record what an order does not change.
     #[must_use]
     pub fn replacing(self, previous: &Self) -> Self {
         let has_run = !previous.attempts.must_start || previous.was_running;
@@ -124,8 +126,59 @@ impl Record {
         BASE64.encode(serde_json::to_vec(self).unwrap_or_default())
     }
 
-    /// Reads the text of [`Self::to_label`]. None: somebody else wrote it.
+    /// Reads the text of [`Self::to_label`]. Returns `None` for any other text.
     pub fn from_label(text: &str) -> Option<Self> {
         serde_json::from_slice(&BASE64.decode(text).ok()?).ok()
     }
+}
+
+/// A command of the mesh, stored so that it is never executed twice.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CommandRecord {
+    /// The id of its document.
+    pub id: String,
+    /// SHA-256 of its content. Another command with the same id is refused.
+    pub digest: String,
+    /// The id of its workload.
+    pub workload: String,
+    /// The generation of its order.
+    pub generation: u64,
+    /// Its state, which the state file has in lower case.
+    #[serde(serialize_with = "to_lowercase", deserialize_with = "from_lowercase")]
+    pub state: CommandState,
+    /// Why it failed or was cancelled.
+    pub reason: String,
+    /// When the agent accepted it.
+    pub at: Time,
+}
+
+/// The state of a command. The numbers are those of `peat.sidecar.v1.CommandStatus`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum CommandState {
+    /// Not stored yet: it waits for something, such as the document with its spec.
+    Pending = 1,
+    /// Stored, but the workload is not yet as ordered.
+    Executing,
+    /// The workload is as ordered, or a newer order had arrived first.
+    Completed,
+    /// Refused, or failed permanently.
+    Failed,
+    /// Superseded by a newer order while it was executing.
+    Cancelled,
+}
+
+impl CommandState {
+    /// Whether the state can no longer change.
+    pub const fn is_final(self) -> bool {
+        !matches!(self, Self::Pending | Self::Executing)
+    }
+}
+
+fn to_lowercase<S: Serializer>(state: &CommandState, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&format!("{state:?}").to_lowercase())
+}
+
+fn from_lowercase<'de, D: Deserializer<'de>>(deserializer: D) -> Result<CommandState, D::Error> {
+    CommandState::deserialize(String::deserialize(deserializer)?.to_uppercase().into_deserializer())
 }

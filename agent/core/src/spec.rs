@@ -58,7 +58,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// The content of a workload. Valid: [`Spec::parse`] is the only way to make one from what callers send.
+/// The content of a workload. Input from callers is validated by [`Spec::parse`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Spec {
@@ -110,8 +110,8 @@ impl Spec {
         }
     }
 
-    /// Whether both run the same. The Persys scheduler returns the metadata of a workload as its labels, so that they
-    /// differ although the revision is the same.
+    /// Whether two specs are equal apart from their labels. The Persys scheduler returns the metadata of a workload
+    /// as its labels, so they change within one revision.
     pub fn differs_only_in_labels(&self, other: &Self) -> bool {
         let without_labels = |spec: &Self| match spec {
             Self::Container(container) => Self::Container(Container { labels: BTreeMap::new(), ..container.clone() }),
@@ -167,7 +167,7 @@ pub struct Container {
 }
 
 impl Container {
-    /// Whether it is done once it has ended with success.
+    /// Whether it runs to completion, and is not restarted after a successful exit.
     pub const fn is_job(&self) -> bool {
         matches!(self.restart, Restart::No | Restart::OnFailure { .. })
     }

@@ -15,11 +15,11 @@ use peat_proto::agent::persys::agent::v1::{self as proto, ActualState, DesiredSt
 /// What the runtime last reported about a workload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observation {
-    /// Its latest answer. `Unknown`: there was none since the agent started.
+    /// The latest answer of the runtime, or `Unknown` before the first one.
     pub latest: Observed,
     /// When it answered.
     pub at: Time,
-    /// Why it does not answer any more. None: it does.
+    /// Why the runtime is unreachable, if it is.
     pub outage: Option<String>,
 }
 
@@ -31,7 +31,7 @@ impl Default for Observation {
 }
 
 impl Observation {
-    /// Takes the result of another look at the runtime.
+    /// Records a new observation.
     pub fn update(&mut self, observed: Observed, now: Time) {
         match observed {
             Observed::Unknown { reason } => self.outage = Some(reason),
@@ -47,7 +47,7 @@ impl Observation {
     }
 }
 
-/// The state of a workload, without its usage. `activity`: the step that the agent is making for it.
+/// The state of a workload, without its usage. `activity` is the step in progress.
 pub fn status(record: &Record, observation: &Observation, activity: Option<&Step>, now: Time) -> proto::WorkloadStatus {
     let observed = match &observation.outage {
         Some(reason) if activity.is_none() => &Observed::Unknown { reason: reason.clone() },
@@ -91,12 +91,29 @@ pub fn status(record: &Record, observation: &Observation, activity: Option<&Step
         set("restarts", restarts.to_string());
     }
     let attempts = &record.attempts;
-    let is_well = matches!(summary.state, ActualState::Running | ActualState::Stopped) && !attempts.is_permanent();
-    if !(is_well && attempts.is_over(now)) {
+    let is_steady = matches!(summary.state, ActualState::Running | ActualState::Stopped) && !attempts.is_permanent();
+    if !(is_steady && attempts.has_expired(now)) {
         failure_metadata(attempts, &step).into_iter().for_each(|(key, value)| set(key, value));
     }
     status.message = summary.message;
     status
+}
+
+/// The generation of the latest order for a workload.
+pub(crate) fn generation_of(status: &proto::WorkloadStatus) -> Option<u64> {
+    status.metadata.get("generation")?.parse().ok()
+}
+
+/// Whether a workload has reached the state and revision of its latest order.
+pub fn has_converged(status: &proto::WorkloadStatus) -> bool {
+    let is_steady = status.actual_state == ActualState::Running || status.actual_state == ActualState::Stopped;
+    is_steady && !status.metadata.contains_key("target_revision")
+}
+
+/// Whether an attempt to execute the latest order has failed.
+pub fn has_failed(status: &proto::WorkloadStatus) -> bool {
+    let is_retrying = !has_converged(status) && status.metadata.contains_key("retry_attempts");
+    is_retrying || status.actual_state == ActualState::Failed
 }
 
 /// The last failure and the next attempt, under the keys that dashboards read.
@@ -117,7 +134,7 @@ fn failure_metadata(attempts: &Attempts, step: &Step) -> Vec<(&'static str, Stri
     metadata
 }
 
-/// The revision that an instance has: the latest one too if that has the same spec.
+/// The revision of an instance. A newer revision with the same spec counts as deployed.
 fn revision<'a>(record: &'a Record, instance: &'a Instance) -> &'a str {
     if is_current(record, instance) { &record.intent.revision } else { &instance.revision }
 }
@@ -127,7 +144,7 @@ fn rfc3339(seconds: i64) -> String {
     time.as_str().unwrap_or_default().to_owned()
 }
 
-/// Where a workload stands, in one word for programs and in a sentence for people.
+/// The state of a workload, with a reason for programs and a message for people.
 struct Summary {
     state: ActualState,
     reason: &'static str,
@@ -140,7 +157,7 @@ impl Summary {
     }
 }
 
-/// `step`: the one that the agent is making, or the next one.
+/// `step` is the step in progress, or else the next one.
 fn summarize(record: &Record, observed: &Observed, step: &Step) -> Summary {
     let (kind, target) = (record.intent.spec.kind(), &record.intent.revision);
     let is_retried = match step {
@@ -149,7 +166,7 @@ fn summarize(record: &Record, observed: &Observed, step: &Step) -> Summary {
         }
         Step::Start(_) => return Summary::new(ActualState::Pending, "starting", "it is being started"),
         Step::Stop => return Summary::new(ActualState::Pending, "stopping", "it is being stopped"),
-        Step::Remove | Step::Forget => return Summary::new(ActualState::Pending, "removing", "it is being removed"),
+        Step::Remove | Step::Tombstone => return Summary::new(ActualState::Pending, "removing", "it is being removed"),
         Step::Wait(time) => time.is_some(),
     };
     let instance = match observed {
@@ -167,7 +184,7 @@ fn summarize(record: &Record, observed: &Observed, step: &Step) -> Summary {
         (_, false) => blocked(record, is_retried),
         (InstanceState::Exited { .. }, true) if is_retried || record.attempts.is_permanent() => {
             let summary = blocked(record, is_retried);
-            // Docker restarts the services of a project. One that it leaves has failed, although the agent tries again.
+            // Docker itself restarts the services of a project. If it has given up, report a failure even while retrying.
             let has_failed = kind == Kind::Compose && summary.reason == Cause::Crashed.name();
             if has_failed { Summary { state: ActualState::Failed, ..summary } } else { summary }
         }

@@ -128,7 +128,7 @@ impl Machine {
     }
 
     /// Makes a step. Its caller cannot tell a lost call from a lost answer.
-    fn make(&mut self, step: &Step, record: &Record, observed: &Observed) -> Result<(), Failure> {
+    fn execute(&mut self, step: &Step, record: &Record, observed: &Observed) -> Result<(), Failure> {
         let timeout = Failure::new(Cause::Timeout, "timeout");
         self.now = self.now.plus(self.rng.random_range(10..2_000));
         if self.now < self.down_until || self.fails(10) {
@@ -142,7 +142,7 @@ impl Machine {
                 self.set_desired(Desired::Stopped);
             }
             Step::Remove => self.instances.clear(),
-            Step::Wait(_) | Step::Forget => panic!("{step:?} is no step of a runtime"),
+            Step::Wait(_) | Step::Tombstone => panic!("{step:?} is no step of a runtime"),
         }
         if self.fails(10) {
             self.runs_left += 1;
@@ -225,7 +225,7 @@ impl Machine {
                 return;
             }
             _ if is_unknown => panic!("{step:?}, but the runtime did not answer"),
-            Step::Forget => {
+            Step::Tombstone => {
                 assert!(self.instances.is_empty(), "an instance was forgotten");
                 self.stored = None;
                 return;
@@ -233,7 +233,7 @@ impl Machine {
             Step::Remove => assert_eq!(record.intent.desired, Desired::Deleted, "a removal that nobody ordered"),
             _ => {}
         }
-        let result = self.make(&step, &record, &observed);
+        let result = self.execute(&step, &record, &observed);
         if self.fails(5) {
             // The agent crashes, and has not stored the result.
             self.runs_left += 1;

@@ -146,7 +146,7 @@ impl AgentService for Services {
     ) -> ServiceResult<HealthCheckResponse> {
         let runtimes = self.manager.runtimes();
         let healthy = runtimes.values().all(Result::is_ok);
-        let state = |result: Result<(), String>| match result {
+        let state = |result: Result<(), Failure>| match result {
             Ok(()) => "healthy".to_owned(),
             Err(reason) => format!("unhealthy: {reason}"),
         };

@@ -1,4 +1,4 @@
-//! The latest actions of the agent, as `ListActions` returns them.
+//! The history that `ListActions` returns: one action for each order or repair of a workload.
 
 use super::lock;
 use crate::store::{MAX_ACTIONS, Store};
@@ -8,32 +8,32 @@ use peat_proto::agent::persys::agent::v1::AgentAction;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-pub(super) const PENDING: &str = "pending";
-pub(super) const RUNNING: &str = "running";
+const PENDING: &str = "pending";
+const RUNNING: &str = "running";
 const COMPLETED: &str = "completed";
 const FAILED: &str = "failed";
 
 /// The type of the actions that repair a workload.
 pub(super) const RECONCILE: &str = "reconcile";
 
-/// The type of the action that follows an order.
-pub(super) const fn order_type(desired: Desired) -> &'static str {
+/// The type of an order's action.
+pub(super) const fn action_type(desired: Desired) -> &'static str {
     match desired {
         Desired::Running | Desired::Stopped => "apply_workload",
         Desired::Deleted => "delete_workload",
     }
 }
 
-/// By number, which is also the id of the task.
+/// The actions by number, which the API calls `task_id`.
 #[derive(Debug)]
-pub(super) struct Actions(Mutex<BTreeMap<u64, AgentAction>>);
+pub(super) struct Actions(pub(super) Mutex<BTreeMap<u64, AgentAction>>);
 
 impl Actions {
     pub(super) const fn new(actions: BTreeMap<u64, AgentAction>) -> Self {
         Self(Mutex::new(actions))
     }
 
-    /// The action that the last process did not finish for each of these workloads. All other unfinished ones end.
+    /// After a restart, returns the latest unfinished action of each of these workloads, and fails all other unfinished ones.
     pub(super) fn resume(&self, store: &Store, ids: &BTreeSet<WorkloadId>, now: Time) -> BTreeMap<WorkloadId, u64> {
         let unfinished: Vec<(u64, String)> = {
             let actions = lock(&self.0);
@@ -45,7 +45,7 @@ impl Actions {
             let id = ids.iter().find(|known| known.as_str() == id);
             let ended = id.map_or(Some(number), |id| latest.insert(id.clone(), number));
             if let Some(number) = ended {
-                self.end(store, number, Err("the agent was ended before it noted the result".to_owned()), now);
+                self.end(store, number, Some("the agent was ended before it noted the result"), now);
             }
         }
         latest
@@ -79,7 +79,7 @@ impl Actions {
         number
     }
 
-    /// Notes that the first step of an action begins.
+    /// Marks an action as running.
     pub(super) fn begin(&self, store: &Store, number: u64, now: Time) {
         self.update(store, number, |action| {
             action.status = RUNNING.to_owned();
@@ -87,17 +87,17 @@ impl Actions {
         });
     }
 
-    /// Notes the end of an action, and why it failed.
-    pub(super) fn end(&self, store: &Store, number: u64, result: Result<(), String>, now: Time) {
+    /// Marks an action as completed, or as failed with this error.
+    pub(super) fn end(&self, store: &Store, number: u64, error: Option<&str>, now: Time) {
         self.update(store, number, |action| {
-            action.status = if result.is_ok() { COMPLETED } else { FAILED }.to_owned();
-            action.error = result.err().unwrap_or_default();
+            action.status = if error.is_none() { COMPLETED } else { FAILED }.to_owned();
+            action.error = error.unwrap_or_default().to_owned();
             action.ended_at = now.seconds();
         });
     }
 
     fn update(&self, store: &Store, number: u64, change: impl FnOnce(&mut AgentAction)) {
-        // An action that is not there was replaced by 10,000 later ones.
+        // The action may have been dropped from the history.
         let mut actions = lock(&self.0);
         let Some(action) = actions.get_mut(&number) else { return };
         change(action);
@@ -118,9 +118,9 @@ mod tests {
         let (actions, id, now) = (Actions::new(BTreeMap::new()), WorkloadId::parse("web").unwrap(), Time(1000));
         for number in 1..=12_000 {
             assert_eq!(actions.add(&store, &id, RECONCILE, now), number);
-            actions.end(&store, number, Ok(()), now);
+            actions.end(&store, number, None, now);
             if number % 1000 == 0 {
-                // The queue has room for some thousand changes.
+                // Drain the store's bounded queue.
                 store.write(|_| (), |()| {}).await.unwrap();
             }
         }

@@ -1,125 +1,54 @@
-//! Decides what an order changes in the store.
+//! The transaction of an order: reads the current rows, calls [`decide`], checks admission, and writes the decision.
 
-use super::admission::Capacity;
-use super::{Order, Outcome, Refusal};
-use crate::store::{CommandRecord, CommandState, StoreError, Tables};
-use peat_agent_core::record::{Desired, Intent, Record, Time};
+use crate::clock::now;
+use crate::machine::Disk;
+use crate::store::Tables;
+use peat_agent_core::admission::Capacity;
+use peat_agent_core::order::{Current, Decision, Order, Outcome, Refusal, decide};
+use peat_agent_core::progress::SUPERSEDED;
+use peat_agent_core::record::{CommandRecord, CommandState, Desired};
 
-/// Why the command of a replaced order ends.
-const SUPERSEDED: &str = "superseded by a newer order";
-
-/// What became of an order.
-#[derive(Debug)]
-pub(super) struct Decision {
-    pub(super) outcome: Outcome,
-    /// The new record of the workload, if it changed.
-    pub(super) record: Option<Record>,
-}
-
-const UNCHANGED: Decision = Decision { outcome: Outcome::Unchanged, record: None };
-
-impl From<redb::Error> for Refusal {
-    fn from(error: redb::Error) -> Self {
-        Self::Store(StoreError::from(error))
-    }
-}
-
-/// Checks an order against what is stored, and stores it with its command. `has_failed`: the workload is in the state
-/// FAILED, so that the same order again is another try.
-pub(super) fn decide(
+/// Writes nothing if the order is refused. For `has_failed`, see [`Current::has_failed`].
+pub(super) fn write(
     tables: &mut Tables<'_>,
     order: Order,
     command: Option<CommandRecord>,
     capacity: &Capacity,
     has_failed: bool,
-    now: Time,
-) -> Result<Decision, Refusal> {
-    if let Some(command) = &command
-        && let Some(earlier) = tables.command(&command.id)?
-    {
-        if earlier.digest == command.digest {
-            return Ok(UNCHANGED);
-        }
-        // One that failed had no effect.
-        if earlier.state != CommandState::Failed {
-            return Err(Refusal::CommandReused(command.id.clone()));
-        }
-    }
-
-    let stored = tables.record(&order.id)?;
-    let buried = tables.tombstone(&order.id)?;
-    let is_delete = order.desired == Desired::Deleted;
-    let is_deleted = match &stored {
-        Some(record) => record.intent.desired == Desired::Deleted,
-        None => buried.is_some(),
+) -> Result<Result<Decision, Refusal>, redb::Error> {
+    let (id, now) = (order.id.clone(), now());
+    let earlier = command.as_ref().map_or(Ok(None), |command| tables.command(&command.id))?;
+    let current =
+        Current { record: tables.record(&id)?, tombstone: tables.tombstone(&id)?, command: earlier, has_failed };
+    let decision = match decide(order, command, &current, now) {
+        Ok(decision) => decision,
+        refused => return Ok(refused),
     };
-    let latest = stored.as_ref().map(|record| record.intent.generation).max(buried);
-    let generation = order.generation.unwrap_or_else(|| latest.map_or(0, |latest| latest.saturating_add(1)).max(now.0));
-    // Of a delete and another order with the same generation, the delete holds.
-    if latest.is_some_and(|latest| generation < latest || (generation == latest && is_deleted && !is_delete)) {
-        return Err(Refusal::Stale(order.id));
-    }
-
-    let current = stored.as_ref().filter(|_| is_delete || !is_deleted);
-    let intent = match (order.spec, current) {
-        (Some(spec), Some(Record { intent, .. }))
-            if !is_delete && intent.revision == order.revision && intent.spec.differs_only_in_labels(&spec) =>
-        {
-            Intent { desired: order.desired, generation, ..intent.clone() }
-        }
-        (Some(spec), _) if !is_delete => Intent { desired: order.desired, revision: order.revision, generation, spec },
-        (_, Some(current)) => Intent { desired: order.desired, generation, ..current.intent.clone() },
-        (_, None) if is_delete => {
-            // An older order may still be on its way, or a runtime have an instance of which nothing is stored.
-            if buried < Some(generation) {
-                tables.bury(&order.id, generation, now)?;
-                tables.sync();
-            }
-            if let Some(command) = command {
-                tables.put_command(&CommandRecord { state: CommandState::Completed, ..command }, now)?;
-                tables.sync();
-            }
-            return Ok(UNCHANGED);
-        }
-        (_, None) => return Err(Refusal::NotFound(order.id)),
-    };
-    // The time is unique among the orders of a workload, also if the clock is set back: it identifies the order.
-    let ordered_at = stored.as_ref().map_or(now, |stored| stored.updated_at.plus(1).max(now));
-    let mut record = Record::new(order.id, intent, ordered_at);
-    let mut outcome = Outcome::Stored;
-    if let Some(current) = current {
-        let is_same_revision = current.intent.revision == record.intent.revision;
-        if is_same_revision && current.hash != record.hash {
-            return Err(Refusal::RevisionReused { id: record.id, revision: record.intent.revision });
-        }
-        record = record.replacing(current);
-        if is_same_revision && current.intent.desired == record.intent.desired {
-            let is_repeated = current.intent.generation == generation;
-            if is_repeated && command.is_none() {
-                return Ok(UNCHANGED);
-            }
-            outcome = Outcome::Unchanged;
-            if is_repeated || !has_failed {
-                record = Record { intent: record.intent, ..current.clone() };
+    let is_new = decision.outcome == Outcome::Stored;
+    // Otherwise the order only raises the generation, which may be lost in a crash.
+    let is_durable = is_new || decision.command.is_some() || decision.tombstone.is_some();
+    if let Some(record) = &decision.record {
+        if is_new && record.intent.desired == Desired::Running {
+            let (own, others) = tables.reserved_memory(&id)?;
+            let memory = capacity.check_memory(&id, record.intent.spec.memory_bytes(), own, others);
+            let check_disk = |Disk { used, total }| capacity.check_disk(total - used, total);
+            if let Err(refusal) = memory.and_then(|()| Disk::of(&capacity.folder).map_or(Ok(()), check_disk)) {
+                return Ok(Err(refusal));
             }
         }
+        if is_durable {
+            tables.finish_command(&id, CommandState::Cancelled, SUPERSEDED, now)?;
+        }
+        tables.put_record(record)?;
     }
-    if outcome == Outcome::Stored && record.intent.desired == Desired::Running {
-        capacity.check(tables, &record)?;
+    if let Some(generation) = decision.tombstone {
+        tables.put_tombstone(&id, generation, now)?;
     }
-    if let Some(stored) = stored {
-        record.former_kinds = stored.former_kinds;
-        record.former_kinds.insert(stored.intent.spec.kind());
-        record.former_kinds.remove(&record.intent.spec.kind());
+    if let Some(command) = &decision.command {
+        tables.put_command(command, now)?;
     }
-    // Without either, the order only has a newer generation, which may be lost in a crash.
-    if outcome == Outcome::Stored || command.is_some() {
-        tables.finish_command(&record.id, CommandState::Cancelled, SUPERSEDED, now)?;
+    if is_durable {
         tables.sync();
     }
-    if let Some(command) = command {
-        tables.put_command(&command, now)?;
-    }
-    tables.put_record(&record)?;
-    Ok(Decision { outcome, record: Some(record) })
+    Ok(Ok(decision))
 }

@@ -1,55 +1,82 @@
-//! A runtime as the manager uses it: whether it answers, and how many steps it makes at a time.
+//! A runtime as the manager uses it: with its health, and with permits that limit concurrent calls.
 
 use super::lock;
 use crate::runtime::Runtime;
+use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
+use peat_agent_core::instance::Observed;
+use peat_agent_core::plan::Step;
+use peat_agent_core::record::Record;
 use peat_agent_core::spec::Kind;
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, Semaphore};
 
-/// Workloads that are observed at a time.
-const MAX_LOOKS: usize = 8;
+/// The most workloads that are observed at a time.
+const MAX_OBSERVATIONS: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct Supervised {
-    pub(super) runtime: Arc<dyn Runtime>,
-    /// Why it does not answer.
-    health: Mutex<Result<(), String>>,
-    /// Asks for a list of all workloads soon, because something may have changed without an event.
-    pub(super) check: Notify,
-    pub(super) looks: Semaphore,
-    pub(super) starts: Semaphore,
-    /// Apart from `starts`: a workload may take long to stop, and needs little for it.
-    pub(super) stops: Semaphore,
-    /// Workloads without an order that are in the log already.
-    pub(super) orphans: Mutex<BTreeSet<WorkloadId>>,
+    pub(super) kind: Kind,
+    pub(super) api: Arc<dyn Runtime>,
+    pub(super) health: Mutex<Result<(), Failure>>,
+    /// Asks the supervisor to list all instances now, because something may have changed without an event.
+    pub(super) relist: Notify,
+    observe_permits: Semaphore,
+    start_permits: Semaphore,
+    /// Separate from `start_permits`, because a stop can take long but uses few resources.
+    stop_permits: Semaphore,
 }
 
 impl Supervised {
-    pub(super) fn new(kind: Kind, runtime: Arc<dyn Runtime>) -> Self {
-        // Each step of the others is a process that takes a processor for a while.
+    pub(super) fn new(kind: Kind, api: Arc<dyn Runtime>) -> Arc<Self> {
+        // A step of compose or libvirt runs a process that keeps a processor busy.
         let steps = if kind == Kind::Container { 8 } else { 2 };
-        Self {
-            runtime,
-            health: Mutex::new(Err("it was not asked yet".to_owned())),
-            check: Notify::new(),
-            looks: Semaphore::new(MAX_LOOKS),
-            starts: Semaphore::new(steps),
-            stops: Semaphore::new(steps),
-            orphans: Mutex::default(),
-        }
+        Arc::new(Self {
+            kind,
+            api,
+            health: Mutex::new(Err(Failure::new(Cause::Unreachable, "it was not asked yet"))),
+            relist: Notify::new(),
+            observe_permits: Semaphore::new(MAX_OBSERVATIONS),
+            start_permits: Semaphore::new(steps),
+            stop_permits: Semaphore::new(steps),
+        })
     }
 
-    pub(super) fn health(&self) -> Result<(), String> {
+    pub(super) fn health(&self) -> Result<(), Failure> {
         lock(&self.health).clone()
     }
 
-    /// Returns whether that is news.
-    pub(super) fn set_health(&self, health: Result<(), String>) -> bool {
-        let mut current = lock(&self.health);
-        let is_news = *current != health;
-        *current = health;
-        is_news
+    /// Returns whether the health has changed.
+    pub(super) fn set_health(&self, health: Result<(), Failure>) -> bool {
+        std::mem::replace(&mut *lock(&self.health), health.clone()) != health
+    }
+
+    pub(super) async fn observe(&self, id: &WorkloadId) -> Observed {
+        if let Err(failure) = self.health() {
+            return Observed::Unknown { reason: failure.message };
+        }
+        let _permit = self.observe_permits.acquire().await;
+        match self.api.observe(id).await {
+            Ok(instance) => instance.map_or(Observed::Absent, Observed::Present),
+            Err(failure) => {
+                self.relist.notify_one();
+                Observed::Unknown { reason: failure.message }
+            }
+        }
+    }
+
+    /// The permits of which [`Self::execute`] needs one.
+    pub(super) const fn permits(&self, step: &Step) -> &Semaphore {
+        if matches!(step, Step::Deploy(_) | Step::Start(_)) { &self.start_permits } else { &self.stop_permits }
+    }
+
+    pub(super) async fn execute(&self, step: &Step, record: &Record) -> Result<(), Failure> {
+        match step {
+            Step::Deploy(_) => self.api.deploy(record).await,
+            Step::Start(_) => self.api.start(&record.id).await,
+            Step::Stop => self.api.stop(&record.id).await,
+            Step::Remove => self.api.remove(&record.id).await,
+            Step::Wait(_) | Step::Tombstone => Ok(()),
+        }
     }
 }

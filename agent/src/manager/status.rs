@@ -1,63 +1,49 @@
-//! The state of a workload as callers see it, from memory.
+//! Completes the status that the core derives with what only the manager knows: pulls, maintenance, action and usage.
 
-use super::clock::now;
-use super::shared::Shared;
+use super::Manager;
 use super::workload::Workload;
+use crate::clock::now;
 use peat_agent_core::instance::Observed;
 use peat_agent_core::record::Desired;
 use peat_agent_core::spec::Kind;
 use peat_agent_core::status::status;
 use peat_proto::agent::persys::agent::v1::{ActualState, WorkloadStatus, WorkloadUsageSnapshot};
-use std::sync::atomic::Ordering;
 
-/// Whether a workload is as the latest order wants it.
-pub(super) fn is_done(status: &WorkloadStatus) -> bool {
-    let is_well = status.actual_state == ActualState::Running || status.actual_state == ActualState::Stopped;
-    is_well && !status.metadata.contains_key("target_revision")
-}
-
-/// Whether the agent has tried to do that and failed, so that the same order again is another try.
-pub(super) fn has_failed(status: &WorkloadStatus) -> bool {
-    !is_done(status) && (status.actual_state == ActualState::Failed || status.metadata.contains_key("retry_attempts"))
-}
-
-impl Shared {
-    pub(super) fn status(&self, workload: &Workload) -> WorkloadStatus {
-        let is_running = workload.is_running();
-        let state = workload.state();
-        let record = &state.record;
-        let step = state.activity.as_ref().map(|activity| &activity.step);
-        let mut status = status(record, &state.observation, step, now());
-        if let Some(progress) = step.and(state.progress.as_ref()) {
-            status.message = format!("{}: {progress}", status.message);
-        }
-        let is_drained = self.is_drained.load(Ordering::Relaxed) && record.intent.desired == Desired::Running;
-        if is_drained && state.activity.is_none() && state.observation.outage.is_none() && !is_running {
-            let is_new = state.observation.latest == Observed::Absent;
-            status.actual_state = if is_new { ActualState::Pending } else { ActualState::Stopped }.into();
-            status.message = "it waits for the end of the maintenance".to_owned();
-            status.metadata.insert("reason".to_owned(), "drained".to_owned());
-        }
-        if let Some(action) = state.action.and_then(|number| self.actions.get(number)) {
-            status.metadata.insert("task_id".to_owned(), action.task_id);
-            status.metadata.insert("task_status".to_owned(), action.status);
-        }
-        if let Some((usage, at)) = state.usage {
-            status.usage = WorkloadUsageSnapshot {
-                workload_id: status.id.clone(),
-                r#type: status.r#type,
-                cpu_percent: usage.cpu_percent,
-                memory_bytes: usage.memory_bytes,
-                disk_read_bytes: usage.disk_read_bytes,
-                disk_write_bytes: usage.disk_write_bytes,
-                net_rx_bytes: usage.net_rx_bytes,
-                net_tx_bytes: usage.net_tx_bytes,
-                collected_at: at.seconds(),
-                source: if record.intent.spec.kind() == Kind::Vm { "libvirt" } else { "docker" }.to_owned(),
-                ..WorkloadUsageSnapshot::default()
-            }
-            .into();
-        }
-        status
+pub(super) fn of(manager: &Manager, workload: &Workload) -> WorkloadStatus {
+    let is_running = workload.is_running();
+    let state = workload.state();
+    let record = &state.record;
+    let step = state.activity.as_ref().map(|activity| &activity.step);
+    let mut status = status(record, &state.observation, step, now());
+    if let Some(progress) = step.and(state.progress.as_ref()) {
+        status.message = format!("{}: {progress}", status.message);
     }
+    let is_drained = manager.is_drained() && record.intent.desired == Desired::Running;
+    if is_drained && state.activity.is_none() && state.observation.outage.is_none() && !is_running {
+        let is_new = state.observation.latest == Observed::Absent;
+        status.actual_state = if is_new { ActualState::Pending } else { ActualState::Stopped }.into();
+        status.message = "it waits for the end of the maintenance".to_owned();
+        status.metadata.insert("reason".to_owned(), "drained".to_owned());
+    }
+    if let Some(action) = state.action.and_then(|number| manager.actions.get(number)) {
+        status.metadata.insert("task_id".to_owned(), action.task_id);
+        status.metadata.insert("task_status".to_owned(), action.status);
+    }
+    if let Some((usage, at)) = state.usage {
+        status.usage = WorkloadUsageSnapshot {
+            workload_id: status.id.clone(),
+            r#type: status.r#type,
+            cpu_percent: usage.cpu_percent,
+            memory_bytes: usage.memory_bytes,
+            disk_read_bytes: usage.disk_read_bytes,
+            disk_write_bytes: usage.disk_write_bytes,
+            net_rx_bytes: usage.net_rx_bytes,
+            net_tx_bytes: usage.net_tx_bytes,
+            collected_at: at.seconds(),
+            source: if record.intent.spec.kind() == Kind::Vm { "libvirt" } else { "docker" }.to_owned(),
+            ..WorkloadUsageSnapshot::default()
+        }
+        .into();
+    }
+    status
 }

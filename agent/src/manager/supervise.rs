@@ -1,122 +1,122 @@
-//! Watches the runtimes: whether they answer, and which of their workloads have changed.
+//! The task that watches one runtime: it tracks the runtime's health, and wakes the reconcilers of changed workloads.
 
-use super::clock::{jitter, now};
+use super::Manager;
+use super::adopt::Adopter;
 use super::runtimes::Supervised;
-use super::shared::Shared;
+use crate::clock::{jitter, now};
 use futures::StreamExt as _;
+use peat_agent_core::backoff::Backoff;
 use peat_agent_core::failure::Failure;
 use peat_agent_core::instance::Observed;
-use peat_agent_core::spec::Kind;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-/// Time until a runtime that does not answer is asked again. It doubles each time.
-const MIN_DELAY: Duration = Duration::from_millis(250);
-const MAX_DELAY: Duration = Duration::from_secs(4);
+const RECONNECT: Backoff = Backoff { min: 250, max: 4000, failures: 0 };
 
 /// How often the usage of the workloads is measured.
 const USAGE_INTERVAL: Duration = Duration::from_secs(30);
 
-impl Shared {
-    /// Follows a runtime for ever. `is_lost`: it may have workloads that a lost state file had.
-    pub(super) async fn supervise(self: Arc<Self>, kind: Kind, mut is_lost: bool) {
-        let Some(runtime) = self.runtimes.get(&kind) else { return };
-        let mut delay = MIN_DELAY;
-        loop {
-            let started = Instant::now();
-            if let Err(failure) = self.follow_runtime(kind, runtime, &mut is_lost).await {
-                self.set_down(kind, runtime, failure);
+pub(super) struct Supervisor {
+    pub(super) manager: Arc<Manager>,
+    pub(super) runtime: Arc<Supervised>,
+    pub(super) resync: Duration,
+}
+
+impl Supervisor {
+    /// Never returns. For `is_state_lost`, see [`Adopter::is_state_lost`].
+    pub(super) async fn run(self, is_state_lost: bool) {
+        let watch = async {
+            let (mut adopter, mut backoff) = (Adopter { is_state_lost, orphans: [].into() }, RECONNECT);
+            loop {
+                let started = Instant::now();
+                if let Err(failure) = self.watch(&mut adopter).await {
+                    self.set_down(failure);
+                }
+                backoff.reset_if_stable(started.elapsed());
+                sleep(backoff.next_delay(jitter())).await;
             }
-            if started.elapsed() > MAX_DELAY {
-                delay = MIN_DELAY;
-            }
-            sleep(delay).await;
-            delay = (delay * 2).min(MAX_DELAY);
-        }
+        };
+        tokio::join!(watch, self.measure_usage());
     }
 
-    /// Wakes the tasks of workloads that change, until the runtime does not answer or its events end.
-    async fn follow_runtime(
-        self: &Arc<Self>,
-        kind: Kind,
-        runtime: &Supervised,
-        is_lost: &mut bool,
-    ) -> Result<(), Failure> {
-        runtime.runtime.ping().await?;
-        // Before the list, so that no change between the two is missed.
-        let mut events = runtime.runtime.watch().await?;
-        self.list(kind, runtime, is_lost).await?;
+    /// Watches the runtime until it fails or its stream of events ends.
+    async fn watch(&self, adopter: &mut Adopter) -> Result<(), Failure> {
+        let (Self { manager, runtime, resync }, kind) = (self, self.runtime.kind);
+        runtime.api.ping().await?;
+        // Subscribe before listing, so that no change between the two is missed.
+        let mut events = runtime.api.watch().await?;
+        self.list(adopter).await?;
         if runtime.set_health(Ok(())) {
             info!(runtime = %kind, "the runtime answers");
-            self.changed();
+            manager.notify_change();
         }
-        for workload in self.all() {
+        for workload in manager.workloads() {
             let record = workload.record();
             if record.intent.spec.kind() == kind || record.former_kinds.contains(&kind) {
                 workload.wake();
             }
         }
-        let mut timer = pin!(sleep(with_jitter(self.resync)));
+        // Up to a tenth more or less, so that the runtimes are not all listed at the same time.
+        let resync_timer = || sleep(resync.mul_f64(0.9 + (jitter() % 1000) as f64 / 5000.0));
+        let mut timer = pin!(resync_timer());
         loop {
             tokio::select! {
                 event = events.next() => match event {
-                    Some(id) => self.workload(&id).iter().for_each(|workload| workload.wake()),
+                    Some(id) => manager.workload(&id).iter().for_each(|workload| workload.wake()),
                     None => return Ok(()),
                 },
-                () = runtime.check.notified() => self.list(kind, runtime, is_lost).await?,
+                () = runtime.relist.notified() => self.list(adopter).await?,
                 () = &mut timer => {
-                    self.list(kind, runtime, is_lost).await?;
-                    timer.set(sleep(with_jitter(self.resync)));
+                    self.list(adopter).await?;
+                    timer.set(resync_timer());
                 }
             }
         }
     }
 
-    /// Wakes the tasks of all workloads that the runtime lists differently than the last time.
-    async fn list(self: &Arc<Self>, kind: Kind, runtime: &Supervised, is_lost: &mut bool) -> Result<(), Failure> {
-        let mut instances = runtime.runtime.list().await?;
-        for workload in self.all() {
+    /// Lists all instances, and wakes the reconcilers of those that have changed. Unknown instances go to the adopter.
+    async fn list(&self, adopter: &mut Adopter) -> Result<(), Failure> {
+        let mut instances = self.runtime.api.list().await?;
+        for workload in self.manager.workloads() {
             let record = workload.record();
-            if record.intent.spec.kind() == kind {
+            if record.intent.spec.kind() == self.runtime.kind {
                 workload.set_listed(instances.remove(&record.id));
-            } else if record.former_kinds.contains(&kind) {
+            } else if record.former_kinds.contains(&self.runtime.kind) {
                 instances.remove(&record.id);
             }
         }
-        if *is_lost || !instances.is_empty() {
-            self.adopt(kind, runtime, instances, is_lost).await;
+        if adopter.is_state_lost || !instances.is_empty() {
+            adopter.adopt(&self.manager, &self.runtime, instances).await;
         }
         Ok(())
     }
 
-    fn set_down(&self, kind: Kind, runtime: &Supervised, failure: Failure) {
-        let reason = failure.message;
-        if runtime.set_health(Err(reason.clone())) {
+    fn set_down(&self, failure: Failure) {
+        let (kind, reason) = (self.runtime.kind, failure.message.clone());
+        if self.runtime.set_health(Err(failure)) {
             warn!(runtime = %kind, reason, "the runtime does not answer; its workloads are left as they are");
-            self.changed();
+            self.manager.notify_change();
         }
-        for workload in self.all() {
+        for workload in self.manager.workloads() {
             if workload.record().intent.spec.kind() == kind
                 && workload.set_observed(Observed::Unknown { reason: reason.clone() })
             {
-                self.changed();
+                self.manager.notify_change();
             }
         }
     }
 
-    /// Measures for ever what the workloads of a runtime use.
-    pub(super) async fn measure(self: Arc<Self>, kind: Kind) {
-        let Some(runtime) = self.runtimes.get(&kind) else { return };
+    async fn measure_usage(&self) {
         loop {
-            if runtime.health().is_ok()
-                && let Ok(mut usages) = runtime.runtime.usage().await
+            if self.runtime.health().is_ok()
+                && let Ok(mut usages) = self.runtime.api.usage().await
             {
-                for workload in self.all() {
+                for workload in self.manager.workloads() {
                     let mut state = workload.state();
-                    if state.record.intent.spec.kind() == kind {
+                    if state.record.intent.spec.kind() == self.runtime.kind {
                         state.usage = usages.remove(&state.record.id).map(|usage| (usage, now()));
                     }
                 }
@@ -124,9 +124,4 @@ impl Shared {
             sleep(USAGE_INTERVAL).await;
         }
     }
-}
-
-/// This time, or up to a tenth more or less, so that the runtimes are not asked at the same time.
-fn with_jitter(time: Duration) -> Duration {
-    time.mul_f64(0.9 + (jitter() % 1000) as f64 / 5000.0)
 }

@@ -1,7 +1,7 @@
-//! What the agent knows about one workload: the latest order, and what its runtime reported last.
+//! The in-memory state of one workload: its record, its latest observation, and the step in progress.
 
-use super::clock::now;
 use super::lock;
+use crate::clock::now;
 use crate::runtime::Usage;
 use peat_agent_core::instance::{Instance, InstanceState, Observed};
 use peat_agent_core::plan::Step;
@@ -10,36 +10,36 @@ use peat_agent_core::status::Observation;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-/// A workload with a task that keeps it as ordered.
+/// Shared by the manager, the workload's reconciler and the runtime's supervisor.
 #[derive(Debug)]
 pub(super) struct Workload {
-    state: Mutex<State>,
+    pub(super) state: Mutex<State>,
     wake: Notify,
 }
 
 #[derive(Debug)]
 pub(super) struct State {
-    /// The latest stored order.
+    /// The record of the latest order.
     pub(super) record: Arc<Record>,
     pub(super) observation: Observation,
-    /// The step that the task is making, or has made since the observation.
+    /// The step in progress. It stays here until the next observation.
     pub(super) activity: Option<Activity>,
-    /// How far that step is with pulling images.
+    /// The progress of that step's image pull.
     pub(super) progress: Option<String>,
     pub(super) usage: Option<(Usage, Time)>,
-    /// The number of the action that is not finished.
+    /// The number of the unfinished action.
     pub(super) action: Option<u64>,
-    /// Whether the latest order has succeeded or failed, and its command has that result.
+    /// Whether the result of the latest order has been written to its command.
     pub(super) has_result: bool,
-    /// What the latest list of the runtime had. It may have fewer details than an observation.
+    /// The instance in the runtime's latest list. Used only to detect changes.
     listed: Option<Instance>,
 }
 
-/// A step for an order.
+/// A step, and the order that it is executed for.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Activity {
     pub(super) step: Step,
-    /// Identifies the order.
+    /// The [`Record::updated_at`] of the order.
     pub(super) ordered_at: Time,
 }
 
@@ -66,24 +66,24 @@ impl Workload {
         Arc::clone(&self.state().record)
     }
 
-    /// Lets the task look at the order and the runtime again.
+    /// Triggers a reconcile pass.
     pub(super) fn wake(&self) {
         self.wake.notify_one();
     }
 
-    /// Returns after a call of [`Self::wake`], also if it was made before.
+    /// Waits for [`Self::wake`]. An earlier call is not lost.
     pub(super) async fn woken(&self) {
         self.wake.notified().await;
     }
 
-    /// Returns when a newer order than this one is stored.
-    pub(super) async fn replaced(&self, record: &Record) {
+    /// Waits until a newer order replaces this record.
+    pub(super) async fn superseded(&self, record: &Record) {
         while self.record().updated_at == record.updated_at {
             self.woken().await;
         }
     }
 
-    /// Takes the result of another look at the runtime. Returns whether it is news.
+    /// Records an observation. Returns whether it differs from the previous one.
     pub(super) fn set_observed(&self, observed: Observed) -> bool {
         let observation = &mut self.state().observation;
         let before = observation.clone();
@@ -100,7 +100,7 @@ impl Workload {
         }
     }
 
-    /// Wakes the task if the runtime lists the workload in another way than the last time.
+    /// Wakes the reconciler if the instance has changed since the previous list.
     pub(super) fn set_listed(&self, mut instance: Option<Instance>) {
         if let Some(instance) = &mut instance {
             instance.record = None;

@@ -1,6 +1,6 @@
-//! Makes orders for agents, signed if they shall be.
+//! Creates and signs commands, for `peat-agent order`.
 
-use super::now;
+use crate::clock::now;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use peat_agent_core::command::{COMMANDS, Command};
@@ -69,7 +69,7 @@ impl Issuer {
         format!("{} {}", self.name, BASE64.encode(self.key.public_key_raw()))
     }
 
-    /// Signs an order.
+    /// Signs a command.
     ///
     /// # Errors
     /// The payload is no JSON object.
@@ -82,11 +82,11 @@ impl Issuer {
     }
 }
 
-/// A new order: [`Command::document`] belongs into the collection `commands`, under [`Command::id`].
+/// A new command. Put its [`Command::document`] into the collection `commands`, under [`Command::id`].
 ///
 /// `target` is the id of an agent, `*`, or `label:KEY=VALUE`. `command_type` is such as `workload.apply`. Other types need
-/// only the id in `workload`, and `node.drain` and `node.undrain` nothing. Agents that get the order after `valid_for` do
-/// not follow it.
+/// only the id in `workload`, and `node.drain` and `node.undrain` nothing. Agents that receive it after `valid_for`
+/// refuse it.
 pub fn command(
     target: &str,
     command_type: &str,
@@ -147,7 +147,7 @@ mod tests {
         });
         let workload: ApplyWorkloadRequest = serde_json::from_value(workload).unwrap();
         for command_type in ["workload.apply", "workload.delete", "node.drain"] {
-            command("aurora", command_type, &workload, Some(Duration::MAX)).order().unwrap();
+            command("aurora", command_type, &workload, Some(Duration::MAX)).parse().unwrap();
         }
     }
 }

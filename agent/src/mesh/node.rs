@@ -1,6 +1,6 @@
-//! Calls of the node beside the agent.
+//! The client of the local Peat node.
 //!
-//! Older sidecars have only `peat.sidecar.v1`. Their streams lose events without a sign, so that lists complete them.
+//! A legacy node has only `peat.sidecar.v1`. Its stream can drop events silently, so the agent also polls it.
 
 use super::Agent;
 use connectrpc::ErrorCode;
@@ -18,84 +18,84 @@ use std::time::Duration;
 use tokio::sync::mpsc::Sender;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// How often an older sidecar is asked for all orders.
+/// How often all commands of a legacy node are listed.
 const LIST_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The node beside the agent.
+/// A connection to the local node.
 #[derive(Debug, Clone)]
 pub(super) struct Node {
     client: Client,
-    is_older: bool,
+    is_legacy: bool,
 }
 
-/// Orders that were stored, changed or deleted.
+/// Changes of commands that are processed together.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     pub(super) changes: Vec<Change>,
-    /// Whether these are all orders that the node has.
-    pub(super) is_complete: bool,
-    /// Continues after this batch.
+    /// Whether the batch has all commands, so that any others have been deleted.
+    pub(super) is_snapshot: bool,
+    /// Resumes the watch after this batch.
     pub(super) token: Vec<u8>,
 }
 
-/// An order that was stored, changed or deleted.
+/// A command that was created, changed or deleted.
 #[derive(Debug)]
 pub(super) struct Change {
     /// See [`Agent::key`].
     pub(super) key: String,
-    /// None: it was deleted.
+    /// None if it was deleted.
     pub(super) command: Option<Command>,
-    /// For [`Edit::condition`]. Empty: unknown.
+    /// The version of its document, for conditional writes. Empty if it is unknown.
     pub(super) version: Vec<u8>,
 }
 
 impl Node {
-    /// Finds out what the node can do.
+    /// Connects, and detects a legacy node.
     pub(super) async fn connect(client: Client) -> Result<Self, CallError> {
         let call = client.node.read_with_options(ReadRequest::default(), client.deadline());
         match client.call(call).await {
-            Ok(_) => Ok(Self { client, is_older: false }),
-            Err(error) if error.code == ErrorCode::Unimplemented => Ok(Self { client, is_older: true }),
+            Ok(_) => Ok(Self { client, is_legacy: false }),
+            Err(error) if error.code == ErrorCode::Unimplemented => Ok(Self { client, is_legacy: true }),
             Err(error) => Err(error),
         }
     }
 
-    /// Sends the stored orders for `agent`, or those after a token, and then every change. Ends only with an error.
-    pub(super) async fn follow(self, agent: Arc<Agent>, after: Vec<u8>, batches: Sender<Batch>) -> CallError {
-        let followed = if self.is_older {
-            self.follow_older(&agent, &batches).await
+    /// Sends a snapshot of the commands for `agent`, or resumes after a token, and then every change until an error.
+    pub(super) async fn watch_commands(self, agent: Arc<Agent>, after: Vec<u8>, batches: Sender<Batch>) -> CallError {
+        let watched = if self.is_legacy {
+            self.watch_legacy(&agent, &batches).await
         } else {
             self.watch(&agent, after, &batches).await
         };
-        followed.err().unwrap_or_else(|| CallError {
+        watched.err().unwrap_or_else(|| CallError {
             code: ErrorCode::Unavailable,
             message: "the node ended the stream".to_owned(),
         })
     }
 
     async fn watch(&self, agent: &Agent, after: Vec<u8>, batches: &Sender<Batch>) -> Result<(), CallError> {
-        let mut is_snapshot = after.is_empty();
+        let mut is_in_snapshot = after.is_empty();
         let collections = [COMMANDS, DESIRED].map(str::to_owned).to_vec();
         let request = WatchRequest { collections, after, ..Default::default() };
         let mut stream = self.client.call(self.client.node.watch(request)).await?;
         let mut batch = Batch::default();
         while let Some(event) = self.client.call(stream.message()).await? {
             let event = event.to_owned_message();
-            batch.is_complete = event.snapshot_complete;
+            batch.is_snapshot = event.snapshot_complete;
             batch.token = event.token;
             if event.snapshot_complete {
-                is_snapshot = false;
+                is_in_snapshot = false;
             } else {
                 batch.changes.extend(change(agent, &event.collection, &event.doc_id, event.json_data, event.version));
             }
-            if !is_snapshot && batches.send(std::mem::take(&mut batch)).await.is_err() {
+            if !is_in_snapshot && batches.send(std::mem::take(&mut batch)).await.is_err() {
                 return Ok(());
             }
         }
         Ok(())
     }
 
-    async fn follow_older(&self, agent: &Agent, batches: &Sender<Batch>) -> Result<(), CallError> {
+    async fn watch_legacy(&self, agent: &Agent, batches: &Sender<Batch>) -> Result<(), CallError> {
         let collections = [COMMANDS, DESIRED].map(str::to_owned).to_vec();
         let mut changes = self.client.subscribe(SubscribeRequest { collections, ..Default::default() }).await?;
         let mut lists = interval(LIST_INTERVAL);
@@ -103,14 +103,14 @@ impl Node {
         loop {
             let batch = tokio::select! {
                 biased;
-                _ = lists.tick() => self.list_orders(agent).await?,
+                _ = lists.tick() => self.list_commands(agent).await?,
                 event = changes.next() => {
                     let event = match event {
                         Ok(event) => event,
                         Err(StreamError::Call(error)) => return Err(error),
                         Err(StreamError::Ended) => return Ok(()),
                     };
-                    // A deleted document may come as one without content, and then again as deleted.
+                    // A delete may arrive twice: first as an update without content.
                     if event.json_data.is_none() && event.change_type != ChangeType::Delete {
                         continue;
                     }
@@ -124,8 +124,8 @@ impl Node {
         }
     }
 
-    /// All orders for `agent`.
-    async fn list_orders(&self, agent: &Agent) -> Result<Batch, CallError> {
+    /// All commands for `agent`.
+    async fn list_commands(&self, agent: &Agent) -> Result<Batch, CallError> {
         let call = self.client.sidecar.get_commands_with_options(GetCommandsRequest::default(), self.client.deadline());
         let commands = self.client.call(call).await?.into_owned().commands.into_iter().map(from_proto);
         let mut changes: Vec<Change> = commands
@@ -135,7 +135,7 @@ impl Node {
         for (id, json) in self.list(DESIRED, &agent.prefix()).await? {
             changes.extend(change(agent, DESIRED, &id, Some(json), Vec::new()));
         }
-        Ok(Batch { changes, is_complete: true, token: Vec::new() })
+        Ok(Batch { changes, is_snapshot: true, token: Vec::new() })
     }
 
     /// The documents of a collection whose ids begin with `prefix`, by id.
@@ -166,12 +166,12 @@ impl Node {
         Ok(self.client.call(call).await?.into_owned().connected_peers > 0)
     }
 
-    /// Makes some edits. Returns for each why the node refused it, if it did.
+    /// Writes edits. Returns for each edit the error, if the node refused it.
     pub(super) async fn write(&self, edits: Vec<Edit>) -> Result<Vec<Option<CallError>>, CallError> {
-        if self.is_older {
+        if self.is_legacy {
             let mut refusals = Vec::new();
             for edit in edits {
-                refusals.push(match self.write_older(edit).await {
+                refusals.push(match self.write_legacy(edit).await {
                     Err(error) if error.code == ErrorCode::Unavailable => return Err(error),
                     written => written.err(),
                 });
@@ -188,7 +188,7 @@ impl Node {
         Ok(results.into_iter().map(|result| result.error.into_option().map(refusal)).collect())
     }
 
-    async fn write_older(&self, edit: Edit) -> Result<(), CallError> {
+    async fn write_legacy(&self, edit: Edit) -> Result<(), CallError> {
         let Edit { collection, doc_id, .. } = edit;
         let json_data = match edit.edit {
             Some(edit::Edit::PutJson(json)) => json,
@@ -211,7 +211,7 @@ impl Node {
     }
 }
 
-/// The change that an event reports, unless it is for others.
+/// The change that an event reports, unless the command is for another agent.
 fn change(agent: &Agent, collection: &str, id: &str, json: Option<String>, version: Vec<u8>) -> Option<Change> {
     let command = match json {
         None => None,

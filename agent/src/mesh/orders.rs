@@ -1,22 +1,22 @@
-//! Follows the orders of the mesh: each takes effect once, and its result is reported.
+//! Executes the commands of the mesh: passes each order to the manager once, and reports the result.
 
-use super::node::{Batch, Change, Node};
+use super::Agent;
+use super::node::{Change, Node};
 use super::outbox::{CommandStatus, DEPLOYMENTS, Outbox, RESULTS};
 use super::prefetch::Prefetch;
-use super::{Agent, now};
-use crate::manager::{self, Manager, Refusal};
-use crate::store::{CommandRecord, CommandState};
-use peat_agent_core::command::{
-    Action, COMMANDS, Command, Newest, Order, Precedence, SUPERSEDED, SpecSource, State, latest_generation, progress,
-};
+use crate::clock::now;
+use crate::manager::Manager;
+use peat_agent_core::command::{COMMANDS, Command, Newest, Operation, SpecDocument, SpecSource};
 use peat_agent_core::id::WorkloadId;
-use peat_agent_core::record::{Desired, Time};
+use peat_agent_core::order::Order;
+use peat_agent_core::progress::{Progress, SUPERSEDED};
+use peat_agent_core::record::{CommandRecord, CommandState};
 use peat_agent_core::spec::Spec;
 use peat_client::CallError;
 use peat_issuers::Issuers;
-use peat_proto::agent::persys::agent::v1::{ActualState, DesiredState, WorkloadStatus};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -27,50 +27,41 @@ use tracing::{debug, info};
 struct CommandResult {
     agent_id: String,
     command_id: String,
-    state: State,
-    /// Why it is in this state; empty if nothing is to say.
+    state: CommandState,
+    /// Why it is in this state; may be empty.
     reason: String,
     generation: u64,
     /// In seconds since the Unix epoch.
     at: i64,
-    /// That of the command: the same id with another content is another command.
+    /// See [`Command::digest`].
     digest: String,
 }
 
-/// An order that the agent works on.
+/// A command that has been accepted and has no final result yet.
 #[derive(Debug)]
-struct Open {
+struct Executing {
     command: Command,
-    order: Order,
-    work: Work,
+    operation: Operation,
+    prefetch: Option<Prefetch>,
 }
 
-/// Where to look for the result of an order.
+/// The commands for this agent. The keys of all maps are those of [`Agent::key`].
 #[derive(Debug)]
-enum Work {
-    Drain,
-    Prefetch(Prefetch),
-    Workload(WorkloadId, Desired),
-}
-
-/// The orders for this agent. Keys are those of [`Agent::key`].
-#[derive(Debug)]
-pub(super) struct Orders {
+pub(super) struct Executor {
     agent: Arc<Agent>,
     manager: Arc<Manager>,
     issuers: Option<watch::Receiver<Issuers>>,
     pub(super) outbox: Outbox,
     newest: Newest,
     results: BTreeMap<String, CommandResult>,
-    /// Stored, but not done.
-    open: BTreeMap<String, Open>,
-    /// Not stored yet.
-    waiting: BTreeMap<String, Command>,
-    /// What the documents of commands say that are for this agent alone.
-    own: BTreeMap<String, CommandStatus>,
+    executing: BTreeMap<String, Executing>,
+    /// Commands that could not be stored yet, and are retried.
+    pending: BTreeMap<String, Command>,
+    /// The `status` field of each command that targets only this agent.
+    statuses: BTreeMap<String, CommandStatus>,
 }
 
-impl Orders {
+impl Executor {
     pub(super) fn new(agent: Arc<Agent>, manager: Arc<Manager>, issuers: Option<watch::Receiver<Issuers>>) -> Self {
         Self {
             agent,
@@ -79,13 +70,13 @@ impl Orders {
             outbox: Outbox::default(),
             newest: Newest::default(),
             results: BTreeMap::new(),
-            open: BTreeMap::new(),
-            waiting: BTreeMap::new(),
-            own: BTreeMap::new(),
+            executing: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            statuses: BTreeMap::new(),
         }
     }
 
-    /// Reads what this agent reported earlier. The node may have lost some of it.
+    /// Loads this agent's earlier reports from the node, and queues the results that the node has lost.
     pub(super) async fn load(&mut self, node: &Node) -> Result<(), CallError> {
         let prefix = self.agent.prefix();
         let mut stored = BTreeMap::new();
@@ -106,182 +97,176 @@ impl Orders {
         Ok(())
     }
 
-    /// Follows new orders, and removes the results of those that were deleted. The workloads stay as they are.
-    pub(super) async fn take(&mut self, batch: Batch, node: &Node) {
-        if batch.is_complete {
-            let keys: BTreeSet<&str> = batch.changes.iter().map(|change| change.key.as_str()).collect();
+    /// Processes new and changed commands. Deleting a command deletes its result, and leaves its workload as it is.
+    pub(super) async fn receive(&mut self, changes: Vec<Change>, is_snapshot: bool, node: &Node) {
+        if is_snapshot {
+            let keys: BTreeSet<&str> = changes.iter().map(|change| change.key.as_str()).collect();
             let gone: Vec<String> = self.results.keys().filter(|key| !keys.contains(key.as_str())).cloned().collect();
-            gone.iter().for_each(|key| self.forget(key));
+            gone.iter().for_each(|key| self.remove(key));
         }
         let mut commands = Vec::new();
-        for Change { key, command, version } in batch.changes {
+        for Change { key, command, version } in changes {
             let Some(command) = command else {
-                self.forget(&key);
+                self.remove(&key);
                 continue;
             };
             if command.collection == COMMANDS && command.target == self.agent.id {
-                let (status, ttl_secs) = (command.status, command.seconds_kept(now()));
-                self.own.insert(key.clone(), CommandStatus { status, version, ttl_secs });
+                let (status, ttl_secs) = (command.status, command.ttl_secs(now()));
+                self.statuses.insert(key.clone(), CommandStatus { status, version, ttl_secs });
                 self.report_status(&key);
             }
             commands.push((key, command));
         }
-        self.follow(commands, node).await;
+        self.process(commands, node).await;
     }
 
-    /// Whether an order waits for something that causes no event.
-    pub(super) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty() || self.open.values().any(|open| matches!(open.work, Work::Prefetch(_)))
+    /// Whether a command is pending or prefetching. No event announces the end of either.
+    pub(super) fn needs_polling(&self) -> bool {
+        !self.pending.is_empty() || self.executing.values().any(|executing| executing.prefetch.is_some())
     }
 
-    /// Tries orders again that had to wait.
-    pub(super) async fn retry(&mut self, node: &Node) {
-        let waiting = std::mem::take(&mut self.waiting);
-        self.follow(waiting.into_iter().collect(), node).await;
+    pub(super) async fn retry_pending(&mut self, node: &Node) {
+        let pending = std::mem::take(&mut self.pending);
+        self.process(pending.into_iter().collect(), node).await;
     }
 
-    fn forget(&mut self, key: &str) {
-        self.open.remove(key);
-        self.waiting.remove(key);
-        self.own.remove(key);
+    fn remove(&mut self, key: &str) {
+        self.executing.remove(key);
+        self.pending.remove(key);
+        self.statuses.remove(key);
         if self.results.remove(key).is_some() {
             self.outbox.delete(RESULTS, self.agent.prefix() + key);
         }
     }
 
-    async fn follow(&mut self, commands: Vec<(String, Command)>, node: &Node) {
-        let now = now();
-        let mut orders = Vec::new();
+    /// Validates commands, and executes those that are neither superseded nor finished.
+    async fn process(&mut self, commands: Vec<(String, Command)>, node: &Node) {
+        let mut valid = Vec::new();
         for (key, command) in commands {
-            // The same again is a change of the status, such as this agent's own.
-            if self.open.get(&key).is_some_and(|open| open.command.digest() == command.digest()) {
+            // With an equal digest only the `status` field has changed, for example by this agent's own write.
+            if self.executing.get(&key).is_some_and(|executing| executing.command.digest() == command.digest()) {
                 continue;
             }
-            self.open.remove(&key);
-            self.waiting.remove(&key);
-            match self.check(&key, &command, now) {
-                Ok(Some(order)) => orders.push((Precedence::new(&command, &order), key, command, order)),
-                Ok(None) => {}
-                Err(reason) => self.set_result(&key, &command, State::Failed, reason),
+            self.executing.remove(&key);
+            self.pending.remove(&key);
+            let result = self.final_state(&key, &command);
+            if command.is_ignored(result) {
+                continue;
+            }
+            match self.validate(&command, result.is_some()) {
+                Ok(operation) => valid.push((key, command, operation)),
+                Err(failed) => self.set_result(&key, &command, failed),
             }
         }
-        // The newest first: older ones have no effect then, and need no write to the disk.
-        orders.sort_by(|(a, ..), (b, ..)| b.cmp(a));
-        for (_, key, command, order) in orders {
-            if !self.newest.add(&command, &order) {
-                self.set_result(&key, &command, State::Completed, SUPERSEDED.to_owned());
-            } else if self.result(&key, &command).is_none() {
-                self.execute(key, command, order, node).await;
+        // Newest first, so that superseded orders are never written to disk.
+        valid.sort_by_cached_key(|(_, command, _)| Reverse(command.precedence()));
+        for (key, command, operation) in valid {
+            if !self.newest.add(&command, &operation) {
+                self.set_result(&key, &command, Progress(CommandState::Completed, SUPERSEDED.to_owned()));
+            } else if self.final_state(&key, &command).is_none() {
+                self.execute(key, command, operation, node).await;
             }
         }
     }
 
-    /// The order in a command. None: it has ended, and had no effect.
-    fn check(&self, key: &str, command: &Command, now: Time) -> Result<Option<Order>, String> {
-        let result = self.result(key, command);
-        let has_ended = command.status > State::Executing as i64;
-        if result == Some(State::Failed) || (result.is_none() && has_ended) {
-            return Ok(None);
-        }
+    /// Verifies the signature and parses the command. A finished command never expires: it still supersedes older ones.
+    fn validate(&self, command: &Command, is_finished: bool) -> Result<Operation, Progress> {
         if let Some(issuers) = &self.issuers {
-            issuers
-                .borrow()
-                .check(command.collection, &command.id, &command.fields())
-                .map_err(|error| error.to_string())?;
+            issuers.borrow().check(command.collection, &command.id, &command.fields()).map_err(failed)?;
         }
-        let order = command.order().map_err(|error| error.to_string())?;
-        // It may have been taken in time, by a process that could not report it.
-        if result.is_none() && command.is_expired(now) && !self.is_stored(&order) {
-            return Err("expired before the agent received it".to_owned());
-        }
-        Ok(Some(order))
+        let status = |id: &WorkloadId| self.manager.status(id);
+        if is_finished { command.parse() } else { command.parse_unexpired(now(), status) }.map_err(failed)
     }
 
-    /// Whether the workload has this order already.
-    fn is_stored(&self, order: &Order) -> bool {
-        let Action::Workload { id, .. } = &order.action else { return false };
-        self.manager.status(id).is_some_and(|status| latest_generation(&status) == Some(order.generation))
+    /// The final state that this agent has reported for a command. A document of `desired` never has one: it stays in
+    /// force, and is executed again if the agent has lost its state.
+    fn final_state(&self, key: &str, command: &Command) -> Option<CommandState> {
+        let result = self.results.get(key).filter(|_| command.collection == COMMANDS)?;
+        (result.state.is_final() && result.digest == command.digest()).then_some(result.state)
     }
 
-    /// The final result of a single command. What is desired has none: it always holds, also if the agent has lost its
-    /// state.
-    fn result(&self, key: &str, command: &Command) -> Option<State> {
-        let result =
-            self.results.get(key).filter(|result| result.state.is_final() && result.digest == command.digest());
-        result.filter(|_| command.collection == COMMANDS).map(|result| result.state)
-    }
-
-    async fn execute(&mut self, key: String, command: Command, mut order: Order, node: &Node) {
-        match self.store(&command, &mut order, node).await {
-            Ok(work) => {
-                info!(order = key, target = command.target, "following an order of the mesh");
-                self.set_result(&key, &command, State::Executing, String::new());
-                self.open.insert(key, Open { command, order, work });
-            }
-            Err((state, reason)) => {
-                self.set_result(&key, &command, state, reason);
-                if state == State::Pending {
-                    self.waiting.insert(key, command);
-                }
-            }
-        }
-    }
-
-    /// Lets the manager store an order. An error is the result of the command.
-    async fn store(&self, command: &Command, order: &mut Order, node: &Node) -> Result<Work, (State, String)> {
-        let (id, desired, revision, spec) = match &mut order.action {
-            Action::Workload { id, desired, revision, spec } => (id, *desired, revision, spec.take()),
-            Action::Drain(is_drained) => {
-                let set = self.manager.set_drained(*is_drained).await;
-                return set.map(|_| Work::Drain).map_err(|error| (State::Pending, error.to_string()));
-            }
-            Action::Prefetch { id, spec } => {
-                let spec = fetch(id, spec.clone(), node).await?;
-                return Ok(Work::Prefetch(Prefetch::start(Arc::clone(&self.manager), id.clone(), spec)));
-            }
+    async fn execute(&mut self, key: String, command: Command, operation: Operation, node: &Node) {
+        let started = match &operation {
+            Operation::Order(order, document) => self.submit(&command, order, document, node).await.map(|()| None),
+            Operation::Prefetch(id, source) => self.prefetch(id, source, node).await.map(Some),
+            Operation::Drain(is_drained) => match self.manager.set_drained(*is_drained).await {
+                Ok(_) => Ok(None),
+                Err(error) => Err(Progress(CommandState::Pending, error.to_string())),
+            },
         };
-        let spec = match spec {
-            Some(source) => Some(fetch(id, source, node).await?),
-            None => None,
-        };
-        let work = Work::Workload(id.clone(), desired);
-        // What is desired may change under one id, so that its generation alone tells whether it was taken.
+        match started {
+            Ok(prefetch) => {
+                info!(order = key, target = command.target, "executing an order of the mesh");
+                self.set_result(&key, &command, Progress::EXECUTING);
+                self.executing.insert(key, Executing { command, operation, prefetch });
+            }
+            Err(progress @ Progress(CommandState::Pending, _)) => {
+                self.set_result(&key, &command, progress);
+                self.pending.insert(key, command);
+            }
+            Err(progress) => self.set_result(&key, &command, progress),
+        }
+    }
+
+    /// Passes an order to the manager, after fetching its spec if that is in another document.
+    async fn submit(
+        &self,
+        command: &Command,
+        order: &Order,
+        document: &Option<SpecDocument>,
+        node: &Node,
+    ) -> Result<(), Progress> {
+        let mut order = order.clone();
+        if let Some(document) = document {
+            order.spec = Some(fetch_spec(&order.id, document, node).await?);
+        }
+        // A document of `desired` changes under the same id, so it gets no record: its generation detects duplicates.
         let record = (command.collection == COMMANDS).then(|| CommandRecord {
             id: command.id.clone(),
             digest: command.digest(),
-            workload: id.to_string(),
-            generation: order.generation,
+            workload: order.id.to_string(),
+            generation: command.generation(),
             state: CommandState::Executing,
             reason: String::new(),
             at: now(),
         });
-        let (id, revision, generation) = (id.clone(), revision.clone(), Some(order.generation));
-        let taken = self.manager.order(manager::Order { id, desired, revision, generation, spec }, record).await;
-        taken.map(|_| work).map_err(|refusal| refused(&refusal, command))
+        self.manager.order(order, record).await.map(drop).map_err(|refusal| Progress::of_refusal(&refusal, command))
     }
 
-    /// Updates the results of orders that are not done.
-    pub(super) fn follow_up(&mut self) {
-        for (key, Open { command, order, work }) in std::mem::take(&mut self.open) {
-            let (state, reason) = match &work {
-                _ if !self.newest.add(&command, &order) => (State::Cancelled, SUPERSEDED.to_owned()),
-                Work::Drain => drained(&self.manager),
-                Work::Prefetch(prefetch) => prefetch.result(),
-                Work::Workload(id, desired) => progress(*desired, order.generation, self.manager.status(id).as_ref()),
+    async fn prefetch(&self, id: &WorkloadId, source: &SpecSource, node: &Node) -> Result<Prefetch, Progress> {
+        let spec = match source {
+            SpecSource::Inline(spec) => Spec::clone(spec),
+            SpecSource::Document(document) => fetch_spec(id, document, node).await?,
+        };
+        Ok(Prefetch::start(Arc::clone(&self.manager), id.clone(), spec))
+    }
+
+    /// Updates the results of all executing commands.
+    pub(super) fn update_results(&mut self) {
+        for (key, executing) in std::mem::take(&mut self.executing) {
+            let Executing { command, operation, prefetch } = &executing;
+            let progress = match (operation, prefetch) {
+                _ if !self.newest.add(command, operation) => Progress(CommandState::Cancelled, SUPERSEDED.to_owned()),
+                (Operation::Order(order, _), _) => {
+                    Progress::of_order(order.desired, command.generation(), self.manager.status(&order.id).as_ref())
+                }
+                (_, Some(prefetch)) => prefetch.progress.borrow().clone(),
+                (_, None) => Progress::of_drain(self.manager.is_drained(), &self.manager.statuses(None)),
             };
-            self.set_result(&key, &command, state, reason);
-            if !state.is_final() {
-                self.open.insert(key, Open { command, order, work });
+            let is_final = progress.0.is_final();
+            self.set_result(&key, command, progress);
+            if !is_final {
+                self.executing.insert(key, executing);
             }
         }
     }
 
-    /// Reports a result. A final one stays, unless the command got another content.
-    fn set_result(&mut self, key: &str, command: &Command, state: State, reason: String) {
+    /// Queues a result for the mesh. A final result is replaced only if the content of the command changes.
+    fn set_result(&mut self, key: &str, command: &Command, Progress(state, reason): Progress) {
         let digest = command.digest();
-        let is_known =
+        let is_same =
             |result: &CommandResult| result.digest == digest && result.state == state && result.reason == reason;
-        if self.result(key, command).is_some() || self.results.get(key).is_some_and(is_known) {
+        if self.final_state(key, command).is_some() || self.results.get(key).is_some_and(is_same) {
             return;
         }
         debug!(order = key, ?state, reason, "an order has a result");
@@ -299,49 +284,24 @@ impl Orders {
         self.report_status(key);
     }
 
-    /// Writes how far a command is into its own document, where its sender may look. Never backwards.
+    /// Copies the state of a result to the `status` field of the command's own document. That field only moves forward.
     fn report_status(&mut self, key: &str) {
-        let (Some(own), Some(result)) = (self.own.get(key), self.results.get(key)) else { return };
+        let (Some(current), Some(result)) = (self.statuses.get(key), self.results.get(key)) else { return };
         let status = result.state as i64;
-        if own.status < status && own.status <= State::Executing as i64 {
-            self.outbox.set_status(key.to_owned(), CommandStatus { status, ..own.clone() });
+        if current.status < status && current.status <= CommandState::Executing as i64 {
+            self.outbox.set_status(key.to_owned(), CommandStatus { status, ..current.clone() });
         }
     }
 }
 
-/// The spec of an order, from another document if it is there.
-async fn fetch(id: &WorkloadId, source: SpecSource, node: &Node) -> Result<Spec, (State, String)> {
-    let document = match source {
-        SpecSource::Inline(spec) => return Ok(*spec),
-        SpecSource::Document(document) => document,
-    };
-    let missing = || (State::Pending, format!("waits for the document {}/{}", document.collection, document.id));
-    let json = node.get(&document.collection, &document.id).await.ok().flatten().ok_or_else(missing)?;
-    let spec = document.parse(id, &json).map_err(|error| (State::Failed, error.to_string()))?;
-    spec.ok_or_else(missing)
+/// Reads a spec from its own document. The command is pending until that document has arrived.
+async fn fetch_spec(id: &WorkloadId, document: &SpecDocument, node: &Node) -> Result<Spec, Progress> {
+    let SpecDocument { collection, id: name, .. } = document;
+    let pending = || Progress(CommandState::Pending, format!("waits for the document {collection}/{name}"));
+    let json = node.get(collection, name).await.ok().flatten().ok_or_else(pending)?;
+    document.parse(id, &json).map_err(failed)?.ok_or_else(pending)
 }
 
-/// The result of an order that the manager did not take.
-fn refused(refusal: &Refusal, command: &Command) -> (State, String) {
-    let state = match refusal {
-        Refusal::Stale(_) => return (State::Completed, SUPERSEDED.to_owned()),
-        Refusal::Store(_) => State::Pending,
-        // What is desired waits until there is room.
-        Refusal::Capacity(_) if command.collection != COMMANDS => State::Pending,
-        _ => State::Failed,
-    };
-    (state, refusal.to_string())
-}
-
-/// How far the machine is on its way into maintenance, or out of it.
-fn drained(manager: &Manager) -> (State, String) {
-    let is_running = |status: &WorkloadStatus| {
-        let has_ended = matches!(status.actual_state.as_known(), Some(ActualState::Stopped | ActualState::Failed));
-        let waits = status.metadata.get("reason").is_some_and(|reason| reason == "drained");
-        status.desired_state == DesiredState::Running && !has_ended && !waits
-    };
-    match manager.statuses(None).iter().filter(|status| is_running(status)).count() {
-        count if count > 0 && manager.is_drained() => (State::Executing, format!("{count} workloads still run")),
-        _ => (State::Completed, String::new()),
-    }
+fn failed(error: impl std::error::Error) -> Progress {
+    Progress(CommandState::Failed, error.to_string())
 }

@@ -1,4 +1,4 @@
-//! Documents that this agent writes. While the node is away, the last value of each waits here.
+//! Queues the documents that this agent writes. While the node is unreachable, only the latest value of each is kept.
 
 use super::node::Node;
 use connectrpc::ErrorCode;
@@ -19,12 +19,12 @@ pub(super) const RESULTS: &str = "command_results";
 
 /// The time of writing, in seconds since the Unix epoch.
 pub(super) const LAST_SEEN: &str = "last_seen";
-/// The member of a deployment that says [`DELETED`] in the end.
+/// The field of a deployment that holds its state, or [`DELETED`].
 pub(super) const STATUS: &str = "status";
 /// The status of a workload that was deleted.
 pub(super) const DELETED: &str = "deleted";
 
-/// Seconds after which an unchanged document is written again, so that readers know that it still holds.
+/// Seconds after which an unchanged document is written again, so that readers know that it is current.
 const REFRESH: u64 = 600;
 
 /// Seconds for which others can read that a workload was deleted.
@@ -40,13 +40,13 @@ pub(super) type Key = (&'static str, String);
 #[derive(Debug, Clone)]
 pub(super) struct CommandStatus {
     pub(super) status: i64,
-    /// That of the document. If it has changed, nothing is written.
+    /// The version of the document. The write is conditional on it.
     pub(super) version: Vec<u8>,
-    /// The document expires after this time. A write without it would end the expiry that the sender has set.
+    /// A write without a time to live would clear the expiry that the sender has set.
     pub(super) ttl_secs: u64,
 }
 
-/// Documents that the node has, and edits that it shall make.
+/// This agent's documents as the node has them, and the pending edits.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     stored: BTreeMap<Key, Value>,
@@ -63,7 +63,7 @@ enum Pending {
 }
 
 impl Outbox {
-    /// Takes the documents of this agent that the node has, by collection and id.
+    /// Sets the documents of this agent that the node already has.
     pub(super) fn set_stored(&mut self, stored: BTreeMap<Key, Value>) {
         self.stored = stored;
     }
@@ -94,7 +94,7 @@ impl Outbox {
         self.pending.insert((COMMANDS, command), Pending::Status(status));
     }
 
-    /// Makes the pending edits. Those that the node refuses are tried again with the next flush.
+    /// Writes the pending edits. Those that the node refuses are tried again with the next flush.
     pub(super) async fn flush(&mut self, node: &Node) -> Result<(), CallError> {
         let keys: Vec<Key> = self.pending.keys().cloned().collect();
         for keys in keys.chunks(MAX_EDITS) {
@@ -109,7 +109,7 @@ impl Outbox {
 
     fn written(&mut self, key: &Key, refusal: Option<CallError>) {
         match refusal {
-            // The command was changed meanwhile. The node reports that too, and then its status is compared again.
+            // The command has changed meanwhile. The watch delivers that change, which queues the status again.
             Some(error) if error.code == ErrorCode::Aborted => {
                 self.pending.remove(key);
             }
@@ -151,7 +151,7 @@ fn to_edit((collection, id): &Key, pending: &Pending) -> Edit {
         Pending::Delete => edit::Edit::Delete(Box::default()),
         Pending::Status(CommandStatus { status, version, ttl_secs }) => {
             edit.ttl_secs = *ttl_secs;
-            // Without it, the edit would bring back a deleted command.
+            // An unconditional edit would bring back a deleted command.
             edit.condition = Some(edit::Condition::IfVersion(version.clone()));
             edit::Edit::MergeJson(json!({ "status": status }).to_string())
         }

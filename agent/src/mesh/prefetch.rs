@@ -1,46 +1,41 @@
 //! Pulls images ahead of the order that needs them, while there is a link to their registry.
 
+use crate::clock::jitter;
 use crate::manager::Manager;
-use peat_agent_core::command::State;
+use peat_agent_core::backoff::Backoff;
 use peat_agent_core::id::WorkloadId;
+use peat_agent_core::progress::Progress;
+use peat_agent_core::record::CommandState;
 use peat_agent_core::spec::Spec;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Time until the second attempt. It doubles with each failure.
-const MIN_DELAY: Duration = Duration::from_secs(1);
-const MAX_DELAY: Duration = Duration::from_secs(5 * 60);
+const RETRY: Backoff = Backoff { min: 1000, max: 5 * 60 * 1000, failures: 0 };
 
-/// Tries until it has the images, or is dropped. Nothing is stored: a restarted agent finds the command again.
+/// Retries until the images are pulled or it is dropped. It stores nothing: a restarted agent reads the command again.
 #[derive(Debug)]
 pub(super) struct Prefetch {
-    result: watch::Receiver<(State, String)>,
+    pub(super) progress: watch::Receiver<Progress>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Prefetch {
     pub(super) fn start(manager: Arc<Manager>, id: WorkloadId, spec: Spec) -> Self {
-        let (sender, result) = watch::channel((State::Executing, String::new()));
+        let (sender, progress) = watch::channel(Progress::EXECUTING);
         let task = tokio::spawn(async move {
-            let mut delay = MIN_DELAY;
-            let result = loop {
+            let mut backoff = RETRY;
+            sender.send_replace(loop {
                 match manager.prefetch(id.clone(), spec.clone()).await {
-                    Ok(()) => break (State::Completed, String::new()),
-                    Err(failure) if failure.cause.is_permanent() => break (State::Failed, failure.message),
-                    Err(failure) => sender.send_replace((State::Executing, failure.message)),
+                    Ok(()) => break Progress::COMPLETED,
+                    Err(failure) if failure.cause.is_permanent() => {
+                        break Progress(CommandState::Failed, failure.message);
+                    }
+                    Err(failure) => sender.send_replace(Progress(CommandState::Executing, failure.message)),
                 };
-                tokio::time::sleep(delay).await;
-                delay = (delay * 2).min(MAX_DELAY);
-            };
-            sender.send_replace(result);
+                tokio::time::sleep(backoff.next_delay(jitter())).await;
+            });
         });
-        Self { result, _task: AbortOnDropHandle::new(task) }
-    }
-
-    /// How far it is, with the last failure.
-    pub(super) fn result(&self) -> (State, String) {
-        self.result.borrow().clone()
+        Self { progress, _task: AbortOnDropHandle::new(task) }
     }
 }

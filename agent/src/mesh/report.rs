@@ -1,8 +1,9 @@
-//! What the mesh sees of this machine: a heartbeat, and a document for each workload.
+//! Builds the agent's reports: a heartbeat, and a document for each workload.
 
+use super::Agent;
 use super::node::Node;
 use super::outbox::{DELETED, DEPLOYMENTS, LAST_SEEN, Outbox, PLATFORMS, STATUS};
-use super::{Agent, now};
+use crate::clock::now;
 use crate::machine::Memory;
 use crate::manager::Manager;
 use peat_client::CallError;
@@ -55,7 +56,7 @@ impl Heartbeat {
         }
     }
 
-    /// Lets the next report go out even if nothing has changed.
+    /// Increments `seq` and samples the usage, so that the next report is written even if nothing else has changed.
     pub(super) async fn beat(&mut self, node: &Node, manager: &Manager) -> Result<(), CallError> {
         self.has_peers = node.has_peers().await?;
         self.seq += 1;

@@ -22,14 +22,16 @@ pub(super) fn notify(state: &str) {
     }
 }
 
-/// Reports twice in each period of the watchdog, as long as the manager answers.
+/// Pings the watchdog twice in each of its periods, as long as the liveness check passes.
 pub(super) async fn report_life(manager: &Manager) {
     let period = std::env::var("WATCHDOG_USEC").ok().and_then(|text| text.parse().ok()).map(Duration::from_micros);
     let Some(period) = period.filter(|period| !period.is_zero()) else { return std::future::pending().await };
     let mut ticks = interval(period / 2);
     loop {
         ticks.tick().await;
-        manager.runtimes();
-        notify("WATCHDOG=1");
+        match manager.check_liveness().await {
+            Ok(()) => notify("WATCHDOG=1"),
+            Err(cause) => tracing::error!(%cause, "the agent is stuck; systemd will restart it unless it recovers"),
+        }
     }
 }

@@ -27,9 +27,8 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The events after which the state of a project may be another one.
+/// The events that may change the state of a project.
 const CHANGES: [&str; 6] = ["start", "die", "destroy", "pause", "unpause", "health_status"];
 
 /// How to run compose projects.
@@ -161,7 +160,7 @@ impl Runtime for Compose {
 
     async fn watch(&self) -> Result<BoxStream<'static, WorkloadId>, Failure> {
         let dir = self.config.dir.clone();
-        let events = self.engine.events(FOLDER, now(), &CHANGES).await?;
+        let events = self.engine.events(FOLDER, crate::clock::now().seconds(), &CHANGES).await?;
         let events = events.take_while(|event| ready(event.is_ok()));
         let ids = events.map(move |event| event.ok().and_then(|event| workload(&dir, &event.folder)));
         Ok(ids.filter_map(ready).boxed())
@@ -209,9 +208,4 @@ fn normalize(dir: &Path) -> PathBuf {
 
 fn internal(error: impl std::fmt::Display) -> Failure {
     Failure::new(Cause::Internal, format!("compose: {error}"))
-}
-
-/// Seconds since the Unix epoch.
-fn now() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs().cast_signed())
 }

@@ -29,13 +29,12 @@ use peat_agent_core::spec::Spec;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
 use usage::Meter;
 
 /// Requests at a time while all containers are listed.
 const PARALLEL_INSPECTIONS: usize = 8;
 
-/// Events before a subscription that it returns too, in seconds.
+/// Seconds of past events that a new subscription replays.
 const OVERLAP: u64 = 2;
 
 /// Where `docker login` stores the credentials of root.
@@ -74,7 +73,7 @@ pub struct HostError(String);
 #[derive(Debug)]
 struct Listed {
     containers: Containers,
-    /// That of [`Containers::instance`].
+    /// The inspected state of [`Containers::instance`].
     instance: Instance,
 }
 
@@ -106,9 +105,8 @@ impl Docker {
         })
     }
 
-    /// Completes a workload that was just listed. Its container is inspected unless the last list still holds. None: it was
-    /// removed in the meantime.
-    async fn look(&self, containers: Containers, last: Option<&Listed>) -> Result<Option<Listed>, Failure> {
+    /// Inspects the container of a listed workload, unless the last result is still valid. None if it is gone by now.
+    async fn refresh(&self, containers: Containers, last: Option<&Listed>) -> Result<Option<Listed>, Failure> {
         let Some(container) = containers.instance() else { return Ok(None) };
         let last = last.filter(|last| last.containers.instance().is_some_and(|last| is_same_run(last, container)));
         let instance = match last {
@@ -118,7 +116,7 @@ impl Docker {
         Ok(instance.map(|instance| Listed { containers, instance }))
     }
 
-    /// The instance of a container. None: it was removed in the meantime.
+    /// The instance of a container. None if it is gone by now.
     async fn inspect(&self, container: &Container) -> Result<Option<Instance>, Failure> {
         let Some(inspected) = self.client.inspect(&container.id).await? else { return Ok(None) };
         let mut instance = instance::instance(&inspected);
@@ -147,12 +145,12 @@ impl Runtime for Docker {
             workloads.entry(container.workload.clone()).or_default().add(container);
         }
         let last = std::mem::take(&mut *self.listed.lock().unwrap_or_else(PoisonError::into_inner));
-        let looks = workloads.into_iter().map(|(id, containers)| {
+        let refreshed = workloads.into_iter().map(|(id, containers)| {
             let last = last.get(&id);
-            async move { Ok::<_, Failure>((id, self.look(containers, last).await?)) }
+            async move { Ok::<_, Failure>((id, self.refresh(containers, last).await?)) }
         });
-        let looks: Vec<_> = stream::iter(looks).buffered(PARALLEL_INSPECTIONS).try_collect().await?;
-        let listed: BTreeMap<_, _> = looks.into_iter().filter_map(|(id, listed)| Some((id, listed?))).collect();
+        let refreshed: Vec<_> = stream::iter(refreshed).buffered(PARALLEL_INSPECTIONS).try_collect().await?;
+        let listed: BTreeMap<_, _> = refreshed.into_iter().filter_map(|(id, listed)| Some((id, listed?))).collect();
         let instances =
             listed.iter().map(|(id, listed)| (id.clone(), listed.containers.with_drift(listed.instance.clone())));
         let instances = instances.collect();
@@ -201,8 +199,7 @@ impl Runtime for Docker {
     }
 
     async fn watch(&self) -> Result<BoxStream<'static, WorkloadId>, Failure> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let events = self.client.events(now.saturating_sub(OVERLAP))?;
+        let events = self.client.events(crate::clock::since_epoch().as_secs().saturating_sub(OVERLAP))?;
         let ids =
             events.filter_map(async |event| WorkloadId::parse(event.actor?.attributes?.get(labels::WORKLOAD)?).ok());
         Ok(ids.boxed())
@@ -236,8 +233,8 @@ impl Runtime for Docker {
     }
 }
 
-/// Whether a container has neither started nor ended between two lists. Only times in hours or more prove it: a start
-/// would have made them shorter.
+/// Whether a container has neither started nor ended between two lists. An unchanged status such as `Up 3 hours`
+/// proves that, but `Up 2 seconds` does not.
 fn is_same_run(before: &Container, now: &Container) -> bool {
     let is_long = ["hour", "day", "week", "month", "year"].iter().any(|unit| now.status.contains(unit));
     is_long && (&before.id, &before.status) == (&now.id, &now.status)

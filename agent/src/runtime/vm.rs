@@ -1,7 +1,7 @@
 //! Virtual machines, by `virsh` of libvirt 7.1 or newer.
 //!
 //! libvirt keeps the state: the metadata of a domain has the labels of its workload. A running domain has those that it was
-//! started with, so that an update shows that was interrupted between the new definition and the restart.
+//! started with, which reveals an update that was interrupted between the new definition and the restart.
 
 mod console;
 mod disk;
@@ -48,7 +48,7 @@ const CONSOLE: &str = "console.log";
 /// A file in a workload's folder that is written at each start.
 const STARTED: &str = "started";
 
-/// Between two looks at a guest that shuts down.
+/// How often a guest that is shutting down is polled.
 const SHUTDOWN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How virtual machines are run.
@@ -73,7 +73,7 @@ pub struct Vm {
     config: Config,
     stop_grace: Duration,
     host: OnceCell<Host>,
-    /// From the last look at usage.
+    /// From the previous measurement of usage.
     processor_times: Mutex<HashMap<WorkloadId, ProcessorTime>>,
 }
 
@@ -92,7 +92,7 @@ impl Vm {
         }
     }
 
-    /// Changes how long guests have to shut down before they are stopped without it, which is 60 s else.
+    /// Changes how long guests have to shut down before they are forced off. The default is 60 s.
     #[must_use]
     pub fn with_stop_grace(self, stop_grace: Duration) -> Self {
         Self { stop_grace, ..self }
@@ -146,7 +146,7 @@ impl Vm {
         }
     }
 
-    /// Makes what a record orders, unless it is there. A domain is restarted only if it runs with another spec.
+    /// Defines the domain of a record, unless it exists. A domain is restarted only if it runs with another spec.
     async fn install(&self, record: &Record, domains: &[Domain]) -> Result<(), Failure> {
         let Spec::Vm(vm) = &record.intent.spec else {
             return Err(Failure::new(Cause::InvalidSpec, "the workload is not a virtual machine"));
@@ -181,7 +181,7 @@ impl Vm {
             self.undefine(uuid).await?;
             is_active = false;
         }
-        // Before the files, so that a removal finds them.
+        // Define the domain before creating its files, so that a removal finds them.
         self.virsh.define(&machine.to_xml()?).await?;
         files::create_folder(&folder).await?;
         disk::create_missing(vm, &folder).await?;
@@ -192,18 +192,18 @@ impl Vm {
             network::reserve(&self.virsh, interface).await?;
         }
 
-        let shall_run = record.intent.desired == Desired::Running;
-        if is_active && !(is_current && shall_run) {
+        let should_run = record.intent.desired == Desired::Running;
+        if is_active && !(is_current && should_run) {
             self.shut_down(uuid, self.stop_grace).await?;
             is_active = false;
         }
-        if shall_run && !is_active {
+        if should_run && !is_active {
             // Memory that was saved belongs to the machine as it was then.
             let options: &[_] = if is_current { &[] } else { &["--force-boot"] };
             self.boot(&record.id, uuid, options).await?;
         }
 
-        // What only the previous revision needed.
+        // Remove what only the previous revision needed.
         for interface in &old.map(|old| self.interfaces(old)).unwrap_or_default() {
             if !vm.networks.iter().any(|new| new.mac == interface.mac && new.address.is_some()) {
                 network::release(&self.virsh, interface).await;
@@ -228,7 +228,7 @@ impl Vm {
         files::write(&self.folder(id).join(STARTED), "").await
     }
 
-    /// Presses the power button, and pulls the plug if the guest still runs after the grace.
+    /// Requests an ACPI shutdown, and forces the guest off if it still runs after the grace period.
     async fn shut_down(&self, uuid: Uuid, grace: Duration) -> Result<(), Failure> {
         let uuid = uuid.to_string();
         let is_active = async || Ok(self.virsh.query(&["list --uuid"]).await?.contains(&uuid));
@@ -237,7 +237,7 @@ impl Vm {
             if !is_active().await? {
                 return Ok(());
             }
-            // Again and again, because a guest that is still booting ignores it. Fails if the guest has just ended.
+            // Repeat the request, because a guest that is still booting ignores it. Fails if the guest has just ended.
             let _ = self.virsh.query(&["shutdown", &uuid]).await;
             sleep(SHUTDOWN_INTERVAL).await;
         }
@@ -252,8 +252,8 @@ impl Vm {
         self.virsh.query(&[&["undefine", &uuid.to_string()], &leftovers[..]].concat()).await.map(drop)
     }
 
-    /// Notes beside a domain that it was stopped on purpose, for the case that the agent loses its state.
-    async fn note_stop(&self, uuid: Uuid) -> Result<(), Failure> {
+    /// Records in the domain's metadata that it was stopped on purpose, in case the agent loses its state.
+    async fn record_stop(&self, uuid: Uuid) -> Result<(), Failure> {
         let xml = self.virsh.query(&["dumpxml", &uuid.to_string(), "--inactive"]).await?;
         let Some(mut record) = Definition::read(&xml)?.first().and_then(Definition::record) else { return Ok(()) };
         let before = record.to_label();
@@ -320,7 +320,7 @@ impl Runtime for Vm {
 
     async fn stop(&self, id: &WorkloadId) -> Result<(), Failure> {
         let uuid = self.find(id).await?.ok_or_else(|| missing(id))?.uuid();
-        if let Err(failure) = self.note_stop(uuid).await {
+        if let Err(failure) = self.record_stop(uuid).await {
             tracing::warn!(workload = %id, %failure, "if the agent loses its state, this machine starts again");
         }
         self.shut_down(uuid, self.stop_grace).await

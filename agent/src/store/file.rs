@@ -8,7 +8,6 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
-use std::time::SystemTime;
 
 /// The state is small, and mostly written.
 const CACHE_BYTES: usize = 2 << 20;
@@ -16,7 +15,7 @@ const CACHE_BYTES: usize = 2 << 20;
 /// The number at byte 16 of a bbolt file, which the Persys compute agent has.
 const BBOLT_MAGIC: u32 = 0xED0C_DAED;
 
-/// Opens or creates the state file, and reads it. Without a database it cannot be written at the moment.
+/// Opens or creates the state file, and reads it. Returns no database if the file cannot be written at the moment.
 pub(super) fn open(path: &Path) -> Result<(Option<Database>, State), StoreError> {
     let failed = |error: &dyn std::fmt::Display| StoreError(format!("{}: {error}", path.display()));
     let folder = folder(path);
@@ -28,10 +27,10 @@ pub(super) fn open(path: &Path) -> Result<(Option<Database>, State), StoreError>
     if let Err(error) = &opened
         && is_damage(error)
     {
-        let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
-        let aside = format!("{}.damaged-{time}", path.display());
-        fs::rename(path, &aside).map_err(|error| failed(&error))?;
-        tracing::error!(%error, "the state of the agent is damaged: it is kept as {aside}, and read from the runtimes");
+        let time = crate::clock::now().seconds();
+        let quarantined = format!("{}.damaged-{time}", path.display());
+        fs::rename(path, &quarantined).map_err(|error| failed(&error))?;
+        tracing::error!(%error, "the state of the agent is damaged: it is kept as {quarantined}, and read from the runtimes");
         opened = load(path);
     }
     let (database, state) = match opened {
@@ -47,7 +46,7 @@ pub(super) fn open(path: &Path) -> Result<(Option<Database>, State), StoreError>
     if state.format > FORMAT {
         return Err(failed(&"a newer agent wrote this file: install that version again, or move the file away"));
     }
-    // Else a crash of the machine could take a new file away.
+    // Sync the folder, or a crash of the machine could lose a new file.
     File::open(folder).and_then(|folder| folder.sync_all()).map_err(|error| failed(&error))?;
     Ok((database, state))
 }

@@ -1,11 +1,10 @@
 //! The tables of the state file, as one transaction sees them.
 
-use super::{CommandRecord, CommandState};
 use peat_agent_core::id::WorkloadId;
-use peat_agent_core::record::{Desired, Record, Time};
+use peat_agent_core::record::{CommandRecord, CommandState, Desired, Record, Time};
 use peat_agent_core::spec::Kind;
 use peat_proto::agent::persys::agent::v1::AgentAction;
-use redb::{Database, Error, ReadableDatabase as _, ReadableTable as _, ReadableTableMetadata as _};
+use redb::{Database, Error, ReadableTable as _, ReadableTableMetadata as _};
 use redb::{Table, TableDefinition, WriteTransaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -13,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Result<T> = std::result::Result<T, Error>;
 
-/// Grows when older agents cannot read the file.
+/// The version of the file format. It increases when older agents cannot read the file.
 pub(super) const FORMAT: u64 = 1;
 
 /// Most actions that are kept.
@@ -50,7 +49,7 @@ pub(crate) struct State {
     pub(crate) records: Vec<Record>,
     pub(crate) actions: BTreeMap<u64, AgentAction>,
     pub(crate) is_drained: bool,
-    /// The runtimes that may have workloads which a lost state file had.
+    /// The runtimes whose instances have not been adopted since this file was created.
     pub(crate) lost: BTreeSet<Kind>,
 }
 
@@ -64,12 +63,6 @@ pub(super) fn load(database: &Database) -> Result<State> {
     };
     transaction.commit()?;
     Ok(state)
-}
-
-/// Reads a command without waiting for the thread that writes.
-pub(super) fn command(database: &Database, id: &str) -> Result<Option<CommandRecord>> {
-    let commands = database.begin_read()?.open_table(COMMANDS)?;
-    commands.get(id)?.map(|row| decode(row.value().1)).transpose()
 }
 
 fn lost_flag(kind: Kind) -> String {
@@ -134,7 +127,7 @@ impl<'t> Tables<'t> {
         Ok(state)
     }
 
-    /// Lets the transaction survive a crash of the machine, and callers wait for that.
+    /// Makes the commit durable: it is synced to disk before callers get their answer.
     pub(crate) const fn sync(&mut self) {
         self.needs_sync = true;
     }
@@ -160,18 +153,15 @@ impl<'t> Tables<'t> {
         Ok(())
     }
 
-    /// The memory that all workloads reserve, and that of one of them.
+    /// The memory that this workload reserves, and the memory that all others reserve.
     pub(crate) fn reserved_memory(&self, id: &WorkloadId) -> Result<(u64, u64)> {
-        let (mut all, mut one) = (0_u64, 0);
+        let (mut own, mut others) = (0, 0_u64);
         for row in self.records.iter()? {
             let (key, value) = row?;
-            let memory = value.value().0;
-            all = all.saturating_add(memory);
-            if key.value() == id.as_str() {
-                one = memory;
-            }
+            let sum = if key.value() == id.as_str() { &mut own } else { &mut others };
+            *sum = value.value().0.saturating_add(*sum);
         }
-        Ok((all, one))
+        Ok((own, others))
     }
 
     /// The generation of the order that deleted a workload.
@@ -179,8 +169,8 @@ impl<'t> Tables<'t> {
         Ok(self.tombstones.get(id.as_str())?.map(|row| row.value().0))
     }
 
-    /// Deletes the record, and keeps the generation of the order, so that no older one can revive the workload.
-    pub(crate) fn bury(&mut self, id: &WorkloadId, generation: u64, now: Time) -> Result<()> {
+    /// Replaces the record with a tombstone, whose generation keeps older orders from reviving the workload.
+    pub(crate) fn put_tombstone(&mut self, id: &WorkloadId, generation: u64, now: Time) -> Result<()> {
         self.records.remove(id.as_str())?;
         self.tombstones.insert(id.as_str(), (generation, now.0))?;
         if self.tombstones.len()? % DELETES_PER_PRUNE == 0 { self.prune(now) } else { Ok(()) }
@@ -251,8 +241,8 @@ impl<'t> Tables<'t> {
         Ok(())
     }
 
-    /// Notes that all workloads which a runtime had are stored again.
-    pub(crate) fn set_found(&mut self, kind: Kind) -> Result<()> {
+    /// Records that the instances of a runtime have been adopted.
+    pub(crate) fn set_adopted(&mut self, kind: Kind) -> Result<()> {
         self.flags.remove(lost_flag(kind).as_str())?;
         Ok(())
     }

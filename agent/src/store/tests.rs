@@ -1,7 +1,7 @@
 use super::*;
 use crate::store::tables::FORMAT;
 use peat_agent_core::id::WorkloadId;
-use peat_agent_core::record::{Desired, Intent, Record};
+use peat_agent_core::record::{CommandState, Desired, Intent, Record, Time};
 use peat_agent_core::spec::{Container, Kind, Spec};
 use peat_proto::agent::persys::agent::v1::AgentAction;
 use rand::rngs::SmallRng;
@@ -9,6 +9,7 @@ use rand::{Rng as _, SeedableRng as _};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 use tempfile::TempDir;
 
 const NOW: Time = Time(1_800_000_000_000);
@@ -52,8 +53,8 @@ async fn what_was_stored_is_there_after_a_restart() {
     store
         .write_later(|tables| tables.put_action(7, &AgentAction { task_id: "7".to_owned(), ..AgentAction::default() }));
     store.write_later(|tables| tables.set_drained(true));
-    store.write_later(|tables| tables.set_found(Kind::Vm));
-    store.write_later(|tables| tables.bury(&id("db"), 5, NOW));
+    store.write_later(|tables| tables.set_adopted(Kind::Vm));
+    store.write_later(|tables| tables.put_tombstone(&id("db"), 5, NOW));
     store.write_later(|tables| tables.put_command(&command("c1", CommandState::Executing), NOW));
     store.write_later(|tables| tables.finish_command(&id("web"), CommandState::Completed, "", NOW));
     store.close().await;
@@ -66,7 +67,7 @@ async fn what_was_stored_is_there_after_a_restart() {
     assert!(state.is_drained);
     assert_eq!(state.lost, [Kind::Container, Kind::Compose].into());
     assert_eq!(store.write(|tables| tables.tombstone(&id("db")).unwrap(), |_| {}).await.unwrap(), Some(5));
-    assert_eq!(store.command("c1").unwrap(), Some(command("c1", CommandState::Completed)));
+    assert_eq!(store.command("c1").await.unwrap(), Some(command("c1", CommandState::Completed)));
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     let error = Store::open(&path).unwrap_err().to_string();
     assert!(error.contains("another agent"), "{error}");
@@ -94,17 +95,17 @@ async fn files_of_other_programs_are_refused_and_stay() {
 }
 
 #[tokio::test]
-async fn a_damaged_file_is_set_aside_and_never_half_used() {
+async fn a_damaged_file_is_quarantined_and_never_half_used() {
     let (folder, path) = file();
     let store = Store::open(&path).unwrap();
     let records: Vec<_> = (10..60).map(|number| record(&format!("w{number}"))).collect();
     put(&store, records.clone()).await;
-    store.write_later(|tables| Kind::ALL.into_iter().try_for_each(|kind| tables.set_found(kind)));
+    store.write_later(|tables| Kind::ALL.into_iter().try_for_each(|kind| tables.set_adopted(kind)));
     store.close().await;
     let sound = fs::read(&path).unwrap();
 
     let mut random = SmallRng::seed_from_u64(1);
-    let mut set_aside = 0;
+    let mut quarantined = 0;
     for round in 0..200 {
         let mut content = sound.clone();
         match round % 4 {
@@ -126,11 +127,11 @@ async fn a_damaged_file_is_set_aside_and_never_half_used() {
             assert_eq!(state.records, records, "round {round}");
         } else {
             assert!(state.records.is_empty() && state.lost == Kind::ALL.into(), "round {round}");
-            set_aside += usize::from(fs::read_dir(path.parent().unwrap()).unwrap().count() == 2);
+            quarantined += usize::from(fs::read_dir(path.parent().unwrap()).unwrap().count() == 2);
         }
         put(&store, vec![record("new")]).await;
     }
-    assert!(set_aside > 100, "{set_aside}");
+    assert!(quarantined > 100, "{quarantined}");
 }
 
 #[tokio::test]
@@ -142,8 +143,8 @@ async fn results_of_commands_and_tombstones_are_kept_for_30_days_and_commands_up
         tables.put_command(&command("open", CommandState::Executing), NOW)?;
         tables.put_command(&command("old", CommandState::Completed), NOW)?;
         tables.put_command(&command("new", CommandState::Completed), later)?;
-        tables.bury(&id("old"), 1, NOW)?;
-        tables.bury(&id("new"), 1, later)?;
+        tables.put_tombstone(&id("old"), 1, NOW)?;
+        tables.put_tombstone(&id("new"), 1, later)?;
         tables.prune(later)?;
         assert_eq!((tables.tombstone(&id("old"))?, tables.tombstone(&id("new"))?), (None, Some(1)));
         assert_eq!((tables.command("old")?, tables.command("new")?.is_some()), (None, true));
@@ -169,7 +170,7 @@ async fn changes_take_effect_in_their_order_and_are_reported_before_the_next() {
         let change = move |tables: &mut Tables<'_>| {
             tables.sync();
             let earlier = tables.tombstone(&id("web")).unwrap();
-            tables.bury(&id("web"), number, NOW).unwrap();
+            tables.put_tombstone(&id("web"), number, NOW).unwrap();
             earlier
         };
         store.write(change, move |earlier| reported.lock().unwrap().push(*earlier))

@@ -1,15 +1,16 @@
-//! The thread that writes the state file. Changes that wait at the same time share a transaction, and so a sync.
+//! The thread that writes the state file. It commits waiting changes as a group, with one sync.
 
 use super::tables::Tables;
-use super::{SharedDatabase, StoreError, file};
+use super::{StoreError, file};
 use redb::{Database, Durability};
-use std::path::{Path, PathBuf};
-use std::sync::PoisonError;
+use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+use tracing::{info, warn};
 
-/// Longest time after which changes that did not ask for a sync are synced.
+/// Changes that did not ask for a sync are synced after this much idle time.
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Most changes of one transaction.
@@ -27,7 +28,7 @@ pub(super) struct Change {
     pub(super) failed: oneshot::Sender<StoreError>,
 }
 
-/// What became of a transaction.
+/// A committed group of changes.
 struct Group {
     committed: Vec<Committed>,
     is_synced: bool,
@@ -36,22 +37,23 @@ struct Group {
 
 /// Writes all changes of a queue.
 pub(super) struct Writer {
-    path: PathBuf,
-    database: SharedDatabase,
-    queue: Receiver<Change>,
+    pub(super) path: PathBuf,
+    /// None while the file cannot be written. Each transaction then tries to reopen it.
+    pub(super) database: Option<Database>,
+    pub(super) queue: Receiver<Change>,
+    /// When the current transaction began, for the liveness check.
+    pub(super) busy_since: watch::Sender<Option<Instant>>,
 }
 
 impl Writer {
-    pub(super) fn new(path: &Path, database: SharedDatabase, queue: Receiver<Change>) -> Self {
-        Self { path: path.to_owned(), database, queue }
-    }
-
     /// Returns when the store is closed or dropped.
-    pub(super) fn run(self) {
+    pub(super) fn run(mut self) {
         let mut is_synced = true;
         loop {
+            self.busy_since.send_replace(None);
             let first =
                 if is_synced { self.queue.recv().map_err(Into::into) } else { self.queue.recv_timeout(SYNC_INTERVAL) };
+            self.busy_since.send_replace(Some(Instant::now()));
             let is_dropped = matches!(first, Err(RecvTimeoutError::Disconnected));
             let changes = first.into_iter().chain(self.queue.try_iter()).take(MAX_GROUP);
             let (changes, callers): (Vec<_>, Vec<_>) = changes.map(|change| (change.apply, change.failed)).unzip();
@@ -61,7 +63,7 @@ impl Writer {
                     is_synced = group.is_synced;
                     is_last |= group.is_last;
                     if is_last {
-                        self.replace(None);
+                        self.database = None;
                     }
                     group.committed.into_iter().for_each(|committed| committed());
                 }
@@ -77,28 +79,21 @@ impl Writer {
         }
     }
 
-    fn commit(&self, changes: Vec<Apply>) -> Result<Group, StoreError> {
-        if self.database.read().unwrap_or_else(PoisonError::into_inner).is_none() {
-            self.replace(Some(file::load(&self.path)?.0));
-            tracing::info!("the state of the agent can be written again");
-        }
-        let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
-        let result = database.as_ref().map_or(Err(redb::Error::DatabaseClosed), |database| transact(database, changes));
-        drop(database);
-        result.map_err(|error| {
-            tracing::warn!(%error, "cannot write the state of the agent: orders are refused until that works");
-            // The database refuses everything after a failed write, until it is opened again.
-            self.replace(None);
-            error.into()
-        })
-    }
-
-    fn replace(&self, database: Option<Database>) {
-        *self.database.write().unwrap_or_else(PoisonError::into_inner) = database;
+    fn commit(&mut self, changes: Vec<Apply>) -> Result<Group, StoreError> {
+        let database = match self.database.take() {
+            Some(database) => database,
+            None => file::load(&self.path).inspect(|_| info!("the state of the agent can be written again"))?.0,
+        };
+        // An error drops the database: after a failed write, redb refuses everything until it is reopened.
+        let group = transact(&database, changes).inspect_err(|error| {
+            warn!(%error, "cannot write the state of the agent: orders are refused until that works");
+        })?;
+        self.database = Some(database);
+        Ok(group)
     }
 }
 
-/// Without changes it syncs what was committed before.
+/// Runs one transaction. An empty one syncs the earlier commits.
 fn transact(database: &Database, changes: Vec<Apply>) -> Result<Group, redb::Error> {
     let mut transaction = database.begin_write()?;
     let mut tables = Tables::open(&transaction)?;

@@ -152,4 +152,10 @@ async fn port_of_another_process_is_named_with_its_flag() {
     let error = text(&output.stderr).lines().last().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(error.contains("--grpc-port: ") && error.contains("Peat node") && error.contains(&port), "{error}");
+
+    let mut command = program(folder.path());
+    let output =
+        self::output(command.args(["--tls-enabled=false", "--metrics-required", "--metrics-port", &port])).await;
+    let error = text(&output.stderr).lines().last().unwrap();
+    assert!(output.status.code() == Some(1) && error.contains("--metrics-port: ") && error.contains(&port), "{error}");
 }

@@ -55,6 +55,7 @@ async fn on_a_small_disk() {
     };
     let refusal = tokio::time::timeout(TIMEOUT, is_refused).await.unwrap();
     assert!(matches!(refusal, Refusal::Store(_)), "{refusal}");
+    assert_eq!(machine.manager.check_liveness().await, Ok(()));
     let web = id("web");
     machine.containers.change(&web, |world| world.exit(&web, 137));
     let steps = machine.containers.world().steps.len();
@@ -65,6 +66,7 @@ async fn on_a_small_disk() {
     machine.manager = start(&path, &machine.containers, &machine.vms);
     machine.wait_for("web", RUNNING).await;
 
+    assert_eq!(machine.manager.check_liveness().await, Ok(()), "a restart on a full disk must not lead to another");
     fs::remove_file(&filler).unwrap();
     machine.apply("web", "r2").await.unwrap();
     machine.manager.stop().await;

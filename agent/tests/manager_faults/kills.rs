@@ -46,7 +46,7 @@ impl Ordered {
 
 /// Gives random orders until it is killed.
 async fn give_orders(
-    manager: &Manager,
+    manager: &Arc<Manager>,
     ordered: &mut BTreeMap<&'static str, Ordered>,
     last: &mut u64,
     random: &mut SmallRng,

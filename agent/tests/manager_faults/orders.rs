@@ -28,7 +28,7 @@ async fn equal_orders_change_nothing_and_a_reused_revision_is_refused() {
     }
     assert_eq!(machine.manager.order(relabelled, None).await.unwrap(), Outcome::Unchanged);
     let reused = Order { revision: "r1".to_owned(), ..apply("web", "r2") };
-    assert!(matches!(machine.manager.order(reused, None).await, Err(Refusal::RevisionReused { .. })));
+    assert!(matches!(machine.manager.order(reused, None).await, Err(Refusal::RevisionReused(..))));
     assert_eq!(machine.manager.order(order("web", Desired::Stopped), None).await.unwrap(), Outcome::Stored);
     machine.wait_for("web", STOPPED).await;
     assert_eq!(machine.manager.order(order("web", Desired::Running), None).await.unwrap(), Outcome::Stored);
@@ -144,6 +144,7 @@ async fn a_newer_order_ends_a_pull() {
         message => Err(message),
     };
     peat_cluster::wait_for(Duration::from_secs(60), "the pull", is_pulling).await.unwrap();
+    assert_eq!(machine.manager.check_liveness().await, Ok(()));
     machine.delete("web").await.unwrap();
     machine.wait_until_gone("web").await;
     machine.apply("web", "r2").await.unwrap();
@@ -155,7 +156,7 @@ async fn a_newer_order_ends_a_pull() {
 
 #[tokio::test]
 async fn a_command_takes_effect_once_and_its_id_belongs_to_it() {
-    use peat_agent::store::{CommandRecord, CommandState};
+    use peat_agent_core::record::{CommandRecord, CommandState};
     let mut machine = Machine::new();
     let command = |digest: &str, generation| CommandRecord {
         id: "c1".to_owned(),
@@ -179,7 +180,7 @@ async fn a_command_takes_effect_once_and_its_id_belongs_to_it() {
     assert!(machine.status("web").is_none());
 
     machine.manager.stop().await;
-    let stored = Store::open(&machine.state_file()).unwrap().command("c1").unwrap().unwrap();
+    let stored = Store::open(&machine.state_file()).unwrap().command("c1").await.unwrap().unwrap();
     assert_eq!(stored.state, CommandState::Completed);
 }
 

@@ -3,7 +3,32 @@
 use super::fake::Mode;
 use super::*;
 use peat_agent_core::failure::Cause;
+use peat_serve::admin;
 use std::time::Instant;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+/// The status code and the body of `GET /health`.
+async fn health(machine: &Machine) -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut stream = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let routes = admin::routes(peat_agent::metrics::Monitoring(Arc::default(), Arc::clone(&machine.manager)));
+    tokio::spawn(admin::serve(listener, routes, Default::default()));
+    stream.write_all(b"GET /health HTTP/1.0\r\n\r\n").await.unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.unwrap();
+    format!("{} {}", answer.split(' ').nth(1).unwrap(), answer.lines().last().unwrap())
+}
+
+#[tokio::test]
+async fn a_task_that_has_panicked_fails_the_health_check() {
+    let machine = Machine::new();
+    // This poisons the lock of the fake runtime, so that the next call of it panics.
+    let fake = machine.vms.clone();
+    std::thread::spawn(move || fake.world().exit(&id("missing"), 1)).join().unwrap_err();
+    let expected = r#"503 {"reason":"the task `supervise vm` has panicked","status":"unhealthy"}"#;
+    let has_failed = async || Some(health(&machine).await).filter(|answer| answer == expected).ok_or("another answer");
+    peat_cluster::wait_for(TIMEOUT, expected, has_failed).await.unwrap();
+}
 
 #[tokio::test]
 async fn an_outage_of_a_runtime_loses_and_removes_nothing() {
@@ -20,6 +45,7 @@ async fn an_outage_of_a_runtime_loses_and_removes_nothing() {
     }
     machine.wait("one", "out of reach", |_| machine.manager.runtimes()[&Kind::Container].is_err()).await;
     assert!(machine.manager.runtimes()[&Kind::Vm].is_ok());
+    assert_eq!(health(&machine).await, r#"200 {"status":"healthy"}"#);
     // Also over a restart of the agent, and for as many lists as fit into a second.
     machine.restart().await;
     tokio::time::sleep(Duration::from_secs(1)).await;

@@ -6,6 +6,7 @@
   "PEAT_AGENT_GRPC_PORT" .Values.api.port
   "PEAT_AGENT_LOG_LEVEL" .Values.logLevel
   "PEAT_AGENT_METRICS_PORT" .Values.metricsPort
+  "PEAT_AGENT_METRICS_REQUIRED" true
   "PEAT_AGENT_NODE_ID" "$(NODE_NAME)"
   "PEAT_AGENT_REQUIRE_ROLE" .Values.api.requireRole
   "PEAT_AGENT_STATE_PATH" (printf "%s/state.db" .Values.statePath)
@@ -94,6 +95,7 @@ spec:
               containerPort: {{ .Values.api.port }}
             - name: metrics
               containerPort: {{ .Values.metricsPort }}
+          # /health fails only if the agent itself is stuck, not if Docker or libvirt is down or the disk is full.
           livenessProbe:
             httpGet: { path: /health, port: metrics }
             periodSeconds: 10

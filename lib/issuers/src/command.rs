@@ -2,12 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use peat_names::command::{COMMANDS, DESIRED, desired_target, desired_type};
 use serde_json::{Map, Value, json};
-
-/// Single commands, with the fields of `peat.sidecar.v1.Command`.
-const COMMANDS: &str = "commands";
-/// What workload agents shall run. The id of a document is `AGENT:WORKLOAD`.
-const DESIRED: &str = "desired";
 
 const PAYLOAD: &str = "payload_json";
 
@@ -92,9 +88,8 @@ impl<'a> CommandFields<'a> {
     }
 
     pub(crate) fn command_type(&self) -> &str {
-        match (self.collection, self.payload.get("deleted")) {
-            (DESIRED, Some(Value::Bool(true))) => "workload.delete",
-            (DESIRED, _) => "workload.apply",
+        match self.collection {
+            DESIRED => desired_type(self.payload.get("deleted") == Some(&Value::Bool(true))),
             _ => text(self.document, "command_type"),
         }
     }
@@ -104,7 +99,7 @@ impl<'a> CommandFields<'a> {
         let Self { collection, id, document, payload, .. } = self;
         let time = |name| document.get(name).and_then(Value::as_i64).unwrap_or_default();
         let (target, created_at, expires_at) = match *collection {
-            DESIRED => (id.split(':').next().unwrap_or_default(), 0, 0),
+            DESIRED => (desired_target(id).unwrap_or(id), 0, 0),
             _ => (text(document, "target_id"), time("created_at"), time("expires_at")),
         };
         json!([SIGNED_PREFIX, collection, id, target, self.command_type(), created_at, expires_at, payload]).to_string()

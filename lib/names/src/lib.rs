@@ -198,6 +198,24 @@ pub mod config_map {
     pub const BOOTSTRAP: &str = "bootstrap";
 }
 
+/// The documents that carry orders for workload agents. Signatures cover these values.
+pub mod command {
+    /// The collection of one-time commands, which have the fields of `peat.sidecar.v1.Command`.
+    pub const COMMANDS: &str = "commands";
+    /// The collection of desired workloads. The id of a document is `AGENT:WORKLOAD`.
+    pub const DESIRED: &str = "desired";
+
+    /// The agent that a document of [`DESIRED`] is for.
+    pub fn desired_target(id: &str) -> Option<&str> {
+        Some(id.split_once(':')?.0)
+    }
+
+    /// The command type of a document of [`DESIRED`].
+    pub const fn desired_type(is_deleted: bool) -> &'static str {
+        if is_deleted { "workload.delete" } else { "workload.apply" }
+    }
+}
+
 /// Secrets, all in the operator's namespace.
 pub mod secret {
     /// Certificate authority for TLS of webhook and membership server.

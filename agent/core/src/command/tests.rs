@@ -1,4 +1,6 @@
 use super::*;
+use crate::progress::{Progress, SUPERSEDED};
+use proto::ActualState;
 
 const NOW: Time = Time(1_800_000_000_000);
 
@@ -76,28 +78,46 @@ fn commands_expire_by_a_clock_that_was_set() {
     ] {
         let command = Command { expires_at, ..command("node.drain", "") };
         assert_eq!(command.is_expired(now), is_expired, "{expires_at} at {now:?}");
-        assert_eq!(command.seconds_kept(now) > 0, expires_at > 0);
+        assert_eq!(command.ttl_secs(now) > 0, expires_at > 0);
     }
 }
 
 #[test]
-fn types_become_orders() {
-    let web = |desired| {
-        let (id, revision) = (WorkloadId::parse("web").unwrap(), String::new());
-        Action::Workload { id, desired, revision, spec: None }
+fn an_expired_command_is_refused_unless_its_order_is_stored() {
+    let late = Command { expires_at: 1, ..command("workload.apply", &apply(7, "r1").to_string()) };
+    let with_stored = |generation: &str| {
+        let metadata = [("generation".to_owned(), generation.to_owned())].into_iter().collect();
+        let status = proto::WorkloadStatus { metadata, ..Default::default() };
+        late.parse_unexpired(NOW, |_| Some(status.clone()))
     };
-    for (command_type, action) in [
-        ("node.drain", Action::Drain(true)),
-        ("node.undrain", Action::Drain(false)),
-        ("workload.delete", web(Desired::Deleted)),
-        ("workload.stop", web(Desired::Stopped)),
-        ("workload.start", web(Desired::Running)),
+    assert_eq!(["6", "7"].map(with_stored), [Err(CommandError::Expired), late.parse()]);
+}
+
+#[test]
+fn a_command_is_ignored_if_it_failed_here_or_ended_elsewhere() {
+    let is_ignored = |(status, result)| Command { status, ..command("node.drain", "") }.is_ignored(result);
+    let cases = [(2, None), (3, None), (3, Some(CommandState::Completed)), (1, Some(CommandState::Failed))];
+    assert_eq!(cases.map(is_ignored), [false, true, false, true]);
+}
+
+#[test]
+fn types_become_orders() {
+    let web = |desired, generation| {
+        let (id, revision) = (WorkloadId::parse("web").unwrap(), String::new());
+        Operation::Order(Order { id, desired, revision, generation: Some(generation), spec: None }.into(), None)
+    };
+    for (command_type, expected) in [
+        ("node.drain", Operation::Drain(true)),
+        ("node.undrain", Operation::Drain(false)),
+        ("workload.delete", web(Desired::Deleted, NOW.0)),
+        ("workload.stop", web(Desired::Stopped, NOW.0)),
+        ("workload.start", web(Desired::Running, NOW.0)),
     ] {
-        let order = command(command_type, r#"{"workload_id":"web"}"#).order().unwrap();
-        assert_eq!(order, Order { generation: 1_800_000_000_000, action }, "{command_type}");
+        let order = command(command_type, r#"{"workload_id":"web"}"#).parse().unwrap();
+        assert_eq!(order, expected, "{command_type}");
     }
-    let deleted = desired("aurora:web", &json!({ "deleted": true, "generation": 7 })).order().unwrap();
-    assert_eq!(deleted, Order { generation: 7, action: web(Desired::Deleted) });
+    let deleted = desired("aurora:web", &json!({ "deleted": true, "generation": 7 })).parse().unwrap();
+    assert_eq!(deleted, web(Desired::Deleted, 7));
 }
 
 #[test]
@@ -105,19 +125,19 @@ fn apply_has_the_fields_of_the_api() {
     let mut payload = apply(7, "r1");
     payload["type"] = "WORKLOAD_TYPE_CONTAINER".into();
     payload["desired_state"] = "DESIRED_STATE_STOPPED".into();
-    let expected = command("workload.apply", &payload.to_string()).order().unwrap();
-    let Action::Workload { id, desired: state, revision, spec: Some(SpecSource::Inline(spec)) } = &expected.action
-    else {
-        panic!("{expected:?}")
-    };
-    assert_eq!((id.as_str(), *state, revision.as_str(), expected.generation), ("web", Desired::Stopped, "r1", 7));
-    assert!(matches!(&**spec, Spec::Container(container) if container.image == "busybox"), "{spec:?}");
+    let expected = command("workload.apply", &payload.to_string()).parse().unwrap();
+    let Operation::Order(order, None) = &expected else { panic!("{expected:?}") };
+    assert_eq!(
+        (order.id.as_str(), order.desired, &*order.revision, order.generation),
+        ("web", Desired::Stopped, "r1", Some(7))
+    );
+    assert!(matches!(&order.spec, Some(Spec::Container(container)) if container.image == "busybox"), "{order:?}");
 
     // The same as numbers, in a document of its own, and as one text.
     (payload["type"], payload["desired_state"]) = (1.into(), 2.into());
-    assert_eq!(desired("aurora:web", &payload).order().unwrap(), expected);
+    assert_eq!(desired("aurora:web", &payload).parse().unwrap(), expected);
     let text = json!({ "payload_json": payload.to_string() });
-    assert_eq!(desired("aurora:web", &text).order().unwrap(), expected);
+    assert_eq!(desired("aurora:web", &text).parse().unwrap(), expected);
 }
 
 #[test]
@@ -141,18 +161,18 @@ fn unusable_orders_are_refused_with_the_field() {
         ("workload.apply", with(json!({ "spec": { "container": {} } })), "container.image: "),
         ("image.remove", with(json!({})), "command_type: this agent does not support \"image.remove\""),
     ] {
-        let error = command(command_type, &payload).order().unwrap_err().to_string();
+        let error = command(command_type, &payload).parse().unwrap_err().to_string();
         assert!(error.starts_with(start), "{payload}: {error}");
     }
-    let without_generation = desired("aurora:web", &json!({ "deleted": true })).order();
+    let without_generation = desired("aurora:web", &json!({ "deleted": true })).parse();
     assert_eq!(without_generation, Err(CommandError::Generation));
-    let other = desired("aurora:web", &json!({ "deleted": true, "generation": 1, "workload_id": "db" })).order();
+    let other = desired("aurora:web", &json!({ "deleted": true, "generation": 1, "workload_id": "db" })).parse();
     assert_eq!(other, Err(CommandError::OtherWorkload("db".to_owned())));
 }
 
 #[test]
 fn errors_do_not_show_the_payload() {
-    let error = command("workload.apply", r#"{"spec":{"container":{"env":"s3cret"}}}"#).order().unwrap_err();
+    let error = command("workload.apply", r#"{"spec":{"container":{"env":"s3cret"}}}"#).parse().unwrap_err();
     assert!(!format!("{error} {error:?}").contains("s3cret"), "{error:?}");
 }
 
@@ -162,13 +182,11 @@ fn spec_in_another_document_must_have_its_hash() {
     let mut payload = apply(7, "r1");
     let sha256 = hex::encode(Sha256::digest(json));
     payload["spec_ref"] = json!({ "collection": "specs", "doc": "web", "sha256": sha256 });
-    let order = command("workload.apply", &payload.to_string()).order().unwrap();
-    let Action::Workload { id, spec: Some(SpecSource::Document(document)), .. } = order.action else {
-        panic!("{order:?}")
-    };
+    let order = command("workload.apply", &payload.to_string()).parse().unwrap();
+    let Operation::Order(order, Some(document)) = order else { panic!("{order:?}") };
     assert_eq!((document.collection.as_str(), document.id.as_str()), ("specs", "web"));
-    assert!(matches!(document.parse(&id, json), Ok(Some(Spec::Container(_)))));
-    assert_eq!(document.parse(&id, r#"{"container":{"image":"other"}}"#), Ok(None));
+    assert!(matches!(document.parse(&order.id, json), Ok(Some(Spec::Container(_)))));
+    assert_eq!(document.parse(&order.id, r#"{"container":{"image":"other"}}"#), Ok(None));
 }
 
 #[test]
@@ -211,7 +229,7 @@ fn newest_order_of_a_workload_holds_in_any_sequence() {
     for first in 0..commands.len() {
         for second in 0..commands.len() {
             let mut newest = Newest::default();
-            let mut add = |command: &Command| newest.add(command, &command.order().unwrap());
+            let mut add = |command: &Command| newest.add(command, &command.parse().unwrap());
             assert!(add(&commands[first]));
             assert_eq!(add(&commands[second]), second >= first, "{second} after {first}");
             assert!(others.iter().all(&mut add), "other subjects");
@@ -232,25 +250,32 @@ fn progress_follows_the_state_of_the_workload() {
         })
     };
     let old = [("target_revision", "r2"), ("failure_message", "no such image")];
-    let executing = |reason: &str| (State::Executing, reason.to_owned());
-    let done = || (State::Completed, String::new());
+    let executing = |reason: &str| Progress(CommandState::Executing, reason.to_owned());
     for (desired, status, expected) in [
         (Desired::Running, None, executing("")),
-        (Desired::Deleted, None, done()),
+        (Desired::Deleted, None, Progress::COMPLETED),
         (Desired::Running, status(ActualState::Pending, 7, &[]), executing("")),
         (Desired::Running, status(ActualState::Unknown, 7, &[]), executing("")),
-        (Desired::Running, status(ActualState::Running, 7, &[]), done()),
+        (Desired::Running, status(ActualState::Running, 7, &[]), Progress::COMPLETED),
         (Desired::Running, status(ActualState::Running, 7, &old), executing("no such image")),
         (Desired::Running, status(ActualState::Running, 6, &[]), executing("")),
-        (Desired::Running, status(ActualState::Running, 8, &[]), (State::Cancelled, SUPERSEDED.to_owned())),
-        (Desired::Running, status(ActualState::Stopped, 7, &[("reason", "finished")]), done()),
+        (
+            Desired::Running,
+            status(ActualState::Running, 8, &[]),
+            Progress(CommandState::Cancelled, SUPERSEDED.to_owned()),
+        ),
+        (Desired::Running, status(ActualState::Stopped, 7, &[("reason", "finished")]), Progress::COMPLETED),
         (Desired::Running, status(ActualState::Stopped, 7, &[("reason", "drained")]), executing("")),
         (Desired::Stopped, status(ActualState::Running, 7, &[]), executing("")),
-        (Desired::Stopped, status(ActualState::Stopped, 7, &[]), done()),
+        (Desired::Stopped, status(ActualState::Stopped, 7, &[]), Progress::COMPLETED),
         (Desired::Deleted, status(ActualState::Stopped, 7, &[]), executing("")),
         (Desired::Running, status(ActualState::Failed, 6, &[]), executing("")),
-        (Desired::Running, status(ActualState::Failed, 7, &[]), (State::Failed, "exit code 1".to_owned())),
+        (
+            Desired::Running,
+            status(ActualState::Failed, 7, &[]),
+            Progress(CommandState::Failed, "exit code 1".to_owned()),
+        ),
     ] {
-        assert_eq!(progress(desired, 7, status.as_ref()), expected, "{desired:?} {status:?}");
+        assert_eq!(Progress::of_order(desired, 7, status.as_ref()), expected, "{desired:?} {status:?}");
     }
 }

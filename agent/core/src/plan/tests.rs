@@ -55,8 +55,8 @@ fn job_runs_once_if_the_agent_is_killed_while_it_starts() {
             let details = run.map(|run| ("container.started_at".to_owned(), run.to_owned())).into_iter().collect();
             Observed::Present(Instance { details, ..instance(&job, exited(0)) })
         });
-        job.attempts.run_before_start = run_to_store(&job, &before, &Step::Start(None));
-        assert_eq!(run_to_store(&job, &before, &Step::Start(None)), None, "it is stored once");
+        job.attempts.run_before_start = job_run_to_store(&job, &before, &Step::Start(None));
+        assert_eq!(job_run_to_store(&job, &before, &Step::Start(None)), None, "it is stored once");
         assert_eq!(plan(&job, &before, NOW), Step::Start(None), "killed before the start");
         assert_eq!(plan(&job, &after, NOW), Step::Wait(None), "killed after it");
     }
@@ -88,7 +88,9 @@ fn each_desired_state_is_reached_from_each_state() {
         let record = record(desired, container(Restart::Always));
         assert_eq!(plan_present(&record, instance(&record, state.clone())), expected, "{desired:?} {state:?}");
     }
-    for (desired, expected) in [(Running, Step::Deploy(None)), (Stopped, Step::Deploy(None)), (Deleted, Step::Forget)] {
+    for (desired, expected) in
+        [(Running, Step::Deploy(None)), (Stopped, Step::Deploy(None)), (Deleted, Step::Tombstone)]
+    {
         let record = record(desired, container(Restart::Always));
         assert_eq!(plan(&record, &Observed::Absent, NOW), expected, "{desired:?}");
         let unknown = Observed::Unknown { reason: "timeout".to_owned() };
@@ -379,7 +381,7 @@ proptest! {
             Step::Start(_) => prop_assert_eq!(desired, Desired::Running),
             Step::Stop => prop_assert_eq!(desired, Desired::Stopped),
             Step::Remove => prop_assert_eq!(desired, Desired::Deleted),
-            Step::Forget => prop_assert!(desired == Desired::Deleted && observed == Observed::Absent),
+            Step::Tombstone => prop_assert!(desired == Desired::Deleted && observed == Observed::Absent),
         }
         if matches!(observed, Observed::Unknown { .. }) {
             prop_assert_eq!(plan(&record, &observed, Time(now)), Step::Wait(None));

@@ -27,7 +27,7 @@ const SERVICE: &str = "com.docker.compose.service";
 /// `True` for containers of `docker compose run`.
 const ONE_OFF: &str = "com.docker.compose.oneoff";
 
-/// For an answer of Docker. Stopping a container has more, since its own grace period comes first.
+/// The timeouts of requests. That of a stop is longer, because it includes the container's grace period.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -171,8 +171,8 @@ impl Engine {
         answer(TIMEOUT, unless_missing(inspect)).await
     }
 
-    /// A text that changes when Docker has stopped all containers and started again. Docker creates its default bridge
-    /// anew each time, unless the containers have gone on without it.
+    /// A text that changes when Docker has stopped all containers and started again. Docker recreates its default bridge
+    /// at each start, unless live restore has kept the containers running.
     pub(super) async fn run_id(&self) -> Result<String, Failure> {
         let client = self.client()?;
         let inspect = async {

@@ -18,14 +18,14 @@ pub(super) const COMPOSE_FILE: &str = "compose.yaml";
 const RECORD_FILE: &str = "record.json";
 const ENDED_FILE: &str = "ended.json";
 
-/// A project as the agent left it. Only one task at a time changes a workload, and only that writes this.
+/// A project as the agent left it. Only the workload's reconciler writes it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Saved {
     /// The id of the agent that it belongs to.
     pub(super) node: String,
     /// The record of the latest deployment that succeeded. Its desired state is that of the latest start or stop.
     pub(super) record: Option<Record>,
-    /// The record that is being deployed. If nothing works on it, a crash or a failure left the project half done.
+    /// The record that is being deployed. Outside a deployment, it shows that the last one was interrupted.
     pub(super) unfinished: Option<Record>,
     /// The services that the latest deployment left.
     pub(super) services: BTreeMap<String, Service>,
@@ -41,7 +41,7 @@ pub(super) struct Service {
     pub(super) restart: RestartPolicy,
 }
 
-/// The containers that ended with success by themselves. Those that were stopped together with Docker look the same.
+/// The containers that have run to completion. Docker cannot tell them from those that its own shutdown has stopped.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Ended {
     /// The run of Docker in which they were seen. All that end within the same run do so by themselves.
@@ -61,7 +61,7 @@ impl Saved {
         self.unfinished.as_ref().or(self.record.as_ref()).ok_or_else(missing)
     }
 
-    /// Notes whether it was last started or stopped.
+    /// Records whether it was last started or stopped.
     pub(super) fn order(&mut self, desired: Desired) {
         for record in [&mut self.record, &mut self.unfinished].into_iter().flatten() {
             record.intent.desired = desired;
@@ -121,7 +121,7 @@ impl Folder {
 
     /// Removes the files of the agent, and the folder unless a service has data in it.
     pub(super) async fn remove(&self) -> Result<(), Failure> {
-        // The record last: as long as it is there, the workload is, and the removal is repeated after a crash.
+        // Remove the record last, so that a crash leaves the workload visible and the removal is repeated.
         for file in [COMPOSE_FILE, ENDED_FILE, RECORD_FILE] {
             unless_missing(tokio::fs::remove_file(self.0.join(file)).await).map_err(|error| self.failure(&error))?;
         }

@@ -8,7 +8,6 @@ use bollard::errors::Error;
 use bollard::query_parameters::LogsOptions;
 use futures::{StreamExt as _, future, stream};
 use peat_agent_core::failure::Failure;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 const NANOS: i64 = 1_000_000_000;
 
@@ -17,7 +16,7 @@ const NANOS: i64 = 1_000_000_000;
 pub(super) async fn logs(engine: &Engine, label: &str, options: LogOptions) -> Result<LogStream, Failure> {
     let client = engine.client()?;
     let present = engine.containers(label).await?;
-    let listed_at = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_nanos());
+    let listed_at = crate::clock::since_epoch().as_nanos();
     let listed_at = i64::try_from(listed_at).unwrap_or(i64::MAX);
 
     let present = present.into_iter().map(move |container| (container.id, container.service, options));

@@ -99,7 +99,7 @@ impl Program {
         Self { binary, docker_host, found: OnceCell::const_new() }
     }
 
-    /// The command. Looks for it until there is one that works.
+    /// Finds the compose command, and caches it once one works.
     pub(super) async fn find(&self) -> Result<&str, Failure> {
         let find = async || {
             let names =
@@ -138,7 +138,7 @@ impl Program {
     }
 }
 
-/// Runs a command in the time of its task, and returns its output. `env`: its variables, which may be secrets.
+/// Runs a command with the timeout of its task, and returns its output. `env`: its variables, which may be secrets.
 async fn execute(mut command: Command, task: &Task, env: &BTreeMap<String, String>) -> Result<Vec<u8>, Failure> {
     let failed = |cause, reason: &str| Failure::new(cause, format!("compose {}: {reason}", task.args.join(" ")));
     let broken = |error: std::io::Error| failed(Cause::Internal, &error.to_string());
@@ -210,7 +210,7 @@ fn check_variables(env: &BTreeMap<String, String>) -> Result<(), Failure> {
 
 /// The last lines of the messages, with the names of variables in place of their values, which may be secrets.
 fn last_lines(messages: &str, env: &BTreeMap<String, String>) -> String {
-    /// Shorter values are words that messages have anyway.
+    /// Shorter values are not redacted, because they match ordinary words.
     const SECRET_BYTES: usize = 6;
     let mut messages = messages.to_owned();
     for (name, value) in env {

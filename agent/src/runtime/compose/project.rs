@@ -3,7 +3,8 @@
 use super::engine::{Container, Engine, PROJECT, State};
 use super::folder::{COMPOSE_FILE, Ended, Folder, Saved, Service};
 use super::program::{CREATE, ComposeFile, DOWN, Program, START, STOP, Task, UP};
-use super::{now, spec, state};
+use super::{spec, state};
+use crate::clock::now;
 use bollard::models::{RestartPolicy, RestartPolicyNameEnum};
 use futures::future::try_join_all;
 use peat_agent_core::failure::{Cause, Failure};
@@ -47,7 +48,7 @@ impl Project<'_> {
         Ok(Some(state::instance(&saved, &self.folder.ended().await?, &containers, run_id)))
     }
 
-    /// As [`Self::instance`]. Also notes which containers have completed.
+    /// As [`Self::instance`]. Also records which containers have completed.
     pub(super) async fn observe(&self) -> Result<Option<Instance>, Failure> {
         let (containers, run_id) = tokio::try_join!(self.containers(), self.engine.run_id())?;
         let completed = containers.iter().filter(|container| container.state == State::Completed);
@@ -62,7 +63,7 @@ impl Project<'_> {
         Ok(Some(instance))
     }
 
-    /// Makes the project as the record has it. If that fails, the old revision comes back.
+    /// Deploys the record, and rolls back to the old revision on failure.
     pub(super) async fn deploy(&self, record: &Record) -> Result<(), Failure> {
         let before = self.folder.saved().await?.unwrap_or_else(|| Saved::new(self.node));
         if before.node != self.node {
@@ -103,7 +104,7 @@ impl Project<'_> {
         // If this is interrupted, services that had completed count as stopped, not as done.
         self.folder.save_ended(&Ended::default()).await?;
         saved.order(Desired::Running);
-        saved.started_at = now();
+        saved.started_at = now().seconds();
         self.folder.save(&saved).await?;
         self.run(&START, &spec, &Vec::from_iter(services)).await?;
         self.folder.save_ended(&Ended { run_id, ..Ended::default() }).await
@@ -162,7 +163,7 @@ impl Project<'_> {
         }
     }
 
-    /// Makes the containers as the record has them. `before`: the project as it is.
+    /// Creates or replaces the containers to match the record. `before` is the current project.
     async fn bring_up(&self, before: &Saved, record: &Record) -> Result<(), Failure> {
         let spec = spec(record)?;
         let is_stopped = record.intent.desired == Desired::Stopped;
@@ -173,7 +174,7 @@ impl Project<'_> {
         let mut saved = Saved { unfinished: Some(record.clone()), ..before.clone() };
         self.folder.save(&saved).await?;
 
-        // An earlier name of the project has its ports.
+        // Containers under an earlier project name still hold the ports.
         let old = self.containers().await?;
         let mut names = names(&old);
         names.remove(&spec.project);
@@ -189,7 +190,7 @@ impl Project<'_> {
             self.halt(&saved, spec).await?;
         }
         self.folder.save_ended(&Ended { run_id, ..Ended::default() }).await?;
-        self.folder.save(&Saved { record: saved.unfinished.take(), started_at: now(), ..saved }).await
+        self.folder.save(&Saved { record: saved.unfinished.take(), started_at: now().seconds(), ..saved }).await
     }
 
     /// Waits until the containers that are not among the old ones have shown that they work.
@@ -209,7 +210,7 @@ impl Project<'_> {
         }
     }
 
-    /// The services that there are.
+    /// The services that have containers.
     async fn services(&self) -> Result<BTreeMap<String, Service>, Failure> {
         let mut services: BTreeMap<String, Service> = BTreeMap::new();
         for container in self.containers().await?.into_iter().filter(|container| !container.is_one_off) {
@@ -245,7 +246,7 @@ impl Project<'_> {
         try_join_all(containers.map(|container| self.engine.remove_container(&container.id))).await?;
         for name in names {
             match self.check_name(name).await {
-                // The networks are theirs as well.
+                // The networks belong to the other owner too.
                 Err(Failure { cause: Cause::Conflict, .. }) => {}
                 result => {
                     result?;

@@ -25,7 +25,7 @@ pub(super) fn instance(saved: &Saved, ended: &Ended, containers: &[Container], r
     }
 }
 
-/// The state of the container that is worst off.
+/// The worst state of any container.
 fn state(services: &BTreeMap<&str, Vec<&Container>>) -> InstanceState {
     let exited = |code, reason, restarts| InstanceState::Exited { code, reason, restarts };
     let Some(worst) = services.values().flatten().max_by_key(|container| container.state) else {
@@ -43,7 +43,7 @@ fn state(services: &BTreeMap<&str, Vec<&Container>>) -> InstanceState {
     }
 }
 
-/// What another deployment would repair.
+/// The drift that another deployment would repair.
 fn drift(saved: &Saved, ended: &Ended, services: &BTreeMap<&str, Vec<&Container>>, run_id: &str) -> String {
     if saved.record.is_none() || saved.unfinished.is_some() {
         return "its last change was not completed".to_owned();

@@ -29,10 +29,10 @@ const DEADLINE: Duration = Duration::from_secs(10);
 /// For the removal of a container and its files.
 const REMOVE_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Between two requests if the first one failed for something that passes.
+/// The delay before a request is repeated after a transient error.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How much of a container's standard error explains its end.
+/// How many lines of standard error are reported for a failed container.
 const LAST_LINES: &str = "10";
 
 /// Events after which a workload's state may differ. Health checks and `docker exec` cause many others.
@@ -54,7 +54,7 @@ pub(super) struct Container {
     pub(super) name: String,
     pub(super) workload: WorkloadId,
     pub(super) state: ContainerSummaryStateEnum,
-    /// Such as `Up 5 minutes (healthy)`. Every start, end and verdict on its health changes it.
+    /// Such as `Up 5 minutes (healthy)`. It changes with every start, exit and change of health.
     pub(super) status: String,
 }
 
@@ -89,7 +89,7 @@ impl Client {
         answer.map_err(|error| error.during(Request::Other, "list containers"))
     }
 
-    /// None: there is no such container.
+    /// Returns `None` if there is no such container.
     pub(super) async fn inspect(&self, id: &str) -> Result<Option<ContainerInspectResponse>, Failure> {
         let answer = self.send(DEADLINE, async |docker| docker.inspect_container(id, None).await).await;
         unless_missing(answer).map_err(|error| error.during(Request::Other, "inspect the container"))
@@ -183,7 +183,7 @@ impl Client {
     ) -> Result<BoxStream<'static, Result<CreateImageInfo, ApiError>>, ApiError> {
         let mut docker = self.connect(deadline)?;
         if let Some(credentials) = credentials {
-            // Not by bollard's parameter: it writes `+` and `/`, which Docker cannot read and takes as no credentials.
+            // bollard's own parameter encodes with `+` and `/`, which Docker cannot decode and treats as no credentials.
             docker = docker.with_request_modifier(move |mut request| {
                 request.headers_mut().insert("x-registry-auth", credentials.clone());
                 request
@@ -265,14 +265,14 @@ impl Client {
         Ok(timeout(deadline, request(docker)).await.map_err(|_| ApiError::Timeout)??)
     }
 
-    /// `deadline`: until an answer begins.
+    /// `deadline` limits the time until the response begins.
     fn connect(&self, deadline: Duration) -> Result<Docker, ApiError> {
         Ok(Docker::connect_with_unix(&self.socket, deadline.as_secs(), API_DEFAULT_VERSION)?)
     }
 }
 
 impl Container {
-    /// None: no workload can have this label.
+    /// Returns `None` if its label is not a valid workload id.
     fn new(summary: ContainerSummary) -> Option<Self> {
         let workload = WorkloadId::parse(summary.labels.as_ref()?.get(labels::WORKLOAD)?).ok()?;
         let name = name(&summary);
@@ -293,7 +293,7 @@ fn name(summary: &ContainerSummary) -> String {
     names.find(|name| !name.contains('/')).unwrap_or_default().to_owned()
 }
 
-/// Repeats a request while the answer has this status, which passes by itself.
+/// Repeats a request while the answer has this transient status.
 async fn repeat_on<T, F>(status: u16, request: impl Fn() -> F) -> Result<T, ApiError>
 where
     F: Future<Output = Result<T, ApiError>>,
@@ -307,7 +307,7 @@ where
     }
 }
 
-/// `None` also if the daemon answers that it is removing the thing, or that something needs it.
+/// Like [`unless_missing`], but also `None` if the object is being removed or is in use.
 fn unless_gone<T>(answer: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
     match answer {
         Err(error) if error.status() == Some(409) => Ok(None),
@@ -315,7 +315,7 @@ fn unless_gone<T>(answer: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
     }
 }
 
-/// `None` if the daemon answers that there is no such thing.
+/// `None` if the daemon answers that the object does not exist.
 fn unless_missing<T>(answer: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
     match answer {
         Err(error) if error.status() == Some(404) => Ok(None),

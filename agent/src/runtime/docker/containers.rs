@@ -48,7 +48,7 @@ impl Containers {
         }
     }
 
-    /// The one that stands for the workload.
+    /// The container that represents the workload.
     pub(super) fn instance(&self) -> Option<&Container> {
         self.all().next()
     }
@@ -58,7 +58,7 @@ impl Containers {
         [&self.current, &self.previous, &self.next].into_iter().flatten()
     }
 
-    /// Adds to the instance what a deployment has to repair, as far as the names of the containers tell.
+    /// Marks the instance as drifted if the container names show a rename or an interrupted update.
     pub(super) fn with_drift(&self, mut instance: Instance) -> Instance {
         match self {
             Self { current: Some(container), previous: None, next: None } => {

@@ -14,11 +14,11 @@ const DOCKER_HUB: &str = "index.docker.io";
 /// What the file has for one registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Credentials {
-    /// Nothing: the registry has to let everybody pull.
+    /// No credentials: the pull is anonymous.
     None,
     /// The value of the header `X-Registry-Auth`.
     Header(HeaderValue),
-    /// A program has them, which the agent does not run.
+    /// The name of a credential helper, which the agent does not run.
     Helper(String),
 }
 

@@ -7,15 +7,13 @@
 //! 3. The new one is renamed to `ID` and starts.
 //! 4. If it stays up, the old one is removed. Else the new one is removed, and the old one starts again and gets its name.
 //!
-//! After an interruption the names tell how far the update came, and the next call goes on from there.
+//! After an interruption the names show how far the update got, and the next call resumes there.
 
 use super::client::{Client, Container, Volumes};
 use super::containers::{Containers, next_name, previous_name};
 use super::lifecycle::{anonymous_volumes, start, stop};
 use super::{Nfs, instance, labels, settings, volumes};
-use bollard::models::{
-    ContainerCreateBody, ContainerInspectResponse, ContainerSummaryStateEnum as State, RestartPolicyNameEnum,
-};
+use bollard::models::{ContainerCreateBody, ContainerSummaryStateEnum as State};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::instance::InstanceState;
 use peat_agent_core::record::{Desired, Record};
@@ -30,7 +28,7 @@ const STABLE: Duration = Duration::from_secs(2);
 const LONGEST_CHECK: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long Docker may go on creating a container after the agent was killed.
+/// How long Docker may keep creating a container after the agent was killed.
 const LATE_CREATION: Duration = Duration::from_secs(10);
 
 /// A container to be created or replaced.
@@ -38,7 +36,7 @@ pub(super) struct Deployment<'a> {
     pub(super) client: &'a Client,
     pub(super) nfs: Option<&'a Nfs>,
     pub(super) record: &'a Record,
-    /// That of the record.
+    /// The spec in the record.
     pub(super) spec: &'a Spec,
 }
 
@@ -51,9 +49,9 @@ impl Deployment<'_> {
             self.client.remove(&next.id, Volumes::Remove).await?;
         }
         if let Some(current) = &current {
-            // Fails if a foreign container has the name, while everything still runs.
+            // Rename first: if a foreign container has the name, fail before anything is stopped.
             self.set_name(current, id).await?;
-            if self.is_made(current).await? {
+            if self.matches_spec(current).await? {
                 return self.finish(&current.id, previous).await;
             }
         }
@@ -62,7 +60,7 @@ impl Deployment<'_> {
         let new = self.create(old.as_ref()).await?;
         let mut previous = None;
         if let Some(old) = old {
-            if was_running && self.shall_run() {
+            if was_running && self.should_run() {
                 self.set_name(&old, &previous_name(&self.record.id)).await?;
                 stop(self.client, &old.id).await?;
                 previous = Some(old);
@@ -75,15 +73,15 @@ impl Deployment<'_> {
         self.finish(&new, previous).await
     }
 
-    fn shall_run(&self) -> bool {
+    fn should_run(&self) -> bool {
         self.record.intent.desired == Desired::Running
     }
 
-    /// Whether a container was made from the spec, and nobody has edited it.
-    async fn is_made(&self, container: &Container) -> Result<bool, Failure> {
+    /// Whether a container was created from the spec, and has not drifted.
+    async fn matches_spec(&self, container: &Container) -> Result<bool, Failure> {
         let Some(inspected) = self.client.inspect(&container.id).await? else { return Ok(false) };
         let labels = inspected.config.as_ref().and_then(|config| config.labels.as_ref());
-        let has_hash = labels.and_then(|labels| labels.get(labels::HASH)) == Some(&self.record.hash.0);
+        let has_hash = labels.and_then(|labels| labels.get(labels::SPEC_HASH)) == Some(&self.record.hash.0);
         let is_removed = matches!(container.state, State::DEAD | State::REMOVING);
         Ok(has_hash && !is_removed && settings::edited(self.spec, &inspected).is_none())
     }
@@ -116,14 +114,14 @@ impl Deployment<'_> {
             Some(old) => self.client.inspect(&old.id).await?,
             None => None,
         };
-        // The new container goes on with the data of the old one.
+        // The new container inherits the anonymous volumes of the old one.
         let mounts = self.spec.mounts.iter().map(|mount| mount.container_path.as_str());
         let used: Vec<&str> = mounts.chain(self.spec.volumes.iter().map(|volume| volume.path.as_str())).collect();
         let kept = old.iter().flat_map(anonymous_volumes).filter(|(_, path)| !used.contains(path));
         let kept = kept.map(|(name, path)| format!("{name}:{path}")).collect();
         let mut body = settings::create_body(self.record, self.spec, &self.client.node_id, kept);
-        if old.is_some() || !self.shall_run() {
-            // Until its start, a restart of Docker must not start it.
+        if old.is_some() || !self.should_run() {
+            // Docker must not start the container on its own, as it would after a restart of the daemon.
             body.host_config.get_or_insert_default().restart_policy = Some(settings::restart_policy(Restart::No));
         }
         let new = self.create_next(body).await?;
@@ -133,7 +131,7 @@ impl Deployment<'_> {
         Ok(new)
     }
 
-    /// Creates a container with its first name. Docker may still be creating one for an earlier call that was interrupted.
+    /// Creates a container as `ID.Next`. Docker may still be creating one for an earlier call that was interrupted.
     async fn create_next(&self, body: ContainerCreateBody) -> Result<String, Failure> {
         let (name, end) = (next_name(&self.record.id), Instant::now() + LATE_CREATION);
         loop {
@@ -151,16 +149,16 @@ impl Deployment<'_> {
         }
     }
 
-    /// Starts the new container if it shall run. The previous one is then removed, or runs again if the new one fails.
+    /// Starts the new container if it should run. The previous one is then removed, or runs again if the new one fails.
     async fn finish(&self, new: &str, previous: Option<Container>) -> Result<(), Failure> {
         let Some(previous) = previous else {
-            return if self.shall_run() { start(self.client, new).await } else { Ok(()) };
+            return if self.should_run() { start(self.client, new).await } else { Ok(()) };
         };
-        let started = if self.shall_run() { self.start_and_check(new).await } else { Ok(()) };
+        let started = if self.should_run() { self.start_and_check(new).await } else { Ok(()) };
         let Err(mut failure) = started else { return self.client.remove(&previous.id, Volumes::Keep).await };
-        // Docker has a problem, not the container: the next call goes on from here.
+        // Do not roll back if Docker itself has failed: the next call resumes the update.
         if !matches!(failure.cause, Cause::Timeout | Cause::Unreachable) {
-            failure.message += &match self.go_back(new, &previous.id).await {
+            failure.message += &match self.roll_back(new, &previous.id).await {
                 Ok(()) => "; the previous revision runs again".to_owned(),
                 Err(other) => format!("; the previous revision does not run: {other}"),
             };
@@ -169,16 +167,16 @@ impl Deployment<'_> {
     }
 
     async fn start_and_check(&self, new: &str) -> Result<(), Failure> {
-        // An interrupted update may have started it.
+        // An interrupted update may have started a job already, and a job must not run twice.
         let has_run = |container| instance::instance(&container).started_at > 0;
         if !(self.spec.is_job() && self.client.inspect(new).await?.is_some_and(has_run)) {
             start(self.client, new).await?;
         }
-        check(self.client, new).await
+        check(self.client, new, self.spec.is_job()).await
     }
 
-    /// Removes the new container and starts the previous one, whose name tells until then that it has to run.
-    async fn go_back(&self, new: &str, previous: &str) -> Result<(), Failure> {
+    /// Restores the previous container. It is renamed last, so that an interrupted rollback can be detected.
+    async fn roll_back(&self, new: &str, previous: &str) -> Result<(), Failure> {
         stop(self.client, new).await?;
         self.client.remove(new, Volumes::Remove).await?;
         start(self.client, previous).await?;
@@ -187,43 +185,31 @@ impl Deployment<'_> {
 }
 
 /// Waits until a container that was just started has shown that it works.
-async fn check(client: &Client, id: &str) -> Result<(), Failure> {
+async fn check(client: &Client, id: &str, is_job: bool) -> Result<(), Failure> {
     let start = Instant::now();
     let mut restarts = None;
     let reason = loop {
         let Some(inspected) = client.inspect(id).await? else { break "was removed".to_owned() };
         let has_restarted = *restarts.get_or_insert(inspected.restart_count) != inspected.restart_count;
-        match verdict(&inspected, has_restarted, start.elapsed()) {
-            Some(Ok(())) => return Ok(()),
-            Some(Err(reason)) => break reason,
-            None => sleep(CHECK_INTERVAL).await,
+        let health = inspected.state.as_ref().and_then(|state| state.health.as_ref());
+        // Docker does not count the failures in the start period of a health check.
+        let is_failing = health.is_some_and(|health| health.failing_streak > Some(0));
+        match instance::state(&inspected) {
+            InstanceState::Exited { code: 0, .. } if is_job => return Ok(()),
+            InstanceState::Exited { code, reason, .. } if reason.is_empty() => {
+                break format!("ended with exit code {code}");
+            }
+            InstanceState::Exited { code, reason, .. } => break format!("ended with exit code {code} ({reason})"),
+            InstanceState::Removing => break "was removed".to_owned(),
+            InstanceState::Unhealthy(output) => break format!("is unhealthy: {output}"),
+            _ if has_restarted => break "ended and was started again".to_owned(),
+            InstanceState::Running if start.elapsed() >= STABLE => return Ok(()),
+            _ if start.elapsed() < LONGEST_CHECK => sleep(CHECK_INTERVAL).await,
+            _ if is_failing => break "is not healthy yet".to_owned(),
+            _ => return Ok(()),
         }
     };
     let output = client.last_errors(id).await;
     let separator = if output.is_empty() { "" } else { ": " };
     Err(Failure::new(Cause::Crashed, format!("the new container {reason}{separator}{output}")))
-}
-
-/// Whether a container works that was started some time ago. None: it is too early to tell.
-fn verdict(container: &ContainerInspectResponse, has_restarted: bool, time: Duration) -> Option<Result<(), String>> {
-    let policy = container.host_config.as_ref().and_then(|host| host.restart_policy.as_ref()?.name);
-    let is_job = matches!(policy, Some(RestartPolicyNameEnum::NO | RestartPolicyNameEnum::ON_FAILURE));
-    let health = container.state.as_ref().and_then(|state| state.health.as_ref());
-    match instance::state(container) {
-        InstanceState::Exited { code: 0, .. } if is_job => Some(Ok(())),
-        InstanceState::Exited { code, reason, .. } if reason.is_empty() => {
-            Some(Err(format!("ended with exit code {code}")))
-        }
-        InstanceState::Exited { code, reason, .. } => Some(Err(format!("ended with exit code {code} ({reason})"))),
-        InstanceState::Removing => Some(Err("was removed".to_owned())),
-        InstanceState::Unhealthy(output) => Some(Err(format!("is unhealthy: {output}"))),
-        _ if has_restarted => Some(Err("ended and was started again".to_owned())),
-        InstanceState::Running if time >= STABLE => Some(Ok(())),
-        // Docker does not count the failures in the start period.
-        _ if time >= LONGEST_CHECK => match health.and_then(|health| health.failing_streak) {
-            Some(1..) => Some(Err("is not healthy yet".to_owned())),
-            _ => Some(Ok(())),
-        },
-        _ => None,
-    }
 }

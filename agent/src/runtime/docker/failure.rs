@@ -3,7 +3,7 @@
 use bollard::errors::Error;
 use peat_agent_core::failure::{Cause, Failure};
 
-/// A request that had no success.
+/// A failed request.
 #[derive(Debug)]
 pub(super) enum ApiError {
     /// The daemon answered with this HTTP status and message.
@@ -14,7 +14,7 @@ pub(super) enum ApiError {
     Unreachable(String),
 }
 
-/// What was requested: one status has different causes.
+/// The kind of request, on which the meaning of a status code depends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Request {
     /// To pull an image.

@@ -19,25 +19,25 @@ use tokio::time::{Instant, timeout};
 /// How long a pull may go on without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Between two reports of a pull. Each is a line of `apply --wait`.
+/// The interval between progress reports. Each is a line of `apply --wait`.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Pulls at a time. More would only share the link to the registry.
+/// The most concurrent pulls. More would only share the link to the registry.
 const MAX_PULLS: usize = 2;
 
-/// Pulls images, each once at a time.
+/// Limits and deduplicates image pulls.
 #[derive(Debug)]
 pub(super) struct Images {
     credentials: PathBuf,
-    /// The turn of an image depends on its name: two pulls of one image wait for each other.
-    turns: [Mutex<()>; 4],
-    pulls: Semaphore,
+    /// Locks by hash of the image name, so that one image is not pulled twice at the same time.
+    locks: [Mutex<()>; 4],
+    permits: Semaphore,
 }
 
 impl Images {
     /// `credentials`: the file of `docker login`.
     pub(super) fn new(credentials: PathBuf) -> Self {
-        Self { credentials, turns: Default::default(), pulls: Semaphore::new(MAX_PULLS) }
+        Self { credentials, locks: Default::default(), permits: Semaphore::new(MAX_PULLS) }
     }
 
     /// Pulls an image unless it is on this machine.
@@ -46,13 +46,12 @@ impl Images {
             return Ok(());
         }
         progress(format!("{image} waits for other pulls"));
-        let _turn = self.turns[turn(image) % self.turns.len()].lock().await;
+        let _lock = self.locks[hash(image) % self.locks.len()].lock().await;
         // Another workload may have pulled it.
         if client.has_image(image).await? {
             return Ok(());
         }
-        // Fails only if somebody closes the semaphore.
-        let _pull = self.pulls.acquire().await;
+        let _permit = self.permits.acquire().await;
         self.pull(client, image, progress).await
     }
 
@@ -129,7 +128,7 @@ impl fmt::Display for Layers {
     }
 }
 
-fn turn(image: &str) -> usize {
+fn hash(image: &str) -> usize {
     let mut hasher = DefaultHasher::new();
     image.hash(&mut hasher);
     usize::from(hasher.finish().to_le_bytes()[0])

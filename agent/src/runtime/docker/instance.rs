@@ -19,7 +19,7 @@ pub(super) fn instance(container: &ContainerInspectResponse) -> Instance {
     }
     Instance {
         revision: label(labels::REVISION).unwrap_or_default(),
-        hash: label(labels::HASH).map(SpecHash),
+        hash: label(labels::SPEC_HASH).map(SpecHash),
         state: state(container),
         drift: drift.unwrap_or_default().to_owned(),
         started_at: seconds(container.state.as_ref().and_then(|state| state.started_at.as_deref())),
@@ -48,7 +48,7 @@ pub(super) fn state(container: &ContainerInspectResponse) -> InstanceState {
         },
         Some(ContainerStateStatusEnum::PAUSED) => InstanceState::Paused,
         Some(ContainerStateStatusEnum::REMOVING) => InstanceState::Removing,
-        // Docker waits between two starts of a container that crashes: that is no state of its own here.
+        // This includes Docker's state `restarting`, the pause between two starts of a crashing container.
         _ => InstanceState::Exited {
             code: state.exit_code.unwrap_or_default(),
             reason: match state.oom_killed {
@@ -60,7 +60,7 @@ pub(super) fn state(container: &ContainerInspectResponse) -> InstanceState {
     }
 }
 
-/// What somebody changed with another tool.
+/// The first setting that has drifted from the spec.
 fn edited(record: &Record, container: &ContainerInspectResponse) -> Option<&'static str> {
     let Spec::Container(spec) = &record.intent.spec else { return None };
     let policy = container.host_config.as_ref()?.restart_policy.as_ref()?;
@@ -68,7 +68,7 @@ fn edited(record: &Record, container: &ContainerInspectResponse) -> Option<&'sta
     settings::edited(spec, container).or_else(|| is_restart_policy_edited.then_some("restart policy"))
 }
 
-/// Whether the container stays as it ended, also over a restart of Docker: the agent sets this policy before it stops one.
+/// Whether the container was stopped on purpose. The agent sets the restart policy to `no` before it stops one.
 fn was_stopped(container: &ContainerInspectResponse) -> bool {
     let policy = container.host_config.as_ref().and_then(|host| host.restart_policy.as_ref()?.name);
     policy == Some(RestartPolicyNameEnum::NO) && matches!(state(container), InstanceState::Exited { .. })

@@ -1,18 +1,9 @@
 //! Labels by which the agent finds its containers and volumes.
 
+pub(super) use crate::runtime::label::{NODE, RECORD, REVISION, SPEC_HASH, WORKLOAD};
 use peat_agent_core::record::Record;
 use std::collections::HashMap;
 
-/// The id of the workload.
-pub(super) const WORKLOAD: &str = "peat.workload";
-/// The node id of the agent.
-pub(super) const NODE: &str = "peat.node";
-/// The revision of the spec.
-pub(super) const REVISION: &str = "peat.revision";
-/// The hash of the spec.
-pub(super) const HASH: &str = "peat.spec-hash";
-/// The whole record, from which a lost state file is rebuilt.
-pub(super) const RECORD: &str = "peat.record";
 /// Marks volumes that are removed with their workload.
 pub(super) const DELETE_WITH_WORKLOAD: &str = "peat.delete-with-workload";
 
@@ -23,7 +14,7 @@ pub(super) fn of_container(record: &Record, node_id: &str) -> HashMap<String, St
         (WORKLOAD, id),
         (NODE, node_id),
         (REVISION, revision),
-        (HASH, &record.hash.0),
+        (SPEC_HASH, &record.hash.0),
         (RECORD, &record.to_label()),
         ("persys.managed", "true"),
         ("persys.workload_id", id),

@@ -53,8 +53,8 @@ fn driver_options(volume: &Volume, nfs: Option<&Nfs>) -> Result<HashMap<String, 
     Ok(options.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
-/// Removes the volumes that are deleted with their workload, unless another container uses them. `may_remove`: false for
-/// names for which a later spec of the workload has changed that.
+/// Removes the volumes that are deleted with their workload, unless another container uses them. `may_remove` is false
+/// for volumes that a later spec wants to retain.
 pub(super) async fn remove(
     client: &Client,
     id: &WorkloadId,

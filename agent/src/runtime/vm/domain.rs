@@ -4,6 +4,7 @@ use super::disk::Drive;
 use super::host::Host;
 use super::network::Link;
 use super::xml::elements;
+pub(super) use crate::runtime::label::{NODE, RECORD, REVISION, SPEC_HASH, WORKLOAD};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::record::Record;
@@ -14,17 +15,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use uuid::Uuid;
-
-/// The label with the id of the workload.
-const WORKLOAD: &str = "peat.workload";
-/// The label with the agent's node id.
-const NODE: &str = "peat.node";
-/// The label with the revision.
-pub(super) const REVISION: &str = "peat.revision";
-/// The label with the hash of the spec.
-pub(super) const SPEC_HASH: &str = "peat.spec-hash";
-/// The label with the record.
-pub(super) const RECORD: &str = "peat.record";
 
 /// libvirt keeps one element of each namespace in the metadata of a domain.
 const NAMESPACE: &str = "https://peat.mesh/agent";

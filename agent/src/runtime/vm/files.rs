@@ -55,7 +55,7 @@ pub(super) async fn remove(path: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Removes the files of a folder that are to go.
+/// Removes the files of a folder that match a predicate.
 pub(super) async fn remove_if(folder: &Path, is_to_go: impl Fn(&Path) -> bool) -> Result<(), Failure> {
     for path in list(folder).await?.iter().filter(|path| is_to_go(path)) {
         remove(path).await?;

@@ -79,7 +79,7 @@ pub(super) async fn reserve(virsh: &Virsh, interface: &Interface) -> Result<(), 
     update(virsh, interface, command, &format!("<host mac='{mac}' ip='{address}'/>")).await
 }
 
-/// Gives the address of an interface back. The network may be gone too, so a failure stops nobody.
+/// Gives the address of an interface back. The network may be gone too, so errors are ignored.
 pub(super) async fn release(virsh: &Virsh, interface: &Interface) {
     if interface.address.is_none() {
         return;

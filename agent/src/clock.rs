@@ -3,15 +3,15 @@
 use peat_agent_core::record::Time;
 use std::time::{Duration, SystemTime};
 
-fn since_epoch() -> Duration {
+pub(crate) fn since_epoch() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
 
-pub(super) fn now() -> Time {
+pub(crate) fn now() -> Time {
     Time(u64::try_from(since_epoch().as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Any number. Agents and workloads that do the same at the same time get different ones.
-pub(super) fn jitter() -> u64 {
+/// A number that is random enough to spread retries.
+pub(crate) fn jitter() -> u64 {
     u64::from(since_epoch().subsec_nanos() / 100)
 }

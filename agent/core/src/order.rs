@@ -1,0 +1,167 @@
+//! An order for one workload, and the decision what it changes in the store.
+
+#[cfg(test)]
+mod tests;
+
+use crate::id::WorkloadId;
+use crate::record::{CommandRecord, CommandState, Desired, Intent, Record, Time};
+use crate::spec::{Kind, Spec};
+
+/// A request to apply, start, stop or delete one workload. It comes from the API, or in a command of the mesh.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Order {
+    /// The workload.
+    pub id: WorkloadId,
+    /// Its desired state.
+    pub desired: Desired,
+    /// The caller's name for the spec; empty without a spec.
+    pub revision: String,
+    /// See [`Intent::generation`]. Orders from the API have none, and count as newer than every stored order.
+    pub generation: Option<u64>,
+    /// None for a start, a stop and a delete, which leave the stored spec as it is.
+    pub spec: Option<Spec>,
+}
+
+/// The effect of an accepted order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Outcome {
+    /// It changed the desired state or the revision, and is stored durably.
+    Stored,
+    /// The same order was stored before.
+    #[default]
+    Unchanged,
+}
+
+/// Why an order was refused. The stored order stays in force.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// A newer order is stored.
+    #[error("stale: a newer order for {0} is stored")]
+    Stale(WorkloadId),
+    /// The workload has this revision, with another spec.
+    #[error("revision reused: {0} already has revision {1:?} with another spec; choose a new revision_id")]
+    RevisionReused(WorkloadId, String),
+    /// An earlier command had the same id and another content.
+    #[error("id reused: another command had the id {0:?}; choose a new one")]
+    CommandReused(String),
+    /// There is no such workload to start or stop.
+    #[error("not found: {0}")]
+    NotFound(WorkloadId),
+    /// The machine has too little memory or disk space. The text says which.
+    #[error("{0}")]
+    Capacity(String),
+    /// The runtime for this type is disabled.
+    #[error("{0} workloads are disabled on this agent")]
+    Disabled(Kind),
+    /// The state file cannot be written. The text says why.
+    #[error("{0}")]
+    Store(String),
+}
+
+/// What the agent knows about the workload and the command of a new order.
+#[derive(Debug, Clone, Default)]
+pub struct Current {
+    /// The record of the workload.
+    pub record: Option<Record>,
+    /// The generation of the order that deleted the workload.
+    pub tombstone: Option<u64>,
+    /// The stored command with the same id.
+    pub command: Option<CommandRecord>,
+    /// Whether the stored order has failed. Repeating it then resets the back-off.
+    pub has_failed: bool,
+}
+
+/// The rows to write for an accepted order. The default writes nothing.
+#[derive(Debug, PartialEq, Eq, Default)]
+pub struct Decision {
+    /// The answer to the caller.
+    pub outcome: Outcome,
+    /// The new record of the workload.
+    pub record: Option<Record>,
+    /// The generation of a new tombstone.
+    pub tombstone: Option<u64>,
+    /// The command that carried the order.
+    pub command: Option<CommandRecord>,
+}
+
+/// Decides what an order changes. `command` is the command that carried it, if any.
+///
+/// # Errors
+/// The order is stale, reuses a revision or the id of a command, or needs a workload that does not exist.
+pub fn decide(order: Order, command: Option<CommandRecord>, current: &Current, now: Time) -> Result<Decision, Refusal> {
+    if let (Some(command), Some(earlier)) = (&command, &current.command) {
+        if earlier.digest == command.digest {
+            return Ok(Decision::default());
+        }
+        // A failed command had no effect, so its id may be used again.
+        if earlier.state != CommandState::Failed {
+            return Err(Refusal::CommandReused(command.id.clone()));
+        }
+    }
+    let generation = generation(&order, current, now)?;
+    let Order { id, desired, revision, spec, .. } = order;
+    let is_delete = desired == Desired::Deleted;
+    // A workload that is being deleted cannot be started or stopped, and an apply recreates it.
+    let previous = current.record.as_ref().filter(|_| is_delete || !current.is_deleted());
+    let has_same_spec = |spec: &Spec| {
+        previous.is_some_and(|Record { intent, .. }| {
+            intent.revision == revision && intent.spec.differs_only_in_labels(spec)
+        })
+    };
+    let intent = match (spec.filter(|spec| !is_delete && !has_same_spec(spec)), previous) {
+        (Some(spec), _) => Intent { desired, revision, generation, spec },
+        (None, Some(previous)) => Intent { desired, generation, ..previous.intent.clone() },
+        // The workload is unknown, but an older order may still arrive, or a runtime may have an orphaned instance.
+        (None, None) if is_delete => {
+            let tombstone = (current.tombstone < Some(generation)).then_some(generation);
+            let command = command.map(|command| CommandRecord { state: CommandState::Completed, ..command });
+            return Ok(Decision { tombstone, command, ..Decision::default() });
+        }
+        (None, None) => return Err(Refusal::NotFound(id)),
+    };
+    // `updated_at` identifies an order, so it must increase even if the clock is set back.
+    let updated_at = current.record.as_ref().map_or(now, |stored| stored.updated_at.plus(1).max(now));
+    let mut record = Record::new(id, intent, updated_at);
+    let mut outcome = Outcome::Stored;
+    if let Some(previous) = previous {
+        let is_same_revision = previous.intent.revision == record.intent.revision;
+        if is_same_revision && previous.hash != record.hash {
+            return Err(Refusal::RevisionReused(record.id, record.intent.revision));
+        }
+        record = record.replacing(previous);
+        if is_same_revision && previous.intent.desired == desired {
+            let is_duplicate = previous.intent.generation == generation;
+            if is_duplicate && command.is_none() {
+                return Ok(Decision::default());
+            }
+            outcome = Outcome::Unchanged;
+            // Only the generation changes, unless this is the retry of a failed order.
+            if is_duplicate || !current.has_failed {
+                record = Record { intent: record.intent, ..previous.clone() };
+            }
+        }
+    }
+    if let Some(stored) = &current.record {
+        record.former_kinds = stored.former_kinds.iter().copied().chain([stored.intent.spec.kind()]).collect();
+        record.former_kinds.remove(&record.intent.spec.kind());
+    }
+    Ok(Decision { outcome, record: Some(record), tombstone: None, command })
+}
+
+/// The generation of an order, unless the order is stale.
+fn generation(order: &Order, current: &Current, now: Time) -> Result<u64, Refusal> {
+    let latest = current.record.as_ref().map(|record| record.intent.generation).max(current.tombstone);
+    let generation = order.generation.unwrap_or_else(|| latest.map_or(0, |latest| latest.saturating_add(1)).max(now.0));
+    // With equal generations, a delete wins.
+    let loses_tie = Some(generation) == latest && current.is_deleted() && order.desired != Desired::Deleted;
+    if Some(generation) < latest || loses_tie { Err(Refusal::Stale(order.id.clone())) } else { Ok(generation) }
+}
+
+impl Current {
+    fn is_deleted(&self) -> bool {
+        match &self.record {
+            Some(record) => record.intent.desired == Desired::Deleted,
+            None => self.tombstone.is_some(),
+        }
+    }
+}

@@ -1,0 +1,63 @@
+use super::*;
+use crate::spec::Container;
+
+const NOW: Time = Time(1000);
+
+/// An order for `web`. With an image it applies the revision `r1`.
+fn order(desired: Desired, generation: u64, image: Option<&str>) -> Order {
+    let spec = image.map(|image| Spec::Container(Container { image: image.to_owned(), ..Container::default() }));
+    Order {
+        id: WorkloadId::parse("web").unwrap(),
+        desired,
+        revision: "r1".to_owned(),
+        generation: Some(generation),
+        spec,
+    }
+}
+
+fn running() -> Current {
+    let decision = decide(order(Desired::Running, 5, Some("nginx")), None, &Current::default(), NOW).unwrap();
+    Current { record: decision.record, ..Current::default() }
+}
+
+#[test]
+fn only_a_newer_and_consistent_order_is_stored() {
+    let (id, deleted) = (|| WorkloadId::parse("web").unwrap(), Current { tombstone: Some(5), ..Current::default() });
+    for (current, order, expected) in [
+        (&running(), order(Desired::Stopped, 4, None), Err(Refusal::Stale(id()))),
+        (&running(), order(Desired::Stopped, 5, None), Ok(Outcome::Stored)),
+        (&running(), Order { generation: None, ..order(Desired::Deleted, 0, None) }, Ok(Outcome::Stored)),
+        (&running(), order(Desired::Running, 6, Some("nginx")), Ok(Outcome::Unchanged)),
+        (&running(), order(Desired::Running, 6, Some("redis")), Err(Refusal::RevisionReused(id(), "r1".to_owned()))),
+        (&deleted, order(Desired::Running, 5, Some("nginx")), Err(Refusal::Stale(id()))),
+        (&deleted, order(Desired::Running, 6, Some("nginx")), Ok(Outcome::Stored)),
+        (&deleted, order(Desired::Running, 6, None), Err(Refusal::NotFound(id()))),
+    ] {
+        assert_eq!(decide(order.clone(), None, current, NOW).map(|decision| decision.outcome), expected, "{order:?}");
+    }
+    let tombstone =
+        |generation| decide(order(Desired::Deleted, generation, None), None, &deleted, NOW).unwrap().tombstone;
+    assert_eq!([5, 6].map(tombstone), [None, Some(6)]);
+}
+
+#[test]
+fn a_repeated_order_is_a_new_attempt_only_after_a_failure_even_if_the_clock_was_set_back() {
+    for (has_failed, updated_at) in [(false, NOW), (true, NOW.plus(1))] {
+        let decision = decide(order(Desired::Running, 6, None), None, &Current { has_failed, ..running() }, Time(0));
+        assert_eq!(decision.unwrap().record.map(|record| record.updated_at), Some(updated_at));
+    }
+}
+
+#[test]
+fn a_command_is_stored_once_and_in_state_format_1() {
+    let json = r#"{"id":"c1","digest":"a","workload":"web","generation":6,"state":"executing","reason":"","at":1}"#;
+    let command: CommandRecord = serde_json::from_str(json).unwrap();
+    assert_eq!(serde_json::to_string(&command).unwrap(), json);
+    let after = |digest: &str, state| {
+        let earlier = Some(CommandRecord { digest: digest.to_owned(), state, ..command.clone() });
+        decide(order(Desired::Stopped, 6, None), Some(command.clone()), &Current { command: earlier, ..running() }, NOW)
+    };
+    assert_eq!(after("a", CommandState::Completed), Ok(Decision::default()));
+    assert_eq!(after("b", CommandState::Completed), Err(Refusal::CommandReused("c1".to_owned())));
+    assert_eq!(after("b", CommandState::Failed).unwrap().command.as_ref(), Some(&command));
+}

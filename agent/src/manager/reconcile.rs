@@ -1,0 +1,264 @@
+//! The reconcile loop of one workload: observe the runtime, plan a step, execute it, record the result.
+
+use super::actions::RECONCILE;
+use super::runtimes::Supervised;
+use super::workload::{Activity, Workload};
+use super::{Manager, lock, status};
+use crate::clock::{jitter, now};
+use crate::store::Tables;
+use peat_agent_core::failure::{Cause, Failure};
+use peat_agent_core::instance::Observed;
+use peat_agent_core::plan::{Step, job_run_to_store, plan};
+use peat_agent_core::record::{CommandState, Desired, Record, Time};
+use peat_agent_core::spec::Kind;
+use peat_agent_core::status::has_converged;
+use peat_proto::agent::persys::agent::v1::ActualState;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+/// Milliseconds until the next pass after a failed observation or a failed write of a tombstone.
+const RETRY_DELAY: u64 = 5000;
+
+/// When the next pass runs.
+enum Requeue {
+    Now,
+    /// When the task is woken, or at this time if that is earlier.
+    Later(Option<Time>),
+    /// The workload is deleted.
+    Never,
+}
+
+/// The task that brings one workload to its desired state.
+pub(super) struct Reconciler {
+    manager: Arc<Manager>,
+    workload: Arc<Workload>,
+}
+
+impl Reconciler {
+    pub(super) fn spawn(manager: &Arc<Manager>, workload: Arc<Workload>) {
+        let name = format!("reconcile {}", workload.record().id);
+        manager.spawn(name, Self { manager: Arc::clone(manager), workload }.run());
+    }
+
+    async fn run(self) {
+        while !self.manager.stop.is_cancelled() {
+            let until = match self.reconcile().await {
+                Requeue::Now => continue,
+                Requeue::Later(until) => until,
+                Requeue::Never => return,
+            };
+            let delay = until.map(|time| Duration::from_millis(time.0.saturating_sub(now().0)));
+            tokio::select! {
+                () = self.workload.woken() => {}
+                () = sleep(delay.unwrap_or_default()), if delay.is_some() => {}
+                () = self.manager.stop.cancelled() => {}
+            }
+        }
+    }
+
+    /// One pass, which executes at most one step.
+    async fn reconcile(&self) -> Requeue {
+        let record = self.workload.record();
+        // If the workload has changed its type, first remove its instance from the former runtime.
+        let former_kind = record.former_kinds.first().copied();
+        let kind = former_kind.unwrap_or_else(|| record.intent.spec.kind());
+        let runtime = match self.manager.runtime(kind, Cause::Unreachable) {
+            Ok(runtime) => runtime,
+            Err(_) if former_kind.is_some() => return self.clear_former_kind(&record, kind).await,
+            Err(disabled) => {
+                self.record_observation(Observed::Unknown { reason: disabled.message });
+                return Requeue::Later(None);
+            }
+        };
+        let observed = runtime.observe(&record.id).await;
+        let previous = self.record_observation(observed.clone());
+        if matches!(observed, Observed::Unknown { .. }) {
+            return Requeue::Later(Some(now().plus(RETRY_DELAY)));
+        }
+
+        let is_drained = self.manager.is_drained() && record.intent.desired == Desired::Running;
+        let mut target = Record::clone(&record);
+        if former_kind.is_some() {
+            target.intent.desired = Desired::Deleted;
+        } else if is_drained {
+            target.intent.desired = Desired::Stopped;
+        }
+        match plan(&target, &observed, now()) {
+            Step::Tombstone if former_kind.is_some() => self.clear_former_kind(&record, kind).await,
+            Step::Tombstone => self.tombstone(&record, runtime).await,
+            Step::Deploy(_) if is_drained => Requeue::Later(None),
+            Step::Wait(until) => {
+                if !is_drained {
+                    self.finish_order();
+                }
+                Requeue::Later(until)
+            }
+            step => {
+                let activity = Activity { step, ordered_at: record.updated_at };
+                if let Some(run) = job_run_to_store(&record, &observed, &activity.step) {
+                    self.update(&record, move |record| record.attempts.run_before_start = Some(run.clone())).await;
+                } else if previous.as_ref() == Some(&activity) {
+                    // The step succeeded without any effect. Count that as a failure, or the loop would spin.
+                    let failure = Failure::new(Cause::Internal, "the runtime reports success, and nothing has changed");
+                    self.record_attempt(&record, &activity.step, Err(failure)).await;
+                } else {
+                    self.execute(&record, runtime, activity).await;
+                }
+                Requeue::Now
+            }
+        }
+    }
+
+    /// Returns the step that was executed since the previous observation.
+    fn record_observation(&self, observed: Observed) -> Option<Activity> {
+        let has_changed = self.workload.set_observed(observed);
+        let previous = self.workload.state().activity.take();
+        if has_changed || previous.is_some() {
+            self.manager.notify_change();
+        }
+        previous
+    }
+
+    /// Pulls images if the step needs them, waits for a permit, and calls the runtime.
+    async fn execute(&self, record: &Record, runtime: &Supervised, activity: Activity) {
+        let step = activity.step.clone();
+        self.begin_action(record, activity);
+        let permit = async {
+            if matches!(step, Step::Deploy(_)) {
+                runtime.api.prepare(record, &|text| self.workload.state().progress = Some(text)).await?;
+                self.workload.state().progress = None;
+            }
+            Ok(runtime.permits(&step).acquire().await)
+        };
+        // A newer order or shutdown cancels the pull and the wait, but not the call.
+        let result = tokio::select! {
+            permit = permit => match permit {
+                Ok(_permit) => runtime.execute(&step, record).await,
+                Err(failure) => Err(failure),
+            },
+            () = self.workload.superseded(record) => return,
+            () = self.manager.stop.cancelled() => return,
+        };
+        if let Err(Failure { cause: Cause::Unreachable | Cause::Timeout, .. }) = &result {
+            runtime.relist.notify_one();
+        }
+        self.record_attempt(record, &step, result).await;
+    }
+
+    /// Stores the result of a step, which sets the back-off for the next one.
+    async fn record_attempt(&self, record: &Record, step: &Step, result: Result<(), Failure>) {
+        let mut attempts = record.attempts.clone();
+        match result {
+            Ok(()) => attempts.succeeded(step, now(), jitter()),
+            Err(failure) => {
+                warn!(workload = %record.id, cause = %failure.cause, "{failure}");
+                self.end_action(Some(&failure.message));
+                attempts.failed(failure, now(), jitter());
+            }
+        }
+        self.update(record, move |record| record.attempts = attempts.clone()).await;
+    }
+
+    /// Records that the runtime of a former type has no instance of the workload any more.
+    async fn clear_former_kind(&self, record: &Record, kind: Kind) -> Requeue {
+        self.update(record, move |record| _ = record.former_kinds.remove(&kind)).await;
+        Requeue::Now
+    }
+
+    /// Removes leftover volumes, and replaces the record with a tombstone unless a newer order is stored.
+    async fn tombstone(&self, record: &Record, runtime: &Supervised) -> Requeue {
+        if let Err(failure) = runtime.api.remove_leftovers(record).await {
+            self.record_attempt(record, &Step::Remove, Err(failure)).await;
+            return Requeue::Later(Some(self.workload.record().attempts.retry_at));
+        }
+        let (id, ordered_at, generation) = (record.id.clone(), record.updated_at, record.intent.generation);
+        let write = move |tables: &mut Tables<'_>| {
+            let stored = tables.record(&id)?;
+            if stored.as_ref().is_some_and(|stored| stored.updated_at != ordered_at) {
+                return Ok(false);
+            }
+            tables.finish_command(&id, CommandState::Completed, "", now())?;
+            tables.put_tombstone(&id, stored.map_or(generation, |stored| stored.intent.generation), now())?;
+            tables.sync();
+            Ok(true)
+        };
+        let (manager, id) = (Arc::clone(&self.manager), record.id.clone());
+        // This runs on the store's thread, so the next order for this id finds no workload and starts a new task.
+        let on_commit = move |result: &Result<bool, redb::Error>| {
+            if matches!(result, Ok(true)) {
+                lock(&manager.workloads).remove(&id);
+            }
+        };
+        match self.manager.store.write(write, on_commit).await {
+            Ok(Ok(true)) => {
+                self.end_action(None);
+                self.manager.notify_change();
+                info!(workload = %record.id, "deleted");
+                Requeue::Never
+            }
+            Ok(Ok(false)) => Requeue::Now,
+            Ok(Err(_)) | Err(_) => Requeue::Later(Some(now().plus(RETRY_DELAY))),
+        }
+    }
+
+    /// Changes a record in memory and in the store, unless a newer order has replaced it.
+    async fn update(&self, record: &Record, change: impl Fn(&mut Record) + Send + 'static) {
+        let (id, ordered_at) = (record.id.clone(), record.updated_at);
+        {
+            let mut state = self.workload.state();
+            let mut record = Record::clone(&state.record);
+            change(&mut record);
+            if record.updated_at != ordered_at || record == *state.record {
+                return;
+            }
+            state.record = Arc::new(record);
+        }
+        self.manager.notify_change();
+        let write = move |tables: &mut Tables<'_>| -> Result<(), redb::Error> {
+            if let Some(mut record) = tables.record(&id)?.filter(|record| record.updated_at == ordered_at) {
+                change(&mut record);
+                tables.put_record(&record)?;
+                tables.sync();
+            }
+            Ok(())
+        };
+        // A failed write must not stop repairs. It only loses the history of attempts at the next restart.
+        let _ = self.manager.store.write(write, |_| {}).await;
+    }
+
+    /// Marks the workload's action as running. A repair has no order, so it gets a new action.
+    fn begin_action(&self, record: &Record, activity: Activity) {
+        let Manager { actions, store, .. } = &*self.manager;
+        let mut state = self.workload.state();
+        let action = *state.action.get_or_insert_with(|| actions.add(store, &record.id, RECONCILE, now()));
+        (state.activity, state.progress) = (Some(activity), None);
+        drop(state);
+        actions.begin(store, action, now());
+        self.manager.notify_change();
+    }
+
+    fn end_action(&self, error: Option<&str>) {
+        if let Some(action) = self.workload.state().action.take() {
+            self.manager.actions.end(&self.manager.store, action, error, now());
+        }
+    }
+
+    /// Ends the action and the command of the latest order, once the workload has converged or failed.
+    fn finish_order(&self) {
+        let status = status::of(&self.manager, &self.workload);
+        let (state, error) = if has_converged(&status) {
+            (CommandState::Completed, None)
+        } else if status.actual_state == ActualState::Failed {
+            (CommandState::Failed, Some(status.message))
+        } else {
+            return;
+        };
+        self.end_action(error.as_deref());
+        if !std::mem::replace(&mut self.workload.state().has_result, true) {
+            let (id, reason) = (self.workload.record().id.clone(), error.unwrap_or_default());
+            self.manager.store.write_later(move |tables| tables.finish_command(&id, state, &reason, now()));
+        }
+    }
+}
