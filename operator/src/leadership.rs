@@ -16,7 +16,7 @@ use crate::authority::mesh::MeshAuthorities;
 use crate::controller::{
     Context, ExternalPeerController, MeshController, PeerController, UninjectedPodController, Workers,
 };
-use crate::lease::LeaderLease;
+use crate::lease::{Claim, LeaderLease};
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
 use crate::settings::NodeSettings;
@@ -55,7 +55,7 @@ impl Leadership {
         if stop.run_until_cancelled(self.readiness.complete()).await.is_none() {
             return false;
         }
-        while self.lease.claim().await != Some(true) {
+        while self.lease.claim(Claim::Take).await != Some(true) {
             // A new leader requeues everything. Until then, the queues would only grow.
             self.context.queues.clear_leader_queues();
             if stop.run_until_cancelled(sleep(RETRY_PERIOD)).await.is_none() {

@@ -22,6 +22,15 @@ pub(crate) const NAME: &str = "peat-operator";
 /// Timeout of an attempt to take, renew or release the Lease.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Why a replica writes the Lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Claim {
+    /// To begin to lead. It waits for operators from before leader election.
+    Take,
+    /// To go on leading.
+    Renew,
+}
+
 /// The Lease of the operator, as one replica uses it.
 pub(crate) struct LeaderLease {
     leases: Api<Lease>,
@@ -49,8 +58,8 @@ impl LeaderLease {
     }
 
     /// Takes or renews the Lease. Returns whether this replica leads, and `None` if a request failed.
-    pub(crate) async fn claim(&mut self) -> Option<bool> {
-        match timeout(REQUEST_TIMEOUT, self.try_claim()).await {
+    pub(crate) async fn claim(&mut self, claim: Claim) -> Option<bool> {
+        match timeout(REQUEST_TIMEOUT, self.try_claim(claim)).await {
             Ok(Ok(is_leader)) => return Some(is_leader),
             // Another replica was faster.
             Ok(Err(error)) if is_conflict(&error) => {}
@@ -69,7 +78,7 @@ impl LeaderLease {
             let renewal = async {
                 loop {
                     sleep(RETRY_PERIOD).await;
-                    if let Some(is_leader) = self.claim().await {
+                    if let Some(is_leader) = self.claim(Claim::Renew).await {
                         return is_leader;
                     }
                 }
@@ -99,18 +108,20 @@ impl LeaderLease {
         }
     }
 
-    async fn try_claim(&mut self) -> Result<bool, kube::Error> {
+    async fn try_claim(&mut self, claim: Claim) -> Result<bool, kube::Error> {
         let begin = Instant::now();
-        if let Some(pod) = self.find_earlier_release().await? {
-            self.log_leader(&format!("{pod}, of an earlier release"));
-            return Ok(false);
-        }
         let stored = self.leases.get_opt(NAME).await?;
         let spec = stored.as_ref().map(spec_of).unwrap_or_default();
         let Some(claimed) = self.candidate.claim(&spec, self.created_at.elapsed(), MicroTime(Timestamp::now())) else {
             self.log_leader(spec.holder_identity.as_deref().unwrap_or_default());
             return Ok(false);
         };
+        if claim == Claim::Take
+            && let Some(pod) = self.find_earlier_release().await?
+        {
+            self.log_leader(&format!("{pod}, of an earlier release"));
+            return Ok(false);
+        }
         let identity = claimed.holder_identity.clone().unwrap_or_default();
         self.write(stored, claimed).await?;
         self.renewed_at = begin;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result};
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 use k8s_openapi::api::apps::v1::ReplicaSet;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use k8s_openapi::api::events::v1::Event;
 use kube::ResourceExt;
@@ -17,7 +18,7 @@ use peat_operator::cleanup::{self, CleanupArgs};
 use peat_operator_core::names::peer_name;
 use peat_tests::CHART;
 use peat_tests::envtest::operator::{NAMESPACE, RunningOperator, WEBHOOK_CONFIGURATION, wait_for_ca_bundle};
-use peat_tests::envtest::pods::{annotated_pod, annotated_replica_set, is_injected};
+use peat_tests::envtest::pods::{annotated_pod, annotated_replica_set, is_injected, pod};
 use peat_tests::envtest::{TIMEOUT, condition, uid, wait_for_ready_mesh};
 use serde_json::json;
 use tokio::sync::{Mutex, MutexGuard};
@@ -326,5 +327,38 @@ async fn health_endpoints_follow_operator_lifecycle() -> Result<()> {
     assert!(!metrics.contains("PRIVATE"));
     fixture.operator.stop().await?;
     assert!(fixture.operator.get("/livez").await.is_err());
+    fixture.delete().await
+}
+
+#[tokio::test]
+async fn operator_without_leader_election_delays_a_new_leader_but_no_renewal() -> Result<()> {
+    const NAME: &str = "peat-operator";
+    let fixture = Fixture::new().await?;
+    let leases: Api<Lease> = Api::namespaced(fixture.client.clone(), NAMESPACE);
+    let pods: Api<Pod> = Api::namespaced(fixture.client.clone(), NAMESPACE);
+    let is_held = |lease: &Lease| lease.spec.as_ref().is_some_and(|spec| spec.holder_identity.is_some());
+    wait_for_object(TIMEOUT, "a leader", &leases, NAME, is_held).await?;
+    let mut earlier = pod("earlier", json!({}));
+    earlier["metadata"]["labels"] = json!({ label::NAME: NAME, label::COMPONENT: "operator" });
+    let earlier = serde_json::from_value(earlier)?;
+    // The namespace may not have its ServiceAccount yet.
+    wait_for(TIMEOUT, "the pod", async || {
+        pods.create(&PostParams::default(), &earlier).await.map_err(|e| e.to_string())
+    })
+    .await?;
+    let ready = json!({ "status": { "conditions": [{ "type": "Ready", "status": "True" }] } });
+    pods.patch_status("earlier", &PatchParams::default(), &Patch::Merge(ready)).await?;
+    // The first renewal may have begun before the pod was ready.
+    for _ in 0..2 {
+        let before = leases.get(NAME).await?.spec;
+        wait_for_object(TIMEOUT, "a renewal", &leases, NAME, |lease| lease.spec != before).await?;
+    }
+
+    fixture.operator.stop().await?;
+    let next = RunningOperator::start_replica(&fixture.cluster).await?;
+    assert!(!is_held(&leases.get(NAME).await?));
+    pods.delete("earlier", &DeleteParams::default().grace_period(0)).await?;
+    wait_for_object(TIMEOUT, "the next leader", &leases, NAME, is_held).await?;
+    next.stop().await?;
     fixture.delete().await
 }
