@@ -119,15 +119,14 @@ impl Listeners {
     /// Answers calls.
     ///
     /// # Errors
-    /// [`ApiError::File`] or [`ApiError::Reflection`], both for bugs only.
+    /// [`ApiError::Reflection`], for bugs only.
     pub fn serve(self, manager: Arc<Manager>, metrics: Arc<Metrics>) -> Result<Api, ApiError> {
         let Self { config, port, socket, tls, .. } = self;
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
-        let access =
-            Access { tls: tls.as_ref().map(|(tls, _)| Arc::clone(tls)), is_role_required: config.require_role };
-        let tls_config = tls.as_ref().map(|(tls, _)| tls.server_config()).transpose().map_err(FileError::from)?;
-        if let Some((tls, files)) = tls {
+        let (tls, files) = tls.unzip();
+        let access = Access { tls: tls.clone(), is_role_required: config.require_role };
+        if let Some((tls, files)) = tls.clone().zip(files) {
             tasks.spawn(follow(tls, files, Arc::clone(&metrics), stop.clone()));
         }
         let version = config.reported_version.unwrap_or_else(|| env!("CARGO_PKG_VERSION").to_owned());
@@ -139,13 +138,13 @@ impl Listeners {
             tasks.spawn(serve(UnixListenerStream::new(socket), move |_| service.clone(), stop.clone()));
         }
         let service = TowerToHyperService::new(service.with_interceptor(access));
-        match tls_config {
-            Some(config) => {
+        match tls {
+            Some(tls) => {
                 let service = move |stream: &TlsStream<TcpStream>| {
                     let (stream, session) = stream.get_ref();
                     WithPeer::new(service.clone(), stream, session.peer_certificates())
                 };
-                tasks.spawn(serve(accept_tls(port, Arc::new(config)), service, stop.clone()));
+                tasks.spawn(serve(accept_tls(port, move || tls.current().config), service, stop.clone()));
             }
             None => {
                 let service = move |stream: &TcpStream| WithPeer::new(service.clone(), stream, None);
@@ -228,7 +227,7 @@ fn router(services: Services) -> Result<Router, ReflectionError> {
 
 /// Uses new certificates, keys and authorities until `stop`.
 async fn follow(tls: Arc<Tls>, files: TlsFiles, metrics: Arc<Metrics>, stop: CancellationToken) {
-    metrics.set_certificate_expiry(tls.not_after());
+    metrics.set_certificate_expiry(tls.current().not_after);
     let apply = async |checked: Checked<Credentials>| match checked.change {
         Some(Ok(credentials)) => {
             metrics.set_certificate_expiry(credentials.not_after);

@@ -170,7 +170,8 @@ impl<N: Network> Driver<N> {
         let mut messages = Vec::with_capacity(MAX_BATCH);
         while self.receive(&mut messages) {
             self.metrics.health().begin_turn();
-            if self.handle(&mut messages) {
+            let must_stop = self.handle(&mut messages);
+            if must_stop {
                 return self.storage.store.close();
             }
             self.storage.probe_if_due(&mut self.engine);

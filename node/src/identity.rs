@@ -9,9 +9,9 @@ pub(crate) use shared_key::{INVALID_KEY, parse_keys};
 pub use shared_key::{SharedKey, SharedKeys};
 
 use iroh::{EndpointId, SecretKey, Signature};
+use peat_files::hkdf;
 use peat_files::text;
 use peat_node_core::ids::PeerId;
-use peat_store::encryption::hkdf;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};

@@ -1,6 +1,22 @@
 //! The Peat operator: controllers, admission webhook and membership server.
 //!
 //! It is a library, so that tests can run it against a real API server. Its decisions are in `peat-operator-core`.
+//!
+//! [`run()`] starts all parts. Objects of Kubernetes flow one way:
+//!
+//! ```text
+//! API server -> reflector -> caches -> workqueue -> controller -> API server
+//!                              |-> webhook     (called by the API server for each new pod)
+//!                              '-> membership  (called by each node)
+//! ```
+//!
+//! - **Reading.** A [`reflector`] watches one kind of object, and keeps only its [`records`] in one of the [`caches`].
+//! - **Reconciling.** Each change puts a key into a [`workqueue`], from which a [`controller`] takes it. Most
+//!   controllers run only on the replica that holds the Lease (`lease`, `leadership`).
+//! - **Injecting.** The [`webhook`] adds the sidecar to a pod, with the operator's [`settings`] for nodes.
+//! - **Joining.** A node opens one stream to [`membership`]. It gets a certificate from the [`authority`] of its mesh,
+//!   and the addresses of its [`peers`]. The webhook and this server share one certificate ([`tls`]).
+//! - **Other subcommands.** [`check`] tests an installation, and [`cleanup`] prepares its removal.
 
 mod admin;
 pub mod authority;

@@ -44,20 +44,24 @@ pub(crate) fn accept(port: TcpListener) -> impl Stream<Item = io::Result<TcpStre
     })
 }
 
-/// Accepts connections with TLS. Those whose handshake fails are closed.
+/// Accepts connections with TLS, each with the settings that `config` returns then. Those whose handshake fails are closed.
 pub(crate) fn accept_tls(
     port: TcpListener,
-    config: Arc<ServerConfig>,
+    config: impl Fn() -> Arc<ServerConfig>,
 ) -> impl Stream<Item = io::Result<TlsStream<TcpStream>>> {
-    let acceptor = TlsAcceptor::from(config);
     let handshakes = accept(port).map(move |accepted| {
-        let handshake = accepted.map(|stream| timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)));
+        let handshake = accepted.map(|stream| timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config()).accept(stream)));
         async {
             match handshake {
                 Ok(handshake) => match handshake.await {
                     Ok(Ok(stream)) => Some(Ok(stream)),
                     failed => {
-                        tracing::debug!(?failed, "a TLS handshake failed");
+                        let cause =
+                            failed.as_ref().ok().and_then(|done| done.as_ref().err()?.get_ref()?.downcast_ref());
+                        match cause {
+                            Some(error @ rustls::Error::InvalidCertificate(_)) => log_refusal(error),
+                            _ => tracing::debug!(?failed, "a TLS handshake failed"),
+                        }
                         None
                     }
                 },
@@ -66,6 +70,10 @@ pub(crate) fn accept_tls(
         }
     });
     handshakes.buffer_unordered(MAX_HANDSHAKES).filter_map(ready)
+}
+
+pub(super) fn log_refusal(error: &rustls::Error) {
+    tracing::warn!(%error, "refused the certificate of a caller of the API");
 }
 
 /// Serves all connections until `stop`, then waits for the running calls. `service` creates the service for a connection.

@@ -6,14 +6,14 @@ use connectrpc::client::{ClientConfig, Http2Connection, SharedHttp2Connection};
 use connectrpc::{ConnectError, Protocol};
 use http::Uri;
 use peat_client::Connector;
-use peat_files::pem::{read_certificates, read_key, root_store};
+use peat_files::FileSource;
 use peat_files::text::given;
+use peat_files::tls::read_client_config;
 use peat_proto::agent::peat::agent::v1::AgentClient;
 use peat_proto::agent::persys::agent::v1::AgentServiceClient;
 use std::error::Error as _;
 use std::io::{self, ErrorKind};
 use std::iter::successors;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Time for one call, with the connection.
@@ -93,19 +93,11 @@ impl Agent {
 }
 
 fn tls_config(args: &ApiArgs) -> Result<rustls::ClientConfig, CommandError> {
-    let wrong = |flag: &str, path: &str, reason: &str| CommandError::Usage(format!("--{flag}: {path} {reason}"));
     let [ca, cert, key] = [&args.ca, &args.cert, &args.key].map(|path| path.as_deref().and_then(given));
     let ca = ca.ok_or_else(|| {
         CommandError::Usage("--ca: is needed with https://: the authority of the agent's certificate".to_owned())
     })?;
-    let roots = read_certificates(ca).map_err(|reason| wrong("ca", ca, &reason))?;
-    let roots = root_store(roots).map_err(|_| wrong("ca", ca, "has a certificate that cannot be used"))?;
-    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let builder =
-        builder.with_safe_default_protocol_versions().map_err(|error| CommandError::Usage(error.to_string()))?;
-    let builder = builder.with_root_certificates(roots);
-    let (Some(cert), Some(key)) = (cert, key) else { return Ok(builder.with_no_client_auth()) };
-    let chain = read_certificates(cert).map_err(|reason| wrong("cert", cert, &reason))?;
-    let parsed = read_key(key).map_err(|reason| wrong("key", key, &reason))?;
-    builder.with_client_auth_cert(chain, parsed).map_err(|_| wrong("key", key, "is not the key of --cert"))
+    let file = |flag, path: &str| FileSource::new(flag, path.as_ref());
+    let identity = cert.zip(key).map(|(cert, key)| [file("cert", cert), file("key", key)]);
+    read_client_config(&file("ca", ca), identity).map_err(|error| CommandError::Usage(error.to_string()))
 }

@@ -279,7 +279,8 @@ async fn generated_certificates_connect_both_sides() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("https://localhost:{}", listener.local_addr().unwrap().port());
     let agent = Arc::new(FakeAgent::default());
-    let connections = accept_tls(listener, Arc::new(server_config(folder.path())));
+    let config = Arc::new(server_config(folder.path()));
+    let connections = accept_tls(listener, move || Arc::clone(&config));
     let service = TowerToHyperService::new(service(&agent));
     tokio::spawn(serve(connections, move |_| service.clone(), CancellationToken::new()));
 

@@ -6,11 +6,10 @@ use crate::{Options, OptionsError, given};
 use futures::future::BoxFuture;
 use http::{HeaderValue, Uri};
 use hyper_util::rt::TokioIo;
-use peat_files::pem::{read_certificates, read_key, root_store};
-use peat_files::{text, token};
+use peat_files::tls::read_client_config;
+use peat_files::{FileError, FileSource, text, token};
 use rustls::ClientConfig;
-use rustls::crypto::ring;
-use rustls_pki_types::{CertificateDer, InvalidDnsNameError, ServerName};
+use rustls_pki_types::{InvalidDnsNameError, ServerName};
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
@@ -87,27 +86,17 @@ fn config(options: &Options) -> Result<ClientConfig, OptionsError> {
             "is needed with https://: the certificate of the authority that signed the node's, PEM",
         ));
     };
-    let roots = root_store(certificates("api-ca", ca)?);
-    let roots = roots.map_err(|_| wrong("api-ca", ca, "has a certificate that cannot be read"))?;
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
-    let builder =
-        builder.with_safe_default_protocol_versions().map_err(|error| OptionsError::new("api", error.to_string()))?;
-    let builder = builder.with_root_certificates(roots);
-    match (given(options.certificate.as_ref()), given(options.key.as_ref())) {
-        (None, None) => Ok(builder.with_no_client_auth()),
-        (Some(cert), Some(key)) => {
-            let chain = certificates("api-cert", cert)?;
-            let parsed = read_key(key).map_err(|reason| wrong("api-key", key, &reason))?;
-            let config = builder.with_client_auth_cert(chain, parsed);
-            config.map_err(|_| wrong("api-key", key, "is not the key of --api-cert, or one that cannot be used"))
-        }
-        (Some(_), None) => Err(OptionsError::new("api-key", "is needed with --api-cert")),
-        (None, Some(_)) => Err(OptionsError::new("api-cert", "is needed with --api-key")),
-    }
-}
-
-fn certificates(flag: &'static str, path: &str) -> Result<Vec<CertificateDer<'static>>, OptionsError> {
-    read_certificates(path).map_err(|reason| wrong(flag, path, &reason))
+    let file = |flag, path: &str| FileSource::new(flag, path.as_ref());
+    let identity = match (given(options.certificate.as_ref()), given(options.key.as_ref())) {
+        (None, None) => None,
+        (Some(cert), Some(key)) => Some([file("api-cert", cert), file("api-key", key)]),
+        (Some(_), None) => return Err(OptionsError::new("api-key", "is needed with --api-cert")),
+        (None, Some(_)) => return Err(OptionsError::new("api-cert", "is needed with --api-key")),
+    };
+    read_client_config(&file("api-ca", ca), identity).map_err(|error| match error {
+        FileError::Content { flag, path, reason } => wrong(flag, &path.to_string_lossy(), &reason),
+        other => OptionsError::new("api", other.to_string()),
+    })
 }
 
 fn wrong(flag: &'static str, path: &str, reason: &str) -> OptionsError {

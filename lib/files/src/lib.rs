@@ -10,8 +10,11 @@
 //! # }
 //! ```
 
+pub mod hkdf;
+pub mod key_file;
 pub mod pem;
 pub mod text;
+pub mod tls;
 pub mod token;
 mod watched;
 

@@ -7,7 +7,7 @@ use rustls::RootCertStore;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The PEM files of one side of TLS.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub fn root_store(authorities: Vec<CertificateDer<'static>>) -> Result<RootCertS
     Ok(roots)
 }
 
-fn read(path: &str) -> Result<Vec<u8>, String> {
+pub(crate) fn read(path: impl AsRef<Path>) -> Result<Vec<u8>, String> {
     File::open(path).and_then(text::read_bytes).map_err(|error| format!("cannot be read: {error}"))
 }
 

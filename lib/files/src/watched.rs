@@ -57,7 +57,7 @@ impl FileError {
 #[derive(Debug, Clone)]
 pub struct FileSource {
     flag: &'static str,
-    path: PathBuf,
+    pub(crate) path: PathBuf,
 }
 
 impl FileSource {

@@ -1,5 +1,9 @@
 //! Names that operator, node, chart and tests must agree on.
 
+mod join;
+
+pub use join::join_message;
+
 /// API group of both custom resources.
 pub const GROUP: &str = "peat.mesh";
 /// Served and stored version.

@@ -10,7 +10,6 @@ mod caller;
 mod client_ca;
 mod files;
 mod metrics;
-mod tls;
 mod tokens;
 
 pub(super) use acceptor::{Acceptor, CallerIdentity};
@@ -22,10 +21,10 @@ use crate::config::AccessConfig;
 use client_ca::ClientCa;
 use files::{AccessFiles, Changes};
 use metrics::FileKind;
+use peat_files::tls::{self, Identity};
 use peat_files::{Checked, FileError};
 use rustls::ServerConfig;
 use std::sync::Arc;
-use tls::ServerCertificate;
 use tokens::Tokens;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -48,7 +47,7 @@ pub(crate) fn check_files(config: &AccessConfig) -> Result<(), FileError> {
 /// The file contents in use.
 #[derive(Debug, Default)]
 struct Credentials {
-    certificate: Option<ServerCertificate>,
+    certificate: Option<Identity>,
     client_ca: Option<Arc<ClientCa>>,
     /// Built from the two above.
     tls: Option<Arc<ServerConfig>>,
@@ -145,7 +144,7 @@ impl Credentials {
     fn rebuild_tls(&mut self, metrics: &AccessMetrics) -> Result<(), FileError> {
         if let Some(certificate) = &self.certificate {
             metrics.set_certificate_expiry(certificate.not_after);
-            self.tls = Some(tls::server_config(certificate, self.client_ca.as_ref())?);
+            self.tls = Some(tls::server_config(certificate, self.client_ca.clone().map(|ca| ca as _))?);
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ mod peers;
 mod read;
 mod records;
 mod sidecar;
-mod special;
+mod special_collections;
 mod startup;
 mod watch;
 mod write;

@@ -4,9 +4,9 @@ use super::ConfigError;
 use super::value::{given, invalid, read_keys, secret};
 use crate::cli::Secret;
 use crate::identity::{INVALID_KEY, parse_keys};
+use peat_files::key_file;
 use peat_store::encryption::at_rest::StoreKeys;
 use peat_store::encryption::documents::DocumentCipher;
-use peat_store::encryption::key_file;
 
 /// The keys of `--store-key-file`. Empty if the flag is not set.
 pub(crate) fn store_keys(path: &Option<String>) -> Result<StoreKeys, ConfigError> {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// A call of an application.
-#[expect(missing_docs, reason = "the inputs of the engine document these fields")]
+#[expect(missing_docs, reason = "the fields are those of the linked inputs")]
 #[derive(Debug)]
 pub enum Request {
     /// See [`Input::Write`].

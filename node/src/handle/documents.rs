@@ -237,7 +237,8 @@ impl NodeHandle {
         Ok(source.follow(after, filter, backend.document_cipher.clone()).map_err(HandleError::from).boxed())
     }
 
-    /// Whether applications may read a document of [`NodeHandle::changes`]. Ask last: it may check a signature.
+    /// Whether applications may read a document of [`NodeHandle::changes`]. It may verify a signature, so call it
+    /// after cheaper filters.
     pub(crate) fn shows(&self, key: &Key, document: &Document) -> bool {
         self.backend().is_ok_and(|backend| backend.policy_of(key).is_none_or(|policy| policy.allows(key, document)))
     }

@@ -1,6 +1,6 @@
 //! The shared keys by which members of a mesh authenticate each other.
 
-use peat_store::encryption::key_file::{self, KeyFileError};
+use peat_files::key_file::{self, KeyFileError};
 use std::fmt;
 
 /// Maximum number of keys in a file. A rotation needs two.

@@ -2,17 +2,17 @@
 //!
 //! `peat/membership/v1/membership.proto` describes the messages and their order.
 
-use super::mounts::{Server, Token, TokenError, read_server, read_token};
+use super::mounts::{Server, TokenError, read_server, read_token};
 use super::{Membership, PeerAddresses};
 use crate::config::parse_relay_url;
 use crate::handle::NodeHandle;
 use crate::transport::{MeshCredentials, PROTOCOL_VERSIONS};
+use peat_names::join_message;
 use peat_node_core::ids::PeerId;
 use peat_proto::membership::join_request::Message as Request;
 use peat_proto::membership::join_response::Message as Response;
 use peat_proto::membership::membership_client::MembershipClient;
 use peat_proto::membership::{self as proto, JoinRequest, JoinResponse};
-use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -45,9 +45,6 @@ const TURNED_AWAY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Maximum number of peers in a `TurnedAway` request, as the protocol defines it.
 const MAX_TURNED_AWAY: usize = 256;
-
-/// Prefix of the signed message, so that the signature is valid for this purpose only.
-const DOMAIN: &[u8] = b"peat join v1\0";
 
 /// A message from the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -163,7 +160,7 @@ impl Session {
             turned_away_interval: interval(TURNED_AWAY_INTERVAL),
         };
         let Response::Challenge(challenge) = session.receive().await? else { return Err(SessionError::OutOfOrder) };
-        let message = join_message(&challenge.nonce, &token, &managed.mesh_id, &managed.pod_uid);
+        let message = join_message(&challenge.nonce, token.expose().as_bytes(), &managed.mesh_id, &managed.pod_uid);
         let address = managed.pod_ip.map(|ip| SocketAddr::new(ip, *port).to_string());
         let proof = proto::Proof {
             signature: identity.sign(&message).to_vec(),
@@ -242,12 +239,6 @@ async fn send(requests: &mpsc::Sender<JoinRequest>, message: Request) -> Result<
     requests.send(JoinRequest { message: Some(message) }).await.map_err(|_| SessionError::Closed)
 }
 
-/// The message that the node signs to prove possession of its key. `peat-operator-core` has the same function.
-fn join_message(nonce: &[u8], token: &Token, mesh_id: &str, pod_uid: &str) -> Vec<u8> {
-    let token = Sha256::digest(token.expose().as_bytes());
-    [DOMAIN, nonce, &token, mesh_id.as_bytes(), pod_uid.as_bytes()].concat()
-}
-
 impl TryFrom<Response> for Update {
     type Error = SessionError;
 
@@ -292,16 +283,6 @@ fn parse_id(bytes: &[u8]) -> Option<PeerId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn join_message_has_the_format_of_the_protocol() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), "token").unwrap();
-        let token = read_token(file.path()).unwrap();
-        let hash: [u8; 32] = Sha256::digest(b"token").into();
-        let expected = [b"peat join v1\0", &[7; 32][..], &hash, b"mesh", b"pod"].concat();
-        assert_eq!(join_message(&[7; 32], &token, "mesh", "pod"), expected);
-    }
 
     #[test]
     fn ids_of_wrong_length_are_skipped() {

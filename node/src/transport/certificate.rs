@@ -4,11 +4,12 @@
 //! leaves to its caller are checked here: for a certificate authority when it is loaded, for a member when it connects.
 //! Source: SPIFFE X.509-SVID standard, <https://spiffe.io/docs/latest/spiffe-specs/x509-svid/>.
 
-use super::der::{self, CertificateFields};
 use peat_node_core::ids::PeerId;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use std::time::Duration;
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
+use x509_parser::oid_registry::OID_X509_EXT_BASIC_CONSTRAINTS;
+use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate, X509Error};
 
 /// Maximum size of a member's certificate in bytes. The operator issues about 450.
 pub const MAX_CERTIFICATE_BYTES: usize = 8 * 1024;
@@ -51,6 +52,12 @@ pub enum CertificateError {
     /// No valid certificate authority of the mesh signed it.
     #[error("certificate is not signed by an authority of this mesh: {0}")]
     Untrusted(String),
+}
+
+impl From<X509Error> for CertificateError {
+    fn from(_: X509Error) -> Self {
+        Self::Unreadable
+    }
 }
 
 /// Why a certificate authority is not added to a [`TrustBundle`].
@@ -131,17 +138,19 @@ impl TrustBundle {
         if certificate.subject_public_key_info().as_ref().strip_prefix(&ED25519_PREFIX) != Some(&peer.0[..]) {
             return Err(CertificateError::WrongKey);
         }
-        let fields = der::parse_certificate(leaf).ok_or(CertificateError::Unreadable)?;
-        if !(fields.client_auth && fields.signs_data) {
-            return Err(CertificateError::KeyUsage);
-        }
-        if fields.ca || fields.signs_certificates || fields.signs_revocation_lists {
+        let (fields, not_before, not_after) = parse(leaf).ok_or(CertificateError::Unreadable)?;
+        let is_for_clients = fields.extended_key_usage()?.is_some_and(|usage| usage.value.client_auth);
+        let usage = fields.key_usage()?.map(|usage| usage.value);
+        let usage =
+            usage.filter(|usage| is_for_clients && usage.digital_signature()).ok_or(CertificateError::KeyUsage)?;
+        let is_ca = fields.basic_constraints()?.is_some_and(|constraints| constraints.value.ca);
+        if is_ca || usage.key_cert_sign() || usage.crl_sign() {
             return Err(CertificateError::Authority);
         }
-        let uri = only_uri(&fields)?;
-        check_trust_domain(&uri, trust_domain)?;
-        self.verify_chain(&certificate, verification_time(now, grace, fields.not_after)?)?;
-        Ok(Svid { spiffe_id: uri, not_before: fields.not_before, not_after: fields.not_after })
+        let uri = only_uri(fields.subject_alternative_name()?.map_or(&[], |names| &names.value.general_names))?;
+        check_trust_domain(uri, trust_domain)?;
+        self.verify_chain(&certificate, verification_time(now, grace, not_after)?)?;
+        Ok(Svid { spiffe_id: uri.to_owned(), not_before, not_after })
     }
 
     fn verify_chain(&self, certificate: &EndEntityCert<'_>, at: Duration) -> Result<(), CertificateError> {
@@ -161,13 +170,14 @@ impl TrustBundle {
 
 impl Root {
     fn read(der: &[u8]) -> Result<Self, RootError> {
-        let fields = der::parse_certificate(der).ok_or(RootError::Unreadable)?;
-        if !(fields.ca && fields.signs_certificates) {
+        let (fields, not_before, not_after) = parse(der).ok_or(RootError::Unreadable)?;
+        let usage = fields.key_usage().map_err(|_| RootError::Unreadable)?;
+        if !(is_authority(&fields) && usage.is_some_and(|usage| usage.value.key_cert_sign())) {
             return Err(RootError::NotAnAuthority);
         }
         let certificate = CertificateDer::from(der.to_vec());
         anchor_from_trusted_cert(&certificate).map_err(|_| RootError::Unreadable)?;
-        Ok(Self { not_before: fields.not_before, not_after: fields.not_after, certificate })
+        Ok(Self { not_before, not_after, certificate })
     }
 }
 
@@ -180,11 +190,11 @@ fn verification_time(now: Duration, grace: Duration, not_after: Duration) -> Res
     }
 }
 
-fn only_uri(fields: &CertificateFields) -> Result<String, CertificateError> {
-    match fields.names.as_slice() {
-        [(der::NAME_URI, uri)] => String::from_utf8(uri.clone()).map_err(|_| CertificateError::Unreadable),
+fn only_uri<'a>(names: &[GeneralName<'a>]) -> Result<&'a str, CertificateError> {
+    match names {
+        [GeneralName::URI(uri)] => Ok(uri),
         names => {
-            let uris = names.iter().filter(|(tag, _)| *tag == der::NAME_URI).count();
+            let uris = names.iter().filter(|name| matches!(name, GeneralName::URI(_))).count();
             Err(CertificateError::AlternativeNames { names: names.len(), uris })
         }
     }
@@ -201,7 +211,21 @@ fn check_trust_domain(uri: &str, trust_domain: &str) -> Result<(), CertificateEr
 
 /// Begin and end of the validity of a certificate, since the Unix epoch. None if it cannot be parsed.
 pub fn validity(certificate: &[u8]) -> Option<(Duration, Duration)> {
-    der::parse_certificate(certificate).map(|fields| (fields.not_before, fields.not_after))
+    parse(certificate).map(|(_, not_before, not_after)| (not_before, not_after))
+}
+
+/// The fields that webpki does not expose, and the [`validity`]. It checks no signature.
+pub(crate) fn parse(certificate: &[u8]) -> Option<(X509Certificate<'_>, Duration, Duration)> {
+    let (_, fields) = X509Certificate::from_der(certificate).ok()?;
+    let times = [fields.validity().not_before, fields.validity().not_after];
+    let [not_before, not_after] = times.map(|time| time.timestamp().try_into().ok().map(Duration::from_secs));
+    Some((fields, not_before?, not_after?))
+}
+
+/// Whether the basic constraint `cA` is true in DER, as 0xff. x509-parser takes every byte but zero for true.
+pub(crate) fn is_authority(fields: &X509Certificate<'_>) -> bool {
+    let constraints = fields.get_extension_unique(&OID_X509_EXT_BASIC_CONSTRAINTS);
+    matches!(constraints, Ok(Some(constraints)) if matches!(constraints.value, [0x30, _, 0x01, 0x01, 0xff, ..]))
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@
 use super::close::Refusal;
 use crate::identity::{SharedKey, SharedKeys};
 use arc_swap::ArcSwap;
+use peat_files::hkdf;
 use peat_node_core::ids::PeerId;
-use peat_store::encryption::hkdf;
 use ring::hmac;
 use std::sync::Arc;
 

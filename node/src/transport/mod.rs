@@ -8,7 +8,6 @@ mod accept;
 pub mod certificate;
 mod close;
 mod credentials;
-pub(crate) mod der;
 mod dial;
 mod endpoint;
 mod handshake;

@@ -2,5 +2,3 @@
 
 pub mod at_rest;
 pub mod documents;
-pub mod hkdf;
-pub mod key_file;

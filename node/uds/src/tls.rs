@@ -1,9 +1,9 @@
 //! TLS settings of the agent's client, reloaded when their files change.
 
 use arc_swap::ArcSwap;
-use peat_files::pem::{self, TlsFiles, certificates, root_store};
+use peat_files::pem::TlsFiles;
+use peat_files::tls::{self, Identity};
 use peat_files::{Checked, FileError, FileSource, WatchedFiles};
-use rustls::crypto::ring;
 use rustls::{ClientConfig, RootCertStore};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -31,9 +31,7 @@ pub(crate) fn read(files: &TlsFiles) -> Result<(Files, ClientConfig), FileError>
         return Ok((Files::WithPublicRoots(watched), config));
     };
     let make = |[chain_file, key_file, ca_file]: [&FileSource; 3], [chain, key, ca]: [&[u8]; 3]| {
-        let roots = root_store(certificates(ca_file, ca)?);
-        let roots = roots.map_err(|_| FileError::content(ca_file, "has an invalid certificate"))?;
-        config([chain_file, key_file], [chain, key], roots)
+        config([chain_file, key_file], [chain, key], tls::roots(ca_file, ca)?)
     };
     let sources = [certificate, key, FileSource::new("agent-tls-ca", authority)];
     let (watched, config) = WatchedFiles::open(sources, Box::new(make))?;
@@ -65,20 +63,8 @@ pub(super) async fn watch(files: Files, config: Arc<ArcSwap<ClientConfig>>, stop
     peat_files::follow("the files of --agent-tls-*", files, Files::check, apply, &stop).await;
 }
 
-fn config(
-    [chain_file, key_file]: [&FileSource; 2],
-    [chain, key]: [&[u8]; 2],
-    roots: RootCertStore,
-) -> Result<ClientConfig, FileError> {
-    let chain = certificates(chain_file, chain)?;
-    let key = pem::key(key_file, key)?;
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots);
-    let mut config = builder.with_client_auth_cert(chain, key).map_err(|_| {
-        FileError::content(key_file, "does not belong to --agent-tls-cert, or its type is not supported")
-    })?;
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(config)
+fn config(sources: [&FileSource; 2], contents: [&[u8]; 2], roots: RootCertStore) -> Result<ClientConfig, FileError> {
+    tls::client_config(roots, Some(&Identity::parse(sources, contents)?))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The hello of a node, and its proof of possession of the private key.
 
-use peat_operator_core::identity::join_message;
+use peat_crds::names::join_message;
 use peat_operator_core::names::EndpointId;
 use peat_proto::membership as wire;
 use ring::signature::{ED25519, UnparsedPublicKey};
@@ -12,8 +12,8 @@ const MAX_VERSION: usize = 64;
 
 /// The claims of a node. None is verified yet.
 pub(super) struct Claims {
-    /// [`ValidatedMesh::id`](peat_operator_core::mesh::ValidatedMesh::id). The field is called `mesh_uid` in the
-    /// protocol.
+    /// [`ValidatedMesh::id`](peat_operator_core::mesh::ValidatedMesh::id). The protocol sends this id, not the UID of the
+    /// PeatMesh, in its field `mesh_uid`.
     pub(super) mesh_id: String,
     pub(super) token: String,
     pub(super) pod_uid: String,

@@ -43,6 +43,7 @@ pub(super) struct Member {
     pub(super) endpoint_id: EndpointId,
     pub(super) subject: TokenSubject,
     pub(super) version: String,
+    /// The UID of the PeatMesh, which may differ from the mesh id in the hello.
     pub(super) mesh_uid: Uid,
 }
 

@@ -6,7 +6,7 @@
 use super::Access;
 use super::caller::{Caller, CertifiedCaller, Refusal};
 use crate::config::{ApiConfig, Listen};
-use crate::transport::der;
+use crate::transport::certificate::validity;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -107,7 +107,7 @@ impl TlsAcceptor {
         let caller = match chain.filter(|chain| !chain.is_empty()) {
             None => self.access.caller_without_certificate(),
             Some(chain) => {
-                let not_after = der::parse_certificate(&chain[0]).ok_or(Refusal::Certificate)?.not_after;
+                let (_, not_after) = validity(&chain[0]).ok_or(Refusal::Certificate)?;
                 Caller::Certificate(Arc::new(CertifiedCaller::new(Arc::clone(&self.access), chain, not_after)))
             }
         };

@@ -3,7 +3,7 @@
 //! webpki checks the chain, its signatures and dates below a root. That a root is an authority is checked when its file
 //! is loaded, and expired roots are ignored. Names are not checked: every certificate of an authority is accepted.
 
-use crate::transport::der;
+use crate::transport::certificate;
 use peat_files::{FileError, FileSource, pem};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
@@ -71,12 +71,12 @@ impl ClientCa {
 
 impl Root {
     fn parse(certificate: CertificateDer<'static>) -> Result<Self, &'static str> {
-        let fields = der::parse_certificate(&certificate).ok_or("that cannot be read")?;
+        let (fields, not_before, not_after) = certificate::parse(&certificate).ok_or("that cannot be read")?;
         // webpki accepts any certificate as a root.
-        if !fields.ca {
+        if !certificate::is_authority(&fields) {
             return Err("that is not an authority");
         }
-        Ok(Self { not_before: fields.not_before, not_after: fields.not_after, certificate })
+        Ok(Self { not_before, not_after, certificate })
     }
 }
 

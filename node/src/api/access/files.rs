@@ -2,10 +2,10 @@
 
 use super::Credentials;
 use super::client_ca::ClientCa;
-use super::tls::ServerCertificate;
 use super::tokens::{Tokens, tag_key};
 use crate::config::AccessConfig;
 use peat_files::pem::TlsFiles;
+use peat_files::tls::Identity;
 use peat_files::{Checked, FileError, FileSource, WatchedFiles};
 use std::path::Path;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use std::sync::Arc;
 /// The configured files; `None` where a flag is not set.
 #[derive(Debug)]
 pub(in crate::api) struct AccessFiles {
-    certificate: Option<WatchedFiles<ServerCertificate, 2>>,
+    certificate: Option<WatchedFiles<Identity, 2>>,
     client_ca: Option<WatchedFiles<ClientCa>>,
     tokens: Option<WatchedFiles<Tokens>>,
 }
 
 /// What one check of the files found.
 pub(super) struct Changes {
-    pub(super) certificate: Option<Checked<ServerCertificate>>,
+    pub(super) certificate: Option<Checked<Identity>>,
     pub(super) client_ca: Option<Checked<ClientCa>>,
     pub(super) tokens: Option<Checked<Tokens>>,
 }
@@ -50,9 +50,9 @@ impl AccessFiles {
     }
 }
 
-fn open_certificate(tls: &TlsFiles) -> Result<(WatchedFiles<ServerCertificate, 2>, ServerCertificate), FileError> {
+fn open_certificate(tls: &TlsFiles) -> Result<(WatchedFiles<Identity, 2>, Identity), FileError> {
     let sources = [FileSource::new("api-tls-cert", &tls.certificate), FileSource::new("api-tls-key", &tls.key)];
-    WatchedFiles::open(sources, Box::new(ServerCertificate::parse))
+    WatchedFiles::open(sources, Box::new(Identity::parse))
 }
 
 fn open_client_ca(path: &Path, is_required: bool) -> Result<(WatchedFiles<ClientCa>, ClientCa), FileError> {

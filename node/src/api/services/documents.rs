@@ -1,7 +1,7 @@
 //! Documents and typed records: put, get, delete and list.
 
 use super::records::{self, Record};
-use super::special::SpecialCollections;
+use super::special_collections::SpecialCollections;
 use crate::api::metrics::ApiMetrics;
 use crate::api::status::invalid_value;
 use crate::handle::{HandleError, NodeHandle};

@@ -121,6 +121,14 @@ fn authority_without_cert_sign_usage_is_not_loaded() {
 }
 
 #[test]
+fn authority_whose_flag_is_not_der_is_not_loaded() {
+    let mut root = authority("one", |_| {}).der().to_vec();
+    let constraints = root.windows(5).position(|bytes| bytes == [0x30, 0x06, 0x01, 0x01, 0xff]).unwrap();
+    root[constraints + 4] = 0x01;
+    assert_eq!(TrustBundle::load([&root[..]]).1, [(0, RootError::NotAnAuthority)]);
+}
+
+#[test]
 fn leaf_without_required_key_usages_is_refused() {
     let authority = authority("one", |_| {});
     let bundle = bundle(&[&authority]);

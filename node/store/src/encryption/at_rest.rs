@@ -15,8 +15,7 @@
 //!
 //! A ciphertext is: epoch (16 bytes), count (8), encrypted body, tag (16). NIST SP 800-38D (GCM), RFC 5869 (HKDF).
 
-use super::key_file;
-pub use super::key_file::KeyFileError;
+use peat_files::key_file::{self, KeyFileError};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Prk, Salt};
 use ring::rand::{SecureRandom as _, SystemRandom};

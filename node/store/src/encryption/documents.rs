@@ -7,9 +7,9 @@
 //! a random nonce, so at most 2^32 documents under one key (NIST SP 800-38D). Envelopes of other implementations,
 //! `ENC:v1:` and base64 without associated data, are read too.
 
-use super::hkdf;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use peat_files::hkdf;
 use peat_node_core::docs::row::{RowError, RowView};
 use peat_node_core::docs::{Document, Encrypted, encrypted};
 use peat_node_core::ids::Key;

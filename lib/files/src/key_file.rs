@@ -1,10 +1,10 @@
-//! Files with one secret per line: API tokens, and the keys of a mesh, of a store and of documents.
+//! Files with one key on each line: the keys of a mesh, of a store and of documents.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// The trimmed lines that contain a secret, with their line numbers from 1. Skips empty lines and `#` comments.
-pub fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+/// The trimmed lines that contain a key, with their line numbers from 1. Skips empty lines and `#` comments.
+fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = (1..).zip(text.lines().map(str::trim));
     lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
