@@ -39,7 +39,11 @@ pub(crate) fn read(path: &Path) -> Result<(WatchedFiles<AccessPolicy>, AccessPol
             let reason = format!("is refused: line {} begins with a quote: write names without quotes", index + 1);
             return Err(FileError::content(source, reason));
         }
-        AccessPolicy::parse(text).map_err(|reason| FileError::content(source, format!("is refused: {reason}")))
+        let parsed = AccessPolicy::parse_with_warnings(text);
+        let (policy, warnings) =
+            parsed.map_err(|reason| FileError::content(source, format!("is refused: {reason}")))?;
+        warnings.iter().for_each(|warning| warn!("--access-policy-file: {warning}"));
+        Ok(policy)
     };
     WatchedFiles::open([FileSource::new("access-policy-file", path)], Box::new(parse))
 }

@@ -1,7 +1,7 @@
 //! Access policy: which peers may read and write which collections.
 //!
 //! A line of a policy file has the form `collection right peer`. The right is `read`, `write` or `both`; the peer is an
-//! endpoint id, `*` for everybody, or `nobody`. Default: deny.
+//! endpoint id, `*` for everybody, or `nobody`. Commas separate several collections. Default: deny.
 //!
 //! Reading and writing are decided separately. If lines name the collection for this right, they decide, in any order;
 //! otherwise the lines of the collection `*` do. So a named collection is open only to the peers named with it.
@@ -13,7 +13,7 @@ mod parse;
 use crate::ids::{POLICY_COLLECTION, PeerId};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use parse::{AccessPolicyError, MAX_COLLECTIONS, MAX_LINES};
+pub use parse::{AccessPolicyError, AccessPolicyWarning, MAX_COLLECTIONS, MAX_LINES};
 
 /// Access to one collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -182,7 +182,8 @@ pub struct MeshFlags {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub auto_sync: Option<String>,
     /// Access policy: a file with lines `COLLECTION read|write|both PEER` that restricts what peers may read and write.
-    /// It may change while the node runs [default: peers read and write everything]
+    /// Commas separate several collections. It may change while the node runs [default: peers read and write
+    /// everything]
     #[arg(long, value_name = "FILE")]
     pub access_policy_file: Option<String>,
     /// Older name of `--access-policy-file`.

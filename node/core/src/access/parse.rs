@@ -70,6 +70,42 @@ pub enum AccessPolicyError {
     },
 }
 
+/// A policy file that is in force, but may not mean what its author thinks.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {names:?} {reason}")]
+pub struct AccessPolicyWarning {
+    line: usize,
+    names: String,
+    reason: &'static str,
+}
+
+/// What the first part of a line names if it has commas, which the name of a collection may have too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Commas {
+    /// Each item of the list, and the collection with the whole name.
+    Both,
+    List,
+    Name,
+}
+
+impl Commas {
+    fn collections(self, names: &str) -> impl Iterator<Item = &str> {
+        let items = names.split(',').map(str::trim).filter(move |item| !item.is_empty() && self != Self::Name);
+        let is_name = self != Self::List && Collection::parse(names).is_ok();
+        items.chain(is_name.then_some(names))
+    }
+
+    /// Why a line with commas may be misunderstood.
+    fn doubt(self, names: &str) -> Option<&'static str> {
+        let has_right = names.split([' ', ',']).any(|word| matches!(word, "read" | "write" | "both"));
+        match self {
+            Self::Name => Some("is NOT read as a list, because the file would name too many collections"),
+            Self::List => Some("is read only as a list, not as one name too: the file would name too many collections"),
+            Self::Both => has_right.then_some("is read as a list of collections: give each right a line of its own"),
+        }
+    }
+}
+
 /// Peers with one right, by collection; `*` is one of the collections.
 #[derive(Default)]
 struct PeerLists(BTreeMap<Box<str>, Peers>);
@@ -111,6 +147,22 @@ impl AccessPolicy {
     /// # Errors
     /// [`AccessPolicyError`] for the first invalid line.
     pub fn parse(text: &str) -> Result<Self, AccessPolicyError> {
+        Self::parse_with_warnings(text).map(|(policy, _)| policy)
+    }
+
+    /// As [`Self::parse`], with warnings for the log.
+    ///
+    /// # Errors
+    /// [`AccessPolicyError`] for the first invalid line.
+    pub fn parse_with_warnings(text: &str) -> Result<(Self, Vec<AccessPolicyWarning>), AccessPolicyError> {
+        // Released nodes take a list for one name, so they load files that have too many collections for the others.
+        Self::read(text, Commas::Both).or_else(|error| {
+            Self::read(text, Commas::List).or_else(|_| Self::read(text, Commas::Name)).map_err(|_| error)
+        })
+    }
+
+    fn read(text: &str, commas: Commas) -> Result<(Self, Vec<AccessPolicyWarning>), AccessPolicyError> {
+        let mut warnings = Vec::new();
         let (mut read, mut write) = (PeerLists::default(), PeerLists::default());
         let mut collections = BTreeSet::new();
         if text.lines().count() > MAX_LINES {
@@ -121,27 +173,35 @@ impl AccessPolicy {
             if text.split_once('#').is_some_and(|(rule, _)| parts(line, rule.trim_end()).is_ok()) {
                 return Err(AccessPolicyError::Comment { line });
             }
-            let (collection, right, peer) = parts(line, text)?;
-            collections.insert(collection);
-            if collections.iter().filter(|name| **name != REST).count() > MAX_COLLECTIONS {
-                return Err(AccessPolicyError::Collections { line });
+            let (names, right, peer) = parts(line, text)?;
+            if let Some(reason) = commas.doubt(names).filter(|_| names.contains(',')) {
+                warnings.push(AccessPolicyWarning { line, names: names.to_owned(), reason });
             }
-            if right != "write" {
-                read.add(collection, &peer);
+            if commas == Commas::Name {
+                Collection::parse(names).map_err(|source| AccessPolicyError::Name { line, source })?;
             }
-            if right != "read" {
-                write.add(collection, &peer);
+            for collection in commas.collections(names) {
+                collections.insert(collection);
+                if collections.iter().filter(|name| **name != REST).count() > MAX_COLLECTIONS {
+                    return Err(AccessPolicyError::Collections { line });
+                }
+                if right != "write" {
+                    read.add(collection, &peer);
+                }
+                if right != "read" {
+                    write.add(collection, &peer);
+                }
             }
         }
         if collections.is_empty() {
             Err(AccessPolicyError::Empty)
         } else {
-            Ok(Self { read: read.rules(), write: write.rules() })
+            Ok((Self { read: read.rules(), write: write.rules() }, warnings))
         }
     }
 }
 
-/// Splits a line into collection, right and peer. The collection name may contain blanks.
+/// Splits a line into collections, right and peer. The name of a collection may contain blanks.
 fn parts(line: usize, text: &str) -> Result<(&str, &str, NamedPeer), AccessPolicyError> {
     let last_blank = |text: &str| text.rfind(char::is_whitespace);
     let split = last_blank(text).map(|at| (text[..at].trim_end(), text[at..].trim_start()));
@@ -160,8 +220,8 @@ fn parts(line: usize, text: &str) -> Result<(&str, &str, NamedPeer), AccessPolic
     if let Some(found) = collection.chars().find(|c| ZERO_WIDTH.contains(c) || (c.is_whitespace() && *c != ' ')) {
         return Err(AccessPolicyError::Invisible { line, found });
     }
-    if collection != REST {
-        Collection::parse(collection).map_err(|source| AccessPolicyError::Name { line, source })?;
+    for name in Commas::List.collections(collection) {
+        Collection::parse(name).map_err(|source| AccessPolicyError::Name { line, source })?;
     }
     Ok((collection, right, peer))
 }

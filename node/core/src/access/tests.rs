@@ -56,6 +56,34 @@ fn everybody_reads_policies_and_named_peers_write_them() {
 }
 
 #[test]
+fn commas_separate_collections_and_may_be_part_of_a_name() {
+    for names in ["commands,reports", "commands, reports", "reports,commands,"] {
+        let file = format!("{names} write nobody\n* both *");
+        assert_eq!(["commands", "reports", names].map(|name| of(&file, A, name)), [READ; 3], "{names}");
+        assert_eq!(of(&file, A, "other"), Permission::ALL);
+        assert_eq!(AccessPolicy::parse_with_warnings(&file).unwrap().1, []);
+    }
+    for rule in ["ships read,write *", &format!("ships read {A},{B}"), &format!("ships read {A}, {B}"), "a,b:c read *"]
+    {
+        assert!(AccessPolicy::parse(rule).is_err(), "{rule}");
+    }
+    let (_, warnings) = AccessPolicy::parse_with_warnings("ships read, write nobody").unwrap();
+    assert!(warnings[0].to_string().starts_with("line 1: \"ships read,\" is read as a list"), "{warnings:?}");
+}
+
+#[test]
+fn file_of_a_released_node_loads_although_its_lists_exceed_the_limit() {
+    for (lines, of_item, words) in
+        [(MAX_COLLECTIONS / 2, READ, "only as a list"), (MAX_COLLECTIONS, Permission::ALL, "NOT")]
+    {
+        let rules: String = (0..lines).map(|n| format!("a{n},b{n} write nobody\n")).collect();
+        let (policy, warnings) = AccessPolicy::parse_with_warnings(&format!("{rules}* both *")).unwrap();
+        assert_eq!(policy.permissions(&A).of("b0"), of_item);
+        assert!(warnings.len() == lines && warnings[0].to_string().contains(words), "{warnings:?}");
+    }
+}
+
+#[test]
 fn collection_name_may_contain_blanks() {
     assert_eq!(of("my ships  read A", A, "my ships"), READ);
 }
