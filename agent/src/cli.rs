@@ -15,7 +15,6 @@ mod workloads;
 
 pub use args::{ApiArgs, Command, Format, HELP, LogsArgs, OrderAction, OrderArgs, SwitchArgs, WaitArgs};
 
-use crate::config::EXIT_USAGE;
 use crate::mesh::issue::IssueError;
 use connectrpc::ErrorCode;
 use manifest::ManifestError;
@@ -79,7 +78,7 @@ impl CommandError {
 
     fn exit_code(&self) -> ExitCode {
         match self {
-            Self::Usage(_) | Self::Manifest(_) => EXIT_USAGE.into(),
+            Self::Usage(_) | Self::Manifest(_) => peat_cli::EXIT_USAGE.into(),
             // The reader of the pipe, such as `head`, has closed it.
             Self::Print(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
             _ => ExitCode::FAILURE,
@@ -95,8 +94,7 @@ pub fn main(command: Command, program: clap::Command) -> ExitCode {
     let Err(error) = result else { return ExitCode::SUCCESS };
     let code = error.exit_code();
     if code != ExitCode::SUCCESS {
-        // If standard error is closed, there is nowhere to report to.
-        let _ = writeln!(io::stderr(), "peat-agent: {:#}", anyhow::Error::from(error));
+        peat_cli::output::print_error("peat-agent", &error);
     }
     code
 }
@@ -117,7 +115,9 @@ async fn run(command: Command, program: clap::Command) -> Result<(), CommandErro
         Command::Undrain { api } => machine::undrain(&api).await,
         Command::Health { api } => machine::health(&api).await,
         Command::Actions { id, limit, api } => machine::actions(id, limit, &api).await,
-        Command::Certs { folder, host } => certs::create(&folder, host),
+        Command::Certs { folder, host } => {
+            certs::create(&folder, peat_cli::value::list(&host).map(str::to_owned).collect())
+        }
         Command::Order(args) => order::send(args).await,
         Command::IssuerKey { file } => order::create_key(&file),
         Command::Completions { shell } => {

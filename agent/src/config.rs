@@ -1,29 +1,22 @@
 //! The configuration of the agent: its flags, as typed values.
 //!
-//! [`load`] completes them by environment variables and a file. A flag is named after the variable of the Persys compute
+//! [`LAYERS`] completes them by environment variables and a file. A flag is named after the variable of the Persys compute
 //! agent that it replaces: `--grpc-port` for `PERSYS_GRPC_PORT`.
 
-mod error;
-mod file;
-mod load;
-mod names;
+mod layers;
 mod older;
-mod settings;
-mod value;
 
-pub use error::ConfigError;
-pub use load::{Loaded, ignored_variables, load};
-pub use settings::{Origin, Settings};
+pub use layers::{LAYERS, ignored_variables};
 
 use crate::runtime::vm::Acceleration;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgAction, Args};
+use peat_cli::config::{Origin, Settings};
+use peat_cli::log::{self, Filter, Program};
+use peat_cli::value;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// Exit code for flags and configuration that cannot be used (`EX_USAGE` of sysexits.h).
-pub const EXIT_USAGE: u8 = 64;
 
 /// The socket of the API without `--socket`.
 pub const DEFAULT_SOCKET: &str = "/run/peat-agent.sock";
@@ -59,8 +52,11 @@ pub struct AgentConfig {
     #[arg(long, value_name = "FILE", alias = "state-store-path", default_value = "/var/lib/persys/state.db")]
     pub state_path: PathBuf,
     /// Log level (`error`, `warn`, `info`, `debug` or `trace`), or a filter such as `info,peat_agent=debug`
-    #[arg(long, value_name = "FILTER", default_value = "info", value_parser = value::log_filter)]
-    pub log_level: String,
+    #[arg(long, value_name = "FILTER", default_value = "info", value_parser = |text: &str| Filter::parse(text, Program::Agent))]
+    pub log_level: Filter,
+    /// Format of the log on standard error: `text` or `json`
+    #[arg(long, value_name = "FORMAT", default_value = "text", hide_possible_values = true)]
+    pub log_format: log::Format,
     /// Address of the metrics for Prometheus
     #[arg(long, value_name = "IP", default_value_t = Ipv4Addr::UNSPECIFIED.into())]
     pub metrics_addr: IpAddr,
@@ -158,7 +154,7 @@ pub struct RuntimesConfig {
     #[arg(long, value_name = "BOOL", default_value = "true", action = ArgAction::Set, value_parser = value::boolean)]
     pub reconcile_enabled: bool,
     /// Time between two such questions: `30s`, `5m`
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = value::duration)]
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = interval)]
     pub reconcile_interval: Duration,
 }
 
@@ -186,7 +182,7 @@ pub struct MeshConfig {
     #[arg(long, value_name = "FILE")]
     pub mesh_issuers: Option<PathBuf>,
     /// Time between two reports without a change
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = value::duration)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = interval)]
     pub mesh_heartbeat: Duration,
     /// Region of this machine, a label by which orders can select it
     #[arg(long, value_name = "TEXT")]
@@ -195,8 +191,19 @@ pub struct MeshConfig {
     #[arg(long, value_name = "TEXT")]
     pub node_env: Option<String>,
     /// Further labels: `NAME=VALUE`, separated by commas
-    #[arg(long, value_name = "LABEL", value_delimiter = ',', value_parser = value::label)]
+    #[arg(long, value_name = "LABEL", value_delimiter = ',', value_parser = label)]
     pub node_labels: Vec<(String, String)>,
+}
+
+/// A time between repetitions. Timers cannot wait for much longer than the limit.
+fn interval(text: &str) -> Result<Duration, &'static str> {
+    let time = value::duration(text).ok().filter(|time| (1..=u64::from(u32::MAX) * 3600).contains(&time.as_secs()));
+    time.ok_or("write a time from 1s on, such as `30s` or `5m`")
+}
+
+fn label(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
+    Ok((name.trim().to_owned(), value.trim().to_owned()))
 }
 
 impl Config {

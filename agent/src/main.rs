@@ -5,12 +5,14 @@ mod run;
 use anyhow::Context as _;
 use clap::{CommandFactory as _, Parser};
 use peat_agent::cli;
-use peat_agent::config::{self, Config, ConfigError, EXIT_USAGE, Loaded};
+use peat_agent::config::{self, Config, LAYERS};
+use peat_cli::EXIT_USAGE;
+use peat_cli::config::{Loaded, load};
+use peat_cli::log::Log;
 use run::UsageError;
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
-use tracing_subscriber::EnvFilter;
 
 /// How long the process waits for background threads after the agent has stopped. Nobody needs their results.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_millis(500);
@@ -31,10 +33,10 @@ struct Program {
 }
 
 fn main() -> ExitCode {
-    let loaded = config::load::<Program>(std::env::args_os().collect(), |name| std::env::var_os(name));
-    let Loaded { cli: Program { command, mut config }, settings } = match loaded {
+    let loaded = load(&LAYERS, Program::command(), std::env::args_os().collect(), |name| std::env::var_os(name));
+    let Loaded { cli: Program { command, mut config }, settings, mut warnings } = match loaded {
         Ok(loaded) => loaded,
-        Err(ConfigError::Help(help)) => {
+        Err(peat_cli::config::UsageError::Help(help)) => {
             return if help.print().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
         }
         Err(error) => return fail(&error.into(), EXIT_USAGE.into()),
@@ -42,7 +44,7 @@ fn main() -> ExitCode {
     if let Some(command) = command {
         return cli::main(command, Program::command());
     }
-    let mut warnings = config::ignored_variables::<Program>(std::env::vars_os().map(|(name, _)| name));
+    warnings.extend(config::ignored_variables(&Program::command(), std::env::vars_os().map(|(name, _)| name)));
     warnings.extend(config.choose_address(&settings));
     if config.agent.print_config {
         // The reader of the pipe, such as `head`, may have closed it.
@@ -58,17 +60,12 @@ fn main() -> ExitCode {
 
 /// Prints the error and its causes on one line.
 fn fail(error: &anyhow::Error, code: ExitCode) -> ExitCode {
-    // If standard error is closed, there is nowhere to report to.
-    let _ = writeln!(io::stderr(), "peat-agent: {error:#}");
+    peat_cli::output::print_error("peat-agent", error.as_ref());
     code
 }
 
 fn run_agent(config: Config, warnings: &[String]) -> anyhow::Result<ExitCode> {
-    tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(&config.agent.log_level))
-        .with_writer(io::stderr)
-        .with_ansi(io::stderr().is_terminal())
-        .init();
+    Log::start(&config.agent.log_level, config.agent.log_format).context("install the log")?;
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let runtime = tokio::runtime::Runtime::new().context("start the runtime")?;
     let result = runtime.block_on(run::run(config));

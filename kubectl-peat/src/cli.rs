@@ -78,7 +78,7 @@ pub enum Command {
         #[arg(long)]
         wait: bool,
         /// How long to wait, such as 30s or 5m. Exit code 1 afterwards
-        #[arg(long, value_name = "TIME", default_value = "5m", value_parser = duration, requires = "wait")]
+        #[arg(long, value_name = "TIME", default_value = "5m", value_parser = peat_cli::value::duration, requires = "wait")]
         timeout: Duration,
     },
     /// Show the peers of meshes and, asked from their pods, the connections between them
@@ -193,15 +193,6 @@ pub struct WriteArgs {
     pub node: NodeArgs,
 }
 
-/// Parses `30s` and `5m`, as kubectl does, and plain seconds.
-fn duration(text: &str) -> Result<Duration, String> {
-    let parsed = match text.parse() {
-        Ok(seconds) => Some(Duration::from_secs(seconds)),
-        Err(_) => text.parse::<kube::core::Duration>().ok().filter(|time| !time.is_negative()).map(Duration::from),
-    };
-    parsed.ok_or_else(|| "write a time such as 30s or 5m".to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -210,12 +201,5 @@ mod tests {
     #[test]
     fn command_line_is_consistent() {
         Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn times_are_written_as_for_kubectl() {
-        assert_eq!(duration("90"), Ok(Duration::from_secs(90)));
-        assert_eq!(duration("1m30s"), Ok(Duration::from_secs(90)));
-        assert!(duration("-1s").is_err() && duration("soon").is_err());
     }
 }

@@ -1,6 +1,5 @@
 //! Errors of the command, and their exit codes.
 
-use std::error::Error as _;
 use std::io;
 use std::path::PathBuf;
 
@@ -14,8 +13,6 @@ use crate::manifests::ManifestError;
 pub const EXIT_NO: u8 = 1;
 /// Exit code for other failures.
 const EXIT_FAILED: u8 = 2;
-/// Exit code for arguments that cannot be used (`EX_USAGE` of sysexits.h), as `peat-node` has it.
-pub const EXIT_USAGE: u8 = 64;
 /// Exit code if the API server or a node does not answer (`EX_UNAVAILABLE` of sysexits.h), as `peat-node` has it.
 const EXIT_UNAVAILABLE: u8 = 69;
 
@@ -92,7 +89,7 @@ impl Error {
     /// The exit code of the process.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::Usage(_) | Self::Manifests { .. } | Self::Kubeconfig(_) | Self::Infer(_) => EXIT_USAGE,
+            Self::Usage(_) | Self::Manifests { .. } | Self::Kubeconfig(_) | Self::Infer(_) => peat_cli::EXIT_USAGE,
             Self::No(_) => EXIT_NO,
             Self::Api { cause, .. } if !matches!(**cause, kube::Error::Api(_)) => EXIT_UNAVAILABLE,
             Self::Node(error) if error.code == ErrorCode::Unavailable => EXIT_UNAVAILABLE,
@@ -117,9 +114,5 @@ fn api_message(error: &kube::Error) -> String {
     if let kube::Error::Api(status) = error {
         return status.message.clone();
     }
-    let mut cause = error.source();
-    while let Some(next) = cause.and_then(|cause| cause.source()) {
-        cause = Some(next);
-    }
-    format!("no answer from the API server: {}", cause.map_or_else(|| error.to_string(), ToString::to_string))
+    format!("no answer from the API server: {}", peat_cli::output::root_cause(error))
 }

@@ -3,10 +3,9 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::Parser as _;
 use kubectl_peat::cli::Cli;
-use kubectl_peat::error::EXIT_USAGE;
 use kubectl_peat::{commands, completion, output};
+use peat_cli::{EXIT_USAGE, usage};
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -20,7 +19,7 @@ async fn main() -> ExitCode {
             ExitCode::FAILURE
         };
     }
-    let cli = match Cli::try_parse() {
+    let cli = match usage::parse::<Cli>(std::env::args_os()) {
         Ok(cli) => cli,
         Err(error) => {
             // If the output is closed, there is nowhere to report to.
@@ -33,7 +32,7 @@ async fn main() -> ExitCode {
         Err(error) => {
             let code = error.exit_code();
             if code != 0 {
-                output::note(&format!("kubectl peat: {:#}", anyhow::Error::from(error)));
+                peat_cli::output::print_error("kubectl peat", &error);
             }
             code.into()
         }

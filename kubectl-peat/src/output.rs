@@ -2,6 +2,7 @@
 
 use std::io::{self, Write as _};
 
+pub use peat_cli::output::table;
 use serde::Serialize;
 
 use crate::cli::Format;
@@ -35,20 +36,6 @@ pub fn note(text: &str) {
     let _ = writeln!(io::stderr(), "{text}");
 }
 
-/// A table with aligned columns, as kubectl prints them.
-pub fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
-    let widths: [usize; N] = std::array::from_fn(|column| {
-        rows.iter().map(|row| row[column].chars().count()).chain([head[column].len()]).max().unwrap_or_default()
-    });
-    let mut text = String::new();
-    for row in std::iter::once(&head.map(str::to_owned)).chain(rows) {
-        let cells: Vec<String> = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-        text += cells.join("   ").trim_end();
-        text.push('\n');
-    }
-    text
-}
-
 /// A number with its noun: `1 pod`, `2 meshes`.
 pub fn plural(count: usize, noun: &str) -> String {
     let suffix = match count {
@@ -64,9 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_aligned_without_trailing_spaces() {
-        let rows = [["a".to_owned(), "longer".to_owned()], ["longest".to_owned(), String::new()]];
-        assert_eq!(table(["NAME", "B"], &rows), "NAME      B\na         longer\nlongest\n");
+    fn one_is_singular() {
         assert_eq!([plural(1, "mesh"), plural(0, "pod"), plural(2, "mesh")], ["1 mesh", "0 pods", "2 meshes"]);
     }
 }

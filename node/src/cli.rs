@@ -10,26 +10,23 @@
 //! 5. the key `data-dir` of the file that `--config` names
 
 mod commands;
-mod file;
 mod flags;
-mod settings;
 mod unsupported;
-mod usage;
 
 pub use commands::{
     ClientArgs, CollectionArgs, Command, DocCommand, DocumentArgs, Format, KeyArgs, PutArgs, RestoreArgs, SalvageArgs,
 };
-pub use file::FileError;
 pub use flags::{AgentFlags, ApiFlags, DocumentFlags, ManagedFlags, MeshFlags, NodeFlags, RawArgs, UnmanagedFlags};
-pub use settings::{Origin, Settings};
+pub use peat_cli::config::UsageError;
 pub use unsupported::{AttachmentFlags, NatsFlags, PodDiscoveryFlags, UnsupportedFlags};
 
-use clap::error::ErrorKind;
-use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
-use settings::Origins;
-use std::ffi::{OsStr, OsString};
+use clap::{Arg, ArgAction, CommandFactory as _, Parser};
+use peat_cli::config::{self, Layers, Loaded};
+use peat_files::text::given;
+use peat_names::flags::{PREFIXES, variables};
+use std::any::TypeId;
+use std::ffi::OsString;
 use std::fmt;
-use std::path::Path;
 
 /// A text that `Debug` does not print.
 #[derive(Clone, PartialEq, Eq)]
@@ -93,38 +90,20 @@ pub struct Cli {
 }
 
 /// The result of [`parse`].
-#[derive(Debug)]
-pub struct Parsed {
-    /// The arguments, completed by environment and file.
-    pub cli: Cli,
-    /// The `PEAT_SIDECAR_` variables that were read.
-    pub older_variables: Vec<String>,
-    /// Every flag of the node with its value and origin. Empty with a subcommand.
-    pub settings: Settings,
-}
+pub type Parsed = Loaded<Cli>;
 
-/// A command line that cannot be run.
-#[derive(Debug, thiserror::Error)]
-pub enum UsageError {
-    /// A request for the help or the version, which `print` answers.
-    #[error(transparent)]
-    Help(clap::Error),
-    /// Arguments that clap refused, as one line.
-    #[error("{}", usage::one_line(.0))]
-    Arguments(clap::Error),
-    /// The file of `--config`.
-    #[error(transparent)]
-    File(#[from] FileError),
-}
-
-impl From<clap::Error> for UsageError {
-    fn from(error: clap::Error) -> Self {
-        match error.kind() {
-            ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => Self::Help(error),
-            _ => Self::Arguments(error),
-        }
-    }
-}
+const LAYERS: Layers = Layers {
+    prefixes: PREFIXES,
+    variables: |arg| match arg.get_long() {
+        Some(flag @ "log-level") => variables(flag).into_iter().chain(["RUST_LOG".to_owned()]).collect(),
+        flag => flag.into_iter().flat_map(variables).collect(),
+    },
+    replacement: |_| None,
+    empty_flag_is_unset: true,
+    refuses_doubtful_lines: true,
+    show: yaml,
+    show_default: default_in_help,
+};
 
 /// Reads `args`, which begin with the name of the program. For flags of the node that are not given, `env` looks
 /// up environment variables.
@@ -132,27 +111,7 @@ impl From<clap::Error> for UsageError {
 /// # Errors
 /// [`UsageError`]
 pub fn parse(args: Vec<OsString>, env: impl Fn(&str) -> Option<OsString>) -> Result<Parsed, UsageError> {
-    let command = command();
-    let given = command.clone().try_get_matches_from(&args)?;
-    if given.subcommand_name().is_some() {
-        let cli = Cli::from_arg_matches(&given)?;
-        return Ok(Parsed { cli, older_variables: Vec::new(), settings: Settings::default() });
-    }
-    // Flags given twice were refused above. From here on a later value replaces an earlier, empty one.
-    let command = command.args_override_self(true);
-    let mut sources = Sources { args, origins: Origins::new(), older_variables: Vec::new() };
-    sources.add_variables(&command, &given, env);
-    let matches = command.clone().try_get_matches_from(&sources.args)?;
-    if let Some(path) = matches.get_one::<String>("config").map(|path| path.trim()).filter(|path| !path.is_empty()) {
-        for (flag, values) in file::read(Path::new(path), &command)? {
-            if !sources.origins.contains_key(&flag) {
-                sources.add(&flag, values.iter().map(AsRef::as_ref), Origin::File(path.into()));
-            }
-        }
-    }
-    let matches = command.clone().try_get_matches_from(sources.args)?;
-    let settings = Settings::collect(&command, &matches, &sources.origins);
-    Ok(Parsed { cli: Cli::from_arg_matches(&matches)?, older_variables: sources.older_variables, settings })
+    config::load(&LAYERS, command(), args, env)
 }
 
 /// The command line, with the variables of flags in their help.
@@ -168,95 +127,46 @@ pub(crate) fn command() -> clap::Command {
 
 /// A warning if some of these variables look like those of flags, but are none. `names`: of the whole environment.
 pub fn unknown_variables(names: impl IntoIterator<Item = OsString>) -> Option<String> {
-    let names: Vec<String> = names.into_iter().filter_map(|name| name.into_string().ok()).collect();
-    // Kubernetes sets variables for each Service: for `peat-node` PEAT_NODE_SERVICE_HOST, PEAT_NODE_PORT and others.
-    let services: Vec<&str> = names.iter().filter_map(|name| name.strip_suffix("_SERVICE_HOST")).collect();
-    let is_of_service = |name: &str| {
-        let mut rests = services.iter().filter_map(|service| name.strip_prefix(service));
-        rests.any(|rest| rest.starts_with("_SERVICE_") || rest.starts_with("_PORT"))
-    };
-    if !names.iter().any(|name| name.starts_with("PEAT_NODE_")) {
-        return None;
-    }
     let command = Cli::command();
-    let known: Vec<String> =
-        flags(&command).filter_map(|(_, arg)| variable(arg)).chain(client_variables(&command)).collect();
-    let unknown = names.iter().filter_map(|name| {
-        let flag = name.strip_prefix("PEAT_NODE_")?.to_lowercase().replace('_', "-");
-        if known.contains(name) || is_of_service(name) {
-            return None;
-        }
-        let near = nearest_flag(&command, &flag).and_then(|(_, arg)| variable(arg));
-        Some(near.map_or_else(|| name.clone(), |near| format!("{name} (did you mean {near}?)")))
+    let unknown = LAYERS.unknown_variables(&command, names).into_iter().map(|(name, near)| {
+        let hint = near.and_then(variable).map(|near| format!(" (did you mean {near}?)"));
+        name + &hint.unwrap_or_default()
     });
     let unknown: Vec<String> = unknown.collect();
     (!unknown.is_empty()).then(|| format!("variables that belong to no flag are ignored: {}", unknown.join(", ")))
 }
 
-/// The variables of subcommands, which a container may have beside those of the node.
-fn client_variables(command: &clap::Command) -> Vec<String> {
-    let own = command.get_arguments().filter_map(|arg| arg.get_env()?.to_str()).map(str::to_owned);
-    own.chain(command.get_subcommands().flat_map(client_variables)).collect()
+/// The environment variable of a flag.
+fn variable(arg: &Arg) -> Option<String> {
+    (LAYERS.variables)(arg).into_iter().next()
 }
 
-/// The flag of this name, or else the most similar one.
-fn nearest_flag<'a>(command: &'a clap::Command, name: &str) -> Option<(&'a str, &'a clap::Arg)> {
-    let error = command.clone().try_get_matches_from(["peat-node".to_owned(), format!("--{name}")]).err();
-    let near = error.as_ref().and_then(usage::suggestion).map_or(name, |flag| flag.trim_start_matches('-'));
-    flags(command).find(|(flag, _)| *flag == near)
-}
-
-/// Values of all sources, as arguments for clap.
-struct Sources {
-    args: Vec<OsString>,
-    origins: Origins,
-    older_variables: Vec<String>,
-}
-
-impl Sources {
-    fn add<'a>(&mut self, flag: &str, values: impl IntoIterator<Item = &'a OsStr>, origin: Origin) {
-        for value in values {
-            let mut arg = OsString::from(format!("--{flag}="));
-            arg.push(value);
-            self.args.push(arg);
-        }
-        self.origins.insert(flag.to_owned(), origin);
+/// The values of a flag as YAML, without secrets.
+fn yaml(arg: &Arg, values: &[String]) -> String {
+    if arg.get_value_parser().type_id() == TypeId::of::<Secret>() {
+        return "(redacted)".to_owned();
     }
-
-    /// Adds the variables of flags that `given` does not have.
-    fn add_variables(&mut self, command: &clap::Command, given: &ArgMatches, env: impl Fn(&str) -> Option<OsString>) {
-        for (flag, arg) in flags(command) {
-            let mut values = given.get_raw(arg.get_id().as_str()).into_iter().flatten();
-            if values.any(|value| !value.is_empty()) {
-                self.origins.insert(flag.to_owned(), Origin::Flag(flag.to_owned()));
-                continue;
-            }
-            let name = variable(arg).unwrap_or_default();
-            let older = name.replacen("PEAT_NODE_", "PEAT_SIDECAR_", 1);
-            let rust_log = (flag == "log-level").then(|| "RUST_LOG".to_owned());
-            let read = |name: String| env(&name).filter(|value| !value.is_empty()).map(|value| (name, value));
-            let mut names = [Some(name), Some(older.clone()), rust_log].into_iter().flatten();
-            let Some((name, value)) = names.find_map(read) else { continue };
-            if name == older {
-                self.older_variables.push(older);
-            }
-            self.add(flag, [value.as_os_str()], Origin::Variable(name));
-        }
-    }
+    let scalars: Vec<String> = values.iter().filter_map(|value| given(value)).map(scalar).collect();
+    if matches!(arg.get_action(), ArgAction::Append) { format!("[{}]", scalars.join(", ")) } else { scalars.concat() }
 }
 
-/// The flags of the node by name, without help and version.
-fn flags(command: &clap::Command) -> impl Iterator<Item = (&str, &clap::Arg)> {
-    command.get_arguments().filter(|arg| variable(arg).is_some()).filter_map(|arg| Some((arg.get_long()?, arg)))
+/// A text as a YAML scalar, quoted unless it is certain to be read as the same text.
+fn scalar(text: &str) -> String {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-:@=+".contains(c);
+    let safe = text.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '/')
+        && text.chars().all(plain)
+        && !text.ends_with(':')
+        // YAML tools take digits after a zero for an octal number, and write it again as a decimal one.
+        && !(text.len() > 1 && text.starts_with('0') && text.bytes().all(|byte| byte.is_ascii_digit()))
+        && !matches!(text, "null" | "Null" | "NULL");
+    if safe { text.to_owned() } else { serde_json::Value::from(text).to_string() }
 }
 
-/// The environment variable of a flag. None for help, version and positional arguments.
-fn variable(arg: &clap::Arg) -> Option<String> {
-    match arg.get_id().as_str() {
-        "help" | "version" => None,
-        "peer" => Some("PEAT_NODE_PEERS".to_owned()),
-        id => arg.get_long().map(|_| format!("PEAT_NODE_{}", id.to_uppercase())),
-    }
+/// The text of `[default: …]` in the help.
+fn default_in_help(arg: &Arg) -> Option<String> {
+    let help = arg.get_help()?.to_string();
+    let (_, rest) = help.split_once("[default: ")?;
+    rest.split_once(']').map(|(default, _)| default.to_owned())
 }
 
 #[cfg(test)]
@@ -331,7 +241,7 @@ mod tests {
         );
         assert_eq!(parsed.cli.run.node.node_id.as_deref(), Some("old"));
         assert_eq!(parsed.cli.run.unmanaged.app_id.as_deref(), Some("new"));
-        assert_eq!(parsed.older_variables, ["PEAT_SIDECAR_NODE_ID"]);
+        assert_eq!(parsed.settings.variables().collect::<Vec<_>>(), ["PEAT_NODE_APP_ID", "PEAT_SIDECAR_NODE_ID"]);
     }
 
     #[test]
@@ -361,7 +271,6 @@ mod tests {
     fn rust_log_sets_the_log_level_unless_flag_or_variable_do() {
         let level = |args: &[&str], variables: &[(&str, &str)]| {
             let parsed = read(args, &[&[("RUST_LOG", "info,iroh=debug")], variables].concat());
-            assert!(parsed.older_variables.is_empty(), "{:?}", parsed.older_variables);
             let origin = origin(&parsed, "log-level");
             (parsed.cli.run.node.log_level.unwrap_or_default(), origin)
         };
@@ -414,9 +323,39 @@ mod tests {
         let args = ["peat-node", "--help"].map(OsString::from).to_vec();
         let help = parse(args, |_| None).unwrap_err().to_string();
         assert!(help.contains("peat-node doc watch"), "{help}");
-        for (flag, arg) in flags(&Cli::command()).filter(|(_, arg)| !arg.is_hide_set()) {
+        for (flag, arg) in LAYERS.flags(&Cli::command()).filter(|(_, arg)| !arg.is_hide_set()) {
             assert!(help.contains(&variable(arg).unwrap()), "--{flag}");
         }
         Cli::command().debug_assert();
+    }
+
+    fn line(args: &[&str]) -> String {
+        let args = std::iter::once("peat-node").chain(args.iter().copied()).map(OsString::from).collect();
+        parse(args, |_| None).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn usage_errors_are_one_line_and_point_to_the_help() {
+        for (args, words) in [
+            (&["--lisen", "x"][..], &["--lisen", "did you mean `--listen`?"][..]),
+            (&["--no-such-flag"], &["--no-such-flag"]),
+            (&["extra\nextra"], &["extra"]),
+            (&["statsu"], &["statsu", "did you mean `status`?"]),
+            (&["doc", "delet", "a", "b"], &["did you mean `delete`?"]),
+            (&["doc", "get", "--tiemout=1"], &["did you mean `--timeout`?"]),
+            (&["doc"], &["subcommand is missing"]),
+            (&["doc", "put", "a"], &["<ID>", "<JSON>"]),
+            (&["doc", "frobnicate"], &["frobnicate"]),
+            (&["doc", "put", "ferries", "-5", "{}"], &["-- -5"]),
+            (&["status", "--timeout", "soon"], &["soon", "--timeout", "whole number"]),
+            (&["status", "--output", "jsn"], &["jsn", "`json`"]),
+            (&["--data-dir"], &["--data-dir"]),
+            (&["--listen", "x", "status"], &["status"]),
+        ] {
+            let line = line(args);
+            assert_eq!(line.lines().count(), 1, "{line}");
+            assert!(words.iter().all(|word| line.contains(word)) && line.ends_with("(try --help)"), "{line}");
+            assert!(!line.contains("error:") && !line.contains("Usage"), "{line}");
+        }
     }
 }

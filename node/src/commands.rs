@@ -14,16 +14,16 @@ mod salvage;
 mod status;
 mod transfer;
 
-pub use error::{CommandError, EXIT_USAGE};
+pub use error::CommandError;
 
 use crate::cli::{ClientArgs, Command, DocCommand};
 use crate::config::DEFAULT_DATA_DIR;
+use peat_cli::value::collections;
 use peat_client::{Client, Options, OptionsError};
 use peat_files::text::given;
 use peat_node_core::ids::Collection;
 use std::env;
 use std::ffi::OsString;
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub fn main(command: Command) -> ExitCode {
     let Err(error) = result else { return ExitCode::SUCCESS };
     let code = error.exit_code();
     if code != ExitCode::SUCCESS {
-        let _ = writeln!(std::io::stderr(), "peat-node: {:#}", anyhow::Error::from(error));
+        peat_cli::output::print_error("peat-node", &error);
     }
     code
 }
@@ -69,7 +69,7 @@ async fn until_signal(command: Command) -> Result<(), CommandError> {
 pub async fn run(command: Command) -> Result<(), CommandError> {
     match command {
         Command::Doc(command) => doc::run(command).await,
-        Command::Export { collection, api } => transfer::export(&api, collection).await,
+        Command::Export { collection, api } => transfer::export(&api, collections(&collection)).await,
         Command::Import { file, keep_existing, api } => transfer::import(&api, file, keep_existing).await,
         Command::Drain(args) => status::drain(&args).await,
         Command::LogLevel { level, api } => status::set_log_level(&api, level).await,

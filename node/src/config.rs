@@ -8,7 +8,6 @@ mod api;
 mod discovery;
 mod error;
 mod keys;
-mod log;
 mod mesh;
 mod unsupported;
 mod value;
@@ -19,14 +18,15 @@ pub use api::{AccessConfig, ApiConfig, Listen};
 pub use discovery::{Discovery, DnsService};
 pub use error::ConfigError;
 pub(crate) use keys::{document_encryption, store_keys};
-pub use log::LogConfig;
-pub(crate) use log::parse_log_filter;
 pub use mesh::{ConfiguredPeer, IdentitySource, ManagedMesh, MeshConfig, MeshKey, Mode, UnmanagedMesh};
 pub(crate) use value::check_name;
 
-use crate::cli::{DocumentFlags, Parsed, RawArgs, Settings};
+use crate::cli::{DocumentFlags, NodeFlags, Parsed, RawArgs};
 use crate::quota::QuotaLimits;
 use address::check_host_port;
+use peat_cli::config::Settings;
+use peat_cli::log::{Filter, Format, Program};
+use peat_names::flags::{self, Number};
 use peat_node_core::docs::Kinds;
 use peat_node_core::event::MAX_DOCUMENT_BYTES;
 use peat_node_core::ids::Collection;
@@ -35,19 +35,14 @@ use peat_store::encryption::documents::DocumentCipher;
 use peat_uds::AgentSyncConfig;
 use std::fmt;
 use std::net::SocketAddr;
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
-use value::{boolean, given, invalid, list, number, parsed, path, seconds, whole_number};
+use value::{boolean, choice, given, invalid, list, number, parsed, path, seconds};
 
 /// The data folder without `--data-dir`.
 pub const DEFAULT_DATA_DIR: &str = "/data/peat-node";
 
-/// Limits of `--max-document-bytes`.
-const DOCUMENT_BYTES: RangeInclusive<usize> = 1024..=MAX_DOCUMENT_BYTES;
-
-/// As much as etcd takes, so that every Kubernetes object fits.
-const DEFAULT_DOCUMENT_BYTES: usize = 3 << 19;
+const _: () = assert!(flags::MAX_DOCUMENT_BYTES.max == MAX_DOCUMENT_BYTES as u64);
 
 /// A `--tombstone-ttl-hours` below this causes a warning.
 const SHORT_TOMBSTONE_HOURS: u64 = 24;
@@ -97,6 +92,17 @@ pub struct Config {
     pub warnings: Vec<String>,
 }
 
+/// The log on standard error.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogConfig {
+    /// `--log-level` as it was written.
+    pub level: String,
+    /// What that means.
+    pub filter: Filter,
+    /// The format of lines.
+    pub format: Format,
+}
+
 /// Garbage collection of tombstones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GcConfig {
@@ -114,21 +120,22 @@ impl Config {
     /// # Errors
     /// The first value that cannot be used, with its origin.
     pub fn read(parsed: Parsed) -> Result<Self, ConfigError> {
-        let Parsed { cli, older_variables, settings } = parsed;
+        let Parsed { cli, settings, warnings } = parsed;
         let mut config = Self::parse(&cli.run).map_err(|error| error.with_origin(&settings))?;
-        config.settings = settings;
+        config.warnings.extend(warnings);
+        let older_variables: Vec<&str> =
+            settings.variables().filter(|name| name.starts_with("PEAT_SIDECAR_")).collect();
         if !older_variables.is_empty() {
             let names = older_variables.join(", ");
             config.warnings.push(format!("older variables are in use, please rename them to PEAT_NODE_*: {names}"));
         }
-        Ok(config)
+        Ok(Self { settings, ..config })
     }
 
     fn parse(flags: &RawArgs) -> Result<Self, ConfigError> {
         let RawArgs { node, api, documents, mesh, unmanaged, agent, managed, unsupported } = flags;
         let mut warnings = unsupported::check(unsupported)?;
-        let document_limit =
-            number("max-document-bytes", &documents.max_document_bytes, DOCUMENT_BYTES, DEFAULT_DOCUMENT_BYTES)?;
+        let document_limit = number(flags::MAX_DOCUMENT_BYTES, &documents.max_document_bytes)?;
         let api = ApiConfig::parse(api, document_limit, &mut warnings)?;
         let admin_listen = parsed("admin-listen", &node.admin_listen, "IP:PORT, such as 127.0.0.1:11205")?;
 
@@ -165,7 +172,7 @@ impl Config {
             quotas: quotas(documents)?,
             document_cipher: document_encryption(&documents.encryption_key, &documents.encryption_key_file)?,
             gc: GcConfig::parse(documents, &mut warnings)?,
-            grace_period: seconds("grace-period-secs", &node.grace_period_secs, 1..=86_400, 30)?,
+            grace_period: seconds(flags::GRACE_PERIOD, &node.grace_period_secs)?,
             api,
             log: LogConfig::parse(node)?,
             otlp_endpoint: otlp_endpoint(&node.otlp_endpoint)?,
@@ -194,23 +201,28 @@ fn kinds(names: &[String]) -> Result<Kinds, ConfigError> {
 }
 
 fn quotas(flags: &DocumentFlags) -> Result<QuotaLimits, ConfigError> {
-    // 0 is refused, since it could mean "nothing" or "no limit".
-    let limit = |flag, text: &Option<String>| {
-        let Some(text) = given(text) else { return Ok(None) };
-        let limit = whole_number(text).filter(|limit| (1..=i64::MAX as u64).contains(limit));
-        let reason = || format!("`{text}` is not a number from 1 on (no limit: leave it out)");
-        limit.map(Some).ok_or_else(|| invalid(flag, reason()))
+    let limit = |quota: Number, text: &Option<String>| {
+        let reason = |text| format!("`{text}` is not a number from {} on (no limit: leave it out)", quota.min);
+        given(text).map(|text| quota.parse(text).map_err(|_| invalid(quota.flag, reason(text)))).transpose()
     };
     Ok(QuotaLimits {
-        bytes: limit("quota-bytes", &flags.quota_bytes)?,
-        documents: limit("quota-documents", &flags.quota_documents)?,
-        put_rate: limit("quota-put-rate", &flags.quota_put_rate)?,
+        bytes: limit(flags::QUOTA_BYTES, &flags.quota_bytes)?,
+        documents: limit(flags::QUOTA_DOCUMENTS, &flags.quota_documents)?,
+        put_rate: limit(flags::QUOTA_PUT_RATE, &flags.quota_put_rate)?,
     })
+}
+
+impl LogConfig {
+    fn parse(flags: &NodeFlags) -> Result<Self, ConfigError> {
+        let level = given(&flags.log_level).unwrap_or("info").to_owned();
+        let filter = Filter::parse(&level, Program::Node).map_err(|error| invalid("log-level", error.to_string()))?;
+        Ok(Self { level, filter, format: choice(flags::LOG_FORMAT, &flags.log_format, [Format::Text, Format::Json])? })
+    }
 }
 
 impl GcConfig {
     fn parse(flags: &DocumentFlags, warnings: &mut Vec<String>) -> Result<Self, ConfigError> {
-        let hours = number("tombstone-ttl-hours", &flags.tombstone_ttl_hours, 1..=87_600, 168)?;
+        let hours: u64 = number(flags::TOMBSTONE_TTL, &flags.tombstone_ttl_hours)?;
         if hours < SHORT_TOMBSTONE_HOURS {
             warnings.push(format!(
                 "--tombstone-ttl-hours={hours}: nodes that join later than that after a delete do not receive it"
@@ -218,8 +230,8 @@ impl GcConfig {
         }
         Ok(Self {
             tombstone_ttl: Duration::from_secs(hours * 3600),
-            interval: seconds("gc-interval-secs", &flags.gc_interval_secs, 1..=86_400, 300)?,
-            batch: number("gc-batch-size", &flags.gc_batch_size, 1..=65_536, 1000)?,
+            interval: seconds(flags::GC_INTERVAL, &flags.gc_interval_secs)?,
+            batch: number(flags::GC_BATCH_SIZE, &flags.gc_batch_size)?,
         })
     }
 }

@@ -1,11 +1,12 @@
 //! `peat-node`: runs a node or a subcommand, and turns errors into exit codes.
 
 use anyhow::Context as _;
+use peat_cli::EXIT_USAGE;
+use peat_cli::output::print_error;
 use peat_node::cli::UsageError;
-use peat_node::commands::{self, EXIT_USAGE};
 use peat_node::config::Config;
 use peat_node::run::RunError;
-use peat_node::{cli, run, telemetry};
+use peat_node::{cli, commands, run, telemetry};
 use peat_serve::shutdown::{self, AbortOn};
 use std::ffi::CStr;
 use std::io::{self, Write as _};
@@ -58,20 +59,15 @@ fn main() -> ExitCode {
         Ok(code) => code,
         Err(error) if error.downcast_ref().is_some_and(RunError::is_configuration_error) => usage_error(error),
         Err(error) => {
-            print_error(&error);
+            print_error("peat-node", error.as_ref());
             ExitCode::FAILURE
         }
     }
 }
 
 fn usage_error(error: impl Into<anyhow::Error>) -> ExitCode {
-    print_error(&error.into());
+    print_error("peat-node", error.into().as_ref());
     ExitCode::from(EXIT_USAGE)
-}
-
-/// Prints the error and its causes on one line.
-fn print_error(error: &anyhow::Error) {
-    let _ = writeln!(io::stderr(), "peat-node: {error:#}");
 }
 
 fn print(config: &Config) -> anyhow::Result<()> {

@@ -40,7 +40,7 @@ pub struct CheckArgs {
     #[arg(long, default_value = "default")]
     pub pod_namespace: String,
     /// Timeout of the check, in seconds
-    #[arg(long, default_value_t = 30)]
+    #[arg(long, default_value_t = 30, value_parser = peat_cli::value::seconds)]
     pub timeout: u64,
 }
 

@@ -49,7 +49,7 @@ pub struct CleanupArgs {
     #[arg(long, default_value = "peat-operator")]
     pub webhook_configuration: String,
     /// Timeout of the clean-up, in seconds
-    #[arg(long, default_value_t = 25)]
+    #[arg(long, default_value_t = 25, value_parser = peat_cli::value::seconds)]
     pub timeout: u64,
 }
 

@@ -1,15 +1,10 @@
 //! The command line: selects the subcommand and parses its flags.
 
 use crate::config::Config;
-use std::io::Write;
-
-use clap::Parser;
+use peat_cli::{EXIT_USAGE, usage};
 
 use crate::check::CheckArgs;
 use crate::cleanup::CleanupArgs;
-
-/// `EX_USAGE` of sysexits.h: the configuration is invalid, and a restart does not help.
-const EXIT_USAGE: u8 = 64;
 
 /// A subcommand with its flags.
 #[derive(Debug)]
@@ -29,15 +24,14 @@ pub fn parse() -> Result<Command, u8> {
     let mut args = std::env::args_os().peekable();
     let program = args.next();
     if args.next_if(|arg| arg == "cleanup").is_some() {
-        return CleanupArgs::try_parse_from(program.into_iter().chain(args)).map(Command::Cleanup).map_err(exit_code);
+        return usage::parse::<CleanupArgs>(program.into_iter().chain(args)).map(Command::Cleanup).map_err(exit_code);
     }
     if args.next_if(|arg| arg == "check").is_some() {
-        return CheckArgs::try_parse_from(program.into_iter().chain(args)).map(Command::Check).map_err(exit_code);
+        return usage::parse::<CheckArgs>(program.into_iter().chain(args)).map(Command::Check).map_err(exit_code);
     }
-    let args = crate::config::Args::try_parse_from(program.into_iter().chain(args)).map_err(exit_code)?;
+    let args = usage::parse::<crate::config::Args>(program.into_iter().chain(args)).map_err(exit_code)?;
     Config::try_from(args).map(Command::Run).map_err(|error| {
-        // If standard error is closed, there is nowhere to report to.
-        let _ = writeln!(std::io::stderr(), "peat-operator: {error}");
+        peat_cli::output::print_error("peat-operator", &error);
         EXIT_USAGE
     })
 }

@@ -3,7 +3,9 @@
 use std::net::{Ipv6Addr, SocketAddr};
 
 use axum::http::Uri;
-use clap::{Parser, ValueEnum};
+use clap::Parser;
+pub use peat_cli::log::Format as LogFormat;
+use peat_cli::log::{Filter, Program};
 use peat_crds::names::port;
 
 /// Variable with the name of the operator's pod. Operators without it belong to a release without leader election.
@@ -77,15 +79,6 @@ impl ListenAddresses {
         }
         Ok(self)
     }
-}
-
-/// Format of log lines.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum LogFormat {
-    /// One JSON object per line.
-    Json,
-    /// Human-readable text.
-    Text,
 }
 
 /// A flag has an invalid value.
@@ -165,13 +158,13 @@ impl TryFrom<Args> for Config {
         if sidecar_image.is_empty() || sidecar_image.contains(char::is_whitespace) {
             return Err(ConfigError::Image(sidecar_image));
         }
-        if log_level.parse::<tracing_subscriber::EnvFilter>().is_err() {
+        if Filter::parse(&log_level, Program::Operator).is_err() {
             return Err(ConfigError::LogLevel(log_level));
         }
         let mut tls_names = service_names(&webhook_service, &namespace);
         tls_names.extend(service_names(&membership_service, &namespace));
-        for san in extra_sans.into_iter().filter(|san| !san.is_empty()) {
-            tls_names.push(subject_name(san)?);
+        for san in peat_cli::value::list(&extra_sans) {
+            tls_names.push(subject_name(san.to_owned())?);
         }
         tls_names.dedup();
         Ok(Self {
@@ -251,7 +244,7 @@ mod tests {
 
     #[test]
     fn extra_sans_are_dns_names_or_addresses() {
-        let config = parse(&["--extra-sans", "127.0.0.1,peat.example.org,::1"]).unwrap();
+        let config = parse(&["--extra-sans", "127.0.0.1, peat.example.org,::1,"]).unwrap();
         assert!(config.tls_names.ends_with(&["127.0.0.1".into(), "peat.example.org".into(), "::1".into()]));
         assert_eq!(parse(&["--extra-sans", "no name"]), Err(ConfigError::San("no name".into())));
     }

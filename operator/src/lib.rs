@@ -38,7 +38,6 @@ pub mod reflector;
 mod run;
 pub mod settings;
 mod status;
-pub mod telemetry;
 pub mod tls;
 pub mod webhook;
 pub mod workqueue;

@@ -5,9 +5,9 @@
 use std::process::ExitCode;
 
 use anyhow::Context;
+use peat_cli::log::{Filter, Format, Log, Program};
 use peat_operator::cli::{self, Command};
-use peat_operator::config::LogFormat;
-use peat_operator::{Listeners, check, cleanup, run, telemetry};
+use peat_operator::{Listeners, check, cleanup, run};
 use peat_serve::shutdown::{self, AbortOn};
 
 fn main() -> ExitCode {
@@ -23,10 +23,11 @@ fn main() -> ExitCode {
 
 #[tokio::main]
 async fn execute(command: Command) -> anyhow::Result<()> {
-    match &command {
-        Command::Run(config) => telemetry::init(&config.log_level, config.log_format),
-        Command::Cleanup(_) | Command::Check(_) => telemetry::init("info", LogFormat::Json),
-    }
+    let (level, format) = match &command {
+        Command::Run(config) => (config.log_level.as_str(), config.log_format),
+        Command::Cleanup(_) | Command::Check(_) => ("info", Format::Json),
+    };
+    Log::start(&Filter::parse(level, Program::Operator)?, format)?;
     let client = kube::Client::try_default().await.context("cannot configure a client for the API server")?;
     match command {
         Command::Cleanup(args) => Ok(cleanup::run(args, client).await?),

@@ -2,6 +2,7 @@
 #![allow(missing_docs, reason = "the help texts say it")]
 
 use clap::{Args, Subcommand, ValueEnum};
+use peat_cli::value::duration;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -113,8 +114,8 @@ pub enum Command {
     Certs {
         /// Folder for the files. It is created if it does not exist
         folder: PathBuf,
-        /// Name or IP address by which callers reach the agent, besides localhost and the name of this machine. Repeat
-        /// the flag for several
+        /// Name or IP address by which callers reach the agent, besides localhost and the name of this machine.
+        /// Separate several by commas, or repeat the flag
         #[arg(long, value_name = "HOST")]
         host: Vec<String>,
     },
@@ -208,7 +209,7 @@ pub struct OrderArgs {
     #[arg(long, requires = "filename", conflicts_with = "action")]
     pub prefetch: bool,
     /// Name of an agent, `*` for all, or `label:NAME=VALUE` for those with a label
-    #[arg(long, value_name = "AGENT")]
+    #[arg(long, value_name = "AGENT", value_parser = target)]
     pub to: String,
     /// API of any node of the mesh. For `https://` and tokens, set the variables of `peat-node status`, such as
     /// PEAT_NODE_API_CA [default: http://127.0.0.1:50051]
@@ -260,24 +261,15 @@ pub enum Format {
     Json,
 }
 
-/// Parses `30s`, `10m`, `1h30m`, `2d`, and plain seconds.
-fn duration(text: &str) -> Result<Duration, String> {
-    let seconds = text.parse().ok().or_else(|| {
-        let mut seconds = 0_u64;
-        for part in text.split_inclusive(|c: char| !c.is_ascii_digit()) {
-            let unit = match part.chars().last()? {
-                's' => 1,
-                'm' => 60,
-                'h' => 3600,
-                'd' => 24 * 3600,
-                _ => return None,
-            };
-            let count: u64 = part[..part.len() - 1].parse().ok()?;
-            seconds = seconds.checked_add(count.checked_mul(unit)?)?;
-        }
-        Some(seconds).filter(|_| !text.is_empty())
-    });
-    seconds.map(Duration::from_secs).ok_or_else(|| "write a time such as 30s, 10m or 2h".to_owned())
+/// Refuses a list: an order has one target, so no agent would follow it.
+fn target(text: &str) -> Result<String, &'static str> {
+    // The value of a label may have commas.
+    let is_list = text.split_once(',').is_some_and(|(first, rest)| !first.starts_with("label:") || rest.contains('='));
+    if is_list {
+        Err("an order has one target: send one order to each, or give the agents a label")
+    } else {
+        Ok(text.into())
+    }
 }
 
 #[cfg(test)]
@@ -298,22 +290,14 @@ mod tests {
     }
 
     #[test]
-    fn times_have_units() {
-        for (text, seconds) in [("90", 90), ("10m", 600), ("1h30m", 5400), ("2d", 172_800)] {
-            assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
-        }
-        for text in ["", "m", "-1s", "1.5h", "10 m", "10ms", "10é", "999999999999999999d"] {
-            assert!(duration(text).is_err(), "{text}");
-        }
-    }
-
-    #[test]
     fn arguments_that_need_or_exclude_others_are_refused() {
         let parse = |args: &str| Program::try_parse_from(args.split(' '));
         assert!(parse("peat-agent ps --api https://edge:1 --ca a --cert b").is_err());
         assert!(parse("peat-agent ps --api https://edge:1 --ca a --cert b --key c").is_ok());
         assert!(parse("peat-agent delete").is_err(), "an id is needed");
-        assert!(parse("peat-agent order stop web --to a").is_ok());
+        for (to, is_one) in [("a", true), ("label:site=a,b", true), ("a,b", false), ("label:a=1,b=2", false)] {
+            assert_eq!(parse(&format!("peat-agent order stop web --to {to}")).is_ok(), is_one, "{to}");
+        }
         assert!(parse("peat-agent order stop web --to a -f b").is_err(), "either an action or manifests");
     }
 }

@@ -185,14 +185,9 @@ mod tests {
     use peat_agent_core::spec::REVISION_DIGITS;
     use peat_proto::agent::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
     use peat_proto::agent::persys::agent::v1::{ContainerSpec, DesiredState, PortMapping, VolumeMount};
-    use std::error::Error as _;
 
     fn read_text(text: &str) -> Result<Vec<ApplyWorkloadRequest>, String> {
-        parse("web.yaml", Path::new("."), text).map_err(|error| {
-            let causes =
-                std::iter::successors(error.source(), |&error| error.source()).map(|error| format!(": {error}"));
-            format!("{error}{}", causes.collect::<String>())
-        })
+        parse("web.yaml", Path::new("."), text).map_err(|error| peat_cli::output::ErrorChain(&error).to_string())
     }
 
     fn container(text: &str) -> ContainerSpec {

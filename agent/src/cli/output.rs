@@ -2,6 +2,7 @@
 
 use super::{CommandError, Format};
 use buffa::{EnumValue, Enumeration};
+pub(super) use peat_cli::output::table;
 use serde::Serialize;
 use std::io::{self, Write as _};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -20,20 +21,6 @@ pub(super) fn print<T: Serialize>(
     let mut out = io::stdout().lock();
     writeln!(out, "{}", text.trim_end())?;
     Ok(out.flush()?)
-}
-
-/// A table with aligned columns, as kubectl prints them.
-pub(super) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
-    let widths: [usize; N] = std::array::from_fn(|column| {
-        rows.iter().map(|row| row[column].chars().count()).chain([head[column].len()]).max().unwrap_or_default()
-    });
-    let mut text = String::new();
-    for row in std::iter::once(&head.map(str::to_owned)).chain(rows) {
-        let cells: Vec<String> = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-        text += cells.join("   ").trim_end();
-        text.push('\n');
-    }
-    text
 }
 
 /// Named values, one aligned line for each. Empty ones are left out.
@@ -96,12 +83,6 @@ pub(super) fn size(bytes: i64) -> String {
 mod tests {
     use super::*;
     use peat_proto::agent::persys::agent::v1::{ActualState, WorkloadType};
-
-    #[test]
-    fn columns_are_aligned_without_trailing_spaces() {
-        let rows = [["a".to_owned(), "längst".to_owned()], ["longest".to_owned(), String::new()]];
-        assert_eq!(table(["ID", "B"], &rows), "ID        B\na         längst\nlongest\n");
-    }
 
     #[test]
     fn ages_are_those_of_kubectl() {

@@ -5,6 +5,7 @@ use std::io;
 
 use connectrpc::ErrorCode;
 use k8s_openapi::api::core::v1::Pod;
+use peat_cli::output::printable;
 use peat_client::{CallError, Client};
 use peat_files::text;
 use peat_proto::sidecar::peat::node::v1 as node;
@@ -27,7 +28,9 @@ pub(super) async fn run(cluster: &Cluster, format: Format, command: DocCommand) 
         DocCommand::Merge(args) => write(cluster, format, args, Edit::MergeJson, "merged").await,
         DocCommand::List { collection, node } => list(cluster, format, &collection, &node).await,
         DocCommand::Delete(args) => delete(cluster, format, args).await,
-        DocCommand::Watch { collections, node } => watch(cluster, format, collections, &node).await,
+        DocCommand::Watch { collections, node } => {
+            watch(cluster, format, peat_cli::value::collections(&collections), &node).await
+        }
     }
 }
 
@@ -144,9 +147,4 @@ fn line(format: Format, value: &Value, text: impl FnOnce() -> String) -> Result<
 
 fn result(action: &str, collection: &str, id: &str) -> (String, Value) {
     (format!("{action} {collection}/{id}"), json!({"collection": collection, "docId": id}))
-}
-
-/// Keeps a text on one line, and away from the terminal's control sequences.
-fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }

@@ -27,7 +27,7 @@ pub(super) async fn run(args: &ClusterArgs, file: &str) -> Result<(), Error> {
         Ok(read) => read,
         // Pipelines that render manifests may have no access.
         Err(error) => {
-            note(&format!("kubectl peat: only meshes of {from} are known ({:#})", anyhow::Error::from(error)));
+            note(&format!("kubectl peat: only meshes of {from} are known ({})", peat_cli::output::ErrorChain(&error)));
             let namespace = args.namespace.clone().unwrap_or_else(|| "default".to_owned());
             (Objects::default(), None, namespace)
         }

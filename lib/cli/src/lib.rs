@@ -1,1 +1,11 @@
-//! What the command lines of all programs share.
+//! What the command lines of all programs share: configuration in layers, the log, values, suggestions and output.
+
+pub mod config;
+pub mod log;
+pub mod output;
+pub mod suggest;
+pub mod usage;
+pub mod value;
+
+/// Exit code for flags and configuration that cannot be used (`EX_USAGE` of sysexits.h): a restart does not help.
+pub const EXIT_USAGE: u8 = 64;

@@ -1,5 +1,6 @@
 //! Names that operator, node, chart and tests must agree on.
 
+pub mod flags;
 mod join;
 
 pub use join::join_message;

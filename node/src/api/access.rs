@@ -16,11 +16,11 @@ pub(super) use acceptor::{Acceptor, CallerIdentity};
 pub(super) use caller::{Caller, Refusal};
 pub(super) use metrics::AccessMetrics;
 
-use super::status::error_chain;
 use crate::config::AccessConfig;
 use client_ca::ClientCa;
 use files::{AccessFiles, Changes};
 use metrics::FileKind;
+use peat_cli::output::ErrorChain;
 use peat_files::tls::{self, Identity};
 use peat_files::{Checked, FileError};
 use rustls::ServerConfig;
@@ -101,7 +101,7 @@ impl Access {
             current.certificate = certificate.or_else(|| current.certificate.take());
             current.client_ca = client_ca.map(Arc::new).or_else(|| current.client_ca.take());
             if let Err(error) = current.rebuild_tls(&self.metrics) {
-                tracing::error!(error = %error_chain(&error), "the API cannot use its new TLS settings");
+                tracing::error!(error = %ErrorChain(&error), "the API cannot use its new TLS settings");
             }
         });
     }
@@ -117,7 +117,7 @@ impl Access {
                 Some(value)
             }
             Err(error) => {
-                let error = error_chain(&error);
+                let error = ErrorChain(&error).to_string();
                 tracing::warn!(
                     files = kind.name(),
                     error,

@@ -7,11 +7,11 @@ use crate::command_policy::CommandRefused;
 use crate::handle::HandleError;
 use crate::telemetry::FilterError;
 use connectrpc::ConnectError;
+use peat_cli::output::ErrorChain;
 use peat_issuers::Refusal;
 use peat_node_core::event::{RequestError, StorageFault};
 use peat_proto::sidecar::peat::node::v1 as proto;
 use peat_store::StoreError;
-use std::error::Error;
 use std::fmt::Display;
 
 /// Most characters of a value that an error shows.
@@ -29,7 +29,7 @@ impl From<HandleError> for ConnectError {
             }
             HandleError::Command(error) => Self::permission_denied(error.to_string()),
             HandleError::Store(error) => store_error(&error),
-            HandleError::Encrypt(error) => internal(&error_chain(&error)),
+            HandleError::Encrypt(error) => internal(&ErrorChain(&error).to_string()),
             HandleError::Drain(error) => Self::deadline_exceeded(error.to_string()),
         }
     }
@@ -43,7 +43,7 @@ impl From<QueryError> for ConnectError {
 
 impl From<FilterError> for ConnectError {
     fn from(error: FilterError) -> Self {
-        let text = error_chain(&error);
+        let text = ErrorChain(&error).to_string();
         match error {
             FilterError::Parse { .. } | FilterError::Length => Self::invalid_argument(text),
             FilterError::NotInstalled => Self::failed_precondition(text),
@@ -71,7 +71,7 @@ fn request_error(error: &RequestError) -> ConnectError {
 }
 
 fn store_error(error: &StoreError) -> ConnectError {
-    let text = error_chain(error);
+    let text = ErrorChain(error).to_string();
     tracing::warn!(category = error.category(), error = %text, "a call failed because of the store");
     storage_error(error.fault(), text)
 }
@@ -106,18 +106,6 @@ pub(super) fn internal(cause: &str) -> ConnectError {
     let id = uuid::Uuid::new_v4();
     tracing::error!(%id, cause, "internal error");
     ConnectError::internal(format!("internal error {id}: please report it with this id, which is also in the log"))
-}
-
-/// The text of an error and all its causes.
-pub(super) fn error_chain(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
 }
 
 #[cfg(test)]

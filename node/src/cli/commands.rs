@@ -15,7 +15,7 @@ pub enum Command {
     /// Print all documents of a running node, one JSON object on each line
     #[command(after_help = "Example:\n  peat-node export --collection ferries > ferries.jsonl")]
     Export {
-        /// Export only this collection; repeat the flag for several
+        /// Export only this collection. Separate several by commas, or repeat the flag
         #[arg(long, short, value_name = "NAME")]
         collection: Vec<String>,
         #[command(flatten)]
@@ -147,7 +147,7 @@ pub struct ClientArgs {
     #[arg(short, long, value_name = "FORMAT", default_value = "text")]
     pub output: Format,
     /// Seconds to wait for an answer. Streams have to begin in that time, and may last longer
-    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = peat_cli::value::seconds)]
     pub timeout: u64,
 }
 
@@ -219,7 +219,7 @@ pub enum DocCommand {
     /// Print the stored documents, then every change until the command is interrupted
     #[command(after_help = "Example:\n  peat-node doc watch --collection ferries --query-eq harbour=Oslo")]
     Watch {
-        /// Watch only this collection; repeat the flag for several
+        /// Watch only this collection. Separate several by commas, or repeat the flag
         #[arg(long, short, value_name = "NAME")]
         collection: Vec<String>,
         /// Print only documents with this value in a top-level field, JSON or plain text. If the flag is repeated, all
@@ -240,13 +240,13 @@ pub struct PutArgs {
     pub id: String,
     /// A JSON object; `-` reads standard input, `@FILE` a file
     pub json: String,
-    /// Wait until this many peers, or the peer with this endpoint id, have stored the document; repeat the flag for
-    /// several. Exit code 1 if that takes longer than `--timeout`, although the document is written
+    /// Wait until this many peers, or the peer with this endpoint id, have stored the document. Separate several by
+    /// commas, or repeat the flag. Exit code 1 if that takes longer than `--timeout`, although the document is written
     #[arg(long, value_name = "COUNT|ID")]
     pub stored_by: Vec<String>,
     /// Seconds after which the document expires on every node, unless it is written again. 0: as the collection's
     /// policy says
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = peat_cli::value::seconds)]
     pub ttl: u64,
     #[command(flatten)]
     pub api: ClientArgs,

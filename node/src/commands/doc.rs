@@ -4,6 +4,8 @@ use super::CommandError;
 use super::output::{Printer, enum_name};
 use crate::cli::{ClientArgs, CollectionArgs, DocCommand, DocumentArgs, PutArgs};
 use connectrpc::ErrorCode;
+use peat_cli::output::printable;
+use peat_cli::value;
 use peat_client::CallError;
 use peat_files::text;
 use peat_node_core::ids::PeerId;
@@ -27,7 +29,9 @@ pub(super) async fn run(command: DocCommand) -> Result<(), CommandError> {
         DocCommand::List(args) => list(args).await,
         DocCommand::Digest(args) => digest(args).await,
         DocCommand::Delete(args) => delete(args).await,
-        DocCommand::Watch { collection, query_eq, api } => watch(&api, collection, &query_eq).await,
+        DocCommand::Watch { collection, query_eq, api } => {
+            watch(&api, value::collections(&collection), &query_eq).await
+        }
     }
 }
 
@@ -60,7 +64,7 @@ async fn write(args: PutArgs, edit: fn(String) -> edit::Edit, action: &str) -> R
 /// The write concern of `--stored-by`: peers by endpoint id, and how many peers (the largest number counts).
 fn write_concern(stored_by: &[String]) -> Result<Option<node::Concern>, CommandError> {
     let mut concern = node::Concern::default();
-    for text in stored_by {
+    for text in stored_by.iter().flat_map(|list| list.split(',')).map(str::trim) {
         match (text.parse::<u32>(), PeerId::parse(text)) {
             (Ok(peers), _) => concern.peers = concern.peers.max(peers),
             (_, Ok(id)) => concern.endpoint_ids.push(id.to_string()),
@@ -81,7 +85,7 @@ fn read_json(argument: String) -> Result<String, CommandError> {
         None if argument == "-" => ("standard input".to_owned(), text::read(std::io::stdin())),
         None => {
             let start: String = argument.chars().take(SHOWN_CHARS).collect();
-            (format!("`{}`", escape_control_characters(&start)), Ok(argument))
+            (format!("`{}`", printable(&start)), Ok(argument))
         }
     };
     let json = json.map_err(|source| CommandError::Read { from: from.clone(), source })?;
@@ -114,7 +118,7 @@ async fn list(args: CollectionArgs) -> Result<(), CommandError> {
         let request = node::ListRequest { collection, page_size: LIST_PAGE, page_token, ..Default::default() };
         let page = client.call(client.node.list_with_options(request, client.deadline())).await?.into_owned();
         for document in page.documents {
-            printer.line(&escape_control_characters(&document.doc_id), || json!(document.doc_id))?;
+            printer.line(&printable(&document.doc_id), || json!(document.doc_id))?;
         }
         page_token = page.next_page_token;
         if page_token.is_empty() {
@@ -170,7 +174,7 @@ async fn watch(api: &ClientArgs, collections: Vec<String>, query_eq: &[String]) 
     loop {
         let proto::DocumentChange { collection, doc_id, change_type, json_data, .. } = events.next().await?;
         let change = enum_name(&change_type);
-        let (id, json) = (escape_control_characters(&doc_id), json_data.as_deref().unwrap_or_default());
+        let (id, json) = (printable(&doc_id), json_data.as_deref().unwrap_or_default());
         let text = format!("{change} {collection}/{id} {json}");
         printer.line(text.trim_end(), || {
             json!({
@@ -194,11 +198,6 @@ fn equality(text: &str) -> Result<proto::SubscriptionQuery, CommandError> {
     };
     let eq = proto::QueryEq { field: field.to_owned(), value, ..Default::default() };
     Ok(proto::SubscriptionQuery { q: eq.into(), ..Default::default() })
-}
-
-/// Keeps a text on one line, and away from the terminal's control sequences.
-fn escape_control_characters(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
 /// The result of an action on a document, as text and as JSON.

@@ -10,9 +10,6 @@ use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Exit code for flags and configuration that cannot be used (`EX_USAGE` of sysexits.h).
-pub const EXIT_USAGE: u8 = 64;
-
 /// Exit code if the node did not answer or the connection broke (`EX_UNAVAILABLE` of sysexits.h).
 const EXIT_UNAVAILABLE: u8 = 69;
 
@@ -132,7 +129,7 @@ impl CommandError {
     /// The exit code of the process.
     pub fn exit_code(&self) -> ExitCode {
         match self {
-            Self::Usage(_) => EXIT_USAGE.into(),
+            Self::Usage(_) => peat_cli::EXIT_USAGE.into(),
             Self::Call(error) | Self::ImportCall { error, .. } if error.code == ErrorCode::Unavailable => {
                 EXIT_UNAVAILABLE.into()
             }

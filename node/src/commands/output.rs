@@ -42,15 +42,8 @@ impl Printer {
 
     /// Prints an empty line and a table with aligned columns. Only for text.
     pub(super) fn table<const N: usize>(&mut self, head: &[&str; N], rows: &[[String; N]]) -> Result<(), CommandError> {
-        let widths: [usize; N] = std::array::from_fn(|column| {
-            rows.iter().map(|row| row[column].chars().count()).chain([head[column].len()]).max().unwrap_or_default()
-        });
         let mut out = io::stdout().lock();
-        writeln!(out)?;
-        for row in std::iter::once(&head.map(str::to_owned)).chain(rows) {
-            let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
-            writeln!(out, "{}", cells.collect::<Vec<_>>().join("  ").trim_end())?;
-        }
+        write!(out, "\n{}", peat_cli::output::table_with_gap(*head, rows, "  "))?;
         Ok(out.flush()?)
     }
 

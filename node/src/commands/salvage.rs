@@ -6,6 +6,7 @@ use super::output::plural;
 use super::{CommandError, data_dir};
 use crate::cli::SalvageArgs;
 use crate::config::{ConfigError, document_encryption, store_keys};
+use peat_cli::output::ErrorChain;
 use peat_client::lines::write_line;
 use peat_node_core::ids::Key;
 use peat_store::salvage::{self, SalvageError, SalvageOptions, SalvageReport};
@@ -13,7 +14,7 @@ use std::io::{self, BufWriter, Write as _};
 
 /// Reads every place, also after one that cannot be read.
 pub(super) fn salvage(args: &SalvageArgs) -> Result<(), CommandError> {
-    let usage = |error: ConfigError| CommandError::Usage(format!("{:#}", anyhow::Error::from(error)));
+    let usage = |error: ConfigError| CommandError::Usage(ErrorChain(&error).to_string());
     let options = SalvageOptions {
         keys: store_keys(&args.store_key_file).map_err(usage)?,
         document_cipher: document_encryption(&None, &args.encryption_key_file).map_err(usage)?,
@@ -39,7 +40,7 @@ pub(super) fn salvage(args: &SalvageArgs) -> Result<(), CommandError> {
             }
             Err(error) => {
                 failed += u64::from(!matches!(error, SalvageError::InUse { .. }));
-                writeln!(io::stderr(), "{:#}", anyhow::Error::from(error))?;
+                writeln!(io::stderr(), "{}", ErrorChain(&error))?;
             }
         }
     }

@@ -2,9 +2,10 @@
 
 use super::ConfigError;
 use super::address::check_host_port;
-use super::value::{given, invalid, seconds, tls_files};
+use super::value::{choice, given, invalid, seconds, tls_files};
 use crate::cli::AgentFlags;
 use peat_files::pem::TlsFiles;
+use peat_names::flags;
 use peat_uds::{AgentAddress, AgentSyncConfig, StatusCollection};
 use rustls_pki_types::ServerName;
 
@@ -18,15 +19,9 @@ pub(super) fn parse(
         ["agent-tls-cert", "agent-tls-key", "agent-tls-ca"],
         [&flags.agent_tls_cert, &flags.agent_tls_key, &flags.agent_tls_ca],
     )?;
-    let every = seconds("agent-poll-interval", &flags.agent_poll_interval, 1..=3600, 10)?;
-    let status = match given(&flags.agent_status_collection).unwrap_or("platforms") {
-        "platforms" => StatusCollection::Platforms,
-        "nodes" => StatusCollection::Nodes,
-        other => {
-            let reason = format!("`{other}` is neither `platforms` nor `nodes`");
-            return Err(invalid("agent-status-collection", reason));
-        }
-    };
+    let every = seconds(flags::AGENT_POLL_INTERVAL, &flags.agent_poll_interval)?;
+    let collections = [StatusCollection::Platforms, StatusCollection::Nodes];
+    let status = choice(flags::AGENT_STATUS_COLLECTION, &flags.agent_status_collection, collections)?;
     let Some(url) = given(&flags.agent_addr) else {
         if files.is_some() {
             warnings.push("--agent-tls-* have no effect without --agent-addr".to_owned());

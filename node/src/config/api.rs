@@ -1,10 +1,10 @@
 //! The API: its listeners, which callers must authenticate there, and its limits.
 
 use super::ConfigError;
-use super::value::{given, invalid, list, number, path, seconds, tls_files};
+use super::value::{choice, given, invalid, list, number, path, seconds, tls_files};
 use crate::cli::ApiFlags;
 use peat_files::pem::TlsFiles;
-use peat_names::port;
+use peat_names::{flags, port};
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -56,14 +56,13 @@ impl ApiConfig {
         let listen = listeners(&flags.listen)?;
         let access = AccessConfig::parse(flags, &listen)?;
         warnings.extend(access.warnings(&listen));
-        let default_timeout = seconds("rpc-default-timeout-secs", &flags.rpc_default_timeout_secs, 1..=86_400, 120)?;
-        let max_timeout = seconds("rpc-max-timeout-secs", &flags.rpc_max_timeout_secs, 1..=86_400, 300)?;
+        let default_timeout = seconds(flags::RPC_DEFAULT_TIMEOUT, &flags.rpc_default_timeout_secs)?;
+        let max_timeout = seconds(flags::RPC_MAX_TIMEOUT, &flags.rpc_max_timeout_secs)?;
         if default_timeout > max_timeout {
             let (default, max) = (default_timeout.as_secs(), max_timeout.as_secs());
             let reason = format!("`{default}` is longer than --rpc-max-timeout-secs ({max}): lower it or raise that");
             return Err(invalid("rpc-default-timeout-secs", reason));
         }
-        let up_to_1h = |flag, text, default| seconds(flag, text, 1..=3600, default);
         Ok(Self {
             socket_mode: socket_mode(&flags.socket_mode)?,
             is_exposed: access.is_exposed(&listen),
@@ -73,12 +72,12 @@ impl ApiConfig {
             document_limit,
             default_timeout,
             max_timeout,
-            header_read_timeout: up_to_1h("http-header-read-timeout-secs", &flags.http_header_read_timeout_secs, 30)?,
-            max_idle: seconds("http-max-connection-idle-secs", &flags.http_max_connection_idle_secs, 1..=86_400, 300)?,
-            max_connections: number("http-max-connections", &flags.http_max_connections, 1..=65_535, 1024)?,
-            keepalive_interval: up_to_1h("http2-keepalive-interval-secs", &flags.http2_keepalive_interval_secs, 30)?,
-            keepalive_timeout: up_to_1h("http2-keepalive-timeout-secs", &flags.http2_keepalive_timeout_secs, 20)?,
-            max_streams: number("http2-max-concurrent-streams", &flags.http2_max_concurrent_streams, 1..=65_535, 128)?,
+            header_read_timeout: seconds(flags::HEADER_READ_TIMEOUT, &flags.http_header_read_timeout_secs)?,
+            max_idle: seconds(flags::MAX_CONNECTION_IDLE, &flags.http_max_connection_idle_secs)?,
+            max_connections: number(flags::MAX_CONNECTIONS, &flags.http_max_connections)?,
+            keepalive_interval: seconds(flags::KEEPALIVE_INTERVAL, &flags.http2_keepalive_interval_secs)?,
+            keepalive_timeout: seconds(flags::KEEPALIVE_TIMEOUT, &flags.http2_keepalive_timeout_secs)?,
+            max_streams: number(flags::MAX_CONCURRENT_STREAMS, &flags.http2_max_concurrent_streams)?,
         })
     }
 }
@@ -199,12 +198,7 @@ impl AccessConfig {
     }
 
     fn parse(flags: &ApiFlags, listen: &[Listen]) -> Result<Self, ConfigError> {
-        let rule = match given(&flags.api_auth).unwrap_or("open") {
-            "open" => AuthRule::Open,
-            "required" => AuthRule::Required,
-            "all" => AuthRule::All,
-            other => return Err(invalid("api-auth", format!("`{other}` is none of `open`, `required` and `all`"))),
-        };
+        let rule = choice(flags::API_AUTH, &flags.api_auth, [AuthRule::Open, AuthRule::Required, AuthRule::All])?;
         let tls = tls_files(
             ["api-tls-cert", "api-tls-key", "api-tls-client-ca"],
             [&flags.api_tls_cert, &flags.api_tls_key, &flags.api_tls_client_ca],

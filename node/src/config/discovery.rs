@@ -4,6 +4,7 @@ use super::ConfigError;
 use super::address::check_host_port;
 use super::value::{boolean, given, invalid, list, seconds};
 use crate::cli::UnmanagedFlags;
+use peat_names::flags::{DISCOVERY_INTERVAL, Number};
 use peat_names::port;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -54,7 +55,7 @@ impl Discovery {
             Some(_) => ("discovery-interval", &flags.discovery_interval),
             None => ("discovery-interval-secs", &flags.discovery_interval_secs),
         };
-        Ok(Self { mdns, dns, gossip, interval: seconds(flag, interval, 1..=3600, 30)? })
+        Ok(Self { mdns, dns, gossip, interval: seconds(Number { flag, ..DISCOVERY_INTERVAL }, interval)? })
     }
 }
 

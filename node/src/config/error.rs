@@ -1,6 +1,6 @@
 //! Errors of the configuration: one line with the flag, the value, the cause and what to do.
 
-use crate::cli::{Origin, Settings};
+use peat_cli::config::{Origin, Settings};
 use std::path::PathBuf;
 
 /// A configuration that cannot be used. Flags are named without dashes.

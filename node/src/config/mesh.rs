@@ -6,6 +6,7 @@ use super::discovery::{Discovery, is_discovery_on};
 use super::value::{boolean, check_name, given, invalid, list, number, parsed, path, read_keys, secret};
 use crate::cli::{ManagedFlags, MeshFlags, UnmanagedFlags};
 use crate::identity::{SharedKey, SharedKeys, is_public_key};
+use peat_names::flags;
 use peat_node_core::event::Address;
 use peat_node_core::ids::PeerId;
 use std::net::IpAddr;
@@ -31,7 +32,7 @@ pub struct MeshConfig {
 impl MeshConfig {
     pub(super) fn parse(flags: &MeshFlags) -> Result<Self, ConfigError> {
         Ok(Self {
-            udp_port: number("iroh-udp-port", &flags.iroh_udp_port, 0..=u16::MAX, 0)?,
+            udp_port: number(flags::UDP_PORT, &flags.iroh_udp_port)?,
             bind: parsed("mesh-listen", &flags.mesh_listen, "an IP address")?,
             auto_sync: boolean("auto-sync", &flags.auto_sync, true)?,
             access_policy_file: path(&flags.access_policy_file).or_else(|| path(&flags.rights_file)),

@@ -1,6 +1,8 @@
 //! The configuration from command lines.
 
 use super::*;
+use clap::CommandFactory as _;
+use peat_names::flags::Form;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
@@ -120,7 +122,10 @@ fn values_mean_the_same_in_every_form_that_tools_write() {
     for (flag, forms) in [
         ("socket-mode", &["0640", "640", "0o640"][..]),
         ("quota-bytes", &["1073741824", "1.073741824e+09", "1073741824.0", "\u{feff}1073741824\u{a0}\r\n"]),
-        ("auto-sync", &["false", "False", "no", "off", "0"]),
+        ("auto-sync", &["false", "False", "no", "off", "0", "f"]),
+        ("gc-interval-secs", &["90", "1m30s"]),
+        ("tombstone-ttl-hours", &["48", "48h", "2d"]),
+        ("latest-collections", &["a,b", "a, b", "a,,b,"]),
     ] {
         let meaning = |form: &&str| meaning(&read(&[&format!("--{flag}={form}")]).unwrap());
         let first = meaning(&forms[0]);
@@ -191,4 +196,37 @@ fn error_names_the_origin_of_the_value() {
     let error = |args: &[&str]| format!("{:#}", anyhow::Error::from(read(args).unwrap_err()));
     assert_eq!(error(&["--config", path]), format!("in {path}: --auto-sync: `maybe` is neither `true` nor `false`"));
     assert_eq!(error(&["--auto-sync=maybe", "--config", path]), "--auto-sync: `maybe` is neither `true` nor `false`");
+}
+
+/// The operator checks the variables of sidecars by the same table.
+#[test]
+fn table_of_flags_agrees_with_the_parser_and_the_help() {
+    let command = crate::cli::Cli::command();
+    let managed = [
+        "--mesh-uid=u",
+        "--membership-url=https://operator",
+        "--membership-ca=-----BEGIN CERTIFICATE-----",
+        "--token-file=/token",
+        "--pod-name=p",
+        "--pod-namespace=n",
+        "--pod-uid=u",
+    ];
+    read(&managed).unwrap();
+    for (flag, form) in flags::forms() {
+        let arg = command.get_arguments().find(|arg| arg.get_long() == Some(flag)).unwrap();
+        let refuses = |value: &str| {
+            let config = read(&[&managed[..], &[&format!("--{flag}={value}")]].concat());
+            config.map_or_else(|error| error.to_string().starts_with(&format!("--{flag}")), |config| config.print)
+        };
+        let holds = match form {
+            Form::Number(Number { min, max, .. }) => {
+                let is_documented = arg.get_help().unwrap().to_string().contains(&format!("{min} to {max}"));
+                refuses(&(max + 1).to_string()) && (is_documented || min == 0 || flag.starts_with("quota-"))
+            }
+            Form::Boolean | Form::OneOf(_) | Form::Url => refuses("other"),
+            Form::File => arg.get_value_names().unwrap()[0] == "FILE",
+            Form::Unmanaged | Form::Unavailable => refuses("true"),
+        };
+        assert!(holds, "--{flag}: {form:?}");
+    }
 }

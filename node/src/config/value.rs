@@ -4,9 +4,8 @@ use super::ConfigError;
 use crate::cli::Secret;
 use peat_files::pem::TlsFiles;
 use peat_files::text;
-use std::fmt::Display;
+use peat_names::flags::{Choice, Number, value};
 use std::fs::File;
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -35,50 +34,27 @@ pub(super) fn path(text: &Option<String>) -> Option<PathBuf> {
 
 pub(super) fn boolean(flag: &'static str, text: &Option<String>, default: bool) -> Result<bool, ConfigError> {
     let Some(text) = given(text) else { return Ok(default) };
-    match text.to_ascii_lowercase().as_str() {
-        // `yes` and `on` are booleans of YAML 1.1.
-        "true" | "1" | "yes" | "on" => Ok(true),
-        "false" | "0" | "no" | "off" => Ok(false),
-        _ => Err(invalid(flag, format!("`{text}` is neither `true` nor `false`"))),
-    }
+    value::boolean(text).ok_or_else(|| invalid(flag, format!("`{text}` is neither `true` nor `false`")))
 }
 
-pub(super) fn number<T: FromStr + PartialOrd + Display>(
-    flag: &'static str,
+pub(super) fn number<T: TryFrom<u64>>(number: Number, text: &Option<String>) -> Result<T, ConfigError> {
+    let parse = |text| number.parse(text).map_err(|valid| invalid(number.flag, format!("`{text}` is not {valid}")));
+    given(text).map_or(Ok(number.default), parse)?.try_into().map_err(|_| invalid(number.flag, "is too large"))
+}
+
+pub(super) fn seconds(seconds: Number, text: &Option<String>) -> Result<Duration, ConfigError> {
+    number(seconds, text).map(Duration::from_secs)
+}
+
+/// `meanings`: one for each word of the choice, in their order.
+pub(super) fn choice<T, const N: usize>(
+    Choice { flag, words }: Choice<N>,
     text: &Option<String>,
-    range: RangeInclusive<T>,
-    default: T,
+    meanings: [T; N],
 ) -> Result<T, ConfigError> {
-    in_range(flag, text, range, default, "a whole number")
-}
-
-pub(super) fn seconds(
-    flag: &'static str,
-    text: &Option<String>,
-    range: RangeInclusive<u64>,
-    default: u64,
-) -> Result<Duration, ConfigError> {
-    in_range(flag, text, range, default, "a whole number of seconds").map(Duration::from_secs)
-}
-
-fn in_range<T: FromStr + PartialOrd + Display>(
-    flag: &'static str,
-    text: &Option<String>,
-    range: RangeInclusive<T>,
-    default: T,
-    expected: &str,
-) -> Result<T, ConfigError> {
-    let Some(text) = given(text) else { return Ok(default) };
-    let number = whole_number(text).filter(|number| range.contains(number));
-    number.ok_or_else(|| invalid(flag, format!("`{text}` is not {expected} from {} to {}", range.start(), range.end())))
-}
-
-/// Parses a whole number, also as `1.073741824e+09`, which Helm and other tools make of 1073741824.
-pub(super) fn whole_number<T: FromStr>(text: &str) -> Option<T> {
-    /// Up to here a double has every whole number.
-    const EXACT: f64 = (1_u64 << 53) as f64;
-    let exact = || text.parse().ok().filter(|number: &f64| number.fract() == 0.0 && number.abs() < EXACT);
-    text.parse().ok().or_else(|| format!("{:.0}", exact()?).parse().ok())
+    let text = given(text).unwrap_or(words[0]);
+    let meaning = words.into_iter().zip(meanings).find_map(|(word, meaning)| (word == text).then_some(meaning));
+    meaning.ok_or_else(|| invalid(flag, format!("`{text}` is not `{}`", words.join("` or `"))))
 }
 
 /// Parses a value by its `FromStr`. `expected` describes the form in the error, such as "an IP address".

@@ -6,6 +6,7 @@
 
 use super::{CommitState, DriverMetrics};
 use crate::changes::RecentChanges;
+use peat_cli::output::ErrorChain;
 use peat_node_core::event::{RequestError, StorageFault, Write};
 use peat_node_core::ids::{Collection, Key};
 use peat_node_core::sync::frame::Frame;
@@ -130,7 +131,7 @@ impl Storage {
                 self.commit_failed(&failure);
                 self.unverified.extend(writes.into_keys());
                 self.revert_unverified(engine);
-                Err(RequestError::Storage { fault: failure.fault(), reason: causes(&failure) })
+                Err(RequestError::Storage { fault: failure.fault(), reason: ErrorChain(&failure).to_string() })
             }
         }
     }
@@ -180,7 +181,7 @@ impl Storage {
     fn commit_failed(&mut self, failure: &StoreError) {
         self.closed = self.store.is_closed().then(|| RequestError::Storage {
             fault: StorageFault::Failed,
-            reason: format!("the store takes no writes until it can be opened again: {}", causes(failure)),
+            reason: format!("the store takes no writes until it can be opened again: {}", ErrorChain(failure)),
         });
         self.metrics.health().set_commits(match failure.fault() {
             _ if self.closed.is_some() => CommitState::StoreClosed,
@@ -243,16 +244,4 @@ impl Rows for StoredRows<'_> {
     fn abandon_history(&self, key: &Key) {
         self.0.quarantine_history(key);
     }
-}
-
-/// The chain of causes on one line: callers see only this text.
-fn causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(source) = cause {
-        text.push_str(": ");
-        text.push_str(&source.to_string());
-        cause = source.source();
-    }
-    text
 }

@@ -14,6 +14,7 @@ use crate::driver::Message;
 use futures::future::join_all;
 use iroh::endpoint::{ConnectError, ConnectingError, ConnectionError, TransportErrorCode};
 use iroh::{EndpointAddr, EndpointId, TransportAddr};
+use peat_cli::output::root_cause;
 use peat_node_core::event::{Address, DialFailure, Direction, Input};
 use peat_node_core::ids::PeerId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -252,13 +253,4 @@ async fn find_other_node(peer: PeerId, addresses: &BTreeSet<TransportAddr>) -> O
         Some(DialError::OtherNode { found, address })
     }));
     errors.await.into_iter().flatten().next()
-}
-
-/// The innermost error. The outer ones of Iroh only repeat that the connection failed.
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
 }

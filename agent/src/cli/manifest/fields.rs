@@ -21,9 +21,6 @@ const ALIASES: [(&str, &str, &str); 3] = [
     ("ContainerSpec", "restart", "restart_policy"),
 ];
 
-/// From this similarity on, an unknown key counts as a typing error.
-const SIMILAR: f64 = 0.8;
-
 /// Reads a message into its JSON form.
 #[derive(Clone, Copy)]
 pub(super) struct Message<'a> {
@@ -72,11 +69,9 @@ impl<'a> Message<'a> {
         if self.inlined.is_some() && text == "services" {
             return Err("this is a compose file: name it in a manifest, as `compose: {file: PATH}`".to_owned());
         }
-        let similar = keys.iter().map(|key| (strsim::jaro(key.name, text), key.name));
-        let near = similar.max_by(|(a, _), (b, _)| a.total_cmp(b)).filter(|(similarity, _)| *similarity > SIMILAR);
+        let near = peat_cli::suggest::nearest(text, keys.iter().map(|key| key.name));
         let names = || keys.iter().map(|key| key.name).collect::<Vec<_>>().join(", ");
-        let hint =
-            near.map_or_else(|| format!("write one of {}", names()), |(_, near)| format!("did you mean `{near}`?"));
+        let hint = near.map_or_else(|| format!("write one of {}", names()), |near| format!("did you mean `{near}`?"));
         Err(format!("unknown key {text:?}; {hint}"))
     }
 
@@ -293,12 +288,7 @@ impl<'de> Visitor<'de> for Single<'_> {
     fn visit_str<E: Error>(self, text: &str) -> Result<Value, E> {
         let value = match self.kind {
             SingularKind::Scalar(ScalarType::String) => Some(text.into()),
-            SingularKind::Scalar(ScalarType::Bool) => match text.to_ascii_lowercase().as_str() {
-                // `yes` and `on` are booleans of YAML 1.1.
-                "true" | "yes" | "on" => Some(true.into()),
-                "false" | "no" | "off" => Some(false.into()),
-                _ => None,
-            },
+            SingularKind::Scalar(ScalarType::Bool) => peat_cli::value::boolean(text).ok().map(Value::from),
             SingularKind::Enum(index) => {
                 let mut values = values(self.parent.protos.enumeration(index));
                 let value = values.find(|(short, full)| short.eq_ignore_ascii_case(text) || *full == text);

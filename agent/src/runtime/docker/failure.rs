@@ -36,11 +36,7 @@ impl From<Error> for ApiError {
             Error::RequestTimeoutError => Self::Timeout,
             Error::SocketNotFoundError(path) => Self::Unreachable(format!("there is no socket {path}")),
             Error::HyperLegacyError { .. } | Error::HyperResponseError { .. } | Error::IOError { .. } => {
-                let mut cause: &dyn std::error::Error = &error;
-                while let Some(source) = cause.source() {
-                    cause = source;
-                }
-                Self::Unreachable(cause.to_string())
+                Self::Unreachable(peat_cli::output::root_cause(&error))
             }
             other => Self::Answer(200, other.to_string()),
         }

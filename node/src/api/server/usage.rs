@@ -7,16 +7,13 @@ use connectrpc::{CodecFormat, ConnectError, Dispatcher as _, MethodKind, Protoco
 use http::header::{ALLOW, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Version};
 use hyper::body::Body;
-use strsim::jaro_winkler;
+use peat_cli::suggest;
 
 /// How to call a method with curl.
 const CURL: &str = "curl -H 'content-type: application/json' -d '{}' URL";
 
 /// Longer paths are not compared with those of the methods, which takes time.
 const MAX_COMPARED_PATH: usize = 200;
-
-/// From this similarity on, of at most 1, a method is suggested.
-const MIN_SIMILARITY: f64 = 0.9;
 
 /// The error of gRPC over HTTP/1.1, where callers never see a status: it comes in trailers. To be sent as plain JSON.
 pub(super) fn check_version<B>(request: &Request<B>) -> Option<ConnectError> {
@@ -96,13 +93,12 @@ fn nearest<'a>(path: &str, methods: impl Iterator<Item = &'a str>) -> Option<&'a
     if path.len() > MAX_COMPARED_PATH {
         return None;
     }
-    let path = path.trim_matches('/').to_lowercase();
-    let similarity = |method: &str| {
-        let method = method.to_lowercase();
-        (jaro_winkler(last_segment(&path), last_segment(&method)), jaro_winkler(&path, &method))
-    };
-    let similar = methods.map(|method| (similarity(method), method)).filter(|((name, _), _)| *name >= MIN_SIMILARITY);
-    similar.max_by(|(a, _), (b, _)| a.0.total_cmp(&b.0).then(a.1.total_cmp(&b.1))).map(|(_, method)| method)
+    let (path, methods) = (path.trim_matches('/'), methods.collect::<Vec<_>>());
+    let name = suggest::nearest(last_segment(path), methods.iter().map(|method| last_segment(method)))?;
+    methods
+        .into_iter()
+        .filter(|method| last_segment(method) == name)
+        .min_by_key(|method| suggest::distance(path, method))
 }
 
 fn last_segment(path: &str) -> &str {

@@ -179,7 +179,8 @@ fn inject_sidecar(
     let template = SidecarTemplate::new(mesh, annotations, request.config)?;
     compatibility::check(request.pod, &mesh.key, template.store_volume())?;
     let settings = |spec| PodSettings::of(spec, template.api_port(), &request.config.membership_url);
-    let settings = request.pod.spec.as_ref().map(settings).unwrap_or_default();
+    let mut settings = request.pod.spec.as_ref().map(settings).unwrap_or_default();
+    settings.warnings.extend(crate::node_flags::log_warning(template.log_level()).map(error::truncate_warning));
     let patch = patch::add_sidecar(request.pod, &template, &settings);
     Ok(Injection::Injected { mesh: mesh.key.clone(), patch, warnings: settings.warnings })
 }

@@ -40,7 +40,7 @@ const STARTUP_TIMEOUT_SECONDS: i32 = 10;
 /// limit could make the pod too large for its Kubernetes node.
 const GUARANTEED_CPU: Amount = Amount::milli(200);
 /// Maximum grace period that the node accepts, in seconds.
-const MAX_GRACE_PERIOD: i64 = 86_400;
+const MAX_GRACE_PERIOD: i64 = names::flags::GRACE_PERIOD.max.cast_signed();
 
 /// The sidecar of a mesh, with the overrides of one pod.
 #[derive(Debug, Clone, PartialEq)]
@@ -69,6 +69,11 @@ impl<'a> SidecarTemplate<'a> {
     /// Where the sidecar is to serve the API. `None`: at the socket only.
     pub(super) fn api_port(&self) -> Option<u16> {
         self.overrides.api_port.unwrap_or(self.mesh.sidecar.api_port)
+    }
+
+    /// The log filter as the pod or the mesh has it.
+    pub(super) fn log_level(&self) -> &str {
+        self.overrides.log_level.as_ref().unwrap_or(&self.mesh.sidecar.log_level)
     }
 
     /// The volume of the pod for store and key. `None`: both end with the pod.
@@ -138,7 +143,6 @@ impl<'a> SidecarTemplate<'a> {
         let tcp = api_port.into_iter().flat_map(|port| loopback.iter().map(move |ip| format!("tcp://{ip}:{port}")));
         let listen: Vec<String> = tcp.chain([socket.clone()]).collect();
         let mesh_port = if settings.is_mesh_port_taken { 0 } else { port::MESH };
-        let log_level = overrides.log_level.as_ref().unwrap_or(&mesh.sidecar.log_level);
         let mut vars = vec![
             pod_field(env::POD_NAME, "metadata.name"),
             pod_field(env::POD_NAMESPACE, "metadata.namespace"),
@@ -156,7 +160,7 @@ impl<'a> SidecarTemplate<'a> {
             value(env::DATA_DIR, sidecar::DATA_DIR),
             value(env::LISTEN, &listen.join(",")),
             value(env::IROH_UDP_PORT, &mesh_port.to_string()),
-            value(env::LOG_LEVEL, node_flags::log_filter(log_level).unwrap_or("info")),
+            value(env::LOG_LEVEL, node_flags::log_filter(self.log_level()).as_deref().unwrap_or("info")),
             // The containers of a pod may run as any user. Only this pod can mount the volume.
             value(env::SOCKET_MODE, "0666"),
             value(env::API, &socket),

@@ -567,6 +567,15 @@ fn template_hash_changes_with_the_sidecar_only() {
     assert_ne!(base, hash("south", &[], &config()));
 }
 
+#[test]
+fn mistyped_log_level_gets_a_sidecar_and_a_warning() {
+    let mut pod = pod_requesting("harbour");
+    pod["metadata"]["annotations"]["peat.mesh/log-level"] = "debgu".into();
+    let injection = mutate_in(("coast", &[], &[]), &pod);
+    assert!(matches!(injection, Injection::Injected { .. }));
+    assert_eq!(injection.warnings(), ["\"debgu\" is no log level, so the Peat sidecar logs at info"]);
+}
+
 /// The status of a pod in `namespace`, from its metadata.
 fn status_of(namespace: &str, value: &Value, config: &InjectConfig) -> PodStatus {
     let (labels, annotations) = (BTreeMap::new(), BTreeMap::new());

@@ -316,7 +316,7 @@ pub(crate) fn parse_api_port(text: &str) -> Option<Option<u16>> {
 /// Finds settings with which the API server would reject every injected pod, or the node would exit.
 fn check_sidecar(spec: &SidecarSpec, settings: &SidecarSettings) -> Result<(), ValidateError> {
     check_resources(&spec.resources)?;
-    node_flags::log_filter(&spec.log_level).map_err(|part| ValidateError::LogLevel(part.to_owned()))?;
+    node_flags::log_filter(&spec.log_level).map_err(ValidateError::LogLevel)?;
     node_flags::check(&settings.variables(), |path| settings.may_have_file(path))
         .map_err(|(name, advice)| ValidateError::Environment { name: name.to_owned(), advice })
 }

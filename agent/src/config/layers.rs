@@ -1,0 +1,64 @@
+//! The variables of the agent's flags, and how `--print-config` shows their values.
+//!
+//! The first source with a value wins:
+//!
+//! 1. the flag, such as `--grpc-port`
+//! 2. its variable, `PEAT_AGENT_GRPC_PORT`
+//! 3. that of the Persys compute agent, `PERSYS_GRPC_PORT`
+//! 4. the key `grpc-port` of the file
+
+use super::older;
+use clap::{Arg, Command};
+use peat_cli::config::{Layers, variable_part};
+use serde_yaml::Value;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+/// The rules for [`peat_cli::config::load`]. No value is a secret: keys and tokens are in files.
+pub const LAYERS: Layers = Layers {
+    prefixes: ["PEAT_AGENT_", "PERSYS_"],
+    variables,
+    replacement: older::replacement,
+    empty_flag_is_unset: false,
+    refuses_doubtful_lines: false,
+    show: |_, values| scalar(&values.join(",")),
+    show_default: |arg| Some(arg.get_default_values().first()?.to_string_lossy().into_owned()),
+};
+
+fn variables(arg: &Arg) -> Vec<String> {
+    let Some(flag) = arg.get_long().filter(|flag| *flag != "print-config" && !arg.is_hide_set()) else {
+        return Vec::new();
+    };
+    let aliases = arg.get_all_aliases().unwrap_or_default();
+    let names: Vec<_> = [flag].into_iter().chain(aliases).map(variable_part).collect();
+    let other = match flag {
+        "docker-host" => Some("DOCKER_HOST"),
+        "docker-config" => Some("DOCKER_CONFIG"),
+        "reported-version" => Some("PERSYS_VERSION"),
+        _ => None,
+    };
+    let variables = LAYERS.prefixes.iter().flat_map(|prefix| names.iter().map(move |name| format!("{prefix}{name}")));
+    variables.chain(other.map(str::to_owned)).collect()
+}
+
+/// Warnings about variables of the agent that it does not read. `names`: of the whole environment.
+pub fn ignored_variables(command: &Command, names: impl IntoIterator<Item = OsString>) -> Vec<String> {
+    // By what to do instead, so that it is said once.
+    let mut ignored: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (name, near) in LAYERS.unknown_variables(command, names) {
+        let instead = older::replacement(&name);
+        let near = near.filter(|_| instead.is_none()).and_then(Arg::get_long);
+        let hint = near.map(|near| format!(" (did you mean --{near}?)")).unwrap_or_default();
+        ignored.entry(instead.unwrap_or("they belong to no flag")).or_default().push(name + &hint);
+    }
+    ignored.into_iter().map(|(instead, names)| format!("ignored variables: {}: {instead}", names.join(", "))).collect()
+}
+
+/// A text as a YAML scalar, in quotes unless it is read as the same text.
+fn scalar(text: &str) -> String {
+    match serde_yaml::from_str(text) {
+        Ok(Value::Bool(_) | Value::Number(_)) => text.to_owned(),
+        Ok(Value::String(read)) if read == text => text.to_owned(),
+        _ => serde_json::Value::from(text).to_string(),
+    }
+}

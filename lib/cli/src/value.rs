@@ -1,0 +1,49 @@
+//! Parsers of values for clap. [`peat_names::flags::value`] has the spellings; errors follow the name of the flag.
+
+use peat_names::flags::value;
+use std::time::Duration;
+
+/// Parses `true` or `false`.
+pub fn boolean(text: &str) -> Result<bool, &'static str> {
+    value::boolean(text).ok_or("write `true` or `false`")
+}
+
+/// Parses a time such as `1m30s`, or a number of seconds.
+pub fn duration(text: &str) -> Result<Duration, &'static str> {
+    value::duration(text).ok_or("write a time such as 30s, 10m or 2h")
+}
+
+/// Parses a time into whole seconds.
+pub fn seconds(text: &str) -> Result<u64, &'static str> {
+    value::time_in(text, 1).ok_or("write a whole number of seconds, or a time such as 30s or 5m")
+}
+
+/// The items of a flag that may be repeated and may have commas, without blanks around them and without empty ones.
+pub fn list(texts: &[String]) -> impl Iterator<Item = &str> {
+    texts.iter().flat_map(|text| text.split(',')).filter_map(peat_files::text::given)
+}
+
+/// The collections of a [`list`]. The name of a collection may contain commas, so each whole text is one too.
+pub fn collections(texts: &[String]) -> Vec<String> {
+    let with_commas = texts.iter().filter(|text| text.contains(','));
+    let items = with_commas.flat_map(|text| list(std::slice::from_ref(text))).map(str::to_owned);
+    let mut names = texts.to_vec();
+    for item in items {
+        if !names.contains(&item) {
+            names.push(item);
+        }
+    }
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commas_separate_items() {
+        let texts = ["a, b,".to_owned(), "b".to_owned()];
+        assert_eq!(list(&texts).collect::<Vec<_>>(), ["a", "b", "b"]);
+        assert_eq!(collections(&texts), ["a, b,", "b", "a"]);
+    }
+}

@@ -1,0 +1,24 @@
+//! The words of a log filter, for the programs and for the operator's check of a node's filter.
+
+/// Whether `word` is a level of `tracing`, by name or by number.
+pub fn is_level(word: &str) -> bool {
+    ["off", "error", "warn", "info", "debug", "trace"].iter().any(|level| word.eq_ignore_ascii_case(level))
+        || word.parse::<usize>().is_ok_and(|number| number <= 5)
+}
+
+/// The filter as all releases read it: without blanks around its parts, and with `warn` for `warning`.
+pub fn normalise(filter: &str) -> String {
+    let parts = filter.split(',').map(str::trim).map(|part| {
+        let (module, level) = part.split_at(part.rfind('=').map_or(0, |at| at + 1));
+        format!("{module}{}", if level.eq_ignore_ascii_case("warning") { "warn" } else { level })
+    });
+    parts.collect::<Vec<_>>().join(",")
+}
+
+/// The word that stands where the level should. `tracing` would take it for a module, and log nothing else.
+pub fn typo(filter: &str) -> Option<&str> {
+    let words = || filter.split(',').filter(|part| !part.is_empty() && !part.contains(['=', '[', ']', '{', '}']));
+    // As in `RUST_LOG=peat_node`.
+    let is_module = |word: &str| word.starts_with("peat") || word.contains(['_', ':']);
+    words().find(|word| !is_module(word)).filter(|_| !words().any(is_level))
+}
