@@ -4,6 +4,7 @@
 set -eu
 packages=$(realpath "${1:-node_modules}")
 cd "$(dirname "$0")/.."
+released=$(realpath ../../tests/released)
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
 mkdir "$folder/source"
@@ -18,4 +19,7 @@ npm install --loglevel=error --offline ./*.tgz
 # Checks the examples with the types of the package, and compiles them.
 ln -s "$packages/@types" node_modules/@types
 "$packages/.bin/tsc" --strict --target es2023 --module nodenext --types node examples/*.ts
+# Compares the types of the package with those of earlier releases.
+node test/released.js "$released" > released.ts
+"$packages/.bin/tsc" --strict --target es2023 --module nodenext --types node --noEmit released.ts
 node --test test/*.test.js

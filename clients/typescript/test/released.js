@@ -1,0 +1,34 @@
+/**
+ * Prints a module that compiles only if the package still has the exports of earlier releases, with their members and
+ * with types that fit. Takes the folder `tests/released`, and copies its declarations into the working folder.
+ */
+
+import assert from "node:assert/strict";
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+
+const declarations = (release) => `${process.argv[2]}/${release}/interfaces/clients/typescript`;
+const releases = readdirSync(process.argv[2]).filter((release) => existsSync(declarations(release)));
+assert(releases.length > 0, "no release has declarations");
+
+console.log(`import type * as now from "peat-mesh";
+type Fits<New extends Old, Old> = New;
+// Optional members count, and methods become functions, whose parameters the compiler compares strictly.
+type Members<T> = { [K in keyof T]-?: T[K] extends (...args: infer A) => infer R ? (...args: A) => R : T[K] };
+type Strict<T> = T extends (...args: never) => unknown ? T : Members<T>;`);
+for (const release of releases) {
+  const [folder, old] = [declarations(release), `release_${release}`];
+  mkdirSync(old);
+  const types = new Set();
+  for (const file of readdirSync(folder)) {
+    const text = readFileSync(`${folder}/${file}`, "utf8");
+    // A class with private members fits only itself.
+    writeFileSync(`${old}/${file}`, text.replaceAll("#private;", ""));
+    for (const [, name] of text.matchAll(/^export (?:declare class|interface|type) (\w+)/gm)) types.add(name);
+  }
+  console.log(`import type * as ${old} from "./${old}/index.js";`);
+  console.log(`type ${old}_values = Fits<typeof now, typeof ${old}>;`);
+  const exported = new Set(readFileSync(`${folder}/index.d.ts`, "utf8").match(/\w+/g));
+  for (const name of [...types].filter((name) => exported.has(name))) {
+    console.log(`type ${old}_${name} = Fits<Strict<now.${name}>, Strict<${old}.${name}>>;`);
+  }
+}
