@@ -8,6 +8,7 @@ mod contract;
 #[allow(dead_code, reason = "the faults are for the tests of the manager")]
 mod fake;
 mod program;
+mod released;
 mod scheduler;
 
 use clap::Parser;

@@ -14,7 +14,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 /// An agent without runtimes, whose files are in `folder`.
-fn program(folder: &Path) -> Command {
+pub(super) fn program(folder: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_peat-agent"));
     command.env_clear().kill_on_drop(true);
     for (variable, value) in [

@@ -1,10 +1,20 @@
-//! The binaries accept the flags and variables of earlier releases.
+//! The programs accept the subcommands, flags and variables of earlier releases.
 
 use std::ffi::OsString;
 
-use clap::{Command, CommandFactory as _, error::ErrorKind};
+use clap::{Command, CommandFactory as _, Parser, error::ErrorKind};
 use peat_node::cli::{self, Cli};
 use peat_operator::{check::CheckArgs, cleanup::CleanupArgs, config::Args};
+
+/// The command line of `peat-agent`, as its `main.rs` composes it.
+#[derive(Parser)]
+#[command(name = "peat-agent", version)]
+struct Agent {
+    #[command(subcommand)]
+    command: Option<peat_agent::cli::Command>,
+    #[command(flatten)]
+    config: peat_agent::config::Config,
+}
 
 #[test]
 fn flags_and_variables_are_accepted() {
@@ -29,14 +39,17 @@ fn command(name: &str) -> Option<Command> {
         "peat-operator cleanup" => Some(CleanupArgs::command()),
         _ => {
             let mut names = name.split(' ');
-            let node = Cli::command();
-            (names.next() == Some(node.get_name())).then_some(())?;
-            names.try_fold(node, |command, name| command.find_subcommand(name).cloned())
+            let (first, programs) =
+                (names.next()?, [Cli::command(), Agent::command(), kubectl_peat::cli::Cli::command()]);
+            let mut program = programs.into_iter().find(|program| program.get_name() == first)?;
+            // Hands global flags down to the subcommands.
+            program.build();
+            names.try_fold(program, |command, name| command.find_subcommand(name).cloned())
         }
     }
 }
 
-/// Whether `command` takes a flag with its value, short form and variable, as in `--output <FORMAT> -o PEAT_OUTPUT`.
+/// Whether `command` takes a flag with its value, other names and variables, as in `--output <FORMAT> -o PEAT_OUTPUT`.
 fn is_accepted(command: &Command, flag: &str) -> bool {
     let mut words = flag.split(' ');
     let long = words.next().unwrap_or_default();
@@ -53,6 +66,10 @@ fn example(placeholder: &str) -> &'static str {
     match placeholder {
         "<FORMAT>" | "<LOG_FORMAT>" => "json",
         "<WEBHOOK>" | "<MEMBERSHIP>" | "<ADMIN>" => "127.0.0.1:1",
+        "<IP>" => "127.0.0.1",
+        "<FILTER>" => "info",
+        "<KIND>" => "auto",
+        "<LABEL>" => "site=quay",
         _ => "1",
     }
 }
@@ -65,7 +82,10 @@ fn is_parsed(command: &Command, flag: &str, value: Option<&str>) -> bool {
         |error| {
             matches!(
                 error.kind(),
-                ErrorKind::MissingRequiredArgument | ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
+                ErrorKind::MissingRequiredArgument
+                    | ErrorKind::MissingSubcommand
+                    | ErrorKind::DisplayHelp
+                    | ErrorKind::DisplayVersion
             )
         },
         |_| true,
@@ -75,15 +95,19 @@ fn is_parsed(command: &Command, flag: &str, value: Option<&str>) -> bool {
 /// Whether the flag takes its value from the environment variable.
 fn is_read(command: &Command, flag: &str, variable: &str, value: Option<&str>) -> bool {
     let flag = flag.trim_start_matches('-');
-    if command.get_name() == Cli::command().get_name() {
-        // The node reads the variables of its own flags itself.
-        let env = |name: &str| (name == variable).then(|| OsString::from(value.unwrap_or("true")));
-        return match cli::parse(vec!["peat-node".into()], env) {
-            Ok(parsed) => parsed.settings.origin(flag).is_some_and(|origin| origin.to_string() == variable),
-            // It looked for the file that PEAT_NODE_CONFIG names.
-            Err(error) => matches!(error, cli::UsageError::File(_)),
-        };
-    }
-    let arg = command.get_arguments().find(|arg| arg.get_long() == Some(flag));
-    arg.and_then(|arg| arg.get_env()).is_some_and(|name| name == variable)
+    let env = |name: &str| (name == variable).then(|| OsString::from(value.unwrap_or("true")));
+    let args = vec![command.get_name().into()];
+    // The node and the agent read the variables of their own flags themselves.
+    let origin = match command.get_name() {
+        "peat-node" => cli::parse(args, env).ok().map(|parsed| parsed.settings.origin(flag).map(ToString::to_string)),
+        "peat-agent" => peat_cli::config::load::<Agent>(&peat_agent::config::LAYERS, Agent::command(), args, env)
+            .ok()
+            .map(|parsed| parsed.settings.origin(flag).map(ToString::to_string)),
+        _ => {
+            let arg = command.get_arguments().find(|arg| arg.get_long() == Some(flag));
+            Some(arg.and_then(|arg| arg.get_env()).map(|name| name.display().to_string()))
+        }
+    };
+    // The file that the variable of `--config` names does not exist, so reading that variable is an error.
+    origin.map_or(flag == "config", |origin| origin.as_deref() == Some(variable))
 }
