@@ -337,6 +337,7 @@ impl MeshEngine {
                 if changed.is_some() && self.neighbours.is_empty() && self.unsent.len() < MAX_UNSENT {
                     self.unsent.insert(key.clone());
                 }
+                // A local write comes from no peer.
                 self.broadcast(key, changed, None, uptime);
                 Ok(Reply::Written(self.replica.index.version(key)))
             }

@@ -3,6 +3,24 @@
 //! [`MeshEngine::handle`] takes an [`Input`] and the time, and adds to the [`Outputs`]. Its driver persists them, then
 //! sends, then answers. The engine is a function of its inputs: time is an argument, and the seed of all random choices
 //! is part of [`Config`]. A connection reaches the engine only after the transport has authenticated the peer.
+//!
+//! # A write, from one node to the next
+//! 1. `engine` receives [`Input::Write`] and passes it to `replica`, this node's copy of all documents. The replica
+//!    reads the store through [`rows`]; `batch` adds the writes that are not committed yet.
+//! 2. [`docs`] (documents) applies the write. A document of the kind `latest` is replaced whole, by the [`timestamp`]
+//!    of a hybrid logical clock. One of the kind `full` is merged field by field, in Automerge.
+//! 3. `engine/broadcast.rs` queues the key for each neighbour, with eager or lazy push.
+//! 4. [`MeshEngine::flush`] turns these queues into frames. [`sync`] has the frames and the state of each neighbour;
+//!    the files in `engine/` have the steps that use them.
+//! 5. On the neighbour, `engine/receive.rs` merges the change into its replica, and continues with step 3.
+//!
+//! Neighbours also compare their documents, to find what a push has missed: see [`sync`].
+//!
+//! # The other modules
+//! - [`event`] lists all inputs and outputs, and [`ids`] the names of peers, connections and documents.
+//! - [`peers`] is the peer table, which decides whom to dial.
+//! - [`access`] has the permissions of peers, and [`policy`] the deletion and expiry of documents.
+//! - `sim` runs a whole mesh in one thread, with virtual time and a failing network.
 #![warn(clippy::wildcard_enum_match_arm, clippy::iter_over_hash_type)]
 
 pub mod access;

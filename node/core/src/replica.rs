@@ -90,7 +90,8 @@ pub(crate) enum ReplicaError {
     },
 }
 
-/// Which changes neighbours lack after a write or a merge; none if it changed nothing.
+/// The result of a write or a merge: `None` if it changed nothing. Otherwise where the changes that neighbours lack
+/// begin: at the start of the history, or after certain heads.
 pub(crate) type Changed = Option<Since>;
 
 /// The result of merging a document from a peer.

@@ -206,8 +206,8 @@ impl MeshEngine {
 
     /// Records that content of `key` was merged. Returns whether the peer has more of this version.
     ///
-    /// A peer to which the document does not flow back asks later whether its version is stored here. If the row does
-    /// not show that, the answer is kept in memory.
+    /// A peer that only sends this document, or that shuts down, asks later whether its version is stored here. If the
+    /// stored row cannot prove that, this node remembers the version in memory.
     fn record_merged(&mut self, peer: PeerId, key: &Key, version: Version, merged: &Merged) -> bool {
         let is_unknown = merged.changed.is_none() && self.replica.index.version(key).is_none();
         let has_older = self.replica.has_older(key);

@@ -1,4 +1,4 @@
-//! Membership: which peers exist, which of them to dial and when, and which of two connections to keep.
+//! The peer table: which peers exist, which of them to dial and when, and which of two connections to keep.
 //!
 //! One [`PeerTable`] serves flags, API, operator and discovery alike, so that no candidate is forgotten, and none is
 //! dialled twice at the same time.

@@ -20,7 +20,9 @@ pub(crate) enum Since {
     Heads(Vec<ChangeHash>),
 }
 
-/// Decides when a document is sent. All classes but `Urgent` share the stream of [`Priority::Normal`].
+/// Decides when a document is sent, by its collection. Most documents are `Bulk`; `Normal` is for position reports.
+///
+/// A [`Priority`] names a stream, not a class: all classes but `Urgent` share the stream [`Priority::Normal`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Class {
     Urgent,
