@@ -76,7 +76,7 @@ fn close_oldest(oldest_first: &mut VecDeque<AbortHandle>, max: usize) {
 /// Answers one request of HTTP/1, or those of an HTTP/2 connection until its timeout.
 async fn serve_connection(stream: TcpStream, routes: Router, limits: Limits) {
     // The header timeout of hyper begins only when the first bytes have shown the version of HTTP.
-    if timeout(limits.header_timeout, stream.readable()).await.is_err() {
+    if timeout(limits.header_timeout, stream.peek(&mut [0])).await.is_err() {
         return;
     }
     let mut builder = Builder::new(TokioExecutor::new());
