@@ -14,6 +14,10 @@ enum Unit {
     Mebibytes,
     #[serde(rename = "KiB")]
     Kibibytes,
+    #[serde(rename = "B")]
+    Bytes,
+    #[serde(rename = "%")]
+    Percent,
 }
 
 /// A number with its unit.
@@ -39,6 +43,18 @@ impl Quantity {
     pub(super) fn kibibytes(value: f64) -> Self {
         Self { value, unit: Unit::Kibibytes }
     }
+
+    pub(super) fn bytes(value: f64) -> Self {
+        Self { value, unit: Unit::Bytes }
+    }
+
+    pub(super) fn percent(value: f64) -> Self {
+        Self { value, unit: Unit::Percent }
+    }
+
+    pub(super) fn with_value(self, value: f64) -> Self {
+        Self { value, ..self }
+    }
 }
 
 impl fmt::Display for Quantity {
@@ -50,6 +66,8 @@ impl fmt::Display for Quantity {
             Unit::Millis => write!(f, "{value:.digits$} ms"),
             Unit::Mebibytes => write!(f, "{value:.1} MiB"),
             Unit::Kibibytes => write!(f, "{value:.0} KiB"),
+            Unit::Bytes => write!(f, "{value:.0} B"),
+            Unit::Percent => write!(f, "{value:.1} %"),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! hold the measured processes ([`node`], [`etcd`], [`operator`]), the limits ([`disk`], [`bare_automerge`], [`quic`])
 //! and the load generators ([`load`]).
 
+mod agent;
 mod bare_automerge;
 mod disk;
 mod document;
@@ -52,6 +53,7 @@ pub async fn run(plan: &Plan, groups: &[Group], report: &mut Report) {
             Group::Volume => volume::measure(plan, report).await,
             Group::Peers => peers::measure(plan, report).await,
             Group::Webhook => webhook::measure(plan, report).await,
+            Group::Agent => agent::measure(plan, report).await,
             Group::Pods => pods::measure(plan, report).await,
         };
         if let Err(error) = measured {

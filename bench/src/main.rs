@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
 Examples:
-  cargo xtask bench                                   # everything, about six minutes
-  cargo xtask bench --quick                           # smaller, without real pods
+  cargo xtask bench                                   # everything, about a quarter of an hour
+  cargo xtask bench --quick                           # smaller, without real pods and containers
   cargo xtask bench --only puts --puts 50000
   cargo xtask bench --only volume --documents 10000
   cargo xtask bench --only peers                      # the first run installs automerge-repo and compiles iroh-docs
@@ -26,7 +26,7 @@ struct Args {
     /// Measure only this group; repeat the flag or separate groups by commas
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Group>,
-    /// Use smaller sizes, and leave out real pods
+    /// Use smaller sizes, and leave out real pods and the workload agent
     #[arg(long)]
     quick: bool,
     /// Puts at 64 in flight; a fifth of this at 1 [default: 10000, quick 2000]
@@ -53,7 +53,7 @@ struct Args {
     /// Folder for stores, on the disk to measure [default: the folder of this program]
     #[arg(long, value_name = "FOLDER")]
     dir: Option<PathBuf>,
-    /// Folder of peat-node and peat-operator [default: the folder of this program]
+    /// Folder of peat-node, peat-operator and peat-agent [default: the folder of this program]
     #[arg(long, value_name = "FOLDER")]
     binaries: Option<PathBuf>,
     /// Folder of the images for real pods [default: ../images from the binaries]
@@ -88,29 +88,10 @@ async fn main() -> Result<()> {
 }
 
 fn plan(args: &Args) -> Result<Plan> {
-    let Args {
-        only: _,
-        quick,
-        puts,
-        hops,
-        burst,
-        edits,
-        documents,
-        review_seconds,
-        pods,
-        dir,
-        binaries,
-        images,
-        json: _,
-    } = args;
+    let Args { quick, puts, hops, burst, edits, documents, review_seconds, pods, dir, binaries, images, .. } = args;
     let default = |full: usize, small: usize| if *quick { small } else { full };
-    let bursts = if !burst.is_empty() {
-        burst.clone()
-    } else if *quick {
-        vec![2_000]
-    } else {
-        vec![2_000, 10_000]
-    };
+    let default_bursts = &[2_000, 10_000][..default(2, 1)];
+    let bursts = if burst.is_empty() { default_bursts.to_vec() } else { burst.clone() };
     let sizes = Sizes {
         puts: puts.unwrap_or_else(|| default(10_000, 2_000)),
         hops: hops.unwrap_or_else(|| default(1_000, 200)),

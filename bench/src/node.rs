@@ -3,8 +3,10 @@
 use super::process::{Process, free_ports, free_udp_port};
 use anyhow::{Context as _, Result, ensure};
 use connectrpc::Protocol;
-use connectrpc::client::{ClientConfig, Http2Connection, SharedHttp2Connection};
-use peat_proto::sidecar::peat::sidecar::v1::{GetStatusRequest, NodePhase, PeatSidecarClient, PutDocumentRequest};
+use connectrpc::client::{ClientConfig, Http2Connection};
+use peat_proto::sidecar::peat::sidecar::v1::{GetStatusRequest, NodePhase, PeatSidecarClient};
+pub(super) use peat_test_kit::node::Client;
+use peat_test_kit::node::KEY;
 use peat_tests::{http_client, metrics};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -12,11 +14,6 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// A client of the API, over one connection.
-pub(super) type Client = PeatSidecarClient<SharedHttp2Connection>;
-
-/// The shared key of the mesh: 32 bytes in base64.
-const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 /// Enough for a response with 100,000 document IDs.
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
@@ -117,12 +114,7 @@ fn client(port: u16) -> Result<Client> {
 
 /// Writes a document. It is durable when this returns.
 pub(super) async fn put(client: &Client, collection: &str, doc_id: &str, json: &str) -> Result<()> {
-    let request = PutDocumentRequest {
-        collection: collection.to_owned(),
-        doc_id: doc_id.to_owned(),
-        json_data: json.to_owned(),
-        ..Default::default()
-    };
-    client.put_document(request).await.with_context(|| format!("put {collection}/{doc_id}"))?;
-    Ok(())
+    peat_test_kit::node::put(client, collection, doc_id, json)
+        .await
+        .with_context(|| format!("put {collection}/{doc_id}"))
 }

@@ -23,6 +23,8 @@ pub enum Group {
     Peers,
     /// The operator's webhook at 200 reviews a second, and the operator's memory.
     Webhook,
+    /// The workload agent, compared with docker and docker-compose. Needs root.
+    Agent,
     /// Real pods: creation to first synced document, and a sidecar's memory. Needs root.
     Pods,
 }
@@ -36,17 +38,8 @@ impl fmt::Display for Group {
 
 impl Group {
     /// A description for the progress line.
-    pub fn purpose(self) -> &'static str {
-        match self {
-            Self::Start => "startup and idle memory of a node",
-            Self::Puts => "durable puts, compared with fdatasync, Automerge and etcd",
-            Self::Hop => "one hop and bursts, compared with a QUIC ping-pong",
-            Self::Edits => "repeated edits of one document",
-            Self::Volume => "many documents: memory, startup, list, first sync, catch-up",
-            Self::Peers => "replication, compared with automerge-repo and iroh-docs",
-            Self::Webhook => "admission reviews by a real operator process",
-            Self::Pods => "a real cluster: pod created to first synced document",
-        }
+    pub fn purpose(self) -> String {
+        self.to_possible_value().and_then(|value| value.get_help().map(ToString::to_string)).unwrap_or_default()
     }
 }
 
@@ -82,6 +75,6 @@ pub struct Plan {
     pub folder: PathBuf,
     /// The sizes of the measurements.
     pub sizes: Sizes,
-    /// Whether to leave out real pods.
+    /// Whether to leave out real pods and the workload agent.
     pub quick: bool,
 }

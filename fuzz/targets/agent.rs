@@ -1,7 +1,4 @@
 //! Responses of the UDS agent.
 #![no_main]
 
-#[path = "../checks/agent.rs"]
-mod check;
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| check::check(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| peat_fuzz_checks::agent::check(bytes));

@@ -1,7 +1,4 @@
 //! Backup files.
 #![no_main]
 
-#[path = "../checks/backup.rs"]
-mod check;
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| check::check(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| peat_fuzz_checks::backup::check(bytes));

@@ -1,7 +1,4 @@
 //! Certificates of peers and of trust roots.
 #![no_main]
 
-#[path = "../checks/certificate.rs"]
-mod check;
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| check::check(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| peat_fuzz_checks::certificate::check(bytes));

@@ -1,7 +1,4 @@
 //! JSON documents and merge patches from applications.
 #![no_main]
 
-#[path = "../checks/document.rs"]
-mod check;
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| check::check(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| peat_fuzz_checks::document::check(bytes));

@@ -1,7 +1,4 @@
 //! Subscription queries.
 #![no_main]
 
-#[path = "../checks/query.rs"]
-mod check;
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| check::check(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| peat_fuzz_checks::query::check(bytes));

@@ -1,7 +1,4 @@
 //! Rows of the store.
 #![no_main]
 
-#[path = "../checks/row.rs"]
-mod check;
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| check::check(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| peat_fuzz_checks::row::check(bytes));

@@ -11,8 +11,6 @@ pub mod cli;
 mod command_policy;
 pub mod commands;
 pub mod config;
-#[cfg(test)]
-mod corpus;
 mod discovery;
 pub mod drain;
 pub mod driver;
@@ -27,7 +25,3 @@ pub mod run;
 mod shutdown;
 pub mod telemetry;
 pub mod transport;
-
-/// `corpus` shares its checks with the fuzz targets, which name this crate as a dependency.
-#[cfg(test)]
-extern crate self as peat_node;

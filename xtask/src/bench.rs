@@ -28,7 +28,7 @@ pub(crate) async fn run(Args { release, flags }: Args) -> Result<()> {
     let target = crate::image::target_dir(&root);
     let mut bench = Command::new(target.join("debug/bench"));
     if release {
-        crate::cargo::build(&["--release", "--package", "peat-node", "--package", "peat-operator"]).await?;
+        crate::cargo::build(&["--release", "-p", "peat-node", "-p", "peat-operator", "-p", "peat-agent"]).await?;
         bench.arg("--binaries").arg(target.join("release"));
     }
     for (flag, path) in [("--dir", "bench"), ("--images", "images"), ("--json", "bench.json")] {

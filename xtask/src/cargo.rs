@@ -9,7 +9,7 @@ const NO_PROTOC: &str = "/there/is/no/protoc";
 
 /// Features that enable the suites with pods, which a plain `cargo test` leaves out. All builds for tests have the same
 /// features, so that no crate is compiled twice.
-pub(crate) const TEST_FEATURES: &str = "peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods";
+const TEST_FEATURES: &str = "peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods";
 
 /// The cargo that runs this program.
 pub(crate) fn command() -> Command {
@@ -19,14 +19,21 @@ pub(crate) fn command() -> Command {
     command
 }
 
-/// `cargo test` for the whole workspace, from its root.
-pub(crate) fn test(args: &[&str]) -> Result<tokio::process::Command> {
+/// A subcommand of cargo for the whole workspace, from its root.
+pub(crate) fn workspace(subcommand: &str) -> Result<tokio::process::Command> {
     let mut command = command();
-    command
-        .current_dir(crate::root()?)
-        .args(["test", "--locked", "--workspace", "--features", TEST_FEATURES])
-        .args(args);
+    command.current_dir(crate::root()?).args([subcommand, "--locked", "--workspace", "--features", TEST_FEATURES]);
     Ok(command.into())
+}
+
+/// `cargo test` for the whole workspace. A wrapper of the user, such as sccache, wins over ours.
+pub(crate) fn test(args: &[&str]) -> Result<tokio::process::Command> {
+    let mut command = workspace("test")?;
+    if std::env::var_os("RUSTC_WRAPPER").is_none() {
+        command.env("RUSTC_WRAPPER", crate::root()?.join("xtask/src/rustc-wrapper.sh"));
+    }
+    command.args(args);
+    Ok(command)
 }
 
 /// Runs `cargo build` in the root of the workspace.

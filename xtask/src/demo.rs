@@ -46,9 +46,7 @@ pub(crate) async fn down() -> Result<()> {
 }
 
 async fn show() -> Result<()> {
-    if let Some(reason) = crate::test::missing_for_local_cluster() {
-        bail!(reason);
-    }
+    crate::test::require_local_cluster()?;
     headline(
         "1 of 2: compile Kubernetes, operator and node (some 20 minutes on two cores; seconds if nothing changed)",
     )?;

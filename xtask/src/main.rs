@@ -57,8 +57,6 @@ enum Job {
     Soak(soak::Args),
     /// Measures the node and the operator, next to the limits of this machine.
     Bench(bench::Args),
-    /// Tests the chart: rendering, values and installation into a real API server.
-    Chart,
 }
 
 #[tokio::main]
@@ -76,7 +74,6 @@ async fn main() -> Result<()> {
         Job::Sim(args) => sim::run(args).await,
         Job::Soak(args) => soak::run(args).await,
         Job::Bench(args) => bench::run(args).await,
-        Job::Chart => test::run(test::Args::only(test::Stage::Chart)).await,
     }
 }
 

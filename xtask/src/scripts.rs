@@ -9,16 +9,13 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use peat_cluster::packages::Packages;
+use peat_cluster::{packages::Packages, unless_unsupported};
 
 /// ruff, ty and ShellCheck as Python packages, which have their binaries.
 const PYTHON: Packages = Packages {
     name: "python-linters",
     files: &[("requirements.txt", include_str!("scripts/requirements.txt"))],
-    install: &[
-        &["python3", "-m", "venv", "venv"],
-        &["venv/bin/python", "-m", "pip", "install", "--quiet", "--require-hashes", "-r", "requirements.txt"],
-    ],
+    install: Packages::PIP,
 };
 const NPM: Packages = Packages {
     name: "npm-linters",
@@ -26,7 +23,7 @@ const NPM: Packages = Packages {
         ("package.json", include_str!("scripts/package.json")),
         ("package-lock.json", include_str!("scripts/package-lock.json")),
     ],
-    install: &[&["npm", "ci", "--no-audit", "--no-fund", "--loglevel=error"]],
+    install: Packages::NPM,
 };
 
 /// A page of the documentation that prints programs.
@@ -41,32 +38,25 @@ pub(crate) async fn run() -> Result<()> {
     let (python, typescript) = (save("python", "app.py")?, save("typescript", "app.ts")?);
     let mut failed = Vec::new();
     let mut check = |program: PathBuf, args: &[&str], files: &[String]| {
-        let name = program.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        match Command::new(program).current_dir(&root).args(args).args(files).status() {
-            Ok(status) if status.success() => {}
-            Ok(_) => failed.push(name),
-            Err(error) => crate::test::skip(&name, &error.into()),
+        if !Command::new(&program).current_dir(&root).args(args).args(files).status().is_ok_and(|end| end.success()) {
+            failed.push(program.file_name().unwrap_or_default().to_string_lossy().into_owned());
         }
     };
-    match PYTHON.ensure().await.map(|folder| folder.join("venv/bin")) {
-        Ok(bin) => {
-            let files = [tracked(&["*.py"])?, vec![python.clone()]].concat();
-            check(bin.join("ruff"), &["check", "--no-cache", "--line-length=120"], &files);
-            check(bin.join("ty"), &["check"], &[python, "clients/python/src".to_owned()]);
-            check(bin.join("shellcheck"), &[], &tracked(&["*.sh", ".ci/run"])?);
-        }
-        Err(error) => crate::test::skip("ruff, ty and shellcheck", &error),
+    if let Some(folder) = unless_unsupported("ruff, ty and shellcheck", PYTHON.ensure().await)? {
+        let bin = folder.join("venv/bin");
+        let files = [tracked(&["*.py"])?, vec![python.clone()]].concat();
+        check(bin.join("ruff"), &["check", "--no-cache", "--line-length=120"], &files);
+        check(bin.join("ty"), &["check"], &[python, "clients/python/src".to_owned()]);
+        check(bin.join("shellcheck"), &[], &tracked(&["*.sh", ".ci/run"])?);
     }
-    match NPM.ensure().await.map(|folder| folder.join("node_modules/.bin")) {
-        Ok(bin) => {
-            check(
-                bin.join("biome"),
-                &["lint", "--diagnostic-level=error"],
-                &[tracked(&["*.js", "*.mjs", "*.ts"])?, vec![typescript]].concat(),
-            );
-            check(bin.join("tsc"), &TSC.split(' ').collect::<Vec<_>>(), &tracked(&["node/src/api/page/*.js"])?);
-        }
-        Err(error) => crate::test::skip("biome and tsc", &error),
+    if let Some(folder) = unless_unsupported("biome and tsc", NPM.ensure().await)? {
+        let bin = folder.join("node_modules/.bin");
+        check(
+            bin.join("biome"),
+            &["lint", "--diagnostic-level=error"],
+            &[tracked(&["*.js", "*.mjs", "*.ts"])?, vec![typescript]].concat(),
+        );
+        check(bin.join("tsc"), &TSC.split(' ').collect::<Vec<_>>(), &tracked(&["node/src/api/page/*.js"])?);
     }
     check("gofmt".into(), &["-d"], &tracked(&["*.go"])?);
     ensure!(failed.is_empty(), "complaints of {}", failed.join(", "));

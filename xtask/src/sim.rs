@@ -54,11 +54,12 @@ pub(crate) async fn run(args: Args) -> Result<()> {
     };
     let mut test = crate::cargo::test(&["--test", "sim_converges", "--", scenario, "--nocapture"])?;
     test.env(MEMORY.0, MEMORY.1);
+    let seed_of_the_hour = std::time::UNIX_EPOCH.elapsed()?.as_secs() / 3600 * 1000;
     let variables = [
         ("PEAT_SIM_NODES", Some(nodes.to_string())),
         ("PEAT_SIM_SEEDS", Some(seeds.to_string())),
         ("PEAT_SIM_WRITES", writes.map(|writes| writes.to_string())),
-        ("PEAT_SIM_FIRST_SEED", first_seed.map(|seed| seed.to_string())),
+        ("PEAT_SIM_FIRST_SEED", Some(first_seed.unwrap_or(seed_of_the_hour).to_string())),
         ("PEAT_SIM_FAILING", failing.map(|probability| probability.to_string())),
         ("PEAT_SIM_EARLY", early_faults.then(|| "1".to_owned())),
     ];

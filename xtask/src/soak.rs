@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 /// How long to run.
 #[derive(Debug, clap::Args)]
@@ -31,28 +31,6 @@ pub(crate) async fn run(Args { duration }: Args) -> Result<()> {
 }
 
 fn duration(text: &str) -> Result<Duration> {
-    let (number, unit) = text.split_at_checked(text.len().saturating_sub(1)).context("write a number and a unit")?;
-    let number: u64 = number.parse().context("write a number before the unit")?;
-    let seconds = match unit {
-        "s" => number,
-        "m" => number * 60,
-        "h" => number * 3600,
-        _ => bail!("the unit must be s, m or h"),
-    };
-    ensure!(seconds >= 15, "the shortest run that shows growth takes 15s");
-    Ok(Duration::from_secs(seconds))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn duration_is_a_number_with_a_unit() {
-        assert_eq!(duration("20m").unwrap(), Duration::from_secs(1200));
-        assert_eq!(duration("15s").unwrap(), Duration::from_secs(15));
-        for wrong in ["", "h", "1", "1d", "-1h", "5s", "é"] {
-            assert!(duration(wrong).is_err(), "{wrong}");
-        }
-    }
+    let time = peat_names::flags::value::duration(text).filter(|time| time.as_secs() >= 15);
+    time.context("write a time of at least 15s, the shortest run that shows growth")
 }

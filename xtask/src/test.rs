@@ -1,7 +1,7 @@
 //! `cargo xtask test`: every check and test that this machine can run, with one summary.
 //!
 //! Each stage has a log in `target/test-logs`. What this machine cannot run is listed as skipped and never counted as
-//! passed.
+//! passed; with `CI=true` it fails.
 
 mod logs;
 mod pods;
@@ -10,23 +10,24 @@ mod results;
 mod stage;
 mod summary;
 
-use std::{ffi::OsString, time::Instant};
+use std::time::Instant;
 
-use anyhow::{Context as _, Result};
-use clap::ValueEnum as _;
+use anyhow::{Context as _, Result, ensure};
 use peat_cluster::{
-    Unsupported,
+    apt,
     binaries::{Binary, BinaryCache},
+    packages::RELAY,
 };
-use tokio::process::Command;
+use tokio::{process::Command, sync::OnceCell};
 
+pub(crate) use self::pods::require_local_cluster;
 use self::{
     logs::Logs,
-    programs::Programs,
+    programs::{Env, Programs},
     results::Results,
+    stage::{PREPARATION, SUITES, Stage},
     summary::{Report, Summary},
 };
-pub(crate) use self::{pods::missing_for_local_cluster, results::skip, stage::Stage};
 
 /// Which tests to run.
 #[derive(Debug, clap::Args)]
@@ -39,69 +40,101 @@ pub(crate) struct Args {
     filter: Option<String>,
 }
 
-impl Args {
-    /// The arguments that run one stage.
-    pub(crate) fn only(stage: Stage) -> Self {
-        Self { only: vec![stage], filter: None }
-    }
-}
-
 /// Runs the stages, prints the summary, and exits with code 1 if a stage failed.
 pub(crate) async fn run(args: Args) -> Result<()> {
-    let stages = Stage::value_variants().iter().copied();
-    let stages: Vec<Stage> = stages.filter(|stage| args.only.is_empty() || args.only.contains(stage)).collect();
     let logs = Logs::new(crate::root()?.join("target/test-logs")).context("create the folder of the logs")?;
-    let mut runner = Runner { logs, filter: args.filter, programs: None };
-    let mut summary = Summary::default();
-    for (index, &stage) in stages.iter().enumerate() {
-        eprintln!("[{}/{}] {stage}: {}", index + 1, stages.len(), stage.purpose());
-        let start = Instant::now();
-        let results = runner.run(stage).await.unwrap_or_else(|error| Results::failed(format!("{error:#}")));
-        let report = Report { stage, duration: start.elapsed(), results, log: runner.logs.path(stage) };
-        eprintln!("      {}", report.line());
-        summary.add(report);
+    let runner = Runner { args, logs, built: OnceCell::new(), start: Instant::now() };
+    let [a, b, c] = PREPARATION.map(|lane| runner.lane(lane));
+    let preparation = <[_; 3]>::from(tokio::join!(a, b, c));
+    let [a, b, c, d] = SUITES.map(|lane| runner.lane(lane));
+    let suites = <[_; 4]>::from(tokio::join!(a, b, c, d));
+    let mut reports: Vec<Report> = preparation.into_iter().chain(suites).flatten().collect();
+    reports.sort_by_key(|report| report.stage);
+    if let Some((_, programs)) = runner.built.get() {
+        // Only now does a test have the machine to itself.
+        for report in reports.iter_mut().filter(|report| report.stage != Stage::Pods) {
+            programs.retry(report.stage, &mut report.results, &[], &runner.logs).await?;
+        }
     }
+    let summary = Summary(reports);
     summary.print().context("print the summary")?;
     if summary.has_failed() {
         std::process::exit(1);
     }
+    ensure!(!summary.is_empty(), "--filter selects no test");
     Ok(())
 }
 
 /// What the stages share.
 struct Runner {
+    args: Args,
     logs: Logs,
-    filter: Option<String>,
-    /// The test programs, once they are built.
-    programs: Option<Programs>,
+    /// The result of the build, and the test programs.
+    built: OnceCell<(Results, Programs)>,
+    start: Instant,
 }
 
 impl Runner {
-    async fn run(&mut self, stage: Stage) -> Result<Results> {
+    /// Runs the selected ones of `stages`, one after the other.
+    async fn lane(&self, stages: &[Stage]) -> Vec<Report> {
+        let mut reports = Vec::new();
+        for &stage in stages.iter().filter(|stage| self.args.only.is_empty() || self.args.only.contains(stage)) {
+            self.progress(&format!("{stage:<14} {}", stage.purpose()));
+            let start = Instant::now();
+            let results = Results::of_stage(stage, self.run(stage).await);
+            let report = Report { stage, duration: start.elapsed(), results, log: self.logs.path(stage) };
+            self.progress(&report.line());
+            reports.push(report);
+        }
+        reports
+    }
+
+    fn progress(&self, line: &str) {
+        let seconds = self.start.elapsed().as_secs();
+        eprintln!("{:02}:{:02} {line}", seconds / 60, seconds % 60);
+    }
+
+    async fn run(&self, stage: Stage) -> Result<Results> {
         match stage {
-            Stage::Format => self.cargo(stage, &["fmt", "--all", "--check", "--", "--color=never"]).await,
-            Stage::Imports | Stage::Policy | Stage::Scripts => self.xtask(stage).await,
-            // With --keep-going, one run shows the warnings of every crate.
-            Stage::Lints => {
-                let lints = ["clippy", "--locked", "--keep-going", "--workspace", "--all-targets", "--features"];
-                self.cargo(stage, &[&lints[..], &[crate::cargo::TEST_FEATURES, "--", "-D", "warnings"]].concat()).await
+            Stage::Format => {
+                let mut format = crate::cargo::command();
+                format.args(["fmt", "--all", "--check", "--", "--color=never"]);
+                self.check(stage, format.into()).await
             }
-            Stage::Build => self.build().await,
+            Stage::Imports | Stage::Policy | Stage::Scripts => {
+                // The job of this program that has the name of the stage, so that its output becomes the log.
+                let mut job = Command::new(std::env::current_exe().context("find this program")?);
+                job.arg(stage.to_string());
+                self.check(stage, job).await
+            }
+            Stage::Lints => {
+                let mut clippy = crate::cargo::workspace("clippy")?;
+                // With --keep-going, one run shows the warnings of every crate.
+                clippy.args(["--all-targets", "--keep-going", "--", "-D", "warnings"]);
+                self.check(stage, clippy).await
+            }
+            Stage::Rustdoc => {
+                let mut doc = crate::cargo::workspace("doc")?;
+                doc.args(["--no-deps", "--document-private-items", "--keep-going"]).env("RUSTDOCFLAGS", "-D warnings");
+                self.check(stage, doc).await
+            }
+            Stage::Tools => install_tools().await.map(|()| Results { passed: 1, ..Results::default() }),
+            Stage::Build => Ok(self.build().await?.0.clone()),
             Stage::Documentation => {
                 let output = self.logs.run(stage, crate::cargo::test(&["--doc", "--no-fail-fast"])?).await?;
                 Ok(Results::of_tests("doc", &output))
             }
             Stage::Generated | Stage::Unit | Stage::Simulator | Stage::Nodes | Stage::Workloads => {
-                self.programs(stage, &[]).await
+                self.run_programs(stage, &[]).await
             }
-            Stage::ControlPlane | Stage::Chart => match missing_control_plane().await? {
-                Some(reason) => Ok(Results::skipped(reason)),
-                None => self.programs(stage, &[]).await,
-            },
-            Stage::LocalClusters => match missing_for_local_cluster() {
-                Some(reason) => Ok(Results::skipped(reason)),
-                None => self.programs(stage, &[]).await,
-            },
+            Stage::ControlPlane | Stage::Chart => {
+                BinaryCache::from_env()?.ensure(&[Binary::CONTROL_PLANE, &[Binary::Helm]].concat()).await?;
+                self.run_programs(stage, &[]).await
+            }
+            Stage::LocalClusters => {
+                require_local_cluster()?;
+                self.run_programs(stage, &[]).await
+            }
             Stage::Pods => pods::run(self).await,
         }
     }
@@ -112,46 +145,23 @@ impl Runner {
         Ok(Results::of_check(stage, &self.logs.run(stage, command).await?))
     }
 
-    async fn cargo(&self, stage: Stage, args: &[&str]) -> Result<Results> {
-        let mut command = crate::cargo::command();
-        command.args(args);
-        self.check(stage, command.into()).await
-    }
-
-    /// Runs the job of this program that has the name of the stage, in a process whose output becomes the log.
-    async fn xtask(&self, stage: Stage) -> Result<Results> {
-        let mut command = Command::new(std::env::current_exe().context("find this program")?);
-        command.arg(stage.to_string());
-        self.check(stage, command).await
-    }
-
-    async fn build(&mut self) -> Result<Results> {
-        let (output, programs) = Programs::build(&self.logs).await?;
-        self.programs = Some(programs);
-        Ok(Results::of_check(Stage::Build, &output))
-    }
-
     /// Builds the test programs and the binaries that they start, unless that was done.
-    async fn ensure_built(&mut self) -> Result<()> {
-        if self.programs.is_none() {
-            self.build().await?;
-        }
-        Ok(())
+    async fn build(&self) -> Result<&(Results, Programs)> {
+        self.built.get_or_try_init(|| Programs::build(&self.logs)).await
     }
 
-    /// Runs the test programs of a stage, with `env` added to their environment.
-    async fn programs(&mut self, stage: Stage, env: &[(&str, OsString)]) -> Result<Results> {
-        self.ensure_built().await?;
-        let programs = self.programs.as_ref().context("the test programs were not built")?;
-        programs.run(stage, self.filter.as_deref(), env, &self.logs).await
+    async fn programs(&self) -> Result<&Programs> {
+        Ok(&self.build().await?.1)
+    }
+
+    async fn run_programs(&self, stage: Stage, env: Env<'_>) -> Result<Results> {
+        self.programs().await?.run(stage, self.args.filter.as_deref(), env, &self.logs).await
     }
 }
 
-/// Why no API server can run here, or `None` if one can. Installs its programs if they are missing.
-async fn missing_control_plane() -> Result<Option<String>> {
-    let binaries = [Binary::CONTROL_PLANE, &[Binary::Helm]].concat();
-    match BinaryCache::from_env()?.ensure(&binaries).await {
-        Ok(_) => Ok(None),
-        Err(error) => error.downcast::<Unsupported>().map(|unsupported| Some(unsupported.to_string())),
-    }
+/// Installs, during the build, the tools that take minutes. Tests would install them too, and wait meanwhile.
+async fn install_tools() -> Result<()> {
+    let kubernetes = async { BinaryCache::from_env()?.ensure(Binary::NODE).await.map(drop) };
+    let (packages, kubernetes, relay) = tokio::join!(apt::install_tools(), kubernetes, RELAY.ensure());
+    packages.and(relay).and(kubernetes)
 }

@@ -1,16 +1,12 @@
 //! TLS files that change while calls run.
 
-#[path = "../../tests/api/client.rs"]
-#[allow(dead_code, reason = "shared with the tests of the API")]
-mod client;
-
 use super::*;
 use crate::manager::Runtimes;
 use crate::store::Store;
 use clap::Parser;
-use client::{Authority, Client};
 use connectrpc::ErrorCode;
 use peat_proto::agent::persys::agent::v1::HealthCheckRequest;
+use peat_test_kit::{agent::Client, pki::Authority};
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -37,7 +33,7 @@ struct Agent {
 fn write_files(folder: &Path, issuer: &Authority, callers: &[&Authority]) {
     let identity = issuer.issue("");
     let callers: String = callers.iter().map(|authority| authority.pem()).collect();
-    for (name, content) in [("crt", &identity.certificate), ("key", &identity.key), ("ca", &callers)] {
+    for (name, content) in [("crt", &identity.chain), ("key", &identity.key), ("ca", &callers)] {
         fs::write(folder.join(name), content).unwrap();
     }
 }
@@ -73,7 +69,7 @@ async fn call(client: &Client) -> Result<(), connectrpc::ConnectError> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_call_fails_while_certificates_and_authorities_rotate() {
-    let authorities: Arc<Vec<Authority>> = Arc::new((0..=ROTATIONS).map(|_| Authority::new()).collect());
+    let authorities: Arc<Vec<Authority>> = Arc::new((0..=ROTATIONS).map(|_| Authority::new("authority")).collect());
     let mut agent = Agent::start(&authorities[0]).await;
     let (current, is_done) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
     let callers = [false, true, true].map(|reconnects| {
@@ -118,7 +114,7 @@ async fn no_call_fails_while_certificates_and_authorities_rotate() {
 
 #[tokio::test]
 async fn removed_authority_ends_the_rights_of_open_connections() {
-    let [old, new] = [(); 2].map(|()| Authority::new());
+    let [old, new] = [(); 2].map(|()| Authority::new("authority"));
     let mut agent = Agent::start(&old).await;
     let client = Client::tls(agent.address, &[&old, &new], Some(&old.issue("")));
     call(&client).await.unwrap();
@@ -129,7 +125,7 @@ async fn removed_authority_ends_the_rights_of_open_connections() {
 
 #[tokio::test]
 async fn unusable_files_leave_the_old_ones_in_use() {
-    let authority = Authority::new();
+    let authority = Authority::new("authority");
     let mut agent = Agent::start(&authority).await;
     let key = fs::read_to_string(agent.folder.path().join("key")).unwrap();
     for (name, content, reason) in [

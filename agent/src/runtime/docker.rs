@@ -37,9 +37,6 @@ const PARALLEL_INSPECTIONS: usize = 8;
 /// Seconds of past events that a new subscription replays.
 const OVERLAP: u64 = 2;
 
-/// Where `docker login` stores the credentials of root.
-pub const DEFAULT_CREDENTIALS: &str = "/root/.docker/config.json";
-
 /// How to reach Docker, and what it needs.
 #[derive(Debug, Clone)]
 pub struct Config {

@@ -1,6 +1,5 @@
 //! Who may do what.
 
-use super::client::{Authority, Client};
 use super::{Agent, TIMEOUT};
 use connectrpc::ErrorCode;
 use peat_proto::agent::peat::agent::v1::{DrainRequest, LogsRequest};
@@ -8,6 +7,7 @@ use peat_proto::agent::persys::agent::v1::{
     ApplyWorkloadRequest, DeleteWorkloadRequest, GetWorkloadStatusRequest, HealthCheckRequest, ListActionsRequest,
     ListWorkloadsRequest,
 };
+use peat_test_kit::{agent::Client, pki::Authority};
 use std::time::{Duration, SystemTime};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -75,7 +75,7 @@ async fn certificates_without_a_role_can_be_refused() {
 #[tokio::test]
 async fn callers_need_a_valid_certificate_of_the_authority() {
     let agent = Agent::start(&[]).await;
-    let stranger = Authority::new().issue("");
+    let stranger = Authority::new("authority").issue("");
     let expired = agent.authority.issue_until("", SystemTime::now() - Duration::from_secs(60));
     for identity in [None, Some(&stranger), Some(&expired)] {
         let client = Client::tls(agent.address, &[&agent.authority], identity);

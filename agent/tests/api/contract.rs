@@ -1,6 +1,5 @@
 //! What schedulers of the older agent rely on.
 
-use super::client::Client;
 use super::{Agent, TIMEOUT};
 use connectrpc::ErrorCode;
 use connectrpc::client::CallOptions;
@@ -10,6 +9,7 @@ use peat_proto::agent::persys::agent::v1::{
     GetWorkloadStatusRequest, HealthCheckRequest, ListActionsRequest, ListWorkloadsRequest, WorkloadSpec,
     WorkloadStatus, WorkloadType,
 };
+use peat_test_kit::agent::Client;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 

@@ -2,24 +2,20 @@
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub, reason = "a test suite")]
 
 mod access;
-mod client;
 mod contract;
-#[path = "../manager_faults/fake.rs"]
-#[allow(dead_code, reason = "the faults are for the tests of the manager")]
-mod fake;
 mod program;
 mod released;
 mod scheduler;
 
 use clap::Parser;
-use client::{Authority, Client};
-use fake::Fake;
 use peat_agent::api::{Api, Listeners};
 use peat_agent::config::Config;
 use peat_agent::manager::{self, Manager, Runtimes};
 use peat_agent::metrics::Metrics;
 use peat_agent::store::Store;
 use peat_agent_core::spec::Kind;
+use peat_fake_runtime::Fake;
+use peat_test_kit::{agent::Client, pki::Authority};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -47,7 +43,7 @@ struct Agent {
 
 impl Agent {
     async fn start(flags: &[&str]) -> Self {
-        let (folder, authority, runtime) = (tempfile::tempdir().unwrap(), Authority::new(), Fake::new());
+        let (folder, authority, runtime) = (tempfile::tempdir().unwrap(), Authority::new("authority"), Fake::new());
         let identity = authority.issue("");
         let file = |name: &str, content: &str| {
             let path = folder.path().join(name);
@@ -55,7 +51,7 @@ impl Agent {
             path.to_str().unwrap().to_owned()
         };
         let files = [
-            ("--tls-cert", file("agent.crt", &identity.certificate)),
+            ("--tls-cert", file("agent.crt", &identity.chain)),
             ("--tls-key", file("agent.key", &identity.key)),
             ("--tls-ca", file("ca.crt", &authority.pem())),
             ("--socket", folder.path().join("agent.sock").to_str().unwrap().to_owned()),

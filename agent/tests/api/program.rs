@@ -1,10 +1,10 @@
 //! The program: its configuration, its start and its end.
 
 use super::TIMEOUT;
-use super::client::Client;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use peat_proto::agent::persys::agent::v1::HealthCheckRequest;
+use peat_test_kit::agent::Client;
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;

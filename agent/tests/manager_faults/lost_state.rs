@@ -1,7 +1,7 @@
 //! A state file that is damaged or gone, and workloads of which nothing is stored.
 
-use super::fake::Mode;
 use super::*;
+use peat_fake_runtime::Mode;
 use std::fs;
 
 #[tokio::test]

@@ -2,18 +2,17 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test suite")]
 
 mod disk;
-mod fake;
 mod kills;
 mod lost_state;
 mod orders;
 mod outages;
 
-use fake::Fake;
 use peat_agent::manager::{Config, Manager, Order, Outcome, Refusal, Runtimes};
 use peat_agent::store::Store;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::record::Desired;
 use peat_agent_core::spec::{Container, Kind, Limits, Spec, Vm};
+use peat_fake_runtime::Fake;
 use peat_proto::agent::persys::agent::v1::{ActualState, WorkloadStatus};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

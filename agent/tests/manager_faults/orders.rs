@@ -118,12 +118,12 @@ async fn a_workload_of_another_type_leaves_nothing_at_the_old_runtime() {
     let mut machine = Machine::new();
     machine.apply("web", "r1").await.unwrap();
     machine.wait_for("web", RUNNING).await;
-    machine.containers.set_mode(fake::Mode::Down);
+    machine.containers.set_mode(peat_fake_runtime::Mode::Down);
     machine.manager.order(apply_vm("web", "r2"), None).await.unwrap();
     machine.restart().await;
     machine.wait_for("web", UNKNOWN).await;
     assert!(machine.vms.world().instances.is_empty(), "both have it");
-    machine.containers.set_mode(fake::Mode::Up);
+    machine.containers.set_mode(peat_fake_runtime::Mode::Up);
     machine.wait_for_revision("web", "r2").await;
     assert!(machine.containers.world().instances.is_empty());
 

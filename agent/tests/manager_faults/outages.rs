@@ -1,8 +1,8 @@
 //! Runtimes that are away, hang, or cannot make a step.
 
-use super::fake::Mode;
 use super::*;
 use peat_agent_core::failure::Cause;
+use peat_fake_runtime::Mode;
 use peat_serve::admin;
 use std::time::Instant;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -1,11 +1,11 @@
 //! A machine with an agent, whose workloads run in memory only.
 
-use crate::fake::Fake;
 use peat_agent::manager::{self, Manager, Runtimes};
 use peat_agent::mesh;
 use peat_agent::store::Store;
 use peat_agent_core::spec::Kind;
 use peat_client::Options;
+use peat_fake_runtime::Fake;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;

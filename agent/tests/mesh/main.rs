@@ -1,28 +1,17 @@
 //! Orders and reports between a hub and an agent, each beside a real node.
 #![allow(clippy::unwrap_used, clippy::unwrap_in_result, reason = "a test suite")]
 
-#[allow(dead_code, reason = "the other suite uses all of it")]
-#[path = "../manager_faults/fake.rs"]
-mod fake;
 mod machine;
-mod node;
 mod older_sidecar;
 
 use machine::{AGENT, Machine};
-use node::{Node, pair};
 use peat_agent::mesh::issue::{Issuer, command};
 use peat_proto::agent::persys::agent::v1::ApplyWorkloadRequest;
+use peat_test_kit::fleet::{Node, pair};
+use peat_test_kit::wait_for;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-use std::fmt::Display;
 use std::time::{Duration, SystemTime};
-
-/// How long a test waits for a condition, on a busy machine too.
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-async fn wait_for<T, S: Display>(what: &str, check: impl AsyncFnMut() -> Result<T, S>) -> T {
-    peat_cluster::wait_for(TIMEOUT, what, check).await.unwrap()
-}
 
 fn payload(generation: u64, revision: &str) -> Value {
     json!({
@@ -58,7 +47,7 @@ async fn result(node: &Node, id: &str, state: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn command_takes_effect_once_whatever_restarts() {
     const ROUNDS: u64 = 6;
-    let Some((mut hub, mut edge)) = pair("commands over restarts") else { return };
+    let (mut hub, mut edge) = pair();
     let mut machine = Machine::start(edge.options());
     for round in 1..=ROUNDS {
         let (id, command) = (round.to_string(), apply(round, &format!("r{round}")));
@@ -83,7 +72,7 @@ async fn command_takes_effect_once_whatever_restarts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn newest_command_holds_in_any_sequence() {
-    let Some((hub, edge)) = pair("sequence of commands") else { return };
+    let (hub, edge) = pair();
     let machine = Machine::start(edge.options());
     // Two hubs order different specs, and the older order arrives last.
     edge.put("commands", "second", &apply(2, "r2")).await;
@@ -106,7 +95,7 @@ async fn newest_command_holds_in_any_sequence() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn newest_command_of_two_sides_holds_after_a_partition() {
-    let Some((hub, edge)) = pair("a partition") else { return };
+    let (hub, edge) = pair();
     let machine = Machine::start(edge.options());
     hub.wait_for("platforms", AGENT, json!({ "hub_reachable": true })).await;
     edge.set_sync(false).await;
@@ -122,7 +111,7 @@ async fn newest_command_of_two_sides_holds_after_a_partition() {
 async fn only_the_newest_of_10_000_old_commands_is_executed() {
     const COUNT: usize = 10_000;
     const FINISHED: usize = 9_000;
-    let Some((_, edge)) = pair("10,000 commands") else { return };
+    let (_, edge) = pair();
     let command = |number| {
         let mut command = apply(number as u64, &format!("r{number}"));
         if number <= FINISHED {
@@ -143,7 +132,7 @@ async fn only_the_newest_of_10_000_old_commands_is_executed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_order_deletes_what_is_desired() {
-    let Some((hub, edge)) = pair("desired workloads") else { return };
+    let (hub, edge) = pair();
     let mut machine = Machine::start(edge.options());
     hub.put("desired", "aurora:web", &payload(1, "r1")).await;
     hub.put("desired", "other:db", &payload(1, "r1")).await;
@@ -164,7 +153,7 @@ async fn only_an_order_deletes_what_is_desired() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn command_waits_for_the_document_with_its_spec() {
-    let Some((hub, edge)) = pair("specs in other documents") else { return };
+    let (hub, edge) = pair();
     let machine = Machine::start(edge.options());
     let spec = json!({ "container": { "image": "busybox" } });
     let mut payload = payload(1, "r1");
@@ -182,7 +171,7 @@ async fn command_waits_for_the_document_with_its_spec() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn signed_orders_are_followed_and_others_refused() {
-    let Some((hub, edge)) = pair("signed orders") else { return };
+    let (hub, edge) = pair();
     let folder = tempfile::tempdir().unwrap();
     let [harbour, pilot] = ["harbour", "pilot"].map(|name| Issuer::generate(name).unwrap());
     let file = folder.path().join("issuers");
@@ -224,7 +213,7 @@ async fn signed_orders_are_followed_and_others_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeat_shows_the_machine_and_its_maintenance() {
-    let Some((hub, mut edge)) = pair("heartbeats") else { return };
+    let (hub, mut edge) = pair();
     let machine = Machine::start(edge.options());
     hub.put("commands", "apply", &apply(1, "r1")).await;
     result(&hub, "apply", "COMPLETED").await;

@@ -1,13 +1,13 @@
 //! The agent beside a sidecar that has only `peat.sidecar.v1`, like those of the original project.
 
 use crate::machine::{AGENT, Machine};
-use crate::node::pair;
 use crate::{apply, payload, result};
 use http::Request;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use peat_client::Options;
+use peat_test_kit::fleet::pair;
 use serde_json::json;
 use std::path::PathBuf;
 use tokio::net::{TcpListener, UnixStream};
@@ -35,7 +35,7 @@ async fn start(socket: PathBuf) -> Options {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn agent_works_beside_an_older_sidecar() {
-    let Some((hub, edge)) = pair("an older sidecar") else { return };
+    let (hub, edge) = pair();
     hub.put("commands", "early", &apply(1, "r1")).await;
     hub.put("desired", "aurora:db", &json!({ "deleted": true, "generation": 1 })).await;
     let machine = Machine::start(start(edge.socket()).await);

@@ -1,7 +1,5 @@
 //! Compose projects.
 
-use super::daemons::{BUSYBOX, Docker, leave_out};
-use super::process::SERVE;
 use bollard::models::{ContainerCreateBody, RestartPolicyNameEnum};
 use bollard::query_parameters::{ListContainersOptions, RemoveContainerOptions};
 use futures::StreamExt as _;
@@ -14,6 +12,8 @@ use peat_agent_core::instance::{Instance, InstanceState};
 use peat_agent_core::record::{Desired, Intent, Record, Time};
 use peat_agent_core::spec::{self, Spec};
 use peat_cluster::{apt, wait_for};
+use peat_test_kit::agent::SERVE;
+use peat_test_kit::daemons::{BUSYBOX, Docker};
 use std::collections::{BTreeMap, HashMap};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
@@ -35,12 +35,7 @@ struct Agent {
 impl Agent {
     /// None, with a message, if this machine has no compose program.
     async fn new(docker: &Docker) -> Option<Self> {
-        let paths = ["/usr/local/bin/docker-compose", "/usr/bin/docker-compose"].map(PathBuf::from);
-        let find = || paths.iter().find(|path| path.is_file()).cloned();
-        if let Err(error) = apt::find_or_install("docker-compose", find).await {
-            leave_out(&format!("{error:#}"));
-            return None;
-        }
+        peat_cluster::or_skip(apt::tool("docker-compose").await)?;
         let dir = tempfile::tempdir().unwrap();
         let config = Config {
             binary: None,

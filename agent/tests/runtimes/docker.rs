@@ -2,7 +2,6 @@
 
 pub mod registry;
 
-use super::daemons::{self, BUSYBOX};
 use bollard::models::{ContainerConfig, ContainerInspectResponse, NetworkCreateRequest};
 use bollard::query_parameters::{CommitContainerOptions, ListContainersOptions, RenameContainerOptions};
 use futures::future::join_all;
@@ -15,6 +14,7 @@ use peat_agent_core::instance::{Instance, InstanceState};
 use peat_agent_core::record::{Desired, Intent, Record, Time};
 use peat_agent_core::spec::{Container, Limits, Mount, Port, Protocol, Restart, Spec, Volume};
 use peat_cluster::wait_for;
+use peat_test_kit::daemons::{self, BUSYBOX};
 use registry::{Fault, Registry};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,7 @@
 //! An agent on real Docker that is killed at any point.
 
-use crate::process::{Machine, SERVE};
 use peat_proto::agent::persys::agent::v1::{ActualState, DesiredState};
+use peat_test_kit::agent::{Machine, SERVE};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -74,7 +74,7 @@ async fn volume_is_deleted_with_a_workload_whose_container_is_gone() {
     machine.apply("web", "r1", &spec(&machine, "web", "r1")).await;
     machine.wait_for("web", "r1", ActualState::Running).await;
     // Without the image, the agent cannot create the container again.
-    machine.run("docker", &["rmi", "--force", crate::daemons::BUSYBOX]).await;
+    machine.run("docker", &["rmi", "--force", peat_test_kit::daemons::BUSYBOX]).await;
     machine.run("docker", &["rm", "--force", "web"]).await;
     machine.delete("web").await;
     machine.wait_until("web", |status| status.is_none()).await;

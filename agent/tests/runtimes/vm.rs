@@ -1,6 +1,5 @@
 //! Virtual machines, emulated, under a libvirt of their own.
 
-use super::daemons::{Sandbox, leave_out};
 use anyhow::{Context as _, Result};
 use futures::StreamExt as _;
 use peat_agent::runtime::vm::{Acceleration, Config, Vm};
@@ -12,21 +11,12 @@ use peat_agent_core::record::{Desired, Intent, Record, Time};
 use peat_agent_core::spec::{self, CloudInit, Disk, DiskFormat, Interface, Kernel, Spec, Volume};
 use peat_cluster::packages::Packages;
 use peat_cluster::{apt, wait_for};
+use peat_test_kit::daemons::Sandbox;
 use std::fs::{File, Permissions, set_permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-
-/// Programs, and the packages that have them.
-const PROGRAMS: [(&str, &str); 6] = [
-    ("libvirt-daemon-system", "/usr/sbin/libvirtd"),
-    ("libvirt-clients", "/usr/bin/virsh"),
-    ("qemu-system-x86", "/usr/bin/qemu-system-x86_64"),
-    ("qemu-utils", "/usr/bin/qemu-img"),
-    ("genisoimage", "/usr/bin/genisoimage"),
-    ("busybox-static", "/usr/bin/busybox"),
-];
 
 /// Unpacked, not installed: the kernel of the guest, and the DHCP server that libvirt starts for a network.
 const UNPACKED: Packages = Packages {
@@ -93,15 +83,17 @@ struct Libvirt {
 impl Libvirt {
     /// None, with a message, if this machine cannot have one.
     async fn start() -> Option<Self> {
-        Self::try_start().await.map_err(|error| leave_out(&format!("{error:#}"))).ok()
+        peat_cluster::or_skip(Self::try_start().await)
     }
 
     async fn try_start() -> Result<Self> {
-        let sandbox = Sandbox::new()?;
-        for (package, path) in PROGRAMS {
-            apt::find_or_install(package, || Some(PathBuf::from(path)).filter(|path| path.is_file())).await?;
+        let sandbox = Sandbox::new().await?;
+        for tool in ["apt-get", "libvirtd", "virsh", "qemu-system-x86_64", "qemu-img", "genisoimage", "busybox"] {
+            apt::tool(tool).await?;
         }
+        let apt = apt::lock().await?;
         let unpacked = UNPACKED.ensure().await?;
+        drop(apt);
         set_permissions(sandbox.folder(), Permissions::from_mode(0o711))?;
         let daemon = spawn(&sandbox, &unpacked)?;
         let libvirt = Self { sandbox, unpacked, daemon };

@@ -45,7 +45,7 @@ pub(super) const ALL: &[Peer] = &[
                 // A module finds its packages beside it.
                 ("pair.mjs", include_str!("automerge_repo/pair.mjs")),
             ],
-            install: &[&["npm", "ci", "--no-audit", "--no-fund", "--loglevel=error"]],
+            install: Packages::NPM,
         },
         interpreter: Some("node"),
         program: "pair.mjs",

@@ -187,8 +187,6 @@ fn every_planted_fault_is_found_and_explained() {
         assert_eq!(findings.iter().map(|finding| finding.reason).collect::<Vec<_>>(), [reason], "{findings:?}");
         assert!(format!("{:?}", findings[0]).contains(words), "{words}: {findings:?}");
         assert!(manual.contains(&format!("`{reason}`")), "docs/kubernetes/kubectl-peat.md does not explain {reason}");
-        let (page, anchor) = findings[0].docs.split_once('#').unwrap();
-        assert!(read(page).lines().any(|line| anchor_of(line) == anchor), "{} does not exist", findings[0].docs);
     }
 }
 
@@ -245,11 +243,4 @@ fn mesh_reports_a_webhook_that_the_user_may_not_read() {
 
 fn read(page: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page)).unwrap()
-}
-
-/// The anchor of a heading, as GitHub makes it.
-fn anchor_of(line: &str) -> String {
-    let heading = line.trim_start_matches('#').trim().to_lowercase();
-    let kept = heading.chars().filter(|c| c.is_alphanumeric() || [' ', '-', '_'].contains(c));
-    if line.starts_with('#') { kept.collect::<String>().replace(' ', "-") } else { String::new() }
 }

@@ -9,8 +9,6 @@ pub use join::join_message;
 pub const GROUP: &str = "peat.mesh";
 /// Served and stored version.
 pub const VERSION: &str = "v1alpha1";
-/// Category of all Peat kinds (`kubectl get peat`).
-pub const CATEGORY: &str = "peat";
 
 /// Annotations, on pods unless stated otherwise.
 pub mod annotation {

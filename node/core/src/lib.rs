@@ -25,8 +25,6 @@
 
 pub mod access;
 mod batch;
-#[cfg(test)]
-mod corpus;
 pub mod docs;
 mod engine;
 pub mod event;
@@ -45,7 +43,3 @@ pub use event::{Input, NetworkAction, Outputs};
 pub use replica::RowSummary;
 pub use rows::{ReadError, Rows};
 pub use timestamp::Now;
-
-/// The checks of the fuzz targets use this crate as an external one.
-#[cfg(test)]
-extern crate self as peat_node_core;

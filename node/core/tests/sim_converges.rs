@@ -1,4 +1,4 @@
-//! Acceptance suite of the simulator: rotating seeds, and every seed that once failed.
+//! Acceptance suite of the simulator: the first fifty seeds, and every seed that once failed.
 //!
 //! `PEAT_SIM_NODES`, `PEAT_SIM_WRITES`, `PEAT_SIM_SEEDS` and `PEAT_SIM_FIRST_SEED` choose another size;
 //! `cargo xtask sim` sets them, and selects tests by the beginning of their names. `PEAT_SIM_FAILING` is the
@@ -9,7 +9,6 @@
 use peat_node_core::sim::{Scenario, run};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// (seed, nodes, writes, probability that a commit fails) of runs that once failed. Never remove one.
 const REGRESSIONS: [(u64, usize, usize, f64); 3] =
@@ -48,7 +47,7 @@ fn neighbours_with_files_exchange_only_permitted_documents() {
     // Two nodes meet in every possible way. In a larger mesh, a document withheld by one arrives from another.
     let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 8], |nodes| vec![nodes as usize]);
     for nodes in nodes {
-        every_rotating_seed(|seed| Scenario::with_policies(seed, nodes));
+        every_seed(|seed| Scenario::with_policies(seed, nodes));
     }
 }
 
@@ -98,19 +97,18 @@ fn every_seed_that_once_failed_converges() {
 }
 
 #[test]
-fn a_hundred_nodes_converge_for_every_rotating_seed() {
+fn a_hundred_nodes_converge_for_every_seed() {
     let nodes = size("PEAT_SIM_NODES").unwrap_or(100) as usize;
     // A quarter of the usual writes, so that fifty seeds take some three minutes on two cores.
-    let (shut_down, removed) =
-        every_rotating_seed(|seed| Scenario { writes: nodes * 3 / 2, ..Scenario::faulty(seed, nodes) });
+    let (shut_down, removed) = every_seed(|seed| Scenario { writes: nodes * 3 / 2, ..Scenario::faulty(seed, nodes) });
     println!("{shut_down} nodes left, {removed} of them with their disks");
     assert!(removed > 0 || shut_down < 50, "no write was acknowledged, so the check is void");
 }
 
 /// Returns how many nodes shut down, and how many of them lost their disks because a peer had everything.
-fn every_rotating_seed(scenario: impl Fn(u64) -> Scenario + Sync) -> (usize, usize) {
+fn every_seed(scenario: impl Fn(u64) -> Scenario + Sync) -> (usize, usize) {
     let seeds = size("PEAT_SIM_SEEDS").unwrap_or(50);
-    let first = size("PEAT_SIM_FIRST_SEED").unwrap_or_else(seed_of_the_hour);
+    let first = size("PEAT_SIM_FIRST_SEED").unwrap_or(0);
     let next = AtomicU64::new(first);
     let (failures, shut_down, removed) = (Mutex::new(Vec::new()), AtomicUsize::new(0), AtomicUsize::new(0));
     std::thread::scope(|scope| {
@@ -153,13 +151,4 @@ fn chance(variable: &str) -> Option<f64> {
 
 fn size(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{variable}={text} is no number")))
-}
-
-/// Seeds that differ from hour to hour and are the same for two runs of one hour.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a test suite chooses its seeds by the calendar; the simulator never does"
-)]
-fn seed_of_the_hour() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() / 3600 * 1000
 }

@@ -1,10 +1,10 @@
 //! `--access-policy-file`: which peers may read and write which collections.
 
-use crate::process::{KEY, Node, wait_for};
 use crate::support::{
     metrics::{free_admin_port, scrape, wait_for_metric},
     peat_node,
 };
+use peat_test_kit::node::{KEY, Node, wait_for, wait_until};
 use std::fs;
 use std::path::PathBuf;
 
@@ -55,8 +55,7 @@ impl Mesh {
     async fn add(&self, lines: &str) {
         let policy = POLICY.replace("LEADER", &self.leader.id);
         fs::write(&self.file, format!("{policy}{lines}\n")).unwrap();
-        wait_for("the new rights", || async { self.leader.log().contains("new rights are in force").then_some(()) })
-            .await;
+        wait_until("the new rights", async || self.leader.log().contains("new rights are in force")).await;
     }
 }
 
@@ -104,7 +103,7 @@ async fn policy_reloads_and_an_invalid_file_changes_nothing() {
     fs::write(&mesh.file, "reports see *\n").unwrap();
     wait_for_metric(metrics, "peat_node_rights_stale 1").await;
     let is_reported = |log: String| log.contains("the rights stay as they were") && log.contains("line 1: ");
-    wait_for("the reason", || async { is_reported(mesh.leader.log()).then_some(()) }).await;
+    wait_until("the reason", async || is_reported(mesh.leader.log())).await;
     sensor.put("commands", "forged", r#"{"n":1}"#).await;
     sensor.put("charts", "last", r#"{"n":1}"#).await;
     mesh.leader.put("reports", "later", r#"{"n":1}"#).await;

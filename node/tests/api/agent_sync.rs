@@ -1,7 +1,6 @@
 //! The sync of a UDS Remote Agent into documents, and failures of the agent.
 
 use crate::Api;
-use crate::process::{KEY, Node, wait_for};
 use crate::support::{
     JsonClient,
     mesh::wait_for_ids,
@@ -10,6 +9,7 @@ use crate::support::{
     pki::{Authority, Files},
 };
 use peat_proto::sidecar::peat::node::v1::ListRequest;
+use peat_test_kit::node::{KEY, Node, wait_for, wait_until};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -167,7 +167,7 @@ async fn untrusted_agent_is_never_asked_in_plain_text() {
     files.write("ca", &theirs.pem());
     wait_for_ids(&api.node, "deployments", &DEPLOYMENTS).await;
     files.write("key", "no key");
-    wait_for("the bad key", || async { api.node.log().contains("what was before stays in force").then_some(()) }).await;
+    wait_until("the bad key", async || api.node.log().contains("what was before stays in force")).await;
     agent.wait_for_polls(STATUS, 2).await;
     assert_eq!(platform(&api.node).await["reachable"], true);
     assert!(agent.first_bytes().iter().all(|byte| *byte == 0x16), "every connection starts with a TLS handshake");
@@ -257,7 +257,7 @@ async fn agent_documents_are_encrypted_and_count_towards_quotas() {
     wait_for_count(metrics, r#"peat_node_agent_writes_total{outcome="refused"}"#, 2.0).await;
     let stored = async |node: &Node| node.list("deployments").await.len() + node.list("platforms").await.len();
     assert_eq!(stored(&api.node).await, 2);
-    wait_for("both at the peer", || async { (stored(&peer.node).await == 2).then_some(()) }).await;
+    wait_until("both at the peer", async || stored(&peer.node).await == 2).await;
     for collection in ["deployments", "platforms"] {
         for id in peer.node.list(collection).await {
             assert!(peer.node.get(collection, &id).await.unwrap().starts_with("ENC:v1:"));

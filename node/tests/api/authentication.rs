@@ -3,7 +3,6 @@
 mod command_line;
 
 use crate::Api;
-use crate::process::{Node, TIMEOUT, wait_for};
 use crate::support::{
     Caller, Failure, Frames, JsonClient,
     metrics::{free_admin_port, scrape, wait_for_metric},
@@ -17,6 +16,7 @@ use connectrpc::client::{ClientConfig, Http2Connection};
 use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
 use peat_proto::sidecar::peat::sidecar::v1::{GetStatusRequest, PeatSidecarClient};
+use peat_test_kit::node::{Node, TIMEOUT, wait_for, wait_until};
 use serde_json::{Value, json};
 use std::io;
 use std::net::SocketAddr;
@@ -67,7 +67,7 @@ async fn call_tls(api: &Api, config: &Arc<rustls::ClientConfig>, token: Option<&
 }
 
 /// A gRPC client over TLS.
-fn grpc(api: &Api, mut tls: rustls::ClientConfig, token: Option<&str>) -> crate::process::Client {
+fn grpc(api: &Api, mut tls: rustls::ClientConfig, token: Option<&str>) -> peat_test_kit::node::Client {
     tls.alpn_protocols = vec![b"h2".to_vec()];
     let (to, tls) = (api.tcp, Arc::new(tls));
     let connector = tower::service_fn(move |_: http::Uri| {
@@ -82,7 +82,7 @@ fn grpc(api: &Api, mut tls: rustls::ClientConfig, token: Option<&str>) -> crate:
     PeatSidecarClient::new(Http2Connection::lazy_with_connector(connector, uri).shared(4), config)
 }
 
-async fn code(client: &crate::process::Client) -> &'static str {
+async fn code(client: &peat_test_kit::node::Client) -> &'static str {
     client.get_status(GetStatusRequest::default()).await.map_or_else(|error| error.code.as_str(), |_| "ok")
 }
 
@@ -191,7 +191,7 @@ async fn only_valid_client_certificates_pass_the_handshake() {
     let required = flag("--api-auth", "required");
     let api = start(&[files.server(&ours), ca, required, admin_flags].concat()).await;
     let hour = Some(Duration::from_secs(3600));
-    let good = client(&ours, Some(&ours.client(hour)));
+    let good = client(&[&ours], Some(&ours.client(hour)));
     assert_eq!(code(&grpc(&api, good.clone(), None)).await, "ok");
     let (status, answer) = call_tls(&api, &Arc::new(good), None).await.unwrap();
     assert!(status == 200 && answer.contains(&api.node.id), "{answer}");
@@ -201,7 +201,7 @@ async fn only_valid_client_certificates_pass_the_handshake() {
         ("expired", Some(ours.client(None))),
         ("server certificate", Some(ours.server())),
     ] {
-        let config = client(&ours, pair.as_ref());
+        let config = client(&[&ours], pair.as_ref());
         assert_eq!(code(&grpc(&api, config.clone(), Some(ONE))).await, "unavailable", "{name}");
         assert!(call_tls(&api, &Arc::new(config), Some(ONE)).await.is_err(), "{name}");
     }
@@ -220,7 +220,7 @@ async fn token_or_certificate_suffices_if_both_are_configured() {
     let tokens = flag("--api-token-file", &files.write("tokens", ONE));
     let api = start(&[files.server(&ours), ca, tokens].concat()).await;
     let hour = Some(Duration::from_secs(3600));
-    let (bare, known) = (client(&ours, None), client(&ours, Some(&ours.client(hour))));
+    let (bare, known) = (client(&[&ours], None), client(&[&ours], Some(&ours.client(hour))));
     assert_eq!(code(&grpc(&api, bare.clone(), None)).await, "unauthenticated");
     assert_eq!(code(&grpc(&api, bare.clone(), Some(TWO))).await, "unauthenticated");
     assert_eq!(code(&grpc(&api, bare.clone(), Some(ONE))).await, "ok");
@@ -228,7 +228,7 @@ async fn token_or_certificate_suffices_if_both_are_configured() {
     assert_eq!(call_tls(&api, &Arc::new(bare.clone()), None).await.unwrap().0, 401);
     assert_eq!(call_tls(&api, &Arc::new(bare), Some(ONE)).await.unwrap().0, 200);
     assert_eq!(call_tls(&api, &Arc::new(known), Some(TWO)).await.unwrap().0, 200, "the certificate suffices");
-    let unknown = client(&ours, Some(&theirs.client(hour)));
+    let unknown = client(&[&ours], Some(&theirs.client(hour)));
     assert!(
         call_tls(&api, &Arc::new(unknown), Some(ONE)).await.is_err(),
         "an invalid certificate is refused in spite of the token"
@@ -251,7 +251,7 @@ async fn removed_authority_revokes_its_clients() {
     let api = start(&flags.concat()).await;
     let hour = Some(Duration::from_secs(3600));
     // One configuration for all connections, so that the client could resume its session.
-    let config = Arc::new(client(&old, Some(&old.client(hour))));
+    let config = Arc::new(client(&[&old], Some(&old.client(hour))));
     let mut watching = JsonClient::over(connect(api.tcp, &config).await.unwrap()).await;
     let mut stream = subscribe(&mut watching, None).await;
     let idle = connect(api.tcp, &config).await.unwrap();
@@ -260,7 +260,7 @@ async fn removed_authority_revokes_its_clients() {
     assert_eq!(again.get_ref().1.handshake_kind(), Some(rustls::HandshakeKind::Full), "sessions cannot be resumed");
     assert_eq!(call(again, None).await.unwrap().0, 200);
     mounted(2, &format!("{}{}", old.pem(), new.pem()));
-    let new_client = Arc::new(client(&old, Some(&new.client(hour))));
+    let new_client = Arc::new(client(&[&old], Some(&new.client(hour))));
     wait_for("the new authority beside the old one", || async { call_tls(&api, &new_client, None).await.ok() }).await;
     assert_eq!(call_tls(&api, &config, None).await.unwrap().0, 200, "both authorities are valid");
     mounted(3, &new.pem());
@@ -276,17 +276,15 @@ async fn renewed_server_certificate_is_used_and_a_broken_one_is_not() {
     let (admin_flags, admin) = free_admin_port();
     let api =
         start(&[files.server(&old), flag("--api-token-file", &files.write("tokens", ONE)), admin_flags].concat()).await;
-    let (before, after) = (Arc::new(client(&old, None)), Arc::new(client(&new, None)));
+    let (before, after) = (Arc::new(client(&[&old], None)), Arc::new(client(&[&new], None)));
     let mut open = JsonClient::over(connect(api.tcp, &before).await.unwrap()).await;
     files.write("tls.crt", &new.server().chain);
     wait_for_metric(admin, r#"peat_node_api_access_stale{files="certificate"} 1"#).await;
     assert_eq!(call_tls(&api, &before, Some(ONE)).await.unwrap().0, 200, "a certificate without its key is not used");
     // Tokens are reloaded while the certificate is broken.
     files.write("tokens", TWO);
-    wait_for("the old token to be refused", || async {
-        (call_tls(&api, &before, Some(ONE)).await.unwrap().0 == 401).then_some(())
-    })
-    .await;
+    wait_until("the old token to be refused", async || call_tls(&api, &before, Some(ONE)).await.unwrap().0 == 401)
+        .await;
     files.server(&new);
     wait_for("the new certificate", || async { call_tls(&api, &after, Some(TWO)).await.ok() }).await;
     assert!(connect(api.tcp, &before).await.is_err());
@@ -302,7 +300,7 @@ async fn connection_ends_when_its_certificate_expires() {
     let api = start(&[files.server(&ours), ca].concat()).await;
     let began = Instant::now();
     let left = Duration::from_secs(10);
-    let config = Arc::new(client(&ours, Some(&ours.client(Some(left)))));
+    let config = Arc::new(client(&[&ours], Some(&ours.client(Some(left)))));
     let mut watching = JsonClient::over(connect(api.tcp, &config).await.unwrap()).await;
     let mut stream = subscribe(&mut watching, None).await;
     let idle = connect(api.tcp, &config).await.unwrap();
@@ -329,7 +327,7 @@ async fn plain_text_on_a_tls_port_gets_an_explanation() {
         wait_until_closed(stream).await;
     }
     drop(TcpStream::connect(api.tcp).await.unwrap());
-    assert_eq!(code(&grpc(&api, client(&ours, None), Some(ONE))).await, "ok");
+    assert_eq!(code(&grpc(&api, client(&[&ours], None), Some(ONE))).await, "ok");
     wait_for_metric(admin, r#"peat_node_api_refusals_total{reason="plain_text"} 3"#).await;
     wait_for_metric(admin, r#"peat_node_api_refusals_total{reason="handshake"} 2"#).await;
 }
@@ -351,7 +349,7 @@ async fn stalled_handshakes_do_not_block_others() {
         }
         stalled.push(stream);
     }
-    let config = Arc::new(client(&ours, None));
+    let config = Arc::new(client(&[&ours], None));
     for _ in 0..5 {
         assert_eq!(call_tls(&api, &config, Some(ONE)).await.unwrap().0, 200);
     }
@@ -378,7 +376,7 @@ async fn exposed_listener_is_logged_and_has_a_metric() {
     let (admin_flags, admin) = free_admin_port();
     // TLS without authentication.
     let api = start(&[files.server(&ours), admin_flags].concat()).await;
-    assert_eq!(call_tls(&api, &Arc::new(client(&ours, None)), None).await.unwrap().0, 200);
+    assert_eq!(call_tls(&api, &Arc::new(client(&[&ours], None)), None).await.unwrap().0, 200);
     wait_for_metric(admin, "peat_node_api_exposed 1").await;
     assert!(api.node.log().contains("beyond loopback without authentication"), "{}", api.node.log());
 }

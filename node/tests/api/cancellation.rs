@@ -1,9 +1,9 @@
 //! Cancelled calls and callers that disappear.
 
 use crate::Api;
-use crate::process::{TIMEOUT, put};
 use crate::support::wait_until_closed;
 use peat_proto::sidecar::peat::sidecar::v1::SubscribeRequest;
+use peat_test_kit::node::{TIMEOUT, put};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;

@@ -1,9 +1,9 @@
 //! Deletion policies of collections.
 
 use crate::Api;
-use crate::process::TIMEOUT;
 use crate::support::mesh::{connect, pair};
 use crate::support::{Caller, JsonClient, metrics::wait_for_metric};
+use peat_test_kit::node::TIMEOUT;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 

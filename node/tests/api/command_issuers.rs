@@ -1,9 +1,9 @@
 //! `--command-issuers-file`: applications get only commands that an issuer has signed, whatever path they took.
 
 use crate::Api;
-use crate::process::wait_for;
 use crate::support::JsonClient;
 use crate::support::mesh::{SHARED, connect, wait_for_ids};
+use peat_test_kit::node::{wait_for, wait_until};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
@@ -17,7 +17,7 @@ async fn fleet() -> (NamedTempFile, [Api; 3]) {
     let (carrier, site) = tokio::join!(Api::start(&SHARED), Api::start(&flags));
     connect(&hub, &carrier).await;
     connect(&site, &carrier).await;
-    wait_for("the new file", || async { hub.node.log().contains("issuers has changed").then_some(()) }).await;
+    wait_until("the new file", async || hub.node.log().contains("issuers has changed")).await;
     (file, [hub, carrier, site])
 }
 

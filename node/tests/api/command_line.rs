@@ -1,7 +1,6 @@
 //! The client commands of `peat-node`.
 
 use crate::Api;
-use crate::process::{KEY, OTHER_KEY, wait_for};
 use crate::support::{
     JsonClient,
     mesh::{is_address_of, pair},
@@ -9,6 +8,7 @@ use crate::support::{
     pki::{Authority, Files},
     refusing_server, silent_peer,
 };
+use peat_test_kit::node::{KEY, OTHER_KEY, wait_for};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;

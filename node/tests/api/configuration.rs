@@ -1,7 +1,7 @@
 //! Flags, environment variables and configuration files.
 
-use crate::process::{KEY, Node};
 use crate::support::{peat_node, silent_peer};
+use peat_test_kit::node::{KEY, Node};
 use std::process::Command;
 
 #[test]

@@ -1,8 +1,8 @@
 //! Behaviour that existing clients rely on, over every protocol.
 
 use crate::Api;
-use crate::process::OTHER_KEY;
 use crate::support::{Caller, JsonClient};
+use peat_test_kit::node::OTHER_KEY;
 use serde_json::{Value, json};
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 

@@ -1,12 +1,12 @@
 //! Replication of deletes and expiry: every node reports each of them once, and no document comes back.
 
 use crate::Api;
-use crate::process::Node;
 use crate::support::{
     JsonClient,
     mesh::{SHARED, connect, pair, wait_for_ids},
     subscription::{Events, Transport},
 };
+use peat_test_kit::node::Node;
 use serde_json::{Value, json};
 
 /// Subscribes and expects the documents `stored`, each as `collection/id`.

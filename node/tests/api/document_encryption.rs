@@ -1,8 +1,8 @@
 //! `--encryption-key`: documents that only nodes with the key can read.
 
 use crate::Api;
-use crate::process::{KEY, OTHER_KEY, wait_for};
 use crate::support::{Caller, JsonClient, metrics::wait_for_metric, peat_node};
+use peat_test_kit::node::{KEY, OTHER_KEY, wait_for};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -151,7 +151,7 @@ async fn typed_list_omits_and_counts_undecryptable_documents() {
 #[tokio::test(flavor = "multi_thread")]
 async fn older_plain_documents_are_encrypted_at_the_next_put() {
     let mut api = Api::start(&["--shared-key", KEY]).await;
-    let mut node = crate::process::Node::prepare(&["--shared-key", KEY, "--peer", &api.node.address()]);
+    let mut node = peat_test_kit::node::Node::prepare(&["--shared-key", KEY, "--peer", &api.node.address()]);
     node.start(&[]).await;
     api.node.put("papers", "old", r#"{"n":1}"#).await;
     wait_for("the document", || node.get("papers", "old")).await;

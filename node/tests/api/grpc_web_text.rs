@@ -1,7 +1,6 @@
 //! `application/grpc-web-text`, as browser clients on XMLHttpRequest use it.
 
 use crate::Api;
-use crate::process::TIMEOUT;
 use crate::support::JsonClient;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,6 +11,7 @@ use hyper::body::Incoming;
 use peat_proto::sidecar::peat::sidecar::v1::{
     DocumentChange, GetDocumentRequest, GetDocumentResponse, PutDocumentRequest, SubscribeRequest,
 };
+use peat_test_kit::node::TIMEOUT;
 
 const TEXT: &str = "application/grpc-web-text";
 const TRAILERS: u8 = 0x80;

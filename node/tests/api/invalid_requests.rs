@@ -1,9 +1,9 @@
 //! Invalid requests: their error codes, the fields that the messages name, and random input.
 
 use crate::Api;
-use crate::process::TIMEOUT;
 use crate::support::{Caller, JsonClient, refusing_server, silent_peer};
 use http_body_util::BodyExt as _;
+use peat_test_kit::node::TIMEOUT;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};

@@ -1,8 +1,8 @@
 //! Rotation of the shared key of a running mesh.
 
-use crate::process::{KEY, Node, put, wait_for};
 use futures::future::join_all;
 use peat_proto::sidecar::peat::node::v1::{Peer, PeersRequest};
+use peat_test_kit::node::{KEY, Node, put, wait_for, wait_until};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,8 +45,7 @@ async fn mesh_key_rotates_without_losing_writes() {
     let c = Member::start(&[KEY], &[&a, &b]).await;
     let left_behind = Member::start(&[KEY], &[&a]).await;
     let members = [&a, &b, &c];
-    wait_for("the mesh", || async { (left_behind.node.peers().await == 1 && a.node.peers().await == 3).then_some(()) })
-        .await;
+    wait_until("the mesh", async || left_behind.node.peers().await == 1 && a.node.peers().await == 3).await;
     let done = Arc::new(AtomicBool::new(false));
     let writers = members.iter().enumerate().map(|(n, member)| {
         let (client, done) = (member.node.client(), Arc::clone(&done));
@@ -64,9 +63,9 @@ async fn mesh_key_rotates_without_losing_writes() {
     for (step, keys) in [&[KEY, NEW][..], &[NEW, KEY], &[NEW]].into_iter().enumerate() {
         join_all(members.iter().map(|member| member.rekey(keys, step + 1))).await;
     }
-    wait_for("the new mesh", || async {
+    wait_until("the new mesh", async || {
         let peers = join_all(members.iter().map(|member| member.node.peers())).await;
-        (peers == [2, 2, 2] && left_behind.node.peers().await == 0).then_some(())
+        peers == [2, 2, 2] && left_behind.node.peers().await == 0
     })
     .await;
     done.store(true, Ordering::Relaxed);
@@ -92,10 +91,10 @@ async fn peer_joins_once_its_key_is_corrected() {
     a.node.put("papers", "ours", "{}").await;
     other.node.put("papers", "theirs", "{}").await;
     // Two failures: the node keeps dialling after a refusal.
-    wait_for("two refusals", || async {
+    wait_until("two refusals", async || {
         let peers = other.node.node_client().peers(PeersRequest::default()).await.unwrap().into_owned().peers;
         let refused = |peer: &Peer| peer.failures > 1 && peer.last_failure.contains("wrong shared key");
-        peers.first().is_some_and(refused).then_some(())
+        peers.first().is_some_and(refused)
     })
     .await;
     assert_eq!(a.node.list("papers").await, ["ours"]);

@@ -1,7 +1,6 @@
 //! The phases of a node, as status and health checks report them.
 
 use crate::Api;
-use crate::process::{KEY, Node, TIMEOUT, admin_get, wait_for};
 use crate::support::{Frames, JsonClient, silent_peer};
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
@@ -12,6 +11,7 @@ use peat_node::handle::NodeHandle;
 use peat_node::metrics::Metrics;
 use peat_node_core::ids::PeerId;
 use peat_proto::sidecar::peat::sidecar::v1::StartSyncRequest;
+use peat_test_kit::node::{KEY, Node, TIMEOUT, admin_get, wait_for, wait_until};
 use serde_json::{Value, json};
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -239,7 +239,7 @@ async fn second_interrupt_stops_a_node_that_waits_for_peers() {
     node.put("c", "only-here", "{}").await;
     node.signal("INT");
     let reason = "the node waits for a peer to store all documents reason=no peer is connected";
-    wait_for("the log to say what the node waits for", || async { node.log().contains(reason).then_some(()) }).await;
+    wait_until("the log to say what the node waits for", async || node.log().contains(reason)).await;
     node.signal("INT");
     assert_eq!(node.wait_for_exit().await, Some(130));
     assert!(node.log().contains("the node has shut down"), "{}", node.log());

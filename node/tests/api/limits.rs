@@ -1,11 +1,11 @@
 //! Timeouts, and limits on connections, calls and memory.
 
 use crate::Api;
-use crate::process::{KEY, Node, TIMEOUT, put};
 use crate::support::{JsonClient, metrics::wait_for_metric, silent_peer, tcp_uri, wait_until_closed};
 use connectrpc::Protocol;
 use connectrpc::client::{CallOptions, ClientConfig, Http2Connection};
 use peat_proto::sidecar::peat::sidecar::v1::{ConnectPeerRequest, ListDocumentsRequest, PeatSidecarClient};
+use peat_test_kit::node::{KEY, Node, TIMEOUT, put};
 use serde_json::json;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};

@@ -22,8 +22,6 @@ mod list;
 mod operations;
 mod peers;
 mod plain_http;
-#[path = "../process/mod.rs"]
-mod process;
 mod quota;
 mod salvage;
 mod store_encryption;
@@ -35,7 +33,7 @@ mod web_pages;
 mod write;
 mod write_concern;
 
-use process::Node;
+use peat_test_kit::node::Node;
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,12 +1,12 @@
 //! Log level, process metrics and drain of a running node.
 
 use crate::Api;
-use crate::process::{KEY, wait_for};
 use crate::support::{
     Caller, JsonClient,
     metrics::{scrape, wait_for_metric},
     peat_node, silent_peer,
 };
+use peat_test_kit::node::{KEY, wait_until};
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -26,9 +26,9 @@ async fn log_level_changes_at_once() {
             );
             before = level;
         }
-        wait_for("lines of the new level", || async {
+        wait_until("lines of the new level", async || {
             api.node.put("c", "d", "{}").await;
-            api.node.log().contains(library).then_some(())
+            api.node.log().contains(library)
         })
         .await;
         let log = api.node.log();
@@ -88,7 +88,7 @@ async fn drain_waits_until_a_peer_has_everything() {
     let peer = Api::start(&["--shared-key", KEY, "--peer", &api.node.address()]).await;
     let drained = run(&api, &["drain", "--timeout", "60"]);
     assert_eq!(String::from_utf8_lossy(&drained.stdout), "a peer has stored all documents\n", "{drained:?}");
-    wait_for("the document", || async { (peer.node.list("c").await == ["d"]).then_some(()) }).await;
+    wait_until("the document", async || peer.node.list("c").await == ["d"]).await;
     let level = run(&api, &["log-level", "debug", "-o", "json"]);
     assert_eq!(String::from_utf8_lossy(&level.stdout), "{\"previous\":\"info\"}\n");
     assert_eq!(run(&api, &["log-level", "="]).status.code(), Some(1));

@@ -1,11 +1,11 @@
 //! Connections between nodes: `ConnectPeer`, `DisconnectPeer`, `ListPeers`, `Peers` and sync.
 
 use crate::Api;
-use crate::process::{KEY, Node, never_for, wait_every, wait_for};
 use crate::support::mesh::{SHARED, connect, is_address_of, pair, wait_for_ids};
 use crate::support::{Caller, JsonClient, fill, refusing_server, silent_peer};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use peat_test_kit::node::{KEY, Node, never_for, wait_every, wait_for, wait_until};
 use rand::rngs::StdRng;
 use rand::{RngCore as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -51,7 +51,7 @@ async fn connected_peer_is_listed_with_its_socket_address() {
     let (a, b) = pair().await;
     let named = json!({"endpointId": b.node.id, "addresses": [format!("localhost:{}", b.node.port)]});
     assert_eq!(a.call("ConnectPeer", &named).await.0, 200);
-    wait_for("the peer of b", || async { list_peers(&b).await["peers"].is_array().then_some(()) }).await;
+    wait_until("the peer of b", async || list_peers(&b).await["peers"].is_array()).await;
     let given = format!("localhost:{}", b.node.port);
     for (side, other, configured) in [(&a, &b, vec![given]), (&b, &a, vec![])] {
         let peers = list_peers(side).await;
@@ -155,10 +155,7 @@ async fn disconnected_peer_stays_away_until_connect() {
     assert_eq!(http.call("ConnectPeer", &again).await, (200, json!({})));
     let count = written.into_inner();
     for (node, collection) in [(&b.node, "apart"), (&a.node, "apart-too")] {
-        wait_for("the documents written meanwhile", || async {
-            (node.list(collection).await.len() == count).then_some(())
-        })
-        .await;
+        wait_until("the documents written meanwhile", async || node.list(collection).await.len() == count).await;
     }
 }
 
@@ -235,7 +232,7 @@ async fn backlog_grows_for_a_stalled_peer_and_drains() {
     b.node.signal("CONT");
     wait_for("an empty backlog", || async { backlog(&a).await.filter(|waiting| *waiting == 0) }).await;
     let count = written.into_inner();
-    wait_for("all documents", || async { (b.node.list("tracks").await.len() == count).then_some(()) }).await;
+    wait_until("all documents", async || b.node.list("tracks").await.len() == count).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

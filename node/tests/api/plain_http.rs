@@ -1,10 +1,10 @@
 //! People with curl: their first mistakes, and streams as lines of JSON.
 
 use crate::Api;
-use crate::process::TIMEOUT;
 use crate::support::JsonClient;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use peat_test_kit::node::TIMEOUT;
 use serde_json::{Value, json};
 
 const PUT: &str = "/peat.sidecar.v1.PeatSidecar/PutDocument";

@@ -1,8 +1,8 @@
 //! Quotas on documents, bytes and writes.
 
 use crate::Api;
-use crate::process::{KEY, Node, wait_for};
 use crate::support::{Caller, JsonClient, metrics::metric, peat_node};
+use peat_test_kit::node::{KEY, Node, wait_until};
 use serde_json::{Value, json};
 
 fn put(id: &str, json: &str) -> Value {
@@ -32,7 +32,9 @@ async fn document_quota_rejects_new_documents_only() {
     let mut puts = Vec::new();
     for id in 7..27 {
         let client = api.node.client();
-        puts.push(tokio::spawn(async move { crate::process::put(&client, "c", &id.to_string(), "{}").await.is_ok() }));
+        puts.push(tokio::spawn(
+            async move { peat_test_kit::node::put(&client, "c", &id.to_string(), "{}").await.is_ok() },
+        ));
     }
     let mut stored = 0;
     for put in puts {
@@ -58,12 +60,12 @@ async fn document_quota_rejects_new_documents_only() {
     api.node.delete("c", "4").await;
     assert_eq!(quota_error(&mut http, "more", "{}").await, None, "a delete frees space");
     assert_eq!(api.node.log().matches("a quota is nearly used up").count(), 1);
-    wait_for("the metrics", || async {
+    wait_until("the metrics", async || {
         let used = metric(admin, r#"peat_node_quota_used{quota="documents"}"#).await;
         let limit = metric(admin, r#"peat_node_quota_limit{quota="documents"}"#).await;
         let refused = metric(admin, r#"peat_node_quota_refused_total{quota="documents"}"#).await;
         let refused = refused.is_some_and(|refused| refused > 17.0);
-        (used == Some(10.0) && limit == used && metric(admin, near).await == Some(1.0) && refused).then_some(())
+        used == Some(10.0) && limit == used && metric(admin, near).await == Some(1.0) && refused
     })
     .await;
 }
@@ -97,7 +99,7 @@ async fn byte_quota_survives_a_restart() {
     assert!(before < 100_000.0 && before > 4_000.0, "{before}");
     api.node.kill();
     api.node.start(&[]).await;
-    wait_for("the same count", || async { (metric(admin, used).await == Some(before)).then_some(()) }).await;
+    wait_until("the same count", async || metric(admin, used).await == Some(before)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -114,9 +116,9 @@ async fn put_rate_is_limited_per_second() {
     for id in 0..100 {
         api.node.delete("c", &id.to_string()).await;
     }
-    wait_for("a put", || async {
+    wait_until("a put", async || {
         let mut http = JsonClient::tcp(&api).await;
-        quota_error(&mut http, "again", "{}").await.is_none().then_some(())
+        quota_error(&mut http, "again", "{}").await.is_none()
     })
     .await;
 }
@@ -130,11 +132,11 @@ async fn documents_of_peers_ignore_the_quota() {
     for id in 0..20 {
         peer.put("c", &id.to_string(), r#"{"from":"the peer"}"#).await;
     }
-    wait_for("every document of the peer", || async { (full.node.list("c").await.len() == 20).then_some(()) }).await;
+    wait_until("every document of the peer", async || full.node.list("c").await.len() == 20).await;
     let mut http = JsonClient::tcp(&full).await;
     assert!(quota_error(&mut http, "own", "{}").await.is_some());
     full.node.delete("c", "7").await;
-    wait_for("the delete at the peer", || async { (peer.list("c").await.len() == 19).then_some(()) }).await;
+    wait_until("the delete at the peer", async || peer.list("c").await.len() == 19).await;
 }
 
 #[test]

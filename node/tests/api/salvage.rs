@@ -1,8 +1,8 @@
 //! `peat-node salvage`: documents from a quarantined store.
 
 use crate::Api;
-use crate::process::Node;
 use crate::support::peat_node;
+use peat_test_kit::node::Node;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Output;

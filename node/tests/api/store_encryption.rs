@@ -1,9 +1,9 @@
 //! `--store-key-file`: an encrypted store.
 
-use crate::process::Node;
 use crate::support::peat_node;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use peat_test_kit::node::Node;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Output;

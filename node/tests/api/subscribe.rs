@@ -1,13 +1,13 @@
 //! `peat.sidecar.v1.PeatSidecar/Subscribe`.
 
 use crate::Api;
-use crate::process::TIMEOUT;
 use crate::support::{
     Failure, JsonClient, sidecar_client,
     subscription::{Events, TRANSPORTS, Transport},
 };
 use connectrpc::Protocol;
 use peat_proto::sidecar::peat::sidecar::v1::{SubscribeAttachmentBundleRequest, SubscribeRequest};
+use peat_test_kit::node::TIMEOUT;
 use serde_json::{Value, json};
 
 async fn put(api: &Api, name: &str, json: &str) {
@@ -190,7 +190,9 @@ async fn paused_subscriber_gets_ten_thousand_writes_once() {
             let (client, wrote) = (client.clone(), wrote.clone());
             tokio::spawn(async move {
                 for n in (writer..WRITES).step_by(16) {
-                    crate::process::put(&client, "flood", &format!("{n:05}"), &format!("{{\"n\":{n}}}")).await.unwrap();
+                    peat_test_kit::node::put(&client, "flood", &format!("{n:05}"), &format!("{{\"n\":{n}}}"))
+                        .await
+                        .unwrap();
                     wrote.send_modify(|count| *count += 1);
                 }
             })

@@ -1,18 +1,17 @@
-//! Clients, certificates and mock servers for the tests of this suite.
+//! Clients and mock servers for the tests of this suite.
 
 mod clients;
 mod json_client;
 pub(crate) mod mesh;
 pub(crate) mod metrics;
 pub(crate) mod mock_agent;
-pub(crate) mod pki;
 pub(crate) mod subscription;
 
-pub(crate) use crate::process::peat_node;
 pub(crate) use clients::{Caller, Failure, node_client, sidecar_client, tcp_uri};
 pub(crate) use json_client::{Frames, JsonClient, fill};
+pub(crate) use peat_test_kit::{node::peat_node, pki};
 
-use crate::process::TIMEOUT;
+use peat_test_kit::node::TIMEOUT;
 use std::net::UdpSocket;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::TcpSocket;

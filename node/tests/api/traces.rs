@@ -1,11 +1,11 @@
 //! Traces: which spans an OTLP collector gets, and outages of the collector.
 
 use crate::Api;
-use crate::process::{KEY, wait_for};
 use crate::support::{JsonClient, metrics::scrape, peat_node, refusing_server};
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{TraceService, TraceServiceServer};
 use opentelemetry_proto::tonic::collector::trace::v1::{ExportTraceServiceRequest, ExportTraceServiceResponse};
 use opentelemetry_proto::tonic::trace::v1::Span;
+use peat_test_kit::node::{KEY, wait_for};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;

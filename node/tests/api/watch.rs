@@ -1,10 +1,10 @@
 //! `Watch` of `peat.node.v1.Node`, and how it is resumed.
 
 use crate::Api;
-use crate::process::{TIMEOUT, put};
 use crate::support::{Failure, Frames, JsonClient, node_client};
 use connectrpc::Protocol;
 use peat_proto::sidecar::peat::node::v1::WatchRequest;
+use peat_test_kit::node::{TIMEOUT, put};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::UNIX_EPOCH;

@@ -1,8 +1,8 @@
 //! `Write` and `Read` of `peat.node.v1.Node`.
 
 use crate::Api;
-use crate::process::{OTHER_KEY, TIMEOUT};
 use crate::support::{Caller, JsonClient};
+use peat_test_kit::node::{OTHER_KEY, TIMEOUT};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 

@@ -1,8 +1,8 @@
 //! Writes that wait until peers have stored them.
 
 use crate::Api;
-use crate::process::{KEY, Node};
 use crate::support::{Caller, JsonClient, peat_node};
+use peat_test_kit::node::{KEY, Node};
 use serde_json::{Value, json};
 use std::process::Output;
 

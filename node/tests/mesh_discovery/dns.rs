@@ -1,10 +1,10 @@
 //! Discovery by DNS, with the real CoreDNS.
 
 use super::lan::Lan;
-use super::process::{KEY, Node, wait_for, within};
 use super::{detail, exchange};
 use peat_cluster::binaries::{Binary, BinaryCache};
 use peat_proto::sidecar::peat::node::v1::PeerSource;
+use peat_test_kit::node::{KEY, Node, wait_for, wait_until, within};
 use std::fs;
 use std::path::PathBuf;
 use std::process::Child;
@@ -95,13 +95,13 @@ async fn nodes_connect_once_dns_has_srv_records_with_their_port() {
     for number in [at_a, at_b, at_c] {
         let question = format!("{}:", Lan::address(number));
         let asked = |line: &str| line.contains(&question) && line.contains("\"A IN coast.test.");
-        wait_for("a query of the empty name", || async { server.log().lines().any(asked).then_some(()) }).await;
+        wait_until("a query of the empty name", async || server.log().lines().any(asked)).await;
     }
     assert_eq!((a.peers().await, b.peers().await, c.peers().await), (0, 0, 0));
 
     // Without SRV records the nodes use the default port, on which no node listens.
     server.set_records(&[at_a, at_b, at_c].map(|number| format!("coast A {}\n", Lan::address(number))).concat());
-    wait_for("a warning about the port", || async { a.log().contains("no other node answers").then_some(()) }).await;
+    wait_until("a warning about the port", async || a.log().contains("no other node answers")).await;
 
     // The records of a Kubernetes Service whose first port is that of the API.
     let record = |number| {
@@ -126,17 +126,17 @@ async fn peer_removed_from_dns_stays_connected_but_is_no_candidate() {
     tokio::join!(a.start(&[]), b.start(&[]), c.start(&[]));
     exchange(&[&a, &b, &c], "cold").await;
     let is_candidate = async |other| detail(&a, other).await.is_some_and(|peer| !peer.sources.is_empty());
-    wait_for("both to be found", || async { (is_candidate(&b).await && is_candidate(&c).await).then_some(()) }).await;
+    wait_until("both to be found", async || is_candidate(&b).await && is_candidate(&c).await).await;
 
     server.set_records(&[at_a, at_b].map(record).concat());
-    wait_for("c to be no candidate", || async { (!is_candidate(&c).await).then_some(()) }).await;
+    wait_until("c to be no candidate", async || !is_candidate(&c).await).await;
     assert!(detail(&a, &c).await.unwrap().connection.is_set(), "a live connection stays");
 
     server.kill();
-    wait_for("a failed lookup", || async { a.log().contains("DNS does not answer").then_some(()) }).await;
+    wait_until("a failed lookup", async || a.log().contains("DNS does not answer")).await;
     assert!(is_candidate(&b).await);
     lan.cut(at_b);
-    wait_for("the cut to be noticed", || async { (b.peers().await == 0).then_some(()) }).await;
+    wait_until("the cut to be noticed", async || b.peers().await == 0).await;
     lan.heal(at_b);
     exchange(&[&a, &b], "healed").await;
 }

@@ -1,7 +1,7 @@
 //! Discovery by the documents with the nodes' addresses.
 
-use super::process::{KEY, Node, wait_for};
 use super::{detail, exchange};
+use peat_test_kit::node::{KEY, Node, wait_for};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_know_one_peer_find_each_other_and_can_lose_it() {

@@ -1,7 +1,7 @@
 //! A local network of network namespaces: a switch, and machines with one address each.
 
-use super::process::Node;
-use super::process::network::Network;
+use peat_test_kit::node::Node;
+use peat_test_kit::node::network::Network;
 
 /// The first three parts of every address.
 const SUBNET: &str = "10.0.0";

@@ -7,11 +7,9 @@ mod dns;
 mod gossip;
 mod lan;
 mod mdns;
-#[path = "../process/mod.rs"]
-mod process;
 
 use peat_proto::sidecar::peat::node::v1::{Peer, PeersRequest};
-use process::{Node, wait_for};
+use peat_test_kit::node::{Node, wait_until};
 
 /// The entry of `other` in the peer list of `node`.
 async fn detail(node: &Node, other: &Node) -> Option<Peer> {
@@ -26,9 +24,9 @@ async fn exchange(nodes: &[&Node], round: &str) {
     }
     let expected: Vec<_> = (0..nodes.len()).map(|number| format!("{round}-{number}")).collect();
     for node in nodes {
-        wait_for(&format!("the documents of {round}"), || async {
+        wait_until(&format!("the documents of {round}"), async || {
             let found = node.list("notes").await;
-            expected.iter().all(|id| found.contains(id)).then_some(())
+            expected.iter().all(|id| found.contains(id))
         })
         .await;
     }

@@ -1,9 +1,9 @@
 //! Discovery by mDNS.
 
 use super::lan::Lan;
-use super::process::{KEY, wait_for, within};
 use super::{detail, exchange};
 use peat_proto::sidecar::peat::node::v1::PeerSource;
+use peat_test_kit::node::{KEY, wait_for, wait_until, within};
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
@@ -45,7 +45,7 @@ async fn nodes_find_each_other_after_cuts_and_address_changes() {
     }
 
     lan.cut(at_c);
-    wait_for("the cut to be noticed", || async { (c.peers().await == 0).then_some(()) }).await;
+    wait_until("the cut to be noticed", async || c.peers().await == 0).await;
     c.put("notes", "apart", "{}").await;
     lan.heal(at_c);
     exchange(&[&a, &b, &c], "healed").await;
@@ -57,7 +57,7 @@ async fn nodes_find_each_other_after_cuts_and_address_changes() {
     exchange(&[&a, &b, &c], "moved").await;
 
     c.shut_down().await;
-    wait_for("the peer to be forgotten", || async { detail(&a, &c).await.is_none().then_some(()) }).await;
+    wait_until("the peer to be forgotten", async || detail(&a, &c).await.is_none()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,8 +1,8 @@
 //! Bounds on disk usage and memory.
 
 use super::pair::{anonymous_memory, memory, node, put_each, size, wait_until_equal, write_all};
-use super::process::{Node, TIMEOUT};
 use peat_proto::sidecar::peat::sidecar::v1::SubscribeRequest;
+use peat_test_kit::node::{Node, TIMEOUT};
 use rand::rngs::StdRng;
 use rand::{RngCore as _, SeedableRng as _};
 

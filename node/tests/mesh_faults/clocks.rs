@@ -1,11 +1,11 @@
 //! Wall clocks that are wrong or set while nodes run, by libfaketime. Monotonic clocks are not affected.
 
 use super::pair::{node, wait_until_equal};
-use super::process::{Node, ok_or_leave_out, wait_for};
-use peat_cluster::apt;
+use peat_cluster::{apt, or_skip};
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
 use peat_proto::sidecar::peat::node::v1::{Edit, SetLogLevelRequest, WriteRequest};
 use peat_proto::sidecar::peat::sidecar::v1::{CollectionConfig, DeletionPolicy, SetCollectionConfigRequest};
+use peat_test_kit::node::{Node, wait_for, wait_until};
 use std::path::PathBuf;
 
 /// At least a year, so that the year in the log changes.
@@ -20,13 +20,9 @@ const TTL: u64 = 3600;
 /// A collection whose documents merge, and one in which the last write wins.
 const KINDS: [&str; 2] = ["notes", "tracks"];
 
-/// Installs libfaketime if it is missing. None, with a message, if that is not possible.
+/// None if the test is skipped.
 async fn libfaketime() -> Option<PathBuf> {
-    let find = || {
-        let folders = std::fs::read_dir("/usr/lib").ok()?.flatten().map(|entry| entry.path());
-        folders.map(|folder| folder.join("faketime/libfaketimeMT.so.1")).find(|library| library.is_file())
-    };
-    ok_or_leave_out("clocks that are set", apt::find_or_install("libfaketime", find).await)
+    or_skip(apt::tool("faketime/libfaketimeMT.so.1").await)
 }
 
 /// Starts nodes with these clock offsets, each connected to the one before it.
@@ -42,7 +38,7 @@ async fn chain<const N: usize>(library: &std::path::Path, offsets: [&str; N]) ->
         node.start(&[]).await;
     }
     for node in &nodes {
-        wait_for("a connection", || async { (node.peers().await > 0).then_some(()) }).await;
+        wait_until("a connection", async || node.peers().await > 0).await;
     }
     nodes
 }
@@ -72,7 +68,7 @@ async fn set_ttl_policy(node: &Node, collection: &str) {
 async fn everywhere(nodes: &[Node], collection: &str, id: &str, expected: Option<&str>) {
     for node in nodes {
         let what = format!("{collection}/{id} to be {expected:?}");
-        wait_for(&what, || async { (node.get(collection, id).await.as_deref() == expected).then_some(()) }).await;
+        wait_until(&what, async || node.get(collection, id).await.as_deref() == expected).await;
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::number;
 use super::pair::{Documents, documents, node, policy, report, set_policy, wait_until_equal, write_all};
-use super::process::{Node, put, wait_for};
 use peat_proto::sidecar::peat::sidecar::v1::CollectionConfig;
+use peat_test_kit::node::{Node, put, wait_for};
 use rand::rngs::StdRng;
 use rand::{Rng as _, RngCore as _, SeedableRng as _};
 use std::fs;
@@ -30,15 +30,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 
 /// Copies a folder.
 fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let target = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            copy(&entry.path(), &target);
-        } else {
-            fs::copy(entry.path(), target).unwrap();
-        }
-    }
+    peat_test_kit::run(std::process::Command::new("cp").arg("-rT").args([from, to]));
 }
 
 /// Length of a file without zeros at its end, which a journal allocates in advance.

@@ -1,12 +1,11 @@
 //! Processes that die at critical points of the store, and disks that are slow or fail to sync.
 
-use super::process::{Node, TIMEOUT, leave_out, ok_or_leave_out, peat_node, put, wait_for};
 use connectrpc::ErrorCode;
-use peat_cluster::apt;
+use peat_cluster::{Unsupported, apt, or_skip};
 use peat_proto::sidecar::peat::sidecar::v1::GetStatusRequest;
+use peat_test_kit::node::{Node, TIMEOUT, peat_node, put, wait_for};
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -177,20 +176,14 @@ async fn status_calls_do_not_wait_for_slow_commits() {
 /// Makes every `fdatasync` of the node fail until the returned process ends: strace answers instead of the kernel. None
 /// if strace cannot be installed or may not attach.
 async fn fail_syncs(node: &Node) -> Option<Child> {
-    let find =
-        || ["/usr/bin/strace", "/usr/local/bin/strace"].map(PathBuf::from).into_iter().find(|path| path.is_file());
-    let strace = ok_or_leave_out("a disk that fails to sync", apt::find_or_install("strace", find).await)?;
+    let strace = or_skip(apt::tool("strace").await)?;
     let mut command = tokio::process::Command::new(strace);
     command.args(["-f", "-e", "trace=fdatasync", "-e", "inject=fdatasync:error=EIO", "-o", "/dev/null", "-p"]);
     command.arg(node.pid().to_string()).stdin(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut strace = command.spawn().unwrap();
     let mut message = String::new();
     timeout(TIMEOUT, BufReader::new(strace.stderr.as_mut().unwrap()).read_line(&mut message)).await.unwrap().unwrap();
-    if message.contains("attached") {
-        return Some(strace);
-    }
-    leave_out("a disk that fails to sync", &message);
-    None
+    or_skip(if message.contains("attached") { Ok(strace) } else { Err(Unsupported(message).into()) })
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,7 @@
 use super::link::Conditions;
 use super::number;
 use super::pair::{Pair, put_each, report, traffic, write_all};
-use super::process::{put, wait_for};
+use peat_test_kit::node::{put, wait_for};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use std::time::Duration;

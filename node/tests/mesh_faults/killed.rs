@@ -2,9 +2,9 @@
 
 use super::number;
 use super::pair::{node, policy, set_policy, wait_until_equal};
-use super::process::{Client, Node, TIMEOUT, put, wait_for};
 use connectrpc::ConnectError;
 use peat_proto::sidecar::peat::sidecar::v1::DeleteDocumentRequest;
+use peat_test_kit::node::{Client, Node, TIMEOUT, put, wait_for};
 use rand::rngs::StdRng;
 use rand::{Rng as _, RngCore as _, SeedableRng as _};
 use std::collections::BTreeMap;

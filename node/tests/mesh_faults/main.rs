@@ -21,8 +21,6 @@ mod link;
 mod packet_filter;
 mod pair;
 mod parted;
-#[path = "../process/mod.rs"]
-mod process;
 mod relayed;
 mod rerouted;
 mod soak;

@@ -1,10 +1,9 @@
 //! Partitions by packet filters of the kernel, in a network namespace of the test.
 
 use super::pair::{node, put_each, report, wait_until_equal};
-use super::process::network::Network;
-use super::process::{Node, wait_for};
 use peat_cluster::apt;
-use std::path::PathBuf;
+use peat_test_kit::node::network::Network;
+use peat_test_kit::node::{Node, wait_until};
 
 pub const A: &str = "127.0.0.1";
 pub const B: &str = "127.0.0.2";
@@ -19,14 +18,13 @@ pub fn drop_packets(directions: &[(&str, &str)]) -> String {
 /// Waits until the nodes have noticed that they are disconnected.
 pub async fn wait_until_disconnected(nodes: [&Node; 2]) {
     for node in nodes {
-        wait_for("the connection to be lost", || async { (node.peers().await == 0).then_some(()) }).await;
+        wait_until("the connection to be lost", async || node.peers().await == 0).await;
     }
 }
 
 /// Installs nft if it is missing.
 pub async fn install_nft() {
-    let find = || ["/usr/sbin/nft", "/sbin/nft"].map(PathBuf::from).into_iter().find(|nft| nft.is_file());
-    apt::find_or_install("nftables", find).await.unwrap();
+    apt::tool("nft").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,6 @@
 //! Test harness: two nodes with a [`Link`] between them, bulk writes, and comparison of nodes.
 
 use super::link::Link;
-use super::process::{Client, KEY, Node, TIMEOUT, put, wait_every, wait_for};
 use connectrpc::ConnectError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
@@ -9,6 +8,7 @@ use peat_proto::sidecar::peat::node::v1::{Delete, DigestRequest, Edit, ReadReque
 use peat_proto::sidecar::peat::sidecar::v1::{
     CollectionConfig, DeletionPolicy, GetCollectionConfigRequest, GetSyncStatsRequest, SetCollectionConfigRequest,
 };
+use peat_test_kit::node::{Client, KEY, Node, TIMEOUT, put, wait_every, wait_until};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -45,7 +45,7 @@ impl Pair {
 
     pub async fn wait_until_connected(&self) {
         for node in [&self.a, &self.b] {
-            wait_for("a connection", || async { (node.peers().await == 1).then_some(()) }).await;
+            wait_until("a connection", async || node.peers().await == 1).await;
         }
     }
 

@@ -3,7 +3,7 @@
 use super::link::Conditions;
 use super::number;
 use super::pair::{Pair, node, report, write_all};
-use super::process::{put, wait_for};
+use peat_test_kit::node::{put, wait_until};
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ async fn parted_nodes_exchange_their_changes_in_few_bytes_after_the_cut() {
     pair.link.set(Conditions::CUT);
     let mut changed = 0;
     for (side, node) in [&pair.a, &pair.b].into_iter().enumerate() {
-        wait_for("the cut to be noticed", || async { (node.peers().await == 0).then_some(()) }).await;
+        wait_until("the cut to be noticed", async || node.peers().await == 0).await;
         let first = side * 2 * few;
         let puts = (0..many).map(|n| (format!("new-{side}-{n:05}"), Some(report(n))));
         let deletes = (first..first + few).map(|n| (format!("old-{n:05}"), None));
@@ -58,7 +58,7 @@ async fn parted_peer_is_reconnected_within_ten_seconds_beside_ten_dead_ones() {
         pair.link.set(Conditions::CUT);
         let cut = Instant::now();
         for node in [&pair.a, &pair.b] {
-            wait_for("the cut to be noticed", || async { (node.peers().await == 0).then_some(()) }).await;
+            wait_until("the cut to be noticed", async || node.peers().await == 0).await;
         }
         let noticed = cut.elapsed();
         assert!(noticed < MAX_DETECTION, "round {round}: noticed after {noticed:?}");

@@ -2,42 +2,16 @@
 
 use super::packet_filter::{A, B, drop_packets, install_nft, wait_until_disconnected};
 use super::pair::{node, put_each, report, wait_until_equal};
-use super::process::network::Network;
-use super::process::{Node, ok_or_leave_out, wait_for, within};
-use peat_cluster::packages::Packages;
+use peat_cluster::{or_skip, packages::RELAY};
 use peat_proto::sidecar::peat::node::v1::PeersRequest;
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use peat_test_kit::node::network::Network;
+use peat_test_kit::node::{Node, wait_until, within};
+use peat_test_kit::pki::{Authority, Pair};
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Stdio};
 use tempfile::TempDir;
 
-/// The released server, built without optimisation, since it has little to do here.
-const SERVER: Packages = Packages {
-    name: "cargo-iroh-relay",
-    files: &[],
-    // `nice`, because other tests that run meanwhile measure time.
-    install: &[
-        &[
-            "nice",
-            "cargo",
-            "install",
-            "--quiet",
-            "--locked",
-            "iroh-relay@1.4.1",
-            "--features",
-            "server",
-            "--debug",
-            "--config",
-            "profile.dev.debug=false",
-            "--root",
-            ".",
-            "--target-dir",
-            "built",
-        ],
-        &["rm", "-rf", "built"],
-    ],
-};
 const HOST: &str = "127.0.0.3";
 const URL: &str = "https://127.0.0.3:3343";
 
@@ -50,15 +24,12 @@ struct Relay {
 impl Relay {
     fn prepare() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let mut params = CertificateParams::default();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-        let key = KeyPair::generate().unwrap();
-        let certificate = CertificateParams::new([HOST.to_owned()]).unwrap().signed_by(&key, &authority).unwrap();
+        let authority = Authority::new("relay");
+        let Pair { chain, key } = authority.pair(rcgen::CertificateParams::new([HOST.to_owned()]).unwrap());
         let file = |name: &str| folder.path().join(name);
         fs::write(file("authority.pem"), authority.pem()).unwrap();
-        fs::write(file("certificate.pem"), certificate.pem()).unwrap();
-        fs::write(file("key.pem"), key.serialize_pem()).unwrap();
+        fs::write(file("certificate.pem"), chain).unwrap();
+        fs::write(file("key.pem"), key).unwrap();
         let lines = [
             format!("http_bind_addr = \"{HOST}:3340\""),
             "enable_metrics = false".to_owned(),
@@ -108,12 +79,12 @@ async fn remote(node: &Node) -> String {
 }
 
 async fn wait_for_route(node: &Node, address: &str) {
-    wait_for(address, || async { remote(node).await.starts_with(address).then_some(()) }).await;
+    wait_until(address, async || remote(node).await.starts_with(address)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_connect_through_a_relay_and_switch_to_a_direct_path() {
-    let Some(program) = ok_or_leave_out("the relay", SERVER.ensure().await) else { return };
+    let Some(program) = or_skip(RELAY.ensure().await) else { return };
     install_nft().await;
     let network = Network::new();
     let mut relay = Relay::prepare();
@@ -126,17 +97,15 @@ async fn nodes_connect_through_a_relay_and_switch_to_a_direct_path() {
     network.rules(&drop_packets(&[(A, B), (B, A)]));
     tokio::join!(a.start(&[]), b.start(&[]));
     put_each(&a, "notes", [("before".to_owned(), report(0))]).await;
-    wait_for("a warning about the relay", || async {
-        a.log().contains(&format!("the relay {URL}/ cannot be reached")).then_some(())
-    })
-    .await;
+    wait_until("a warning about the relay", async || a.log().contains(&format!("the relay {URL}/ cannot be reached")))
+        .await;
     relay.start(&program, &network);
     assert_eq!(wait_until_equal(&a, &b, "notes").await.len(), 1);
     wait_for_route(&a, URL).await;
     wait_for_route(&b, URL).await;
     // It may have reached the other node there before it was registered itself.
-    wait_for("the registration at the relay", || async {
-        a.log().contains(&format!("peers can meet this node at the relay {URL}/")).then_some(())
+    wait_until("the registration at the relay", async || {
+        a.log().contains(&format!("peers can meet this node at the relay {URL}/"))
     })
     .await;
     put_each(&a, "notes", (0..50).map(|n| (format!("a-{n}"), report(n)))).await;

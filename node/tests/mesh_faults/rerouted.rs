@@ -1,8 +1,8 @@
 //! Links that fail and come back with another address, as with Wi-Fi, cables and DHCP.
 
-use super::process::network::Network;
-use super::process::{KEY, Node, wait_for};
 use peat_proto::sidecar::peat::node::v1::PeersRequest;
+use peat_test_kit::node::network::Network;
+use peat_test_kit::node::{KEY, Node, wait_for, wait_until};
 use std::time::{Duration, Instant};
 
 /// From the loss of a link until a document has passed over another one.
@@ -43,7 +43,7 @@ async fn documents_take_the_other_link_after_any_number_of_changes() {
         there.run(&format!("ip link set l{link} down"));
         let (lost, id) = (Instant::now(), round.to_string());
         a.put("plans", &id, "{}").await;
-        wait_for("the document", || async { b.list("plans").await.contains(&id).then_some(()) }).await;
+        wait_until("the document", async || b.list("plans").await.contains(&id)).await;
         let took = lost.elapsed();
         println!("round {round}: {took:?} after link {link} was lost");
         assert!(took < MAX_REROUTING, "round {round}: {took:?}");

@@ -3,7 +3,7 @@
 use super::link::Conditions;
 use super::number;
 use super::pair::{Pair, documents, memory, node, put_each, report, wait_until_equal, write_all};
-use super::process::{Node, put, wait_for};
+use peat_test_kit::node::{Node, put, wait_until};
 use std::time::{Duration, Instant};
 
 /// Peak memory of a node with a stalled neighbour, in KiB: three quarters of the memory limit of a sidecar. About 60
@@ -81,14 +81,14 @@ async fn stalled_node_catches_up_after_its_connections_were_closed() {
     b.start(&["--peer", &a.address()]).await;
     c.start(&["--peer", &a.address(), "--peer", &b.address()]).await;
     for node in [&a, &b, &c] {
-        wait_for("two peers", || async { (node.peers().await == 2).then_some(()) }).await;
+        wait_until("two peers", async || node.peers().await == 2).await;
     }
     put(&c.client(), "plans", "kept", r#"{"by":"c"}"#).await.unwrap();
     wait_until_equal(&a, &c, "plans").await;
     let suspended = Suspended::new(&c);
     for (n, node) in [&a, &b].into_iter().enumerate() {
         put(&node.client(), "plans", &format!("meanwhile-{n}"), &report(n)).await.unwrap();
-        wait_for("the connection to be closed", || async { (node.peers().await == 1).then_some(()) }).await;
+        wait_until("the connection to be closed", async || node.peers().await == 1).await;
     }
     wait_until_equal(&a, &b, "plans").await;
     a.delete("plans", "kept").await;
@@ -98,6 +98,6 @@ async fn stalled_node_catches_up_after_its_connections_were_closed() {
     let ids: Vec<String> = documents(&c, "plans").await.into_keys().collect();
     assert_eq!(ids, ["meanwhile-0", "meanwhile-1"]);
     for node in [&a, &b, &c] {
-        wait_for("two peers again", || async { (node.peers().await == 2).then_some(()) }).await;
+        wait_until("two peers again", async || node.peers().await == 2).await;
     }
 }

@@ -1,6 +1,6 @@
 //! Backups of a running node.
 
-use crate::process::{KEY, Node, peat_node, put, wait_for};
+use peat_test_kit::node::{KEY, Node, peat_node, put, wait_for, wait_until};
 use std::fs;
 use std::path::Path;
 use std::process::Output;
@@ -19,7 +19,7 @@ fn text(path: &Path) -> &str {
 }
 
 /// Rewrites the documents in turn until `stop`, each time with the same number in two fields.
-async fn rewrite(client: crate::process::Client, rounds: Arc<AtomicU32>, stop: Arc<AtomicBool>) {
+async fn rewrite(client: peat_test_kit::node::Client, rounds: Arc<AtomicU32>, stop: Arc<AtomicBool>) {
     while !stop.load(Ordering::Acquire) {
         let round = rounds.fetch_add(1, Ordering::AcqRel);
         let json = format!(r#"{{"a":{round},"b":{round},"list":[{round}]}}"#);
@@ -46,10 +46,7 @@ async fn backup_made_during_writes_is_consistent_and_converges_after_restore() {
     first.delete("quiet", "deleted").await;
     let (rounds, stop) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicBool::new(false)));
     let writer = tokio::spawn(rewrite(first.client(), Arc::clone(&rounds), Arc::clone(&stop)));
-    wait_for("every document to have a history", || async {
-        (rounds.load(Ordering::Acquire) > 4 * BUSY).then_some(())
-    })
-    .await;
+    wait_until("every document to have a history", async || rounds.load(Ordering::Acquire) > 4 * BUSY).await;
     let file = first.dir().join("backup");
     let api = first.api_url();
     let made = tokio::task::spawn_blocking({

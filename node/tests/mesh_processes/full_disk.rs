@@ -1,7 +1,7 @@
 //! Nodes whose disk is full or read-only.
 
-use crate::process::{KEY, Node, admin_get, put, wait_every};
 use connectrpc::{ConnectError, ErrorCode};
+use peat_test_kit::node::{KEY, Node, admin_get, put, wait_every};
 use std::io::{ErrorKind, Write as _};
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;

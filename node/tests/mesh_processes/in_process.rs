@@ -1,6 +1,5 @@
 //! Complete nodes in one process, with real connections and stores.
 
-use crate::process::{KEY, TIMEOUT, admin_get};
 use futures::StreamExt as _;
 use peat_node::config::Config;
 use peat_node::handle::{HandleError, NodeHandle, Phase};
@@ -8,6 +7,7 @@ use peat_node::run::Node;
 use peat_node_core::docs::Document;
 use peat_node_core::event::RequestError;
 use peat_node_core::ids::{Collection, Key, PeerId};
+use peat_test_kit::node::{KEY, TIMEOUT, admin_get};
 use std::ffi::OsString;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;

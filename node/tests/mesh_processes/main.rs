@@ -4,7 +4,5 @@
 mod backup;
 mod full_disk;
 mod in_process;
-#[path = "../process/mod.rs"]
-mod process;
 mod released;
 mod two_nodes;

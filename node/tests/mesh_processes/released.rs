@@ -2,7 +2,8 @@
 //!
 //! `tests/released` has a folder for each release; its README says what belongs there.
 
-use crate::process::{Node, peat_node};
+use peat_test_kit::node::{Node, peat_node};
+use peat_test_kit::run;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,13 +11,6 @@ use std::process::Command;
 fn releases() -> impl Iterator<Item = PathBuf> {
     let released = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/released")).unwrap();
     released.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir())
-}
-
-/// What a command printed; it must succeed.
-fn run(command: &mut Command) -> String {
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
 }
 
 /// Starts `node` and compares its documents with an export of the release.

@@ -1,14 +1,14 @@
 //! Two node processes that are configured by flags.
 
-use crate::process::{KEY, Node, OTHER_KEY, TIMEOUT, never_for, put, wait_for};
+use peat_test_kit::node::{KEY, Node, OTHER_KEY, TIMEOUT, never_for, put, wait_for, wait_until};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 const SHARED: [&str; 2] = ["--shared-key", KEY];
 
 async fn wait_for_count(node: &Node, collection: &str, count: usize) {
-    wait_for(&format!("{count} documents of {collection} on {}", &node.id[..10]), || async {
-        (node.list(collection).await.len() == count).then_some(())
+    wait_until(&format!("{count} documents of {collection} on {}", &node.id[..10]), async || {
+        node.list(collection).await.len() == count
     })
     .await;
 }

@@ -1,10 +1,10 @@
 //! The page of the API in headless Chromium, which the test drives by the DevTools protocol over a pipe.
 
-use super::process::{KEY, Node, TIMEOUT, ok_or_leave_out, wait_for};
-use peat_cluster::apt;
+use peat_cluster::{apt, or_skip};
+use peat_test_kit::node::{KEY, Node, TIMEOUT, wait_until};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use tempfile::TempDir;
 
@@ -37,8 +37,7 @@ struct Browser {
 impl Browser {
     /// Opens `http://AUTHORITY/`. None, with a message, if Chromium cannot be installed.
     async fn open(authority: &str) -> Option<Self> {
-        let find = || Some(PathBuf::from("/usr/bin/chromium")).filter(|path| path.is_file());
-        let chromium = ok_or_leave_out("the page in Chromium", apt::find_or_install("chromium", find).await)?;
+        let chromium = or_skip(apt::tool("chromium").await)?;
         let mut browser = Self::launch(&chromium);
         let target = browser.send("Target.createTarget", json!({"url": "about:blank"}));
         let page = json!({"targetId": target["targetId"], "flatten": true});
@@ -135,7 +134,7 @@ async fn page_asks_for_the_token_of_the_api() {
     let tokens = node.dir().join("tokens");
     std::fs::write(&tokens, TOKEN).unwrap();
     node.spawn(&["--api-token-file", tokens.to_str().unwrap()]);
-    wait_for("the API to listen", || async { node.log().contains("Tcp(").then_some(()) }).await;
+    wait_until("the API to listen", async || node.log().contains("Tcp(")).await;
     let Some(mut page) = Browser::open(&node.api_address().to_string()).await else { return };
     page.sees("This node asks for a token");
     let mut enter = |token: &str, expected: &str| {

@@ -1,7 +1,7 @@
 //! curl with the Connect protocol in JSON: unary and streaming calls.
 
-use super::process::leave_out;
 use super::{Api, EXACT, run};
+use peat_cluster::{apt, or_skip};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -138,9 +138,7 @@ fn lines(node: &Curl) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn curl_works_with_http_1_and_2_over_tcp_and_unix_sockets() {
-    if let Err(error) = Command::new("curl").arg("--version").output() {
-        return leave_out("curl", &error.to_string());
-    }
+    let Some(_) = or_skip(apt::tool("curl").await) else { return };
     let api = Api::start().await;
     let url = format!("http://{}/peat.sidecar.v1.PeatSidecar", api.authority);
     for version in ["--http1.1", "--http2-prior-knowledge"] {

@@ -1,9 +1,9 @@
 //! Follows docs/apps/first-application.md: saves its programs, types its commands and compares what they print.
 
-use super::process::network::Network;
-use super::process::{ok_or_leave_out, within};
 use super::{installed, run};
-use peat_cluster::packages::Packages;
+use peat_cluster::{apt, or_skip, packages::Packages};
+use peat_test_kit::node::network::Network;
+use peat_test_kit::node::within;
 use std::fs::{self, File};
 use std::io::{BufReader, Read as _, Write as _};
 use std::path::Path;
@@ -17,7 +17,7 @@ const TYPESCRIPT: Packages = Packages {
         ("package.json", include_str!("typescript/package.json")),
         ("package-lock.json", include_str!("typescript/package-lock.json")),
     ],
-    install: &[&["npm", "ci", "--no-audit", "--no-fund", "--loglevel=error"]],
+    install: Packages::NPM,
 };
 
 /// The code blocks of the page in one language.
@@ -62,11 +62,9 @@ fn follow(folder: &Path, app: &str) {
     assert!(shell.wait().unwrap().success());
 }
 
-#[test]
-fn python_application_works_as_printed() {
-    if ok_or_leave_out("python3", Command::new("python3").arg("--version").output()).is_none() {
-        return;
-    }
+#[tokio::test]
+async fn python_application_works_as_printed() {
+    let Some(_) = or_skip(apt::tool("python3").await) else { return };
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("app.py"), code("python").concat()).unwrap();
     follow(folder.path(), "python3 app.py");

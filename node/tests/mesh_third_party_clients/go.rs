@@ -2,68 +2,34 @@
 
 use super::{Api, EXACT, NODE_ID, installed, run};
 use peat_cluster::packages::Packages;
-use prost::Message as _;
-use prost_types::FileDescriptorSet;
-use prost_types::compiler::{CodeGeneratorRequest, CodeGeneratorResponse};
-use std::fs;
-use std::io::{BufRead as _, BufReader, Write as _};
+use peat_test_kit::go::{INSTALL, Program};
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-const GO_MOD: &str = include_str!("go/go.mod");
-const GO_SUM: &str = include_str!("go/go.sum");
 /// The code generators and grpcurl. The same module pins the dependencies of the client.
 const TOOLS: Packages = Packages {
     name: "go-tools",
-    files: &[("go.mod", GO_MOD), ("go.sum", GO_SUM)],
-    install: &[&["env", "GOWORK=off", "GOFLAGS=", "CGO_ENABLED=0", "go", "build", "-trimpath", "-o", "bin/", "tool"]],
+    files: &[("go.mod", include_str!("go/go.mod")), ("go.sum", include_str!("go/go.sum"))],
+    install: INSTALL,
 };
-/// Each proto and the Go package generated from it.
-const PROTOS: [(&str, &str); 2] = [
-    ("peat/sidecar/v1/sidecar.proto", "peat.mesh/clients/gen/sidecar"),
-    ("peat/node/v1/node.proto", "peat.mesh/clients/gen/node"),
-];
+const CLIENT: Program = Program {
+    module: TOOLS,
+    path: "peat.mesh/clients",
+    main: include_str!("go/main.go"),
+    plugin: "protoc-gen-connect-go",
+    descriptors: peat_proto::sidecar::DESCRIPTOR_SET,
+    protos: &[("peat/sidecar/v1/sidecar.proto", "gen/sidecar"), ("peat/node/v1/node.proto", "gen/node")],
+};
 /// grpcurl exits with this plus the status code.
 const GRPCURL_STATUS: i32 = 64;
 const INVALID_ARGUMENT: i32 = 3;
 
-/// Runs a generator like protoc: the request goes to its standard input, the files come from its standard output.
-fn generate(plugin: &Path, module: &Path) {
-    let packages = PROTOS.map(|(file, package)| format!("M{file}={package}")).join(",");
-    let request = CodeGeneratorRequest {
-        file_to_generate: PROTOS.map(|(file, _)| file.to_owned()).into(),
-        parameter: Some(format!("module=peat.mesh/clients,{packages}")),
-        proto_file: FileDescriptorSet::decode(peat_proto::sidecar::DESCRIPTOR_SET).unwrap().file,
-        compiler_version: None,
-    };
-    let mut child = Command::new(plugin).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    child.stdin.take().unwrap().write_all(&request.encode_to_vec()).unwrap();
-    let answer = CodeGeneratorResponse::decode(&*child.wait_with_output().unwrap().stdout).unwrap();
-    assert_eq!(answer.error, None, "{}", plugin.display());
-    for file in answer.file {
-        let path = module.join(file.name());
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, file.content()).unwrap();
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn connect_go_client_works_with_every_protocol_over_tcp_and_unix() {
-    let Some(tools) = installed(&TOOLS).await else { return };
-    let module = tempfile::tempdir().unwrap();
-    for (name, content) in [("go.mod", GO_MOD), ("go.sum", GO_SUM), ("main.go", include_str!("go/main.go"))] {
-        fs::write(module.path().join(name), content).unwrap();
-    }
-    for plugin in ["protoc-gen-go", "protoc-gen-connect-go"] {
-        generate(&tools.join("bin").join(plugin), module.path());
-    }
-    for args in [&["vet", "-trimpath", "."][..], &["build", "-trimpath", "-o", "client", "."]] {
-        let mut go = Command::new("go");
-        go.args(args).current_dir(module.path());
-        run(go.env("GOWORK", "off").env("GOFLAGS", "").env("CGO_ENABLED", "0"));
-    }
+    let Some(module) = CLIENT.build().await else { return };
     let api = Api::start().await;
-    let mut client = Command::new(module.path().join("client"));
+    let mut client = Command::new(module.path().join("main"));
     let printed = run(client.args([&api.authority, &api.socket(), NODE_ID, EXACT]));
     let protocols =
         ["connect", "connect-json", "grpc-web"].map(|protocol| ["http1", "http2"].map(|http| (protocol, http)));

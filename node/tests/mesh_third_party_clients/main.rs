@@ -2,7 +2,7 @@
 //! Chromium.
 //!
 //! Each language has a folder with a client program and its pinned packages, which are cached between runs. Client code
-//! is generated from the protos during the test. If a language cannot be installed, its test is reported as skipped.
+//! is generated from the protos during the test. Without the language, its test is skipped.
 #![allow(clippy::unwrap_used, clippy::panic, missing_docs, unreachable_pub, reason = "a test suite")]
 
 mod browser;
@@ -12,14 +12,12 @@ mod go;
 mod go_module;
 mod javascript;
 mod packages;
-#[path = "../process/mod.rs"]
-mod process;
 mod python;
 
 use peat_cluster::packages::Packages;
-use process::{Node, ok_or_leave_out};
+use peat_test_kit::node::Node;
+use peat_test_kit::run;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 
 /// The node's `--node-id`, which every client reads.
 const NODE_ID: &str = "aurora";
@@ -47,15 +45,7 @@ impl Api {
     }
 }
 
-/// Installs `packages` and returns their folder. None, with a message, if that is not possible here.
+/// Installs `packages` and returns their folder. None if the test is skipped.
 async fn installed(packages: &Packages) -> Option<PathBuf> {
-    ok_or_leave_out(packages.name, packages.ensure().await)
-}
-
-/// Runs a command and returns its output. Panics if it fails.
-fn run(command: &mut Command) -> String {
-    let output = command.stdin(Stdio::null()).output().unwrap();
-    let [out, err] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-    assert!(output.status.success(), "{command:?}: {}\n{out}\n{err}", output.status);
-    out.into_owned()
+    peat_cluster::or_skip(packages.ensure().await)
 }

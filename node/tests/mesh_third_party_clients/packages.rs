@@ -1,18 +1,15 @@
 //! The client libraries in `clients/`: builds their packages, installs them, and runs their own tests.
 
-use super::process::ok_or_leave_out;
 use super::{installed, run};
 use peat_cluster::packages::Packages;
+use peat_cluster::{apt, or_skip};
 use std::path::Path;
 use std::process::Command;
 
 const PYTHON: Packages = Packages {
     name: "python-client",
     files: &[("requirements.txt", include_str!("../../../clients/python/tests/requirements.txt"))],
-    install: &[
-        &["python3", "-m", "venv", "venv"],
-        &["venv/bin/python", "-m", "pip", "install", "--quiet", "--require-hashes", "-r", "requirements.txt"],
-    ],
+    install: Packages::PIP,
 };
 const TYPESCRIPT: Packages = Packages {
     name: "npm-client",
@@ -20,16 +17,13 @@ const TYPESCRIPT: Packages = Packages {
         ("package.json", include_str!("../../../clients/typescript/package.json")),
         ("package-lock.json", include_str!("../../../clients/typescript/package-lock.json")),
     ],
-    install: &[&["npm", "ci", "--no-audit", "--no-fund", "--loglevel=error"]],
+    install: Packages::NPM,
 };
 
 /// Runs a script in `clients/` with one of the `packages` that it needs.
 async fn run_tests(script: &str, packages: &Packages, argument: &str) {
     // The tests make certificates with it.
-    let openssl = Command::new("openssl").arg("version").output();
-    if ok_or_leave_out(packages.name, openssl).is_none() {
-        return;
-    }
+    let Some(_) = or_skip(apt::tool("openssl").await) else { return };
     let Some(folder) = installed(packages).await else { return };
     let mut tests = Command::new("sh");
     tests.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients").join(script)).arg(folder.join(argument));

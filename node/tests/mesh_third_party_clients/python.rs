@@ -8,10 +8,7 @@ use std::process::Command;
 const PACKAGES: Packages = Packages {
     name: "python-grpcio",
     files: &[("requirements.txt", include_str!("python/requirements.txt"))],
-    install: &[
-        &["python3", "-m", "venv", "venv"],
-        &["venv/bin/python", "-m", "pip", "install", "--quiet", "--require-hashes", "-r", "requirements.txt"],
-    ],
+    install: Packages::PIP,
 };
 
 #[tokio::test(flavor = "multi_thread")]

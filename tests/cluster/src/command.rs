@@ -7,6 +7,10 @@ use std::process::Stdio;
 use anyhow::{Context as _, Result, bail};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWriteExt as _, BufReader};
 
+use crate::Unsupported;
+
+/// The exit code with which `sh`, `env` and `nice` report a missing program.
+const COMMAND_NOT_FOUND: i32 = 127;
 /// Bytes of standard error in an error message, from its end.
 const STDERR_SHOWN: usize = 2_000;
 /// Arguments of kubectl that apply the manifests on standard input.
@@ -78,7 +82,11 @@ impl Run {
         }
         let stderr = String::from_utf8_lossy(&stderr);
         let shown = if stderr.trim().is_empty() { stdout.trim() } else { stderr.trim() };
-        bail!("{line} failed with {}: {}", ended.status, tail(shown, STDERR_SHOWN))
+        let message = format!("{line} failed with {}: {}", ended.status, tail(shown, STDERR_SHOWN));
+        if ended.status.code() == Some(COMMAND_NOT_FOUND) {
+            bail!(Unsupported(message));
+        }
+        bail!(message)
     }
 
     fn line(&self) -> String {

@@ -21,7 +21,6 @@ mod cluster;
 mod command;
 mod control_plane;
 mod envtest;
-mod error;
 mod files;
 pub mod image;
 mod kind;
@@ -35,6 +34,7 @@ pub mod packages;
 mod pki;
 mod process;
 mod progress;
+mod skip;
 mod state;
 mod wait;
 
@@ -42,9 +42,9 @@ mod wait;
 pub use client::{is_ready, wait_for_deletion, wait_for_object};
 pub use cluster::Cluster;
 pub use envtest::EnvtestOptions;
-pub use error::Unsupported;
 pub use lifecycle::{ClusterId, DEFAULT_NAME, Status, cluster_for_pods, publish_kubeconfig};
 #[cfg(feature = "client")]
 pub use namespace::{RESTRICTED, TestNamespace};
+pub use skip::{SKIPPED, Unsupported, or_skip, unless_unsupported};
 pub use state::{Flavor, default_root};
 pub use wait::wait_for;

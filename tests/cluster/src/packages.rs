@@ -20,7 +20,28 @@ pub struct Packages {
     pub install: &'static [&'static [&'static str]],
 }
 
+/// The released relay server, without optimisation, since it has little to do in tests.
+pub const RELAY: Packages = Packages {
+    name: "cargo-iroh-relay",
+    files: &[],
+    install: &[&[
+        "sh",
+        "-ec",
+        "cargo install --quiet --locked iroh-relay@1.4.1 --features server --debug --config profile.dev.debug=false \
+           --root . --target-dir built
+         rm -rf built",
+    ]],
+};
+
 impl Packages {
+    /// Installs `package-lock.json` into `node_modules`.
+    pub const NPM: &[&[&str]] = &[&["npm", "ci", "--no-audit", "--no-fund", "--loglevel=error"]];
+    /// Installs `requirements.txt` into `venv`.
+    pub const PIP: &[&[&str]] = &[
+        &["python3", "-m", "venv", "venv"],
+        &["venv/bin/python", "-m", "pip", "install", "--quiet", "--require-hashes", "-r", "requirements.txt"],
+    ];
+
     /// Installs the packages unless they are up to date, and returns their folder: `peat/packages/<name>` in the user's
     /// cache. A lock serialises concurrent processes.
     pub async fn ensure(&self) -> Result<PathBuf> {
@@ -44,8 +65,8 @@ impl Packages {
             files::write(&folder.join(name), content)?;
         }
         for line in self.install {
-            let Some((program, args)) = line.split_first() else { continue };
-            let ran = Run::new(program).args(args).dir(&folder).output().await;
+            // `nice`, because tests that run meanwhile measure time.
+            let ran = Run::new("nice").args(*line).dir(&folder).output().await;
             ran.with_context(|| format!("install {}", self.name))?;
         }
         files::write(&fingerprint_path, &fingerprint)?;

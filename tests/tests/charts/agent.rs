@@ -5,7 +5,7 @@ use peat_cluster::{Cluster, TestNamespace};
 use regex::Regex;
 use serde_json::{Value, json};
 
-use super::common::{check_monitoring, documents};
+use super::common::{DRY_RUN, check_monitoring, check_rendered, check_runbooks, documents};
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/peat-agent");
 const ALERTS: &str = include_str!("../../../charts/peat-agent/files/alerts.yaml");
@@ -28,8 +28,6 @@ const PRODUCTION: &[&str] = &[
 ];
 /// The namespace label that the notes of the chart demand.
 const PRIVILEGED: (&str, &str) = ("pod-security.kubernetes.io/enforce", "privileged");
-/// Arguments of kubectl that validate the manifests on standard input.
-const DRY_RUN: [&str; 6] = ["apply", "--dry-run=server", "--validate=strict", "-o=name", "-f", "-"];
 
 async fn render(namespace: &str, flags: &[&str]) -> Result<String> {
     let args = ["template", RELEASE, CHART, "--namespace", namespace];
@@ -138,15 +136,7 @@ async fn pod_monitor_selects_the_agents() -> Result<()> {
 
 #[tokio::test]
 async fn rule_and_dashboard_have_the_content_of_their_files() -> Result<()> {
-    let values = "prometheusRule.enabled=true,prometheusRule.labels.release=prometheus,grafanaDashboard.enabled=true";
-    let rule = rendered("PrometheusRule", values).await?;
-    assert_eq!(rule["metadata"]["labels"]["release"], "prometheus");
-    assert_eq!(rule["spec"], serde_yaml::from_str::<Value>(ALERTS)?);
-    let dashboard = rendered("ConfigMap", values).await?;
-    assert_eq!(dashboard["metadata"]["labels"]["grafana_dashboard"], "1");
-    let content = dashboard["data"]["peat-agent.json"].as_str().context("no dashboard")?;
-    assert_eq!(serde_json::from_str::<Value>(content)?, serde_json::from_str::<Value>(DASHBOARD)?);
-    Ok(())
+    check_rendered(rendered, ALERTS, "peat-agent.json", DASHBOARD).await
 }
 
 #[test]
@@ -161,16 +151,7 @@ fn alerts_and_dashboard_use_metrics_that_the_agent_registers() -> Result<()> {
 
 #[test]
 fn every_alert_has_an_entry_in_the_manual() -> Result<()> {
-    let manual = include_str!("../../../docs/workloads/monitoring.md");
-    let file: Value = serde_yaml::from_str(ALERTS)?;
-    for rule in file["groups"][0]["rules"].as_array().context("no rules")? {
-        let alert = rule["alert"].as_str().context("no name")?;
-        let notes = &rule["annotations"];
-        assert!(notes["summary"].is_string() && notes["description"].is_string(), "{alert}");
-        assert_eq!(notes["runbook"], format!("docs/workloads/monitoring.md#{}", alert.to_lowercase()));
-        assert!(manual.contains(&format!("\n### {alert}\n")), "{alert}");
-    }
-    Ok(())
+    check_runbooks(ALERTS, "docs/workloads/monitoring.md")
 }
 
 #[tokio::test]

@@ -1,16 +1,15 @@
 //! What the tests of several charts need.
 
-use std::{
-    fs,
-    io::Write as _,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{fs, process::Command};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use peat_cluster::apt;
+use peat_test_kit::run;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
+
+/// Arguments of kubectl that validate the manifests on standard input.
+pub(crate) const DRY_RUN: [&str; 6] = ["apply", "--dry-run=server", "--validate=strict", "-o=name", "-f", "-"];
 
 /// The objects that helm rendered.
 pub(crate) fn documents(manifests: &str) -> Result<Vec<Value>> {
@@ -19,22 +18,46 @@ pub(crate) fn documents(manifests: &str) -> Result<Vec<Value>> {
     Ok(documents.into_iter().filter(|document| !document.is_null()).collect())
 }
 
+/// Checks that a chart renders its files `alerts` and `dashboard` unchanged. `rendered` takes a kind and values.
+pub(crate) async fn check_rendered(
+    rendered: impl AsyncFn(&str, &str) -> Result<Value>,
+    alerts: &str,
+    key: &str,
+    dashboard: &str,
+) -> Result<()> {
+    let values = "prometheusRule.enabled=true,prometheusRule.labels.release=prometheus,grafanaDashboard.enabled=true";
+    let rule = rendered("PrometheusRule", values).await?;
+    assert_eq!(rule["metadata"]["labels"]["release"], "prometheus");
+    assert_eq!(rule["spec"], serde_yaml::from_str::<Value>(alerts)?);
+    let config_map = rendered("ConfigMap", values).await?;
+    assert_eq!(config_map["metadata"]["labels"]["grafana_dashboard"], "1");
+    let content = config_map["data"][key].as_str().context("no dashboard")?;
+    assert_eq!(serde_json::from_str::<Value>(content)?, serde_json::from_str::<Value>(dashboard)?);
+    Ok(())
+}
+
+/// Checks that each alert is described, and names its heading on `page`. The test of links finds that heading.
+pub(crate) fn check_runbooks(alerts: &str, page: &str) -> Result<()> {
+    let file: Value = serde_yaml::from_str(alerts)?;
+    for group in file["groups"].as_array().context("no groups")? {
+        for rule in group["rules"].as_array().context("no rules")? {
+            let (alert, notes) = (rule["alert"].as_str().context("no name")?, &rule["annotations"]);
+            assert!(notes["summary"].is_string() && notes["description"].is_string(), "{alert}");
+            assert_eq!(notes["runbook"], format!("{page}#{}", alert.to_lowercase()));
+        }
+    }
+    Ok(())
+}
+
 /// Runs the promtool tests of a chart's alerts, and lets promtool parse the queries of its dashboard.
 pub(crate) async fn check_monitoring(alerts: &str, dashboard: &str) -> Result<()> {
-    let find = || ["/usr/bin/promtool", "/usr/local/bin/promtool"].map(PathBuf::from).into_iter().find(|p| p.is_file());
-    let promtool = match apt::find_or_install("prometheus", find).await {
-        Ok(promtool) => promtool,
-        Err(error) => {
-            // Not by `eprintln!`, whose output the test harness hides.
-            writeln!(std::io::stderr(), "\nleft out: {alerts}: {error:#}")?;
-            return Ok(());
-        }
-    };
-    run(&promtool, &["test", "rules", alerts])?;
+    let Some(promtool) = peat_cluster::or_skip(apt::tool("promtool").await) else { return Ok(()) };
+    run(Command::new(&promtool).args(["test", "rules", alerts]));
     let folder = tempfile::tempdir()?;
     let queries = folder.path().join("queries.yaml");
     fs::write(&queries, dashboard_queries(dashboard)?.to_string())?;
-    run(&promtool, &["check", "rules", queries.to_str().context("the path is not UTF-8")?])
+    run(Command::new(&promtool).args(["check", "rules"]).arg(queries));
+    Ok(())
 }
 
 /// The queries of the dashboard as recording rules, so that promtool parses them.
@@ -47,11 +70,4 @@ fn dashboard_queries(dashboard: &str) -> Result<Value> {
     let record = |(index, query)| json!({ "record": format!("query:{index}"), "expr": query });
     let rules: Vec<Value> = queries.into_iter().enumerate().map(record).collect();
     Ok(json!({ "groups": [{ "name": "dashboard", "rules": rules }] }))
-}
-
-fn run(promtool: &Path, args: &[&str]) -> Result<()> {
-    let output = Command::new(promtool).args(args).output()?;
-    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    ensure!(output.status.success(), "promtool {args:?}: {}{}", text(&output.stdout), text(&output.stderr));
-    Ok(())
 }

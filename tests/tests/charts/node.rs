@@ -8,8 +8,9 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::api::Api;
 use peat_cluster::{Cluster, RESTRICTED, wait_for_object};
 use peat_tests::{NODE_CHART, envtest::TIMEOUT};
-use serde::Deserialize as _;
 use serde_json::{Value, json};
+
+use super::common::{DRY_RUN, documents};
 
 const RELEASE: &str = "harbour";
 /// The name of the objects of [`RELEASE`].
@@ -29,8 +30,6 @@ const EVERYTHING: &[&str] = &[
 ];
 const SINGLE_POD_WITH_CLAIM: &[&str] = &["--set=kind=Deployment,persistence.enabled=true,listen=unix:///run/peat/sock"];
 const SIDECAR: &[&str] = &["--set=kind=Sidecar,sharedKey=KioqKioqKioqKioqKioqKioqKioqKioqKioqKioqKio="];
-/// Arguments of kubectl that validate the manifests on standard input.
-const DRY_RUN: [&str; 6] = ["apply", "--dry-run=server", "--validate=strict", "-o=name", "-f", "-"];
 
 /// All values of the chart of peat-node 0.4.15 with their defaults, except for the image.
 const EARLIER_VALUES: &str = r#"
@@ -73,10 +72,7 @@ async fn render(cluster: &Cluster, namespace: &str, flags: &[&str]) -> Result<Ve
 
 async fn render_chart(cluster: &Cluster, chart: &str, namespace: &str, flags: &[&str]) -> Result<Vec<Value>> {
     let args = ["template", RELEASE, chart, "--namespace", namespace];
-    let manifests = cluster.helm(args.iter().chain(flags)).await?;
-    let documents = serde_yaml::Deserializer::from_str(&manifests).map(Value::deserialize);
-    let documents: Vec<Value> = documents.collect::<Result<_, _>>().context("parse the rendered manifests")?;
-    Ok(documents.into_iter().filter(|document| !document.is_null()).collect())
+    documents(&cluster.helm(args.iter().chain(flags)).await?)
 }
 
 fn find<'a>(manifests: &'a [Value], kind: &str, name: &str) -> Result<&'a Value> {

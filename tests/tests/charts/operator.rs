@@ -14,7 +14,7 @@ use peat_tests::CHART;
 use peat_tests::envtest::TIMEOUT;
 use serde_json::{Value, json};
 
-use super::common::documents;
+use super::common::{DRY_RUN, documents};
 
 mod monitoring;
 
@@ -30,8 +30,6 @@ const EVERYTHING: &[&str] = &[
     "--set=hostNetwork=true,ports.webhook=10443,grafanaDashboard.enabled=true",
     "--set-json=tolerations=[{\"key\":\"edge\",\"operator\":\"Exists\"}]",
 ];
-/// Arguments of kubectl that validate the manifests on standard input.
-const DRY_RUN: [&str; 6] = ["apply", "--dry-run=server", "--validate=strict", "-o=name", "-f", "-"];
 
 async fn render(cluster: &Cluster, namespace: &str, flags: &[&str]) -> Result<String> {
     let args = ["template", RELEASE, CHART, "--namespace", namespace, "--include-crds"];

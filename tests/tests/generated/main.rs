@@ -8,6 +8,7 @@ mod chart_values;
 mod custom_resources;
 mod definitions;
 mod flags;
+mod links;
 mod metrics;
 
 use std::{fs, path::Path};

@@ -17,8 +17,12 @@ const HARBOUR_POD: &str = "harbour-peat-node-0";
 #[tokio::test]
 async fn agents_of_two_clusters_see_each_other() -> Result<()> {
     if !matches!(std::env::var("PEAT_CLUSTER").unwrap_or_default().as_str(), "" | "local") {
-        // Not by `eprintln`, which hides the output of passing tests.
-        return Ok(write!(std::io::stderr(), "\nleft out: two clusters: only local ones reach each other\n")?);
+        // No tool is missing, so CI skips it too. Not by `eprintln`, which hides the output of passing tests.
+        return Ok(write!(
+            std::io::stderr(),
+            "\n{}two clusters: only local ones reach each other\n",
+            peat_cluster::SKIPPED
+        )?);
     }
     let ship = ClusterId::new("ship")?;
     // A crashed run may have left it.

@@ -1,6 +1,6 @@
 //! `buf breaking`: clients that were generated from the protos of a release keep working, and compiling.
 
-use std::{io::Write as _, path::Path, process::Command};
+use std::{path::Path, process::Command};
 
 use peat_cluster::packages::Packages;
 
@@ -10,20 +10,12 @@ const BUF: Packages = Packages {
         ("package.json", include_str!("buf/package.json")),
         ("package-lock.json", include_str!("buf/package-lock.json")),
     ],
-    install: &[&["npm", "ci", "--no-audit", "--no-fund", "--loglevel=error"]],
+    install: Packages::NPM,
 };
 
 #[tokio::test]
 async fn protos_have_no_breaking_change() {
-    let packages = match BUF.ensure().await {
-        Ok(packages) => packages,
-        Err(error) => {
-            // On a line of its own, past the harness: `cargo xtask test` then counts the test as left out.
-            let reason = format!("{error:#}").replace('\n', " ");
-            writeln!(std::io::stderr(), "\nleft out: buf: {reason}").unwrap();
-            return;
-        }
-    };
+    let Some(packages) = peat_cluster::or_skip(BUF.ensure().await) else { return };
     let protos = Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto");
     for release in super::releases() {
         let mut buf = Command::new(packages.join("node_modules/.bin/buf"));

@@ -4,10 +4,11 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
     process::Stdio,
+    sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use nix::{
     sys::signal::{Signal, killpg},
     unistd::Pid,
@@ -18,12 +19,17 @@ use tokio::{
     time::{interval_at, sleep_until, timeout},
 };
 
-use super::stage::Stage;
+use super::stage::{BACKGROUND, Stage};
 
+/// How long one command may run. Generous, because it ends those that hang, not slow ones.
+const TIMEOUT: Duration = Duration::from_secs(3600);
 /// How often the terminal shows the last line of a running command.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 /// Time between SIGTERM and SIGKILL.
 const GRACE_PERIOD: Duration = Duration::from_secs(20);
+
+/// After SIGINT or SIGTERM no further command starts.
+static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 /// The folder with a log for each stage.
 #[derive(Debug)]
@@ -55,12 +61,13 @@ impl Logs {
         let _ = fs::write(self.0.join(format!("{name}.log")), text);
     }
 
-    /// Runs `command` until it exits or the timeout of `stage` is over, and appends its output to the log.
+    /// Runs `command` until it exits or times out, and appends its output to the log of `stage`.
     pub(crate) async fn run(&self, stage: Stage, command: Command) -> Result<Output> {
-        self.run_for(stage.timeout(), stage, command).await
+        self.run_for(TIMEOUT, stage, command).await
     }
 
     async fn run_for(&self, timeout: Duration, stage: Stage, mut command: Command) -> Result<Output> {
+        ensure!(!IS_INTERRUPTED.load(Ordering::Relaxed), "interrupted");
         let path = self.path(stage);
         let log = fs::File::options().create(true).append(true).open(&path).context("open the log")?;
         let start = usize::try_from(log.metadata().context("read the length of the log")?.len())?;
@@ -68,14 +75,17 @@ impl Logs {
         command.stdin(Stdio::null()).stderr(log.try_clone().context("share the log")?).stdout(log).process_group(0);
         let program = command.as_std().get_program().to_owned();
         let mut child = command.spawn().with_context(|| format!("start {}", program.display()))?;
-        let is_success = wait(&mut child, &path, timeout).await?;
+        if let Some(group) = child.id().filter(|_| BACKGROUND.contains(&stage)) {
+            Command::new("renice").args(["19", "-g", &group.to_string()]).output().await.context("start renice")?;
+        }
+        let is_success = wait(&mut child, stage, &path, timeout).await?;
         let log = fs::read(&path).context("read the log")?;
         Ok(Output { text: String::from_utf8_lossy(log.get(start..).unwrap_or_default()).into_owned(), is_success })
     }
 }
 
 /// Waits for the exit of `child`; false if it failed or was stopped after `timeout`.
-async fn wait(child: &mut Child, log: &Path, timeout: Duration) -> Result<bool> {
+async fn wait(child: &mut Child, stage: Stage, log: &Path, timeout: Duration) -> Result<bool> {
     let start = Instant::now();
     let mut progress = interval_at((start + PROGRESS_INTERVAL).into(), PROGRESS_INTERVAL);
     let mut interrupt = signal(SignalKind::interrupt()).context("listen for SIGINT")?;
@@ -83,9 +93,9 @@ async fn wait(child: &mut Child, log: &Path, timeout: Duration) -> Result<bool> 
     loop {
         tokio::select! {
             status = child.wait() => return Ok(status.context("wait for the command")?.success()),
-            _ = progress.tick() => eprintln!("      {} s: {}", start.elapsed().as_secs(), last_line(log)),
+            _ = progress.tick() => eprintln!("      {stage}, {} s: {}", start.elapsed().as_secs(), last_line(log)),
             () = sleep_until((start + timeout).into()) => {
-                eprintln!("      stopped after {} s", start.elapsed().as_secs());
+                eprintln!("      {stage}: stopped after {} s", start.elapsed().as_secs());
                 stop(child).await?;
                 return Ok(false);
             }
@@ -93,6 +103,7 @@ async fn wait(child: &mut Child, log: &Path, timeout: Duration) -> Result<bool> 
             _ = terminate.recv() => break,
         }
     }
+    IS_INTERRUPTED.store(true, Ordering::Relaxed);
     stop(child).await?;
     bail!("interrupted")
 }

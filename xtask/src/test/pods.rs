@@ -1,12 +1,12 @@
 //! The stage with real pods, and the cluster that `PEAT_CLUSTER` selects for it: `local` (default), `kind`, or
 //! `kubeconfig` for the user's own.
 
-use std::{ffi::OsString, process::Stdio};
+use std::process::Stdio;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use peat_cluster::{Cluster, ClusterId, Flavor, Unsupported};
 
-use super::{Runner, results::Results, stage::Stage};
+use super::{Runner, programs::Env, results::Results, stage::Stage};
 use crate::image;
 
 /// The cluster of this stage. The demo has another one, which may be in use.
@@ -15,74 +15,57 @@ const OPERATOR_IMAGE: &str = "PEAT_TEST_OPERATOR_IMAGE";
 const NODE_IMAGE: &str = "PEAT_TEST_NODE_IMAGE";
 
 /// Runs the tests on the selected cluster.
-pub(crate) async fn run(runner: &mut Runner) -> Result<Results> {
+pub(crate) async fn run(runner: &Runner) -> Result<Results> {
     match std::env::var("PEAT_CLUSTER").unwrap_or_default().as_str() {
-        "" | "local" => match missing_for_local_cluster() {
-            Some(reason) => Ok(Results::skipped(format!("{reason}; or set PEAT_CLUSTER to kind or kubeconfig"))),
-            None => on_new_cluster(runner, Flavor::Local).await,
-        },
+        "" | "local" => {
+            require_local_cluster().context("PEAT_CLUSTER is neither kind nor kubeconfig")?;
+            on_new_cluster(runner, Flavor::Local).await
+        }
         "kind" => on_new_cluster(runner, Flavor::Kind).await,
-        "kubeconfig" => on_own_cluster(runner).await,
+        "kubeconfig" => {
+            let is_set = |variable| std::env::var_os(variable).is_some_and(|value| !value.is_empty());
+            let needs = format!("your cluster needs {OPERATOR_IMAGE} and {NODE_IMAGE}, images that it can pull");
+            ensure!(is_set(OPERATOR_IMAGE) && is_set(NODE_IMAGE), Unsupported(needs));
+            run_programs(runner, &[]).await
+        }
         other => bail!("PEAT_CLUSTER is {other:?}, and must be local, kind or kubeconfig"),
     }
 }
 
-/// Runs the tests on the user's cluster, whose nodes pull the images from a registry.
-async fn on_own_cluster(runner: &mut Runner) -> Result<Results> {
-    let is_set = |variable| std::env::var_os(variable).is_some_and(|value| !value.is_empty());
-    if is_set(OPERATOR_IMAGE) && is_set(NODE_IMAGE) {
-        return runner.programs(Stage::Pods, &[]).await;
-    }
-    Ok(Results::skipped(format!(
-        "PEAT_CLUSTER=kubeconfig needs {OPERATOR_IMAGE} and {NODE_IMAGE}, images that your cluster can pull"
-    )))
-}
-
 /// Runs the tests on a cluster that exists for them only.
-async fn on_new_cluster(runner: &mut Runner, flavor: Flavor) -> Result<Results> {
+async fn on_new_cluster(runner: &Runner, flavor: Flavor) -> Result<Results> {
     let id = ClusterId::new(CLUSTER)?;
-    let results = match start(runner, &id, flavor).await {
-        Ok(cluster) => {
-            let env = [
-                ("PEAT_CLUSTER_NAME", OsString::from(CLUSTER)),
-                (OPERATOR_IMAGE, image::OPERATOR.into()),
-                (NODE_IMAGE, image::NODE.into()),
-            ];
-            let results = runner.programs(Stage::Pods, &env).await;
-            log_state(runner, &cluster).await;
-            results
-        }
-        Err(error) => skipped_if_unsupported(error),
+    // A crashed run may have left a cluster with pods of older images.
+    id.down().await?;
+    let results = async {
+        runner.programs().await?;
+        let cluster = id.up(flavor).await.context("start the cluster")?;
+        image::load(&cluster, &image::write().await?).await?;
+        let env = [("PEAT_CLUSTER_NAME", CLUSTER), (OPERATOR_IMAGE, image::OPERATOR), (NODE_IMAGE, image::NODE)];
+        let results = run_programs(runner, &env).await;
+        log_state(runner, &cluster).await;
+        results
     };
+    let results = results.await;
     id.down().await.context("stop the cluster")?;
     results
 }
 
-async fn start(runner: &mut Runner, id: &ClusterId, flavor: Flavor) -> Result<Cluster> {
-    runner.ensure_built().await?;
-    // A crashed run may have left a cluster with pods of older images.
-    id.down().await?;
-    let cluster = id.up(flavor).await?;
-    image::load(&cluster, &image::write().await?).await?;
-    Ok(cluster)
+/// Retries failed tests at once, while the cluster runs.
+async fn run_programs(runner: &Runner, env: Env<'_>) -> Result<Results> {
+    let mut results = runner.run_programs(Stage::Pods, env).await?;
+    runner.programs().await?.retry(Stage::Pods, &mut results, env, &runner.logs).await?;
+    Ok(results)
 }
 
-/// Skips the stage if this machine lacks something that cannot be installed; any other error is a failure.
-fn skipped_if_unsupported(error: anyhow::Error) -> Result<Results> {
-    let unsupported = error.downcast::<Unsupported>().context("start the cluster")?;
-    Ok(Results::skipped(unsupported.to_string()))
-}
-
-/// Why this machine cannot have a local cluster, or `None` if it can: that needs root, and a kernel that lets this root
-/// create namespaces, which most containers do not.
-pub(crate) fn missing_for_local_cluster() -> Option<String> {
-    if !nix::unistd::geteuid().is_root() {
-        return Some("a cluster on this machine needs root on Linux".to_owned());
-    }
+/// A local cluster needs root, and a kernel that lets this root create namespaces, which most containers do not.
+pub(crate) fn require_local_cluster() -> Result<()> {
+    let needs = |what| Unsupported(format!("a cluster on this machine needs {what}"));
+    ensure!(nix::unistd::geteuid().is_root(), needs("root on Linux"));
     let mut unshare = std::process::Command::new("unshare");
     let status = unshare.args(["--mount", "--net", "--pid", "--fork", "true"]).stderr(Stdio::null()).status();
-    let can_create = status.is_ok_and(|status| status.success());
-    (!can_create).then(|| "a cluster on this machine needs namespaces, which root cannot create here".to_owned())
+    ensure!(status.is_ok_and(|status| status.success()), needs("namespaces, which root cannot create here"));
+    Ok(())
 }
 
 /// Writes pods, events and the operator's log to a log of their own.

@@ -1,19 +1,18 @@
 //! Builds every test program of the workspace once, and runs those of a stage.
 
-use std::{ffi::OsString, path::PathBuf};
+use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde::Deserialize;
 use tokio::process::Command;
 
-use super::{
-    logs::{Logs, Output},
-    results::Results,
-    stage::Stage,
-};
+use super::{logs::Logs, results::Results, stage::Stage};
 
 /// A program with more failures than this is broken, not flaky, and none of its tests runs again.
 const MAX_RETRIES: usize = 2;
+
+/// Further variables of a test program.
+pub(crate) type Env<'a> = &'a [(&'a str, &'a str)];
 
 /// The test programs of the workspace.
 #[derive(Debug)]
@@ -31,31 +30,36 @@ struct Program {
 
 impl Programs {
     /// Compiles all test programs, and the binaries that they start.
-    pub(crate) async fn build(logs: &Logs) -> Result<(Output, Self)> {
-        let targets = ["--lib", "--tests", "--no-run", "--message-format", "json-render-diagnostics"];
+    pub(crate) async fn build(logs: &Logs) -> Result<(Results, Self)> {
+        let targets = ["--tests", "--no-run", "--message-format", "json-render-diagnostics"];
         let output = logs.run(Stage::Build, crate::cargo::test(&targets)?).await?;
-        let mut programs: Vec<Program> = output.text.lines().filter_map(Program::from_message).collect();
+        // After a failed build, some binaries may be outdated.
+        let messages = output.text.lines().filter(|_| output.is_success);
+        let mut programs: Vec<Program> = messages.filter_map(Program::from_message).collect();
         programs.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok((output, Self(programs)))
+        Ok((Results::of_check(Stage::Build, &output), Self(programs)))
     }
 
     /// Runs the programs of `stage`, or only their tests whose name contains `filter`.
-    pub(crate) async fn run(
-        &self,
-        stage: Stage,
-        filter: Option<&str>,
-        env: &[(&str, OsString)],
-        logs: &Logs,
-    ) -> Result<Results> {
+    pub(crate) async fn run(&self, stage: Stage, filter: Option<&str>, env: Env<'_>, logs: &Logs) -> Result<Results> {
+        ensure!(!self.0.is_empty(), "the test programs do not compile: see {}", logs.path(Stage::Build).display());
         let mut results = Results::default();
-        for program in self.0.iter().filter(|program| program.stage == stage) {
-            let harness = async |args: &[&str]| {
-                let output = logs.run(stage, program.command(args, env)).await?;
-                Ok(Results::of_tests(&program.name, &output))
-            };
-            results.add(program.run(filter.as_slice(), harness).await?);
+        for program in self.of(stage) {
+            results.add(program.run(filter.as_slice(), env, logs).await?);
         }
         Ok(results)
+    }
+
+    /// Runs a few failed tests of `stage` again, one by one.
+    pub(crate) async fn retry(&self, stage: Stage, results: &mut Results, env: Env<'_>, logs: &Logs) -> Result<()> {
+        for program in self.of(stage) {
+            program.retry(results, async |test| program.run(&["--exact", test], env, logs).await).await?;
+        }
+        Ok(())
+    }
+
+    fn of(&self, stage: Stage) -> impl Iterator<Item = &Program> {
+        self.0.iter().filter(move |program| program.stage == stage)
     }
 }
 
@@ -86,13 +90,13 @@ impl Program {
         Some(Self { name, stage: Stage::of(&target.name), executable, folder })
     }
 
-    fn command(&self, args: &[&str], env: &[(&str, OsString)]) -> Command {
+    async fn run(&self, args: &[&str], env: Env<'_>, logs: &Logs) -> Result<Results> {
         let mut command = Command::new(&self.executable);
         command.args(args).current_dir(&self.folder).env("CARGO_MANIFEST_DIR", &self.folder);
         // A backtrace has forty lines of the harness below each message.
-        command.env("RUST_BACKTRACE", "0").envs(env.iter().cloned());
+        command.env("RUST_BACKTRACE", "0").envs(env.iter().copied());
         command.envs((self.stage == Stage::Simulator).then_some(crate::sim::MEMORY));
-        command
+        Ok(Results::of_tests(&self.name, &logs.run(self.stage, command).await?))
     }
 
     /// Whether timing can make its tests fail. The cores have no clock, and the simulator depends on its seed only.
@@ -100,24 +104,23 @@ impl Program {
         self.stage != Stage::Simulator && !self.folder.ends_with("core")
     }
 
-    /// Runs all tests, then a few failed ones again, each alone. `harness`: runs the program with arguments.
-    async fn run(&self, args: &[&str], harness: impl AsyncFn(&[&str]) -> Result<Results>) -> Result<Results> {
-        let mut results = harness(args).await?;
-        if !self.can_be_flaky() || results.failed.len() > MAX_RETRIES {
-            return Ok(results);
+    /// Calls `run` with each failed test of this program. One that passes then is flaky.
+    async fn retry(&self, results: &mut Results, run: impl AsyncFn(&str) -> Result<Results>) -> Result<()> {
+        let prefix = format!("{}: ", self.name);
+        let failures: Vec<String> = results.failed.iter().filter(|name| name.starts_with(&prefix)).cloned().collect();
+        if !self.can_be_flaky() || failures.len() > MAX_RETRIES {
+            return Ok(());
         }
-        for failure in std::mem::take(&mut results.failed) {
-            eprintln!("      {failure} failed and runs again, alone");
-            let test = failure.strip_prefix(&format!("{}: ", self.name)).unwrap_or(&failure);
+        for failure in failures {
+            eprintln!("      {failure} failed and runs again");
             // A failure without a name selects no test, so that none passes.
-            if harness(&["--exact", test]).await?.passed == 1 {
+            if run(&failure[prefix.len()..]).await?.passed == 1 {
+                results.failed.retain(|name| *name != failure);
                 results.passed += 1;
                 results.flaky.push(failure);
-            } else {
-                results.failed.push(failure);
             }
         }
-        Ok(results)
+        Ok(())
     }
 }
 
@@ -142,17 +145,15 @@ mod tests {
 
     #[tokio::test]
     async fn failed_test_that_passes_alone_is_flaky() {
-        let run = async |args: &[&str]| match args {
-            [] => Ok(Results { failed: vec!["p: a".to_owned(), "p: b".to_owned()], ..Results::default() }),
-            args => Ok(Results { passed: usize::from(args == ["--exact", "a"]), ..Results::default() }),
+        let retry = async |stage| {
+            let program = Program { name: "p".to_owned(), stage, executable: PathBuf::new(), folder: PathBuf::new() };
+            let mut results =
+                Results { failed: ["p: a", "p: b", "q: a"].map(String::from).into(), ..Results::default() };
+            let run = async |test: &str| Ok(Results { passed: usize::from(test == "a"), ..Results::default() });
+            program.retry(&mut results, run).await.unwrap();
+            (results.flaky.join(","), results.failed.join(","))
         };
-        let program =
-            |stage| Program { name: "p".to_owned(), stage, executable: PathBuf::new(), folder: PathBuf::new() };
-        let results = program(Stage::Nodes).run(&[], run).await.unwrap();
-        assert_eq!(
-            (results.passed, results.flaky, results.failed),
-            (1, vec!["p: a".to_owned()], vec!["p: b".to_owned()])
-        );
-        assert_eq!(program(Stage::Simulator).run(&[], run).await.unwrap().failed.len(), 2);
+        assert_eq!(retry(Stage::Nodes).await, ("p: a".to_owned(), "p: b,q: a".to_owned()));
+        assert_eq!(retry(Stage::Simulator).await.0, "");
     }
 }

@@ -1,18 +1,8 @@
 //! What passed, failed or was skipped, read from the output of checks and test programs.
 
-use std::io::Write as _;
+use peat_cluster::{SKIPPED, unless_unsupported};
 
 use super::{logs::Output, stage::Stage};
-
-/// How a test says that this machine cannot run it, on a line of its own: `left out: <what>: <reason>`.
-const SKIPPED: &str = "left out: ";
-
-/// Prints that this machine cannot run `name`, so that [`Results`] counts it as skipped.
-pub(crate) fn skip(name: &str, reason: &anyhow::Error) {
-    let reason = format!("{reason:#}").replace('\n', " ");
-    // Without standard error there is nobody to tell.
-    let _ = writeln!(std::io::stderr(), "{SKIPPED}{name}: {reason}");
-}
 
 /// Results of one stage or test program.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -27,12 +17,18 @@ pub(crate) struct Results {
 }
 
 impl Results {
-    pub(crate) fn failed(name: String) -> Self {
+    fn failed(name: String) -> Self {
         Self { failed: vec![name], ..Self::default() }
     }
 
-    pub(crate) fn skipped(reason: String) -> Self {
-        Self { skipped: vec![reason], ..Self::default() }
+    /// The results of a stage, which is skipped if this machine lacks something for it.
+    pub(crate) fn of_stage(stage: Stage, results: anyhow::Result<Self>) -> Self {
+        let reason = results.as_ref().err().map(|error| format!("{error:#}"));
+        match unless_unsupported(&stage.to_string(), results) {
+            Ok(Some(results)) => results,
+            Ok(None) => Self { skipped: reason.into_iter().collect(), ..Self::default() },
+            Err(error) => Self::failed(format!("{error:#}")),
+        }
     }
 
     /// The result of a check that passes or fails as a whole.
@@ -60,7 +56,7 @@ impl Results {
         // The harness counts a skipped test as passed, because it returned.
         results.passed = results.passed.saturating_sub(results.skipped.len());
         if ignored > 0 {
-            results.skipped.push(format!("{program}: {ignored} tests that are run by hand"));
+            results.skipped.push(format!("{program}: {ignored} tests are marked `ignore`"));
         }
         // A test that prints can separate its name from its result, so that only the total counts it.
         for index in results.failed.len()..failed {
@@ -103,13 +99,13 @@ mod tests {
     fn totals_of_several_programs_are_added() {
         let output = "test a ... ok\ntest result: ok. 5 passed; 0 failed; 1 ignored; 0 measured; finished in 0.00s\n\
                       test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured; finished in 1.25s\n";
-        let skipped = vec!["p: 1 tests that are run by hand".to_owned()];
+        let skipped = vec!["p: 1 tests are marked `ignore`".to_owned()];
         assert_eq!(results(output, true), Results { passed: 7, skipped, ..Results::default() });
     }
 
     #[test]
     fn skipped_test_does_not_count_as_passed() {
-        let output = "left out: curl: it is not installed\ntest result: ok. 2 passed; 0 failed; 0 ignored\n";
+        let output = "skipped: curl: it is not installed\ntest result: ok. 2 passed; 0 failed; 0 ignored\n";
         let skipped = vec!["curl: it is not installed".to_owned()];
         assert_eq!(results(output, true), Results { passed: 1, skipped, ..Results::default() });
     }

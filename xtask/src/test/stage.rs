@@ -1,11 +1,27 @@
 //! The stages of `cargo xtask test`, and which test programs belong to each.
 
-use std::{fmt, time::Duration};
+use std::fmt;
 
 use clap::ValueEnum;
 
-/// One stage. They run in this order, so that quick checks fail first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+/// What runs first. The stages of a lane run one after the other, and the lanes side by side.
+pub(crate) const PREPARATION: [&[Stage]; 3] =
+    [&[Stage::Format, Stage::Imports, Stage::Policy, Stage::Scripts], &[Stage::Tools], &[Stage::Build]];
+
+/// What runs then. The suites mostly wait, and the last lane takes the processor time that they leave.
+pub(crate) const SUITES: [&[Stage]; 4] = [
+    // One lane, because the second checks that clusters leave nothing behind on this machine.
+    &[Stage::Pods, Stage::LocalClusters],
+    &[Stage::Nodes, Stage::Chart],
+    &[Stage::Generated, Stage::Unit, Stage::Workloads, Stage::ControlPlane],
+    BACKGROUND,
+];
+
+/// Stages that only compute and measure no time. They run at the lowest priority.
+pub(crate) const BACKGROUND: &[Stage] = &[Stage::Lints, Stage::Rustdoc, Stage::Documentation, Stage::Simulator];
+
+/// One stage, in the order of the summary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Stage {
     /// rustfmt has nothing to change
     Format,
@@ -17,7 +33,11 @@ pub(crate) enum Stage {
     Scripts,
     /// clippy, with warnings denied
     Lints,
-    /// every test program and both binaries compile
+    /// links in comments lead somewhere
+    Rustdoc,
+    /// Debian packages, Kubernetes and the relay are installed
+    Tools,
+    /// every test program and binary compiles
     Build,
     /// generated files are up to date
     Generated,
@@ -54,12 +74,6 @@ impl Stage {
         self.to_possible_value().and_then(|value| value.get_help().map(ToString::to_string)).unwrap_or_default()
     }
 
-    /// How long one program of the stage may run. Generous, because it ends hanging programs, not slow ones.
-    pub(crate) fn timeout(self) -> Duration {
-        let minutes = if matches!(self, Self::Lints | Self::Build) { 60 } else { 30 };
-        Duration::from_secs(minutes * 60)
-    }
-
     /// The stage of the test program `target`, by the prefix of its name.
     pub(crate) fn of(target: &str) -> Self {
         match target.split('_').next().unwrap_or_default() {
@@ -86,6 +100,13 @@ mod tests {
         assert_eq!(Stage::of("pods_kubectl"), Stage::Pods);
         assert_eq!(Stage::of("golden_injection"), Stage::Unit);
         assert_eq!(Stage::of("peat_crds"), Stage::Unit);
+    }
+
+    #[test]
+    fn every_stage_is_in_one_lane() {
+        let mut stages = [PREPARATION.concat(), SUITES.concat()].concat();
+        stages.sort();
+        assert_eq!(stages, Stage::value_variants());
     }
 
     #[test]

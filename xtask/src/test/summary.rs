@@ -43,12 +43,13 @@ impl Report {
 }
 
 /// The reports of all stages, printed as one page.
-#[derive(Debug, Default)]
-pub(crate) struct Summary(Vec<Report>);
+#[derive(Debug)]
+pub(crate) struct Summary(pub(crate) Vec<Report>);
 
 impl Summary {
-    pub(crate) fn add(&mut self, report: Report) {
-        self.0.push(report);
+    /// Whether no test ran or was skipped.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.iter().all(|report| report.results == Results::default())
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -109,7 +110,7 @@ mod tests {
     #[test]
     fn skipped_and_flaky_tests_are_listed() {
         let flaky = Results { passed: 2, flaky: vec!["a: b".to_owned()], ..Results::default() };
-        let summary = summary(vec![Results::skipped("needs root".to_owned()), flaky]);
+        let summary = summary(vec![Results { skipped: vec!["needs root".to_owned()], ..Results::default() }, flaky]);
         assert!(summary.contains("\nnodes          skipped\n"), "{summary}");
         assert!(summary.contains(
             "\nskipped:\n  nodes: needs root\n\nflaky (failed, then passed alone; to be fixed):\n  nodes: a: b\n"

@@ -291,16 +291,17 @@ mod tests {
     }
 
     /// libvirt's test driver shares its parser, and runs within virsh.
-    #[test]
-    fn libvirt_parses_every_kind_of_domain() {
+    #[tokio::test]
+    async fn libvirt_parses_every_kind_of_domain() {
+        let Some(virsh) = peat_cluster::or_skip(peat_cluster::apt::tool("virsh").await) else { return };
         for (arch, has_kvm) in [("x86_64", false), ("x86_64", true), ("aarch64", false)] {
             let xml = xml(&record(), arch, has_kvm);
             let kind = if has_kvm { "type=\"kvm\"" } else { "type=\"qemu\"" };
             let file = tempfile::NamedTempFile::new().unwrap();
             let accepted = xml.replacen(kind, "type=\"test\"", 1).replace(&format!("arch=\"{arch}\""), "arch=\"i686\"");
             std::fs::write(&file, accepted).unwrap();
-            let virsh = Command::new("virsh").args(["-c", "test:///default", "define"]).arg(file.path()).output();
-            let Ok(output) = virsh else { return eprintln!("left out: virsh is not installed") };
+            let output =
+                Command::new(&virsh).args(["-c", "test:///default", "define"]).arg(file.path()).output().unwrap();
             assert!(output.status.success(), "{}\n{xml}", String::from_utf8_lossy(&output.stderr));
         }
     }

@@ -1,6 +1,6 @@
 //! An image registry with one image, as Docker needs it for a pull, and with the faults of real ones.
 
-use crate::daemons::Sandbox;
+use peat_test_kit::daemons::Sandbox;
 use sha2::{Digest as _, Sha256};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};

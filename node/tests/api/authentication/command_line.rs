@@ -1,11 +1,11 @@
 //! Authentication of the commands of `peat-node`, and checks of access files at the start.
 
 use super::{ONE, flag, start};
-use crate::process::wait_for;
 use crate::support::{
     peat_node,
     pki::{Authority, Files, Pair},
 };
+use peat_test_kit::node::wait_until;
 use std::process::{Child, Output};
 use std::time::Duration;
 
@@ -30,10 +30,7 @@ async fn api_auth_all_includes_loopback_and_unix_socket() {
     let _node = Process(peat_node(&args).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
     let status =
         |more: &[&str]| peat_node(&["status", "--api", &listen, "--timeout", "5"]).args(more).output().unwrap();
-    wait_for("the node to answer a token", || async {
-        status(&["--api-token-file", &tokens]).status.success().then_some(())
-    })
-    .await;
+    wait_until("the node to answer a token", async || status(&["--api-token-file", &tokens]).status.success()).await;
     let refused = status(&[]);
     assert_eq!(refused.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("unauthenticated"), "{refused:?}");

@@ -1,7 +1,7 @@
 //! Nodes of one mesh.
 
 use crate::Api;
-use crate::process::{KEY, Node, wait_for};
+use peat_test_kit::node::{KEY, Node, wait_until};
 use serde_json::json;
 use std::net::{SocketAddr, UdpSocket};
 
@@ -23,8 +23,7 @@ pub(crate) async fn connect(from: &Api, to: &Api) {
 
 /// Waits until `collection` has exactly the documents `ids`.
 pub(crate) async fn wait_for_ids(node: &Node, collection: &str, ids: &[&str]) {
-    wait_for(&format!("{ids:?} in {collection}"), || async { (node.list(collection).await == ids).then_some(()) })
-        .await;
+    wait_until(&format!("{ids:?} in {collection}"), async || node.list(collection).await == ids).await;
 }
 
 /// Whether `address` is the mesh port of `api` on any address of this machine: a connection uses the fastest one.

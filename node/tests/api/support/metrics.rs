@@ -1,6 +1,6 @@
 //! Metrics of a node, read from its admin port.
 
-use crate::process::{admin_get, wait_for};
+use peat_test_kit::node::{admin_get, wait_for};
 use std::net::SocketAddr;
 
 /// Flags for an admin port that is free now, and its address.

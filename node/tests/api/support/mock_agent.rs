@@ -1,7 +1,6 @@
 //! A mock of the UDS Remote Agent with the three endpoints that the agent sync polls.
 
 use super::pki::{Authority, Pair};
-use crate::process::wait_for;
 use futures::stream;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt as _, Full, StreamBody};
@@ -10,6 +9,7 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use peat_test_kit::node::wait_until;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject as _;
@@ -147,7 +147,7 @@ impl MockAgent {
     /// Waits until the responses to the next `count` requests were processed: then there was one more request.
     pub(crate) async fn wait_for_polls(&self, path: &str, count: usize) {
         let end = self.requests(path) + count + 1;
-        wait_for(path, || async { (self.requests(path) >= end).then_some(()) }).await;
+        wait_until(path, async || self.requests(path) >= end).await;
     }
 }
 

@@ -3,9 +3,9 @@
 use super::clients::{Failure, sidecar_client};
 use super::json_client::JsonClient;
 use crate::Api;
-use crate::process::TIMEOUT;
 use connectrpc::Protocol;
 use peat_proto::sidecar::peat::sidecar::v1::SubscribeRequest;
+use peat_test_kit::node::TIMEOUT;
 use serde_json::Value;
 use tokio::sync::mpsc;
 

@@ -1,11 +1,11 @@
 //! Mixed load at a steady rate on a fixed set of documents. The first failed call stops it.
 
 use super::super::pair::report;
-use super::super::process::{Client, Node, put};
 use connectrpc::ConnectError;
 use peat_proto::sidecar::peat::sidecar::v1::{
     DeleteDocumentRequest, GetDocumentRequest, ListDocumentsRequest, SubscribeRequest,
 };
+use peat_test_kit::node::{Client, Node, put};
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;

@@ -7,8 +7,8 @@ mod samples;
 
 use super::number;
 use super::pair::wait_until_equal;
-use super::process::{KEY, Node, TIMEOUT};
 use load::Load;
+use peat_test_kit::node::{KEY, Node, TIMEOUT};
 use samples::{Sample, Series};
 use std::time::{Duration, Instant};
 

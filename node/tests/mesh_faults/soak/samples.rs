@@ -4,7 +4,7 @@
 //! duration of the run.
 
 use super::super::pair::{memory, size};
-use super::super::process::Node;
+use peat_test_kit::node::Node;
 use std::fmt;
 use std::time::Duration;
 

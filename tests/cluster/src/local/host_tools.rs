@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, anyhow, bail};
 
 use crate::Unsupported;
-use crate::apt::{can_install, install, program};
+use crate::apt::{self, program};
 
 /// Folders of the CNI plugins in different distributions.
 const CNI_DIRS: [&str; 4] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni", "/usr/local/lib/cni"];
@@ -54,16 +54,12 @@ pub(crate) fn require_root() -> Result<()> {
 /// Finds the tools, after installing missing ones if possible.
 pub(crate) async fn ensure() -> Result<HostTools> {
     require_root()?;
-    if let Some(tools) = find() {
-        return Ok(tools);
-    }
+    let _lock = apt::lock().await?;
     let absent = missing();
     let mut packages: Vec<&str> = absent.iter().map(|&(_, package)| package).collect();
     packages.sort_unstable();
     packages.dedup();
-    if can_install() {
-        install(&packages).await?;
-    }
+    apt::install(&packages).await?;
     find().ok_or_else(|| {
         let missing: Vec<&str> = missing().iter().map(|&(what, _)| what).collect();
         let (missing, packages) = (missing.join(", "), packages.join(" "));

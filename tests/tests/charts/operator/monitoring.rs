@@ -5,7 +5,7 @@ use peat_cluster::Cluster;
 use regex::Regex;
 use serde_json::{Value, json};
 
-use super::super::common::{check_monitoring, documents};
+use super::super::common::{check_monitoring, check_rendered, check_runbooks, documents};
 use super::render;
 
 const ALERTS: &str = include_str!("../../../../charts/peat-operator/files/alerts.yaml");
@@ -13,13 +13,6 @@ const DASHBOARD: &str = include_str!("../../../../charts/peat-operator/files/das
 /// A pod with a sidecar, as the operator's own tests expect it.
 const INJECTED: &str = include_str!("../../../../operator/core/tests/golden/plain/answer.yaml");
 const SWITCHES: [&str; 4] = ["serviceMonitor", "podMonitor", "prometheusRule", "grafanaDashboard"];
-
-/// The alerting rules.
-fn rules() -> Result<Vec<Value>> {
-    let file: Value = serde_yaml::from_str(ALERTS)?;
-    let groups = file["groups"].as_array().context("no groups")?;
-    Ok(groups.iter().flat_map(|group| group["rules"].as_array().into_iter().flatten().cloned()).collect())
-}
 
 /// Renders the chart, and returns the first object of `kind`. The definitions of the Prometheus operator are not
 /// installed here, so no API server checks its objects.
@@ -59,15 +52,7 @@ async fn pod_monitor_selects_injected_sidecars() -> Result<()> {
 
 #[tokio::test]
 async fn rule_and_dashboard_have_the_content_of_their_files() -> Result<()> {
-    let values = "prometheusRule.enabled=true,prometheusRule.labels.release=prometheus,grafanaDashboard.enabled=true";
-    let rule = rendered("PrometheusRule", values).await?;
-    assert_eq!(rule["metadata"]["labels"]["release"], "prometheus");
-    assert_eq!(rule["spec"], serde_yaml::from_str::<Value>(ALERTS)?);
-    let dashboard = rendered("ConfigMap", values).await?;
-    assert_eq!(dashboard["metadata"]["labels"]["grafana_dashboard"], "1");
-    let content = dashboard["data"]["peat.json"].as_str().context("no dashboard")?;
-    assert_eq!(serde_json::from_str::<Value>(content)?, serde_json::from_str::<Value>(DASHBOARD)?);
-    Ok(())
+    check_rendered(rendered, ALERTS, "peat.json", DASHBOARD).await
 }
 
 #[test]
@@ -84,15 +69,7 @@ fn alerts_and_dashboard_use_metrics_of_the_reference() -> Result<()> {
 
 #[test]
 fn every_alert_has_an_entry_in_the_manual() -> Result<()> {
-    let manual = include_str!("../../../../docs/operate/alerts.md");
-    for rule in rules()? {
-        let alert = rule["alert"].as_str().context("no name")?;
-        let notes = &rule["annotations"];
-        assert!(notes["summary"].is_string() && notes["description"].is_string(), "{alert}");
-        assert_eq!(notes["runbook"], format!("docs/operate/alerts.md#{}", alert.to_lowercase()));
-        assert!(manual.contains(&format!("\n### {alert}\n")), "{alert}");
-    }
-    Ok(())
+    check_runbooks(ALERTS, "docs/operate/alerts.md")
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use peat_proto::sidecar::peat::sidecar::v1::SubscriptionQuery;
 use serde_json::{Map, Value};
 
 /// Panics if the property above does not hold.
-pub(crate) fn check(bytes: &[u8]) {
+pub fn check(bytes: &[u8]) {
     if let Ok(query) = SubscriptionQuery::decode_from_slice(bytes) {
         check_query(&query, &Map::new());
     }

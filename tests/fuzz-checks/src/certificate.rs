@@ -6,13 +6,13 @@ use peat_node::transport::certificate::{MAX_CERTIFICATE_BYTES, TrustBundle, vali
 use peat_node_core::ids::PeerId;
 use std::time::Duration;
 
-const ROOT: &[u8] = include_bytes!("../corpus/certificate/root.der");
+const ROOT: &[u8] = include_bytes!("../../../fuzz/corpus/certificate/root.der");
 const MESH: &str = "0f9a3c5d-1111-2222-3333-444455556666";
 const NOW: Duration = Duration::from_secs(1_800_000_000);
 const PEER: PeerId = PeerId([7; 32]);
 
 /// Panics if the property above does not hold.
-pub(crate) fn check(bytes: &[u8]) {
+pub fn check(bytes: &[u8]) {
     let (mesh, refused) = TrustBundle::load([ROOT]);
     assert_eq!(refused, [], "the root of the corpus is one");
     if let Ok(member) = mesh.verify(bytes, &PEER, MESH, NOW, Duration::ZERO) {

@@ -23,7 +23,7 @@ const ROWS: u8 = 40;
 const ROWS_AT_ONCE: u8 = 10;
 
 /// Panics if the property above does not hold.
-pub(crate) fn check(bytes: &[u8]) {
+pub fn check(bytes: &[u8]) {
     let folder = tempfile::tempdir().expect("a folder");
     let commit_ends = create_store(folder.path());
     let files = files(folder.path());

@@ -1,12 +1,14 @@
-//! The benchmark of the agent beside `docker` and `docker-compose` on the same daemon. It prints a Markdown table.
-#![allow(clippy::print_stdout, reason = "the table goes to standard output")]
+//! The workload agent beside `docker` and `docker-compose` on the same daemon.
+#![allow(clippy::unwrap_used, reason = "the test kit panics too")]
 
-use crate::daemons::BUSYBOX;
-use crate::fleet::order;
-use crate::node::{Node, pair};
-use crate::process::{Machine, SERVE};
+use crate::{Figure, Plan, Quantity, Report};
+use anyhow::{Context as _, Result};
 use futures::stream::{self, StreamExt as _};
+use peat_cluster::{Unsupported, apt};
 use peat_proto::agent::persys::agent::v1::ActualState;
+use peat_test_kit::agent::{Machine, SERVE};
+use peat_test_kit::daemons::{BUSYBOX, Docker};
+use peat_test_kit::fleet::{Node, pair};
 use serde_json::{Value, json};
 use std::fs;
 use std::time::{Duration, Instant};
@@ -35,16 +37,15 @@ impl Times {
         self.0.push(start.elapsed());
     }
 
-    fn millis(mut self, percentile: usize) -> f64 {
+    fn percentile(mut self, percentile: usize) -> Quantity {
         self.0.sort();
-        self.0[(self.0.len() * percentile).div_ceil(100) - 1].as_secs_f64() * 1000.0
+        Quantity::millis(self.0[(self.0.len() * percentile).div_ceil(100) - 1].as_secs_f64() * 1000.0)
     }
 }
 
-fn row(work: &str, figure: f64, goal: f64, unit: &str, beside: &str) {
-    let verdict = if figure <= goal { "yes" } else { "**no**" };
-    let digits = usize::from(goal < 100.0);
-    println!("| {work} | {figure:.digits$} {unit} | {goal:.digits$} {unit}{beside} | {verdict} |");
+/// A figure with a budget of its own unit.
+fn at_most(work: &str, figure: Quantity, limit: f64) -> Figure {
+    Figure::new(work, figure).budget(format!("≤ {}", figure.with_value(limit)), |value, _| value <= limit)
 }
 
 fn service() -> Value {
@@ -67,26 +68,37 @@ async fn remove(machine: &Machine, id: &str) {
     machine.wait_until(id, |status| status.is_none()).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "a benchmark: docs/internals/benchmarks.md has its command"]
-async fn measure() {
-    let (mut hub, near) = pair("benchmark").unwrap();
+pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
+    if plan.quick {
+        report.leave_out("the workload agent", "--quick");
+        return Ok(());
+    }
+    let binaries = plan.node.parent().context("find the folder of the binaries")?;
+    peat_test_kit::BINARIES.get_or_init(|| binaries.to_owned());
+    let docker = match async { apt::tool("docker-compose").await.and(Docker::start().await) }.await {
+        Ok(docker) => docker,
+        Err(error) => {
+            report.leave_out("the workload agent", error.downcast::<Unsupported>()?.to_string());
+            return Ok(());
+        }
+    };
+    let (mut hub, near) = pair();
     let far = near.neighbour();
-    let mut machine = Machine::start("far", &["--node-api", &far.url()]).await.unwrap();
-    println!("\n| work | figure | goal: at most | met |\n|---|---|---|---|");
-    one_container(&machine).await;
-    update(&machine).await;
-    compose(&machine).await;
-    through_the_mesh(&machine, &mut hub, &near).await;
-    many_containers(&machine).await;
-    idle(&machine).await;
-    repairs(&machine).await;
-    calls(&machine).await;
+    let mut machine = Machine::beside(docker, "far", &["--node-api", &far.url()]).await;
+    one_container(&machine, report).await;
+    update(&machine, report).await;
+    compose(&machine, report).await;
+    through_the_mesh(&machine, &mut hub, &near, report).await;
+    many_containers(&machine, report).await;
+    idle(&machine, report).await;
+    repairs(&machine, report).await;
+    calls(&machine, report).await;
     drop((hub, near, far));
-    restart_offline(&mut machine).await;
+    restart_offline(&mut machine, report).await;
+    Ok(())
 }
 
-async fn one_container(machine: &Machine) {
+async fn one_container(machine: &Machine, report: &mut Report) {
     let (mut raw, mut own) = (Times::default(), Times::default());
     for _ in 0..ROUNDS {
         raw.add(docker_run(machine, "raw")).await;
@@ -94,18 +106,13 @@ async fn one_container(machine: &Machine) {
         own.add(deploy(machine, "own", &service())).await;
         remove(machine, "own").await;
     }
-    let raw = raw.millis(50);
-    row(
-        "order to running container, p50",
-        own.millis(50),
-        raw + 50.0,
-        "ms",
-        &format!(": `docker run` ({raw:.0}) + 50"),
-    );
+    let raw = raw.percentile(50);
+    let own = Figure::new("order to running container, p50", own.percentile(50)).against("`docker run`", raw);
+    report.add(own.budget("≤ 50 ms more", |own, _| own <= raw.value + 50.0));
 }
 
 /// From the end of the old container to the start of the new one, by Docker's events.
-async fn update(machine: &Machine) {
+async fn update(machine: &Machine, report: &mut Report) {
     for revision in ["r0", "r1", "r2", "r3", "r4", "r5"] {
         let mut spec = machine.container(revision, SERVE);
         spec["container"]["ports"] = json!([{ "host_port": 80, "container_port": 80 }]);
@@ -116,11 +123,11 @@ async fn update(machine: &Machine) {
     let events = machine.run("docker", &events.split(' ').collect::<Vec<_>>()).await;
     let nanos: Vec<u64> = events.lines().skip(1).map(|line| line.parse().unwrap()).collect();
     let gaps = Times(nanos.chunks(2).map(|pair| Duration::from_nanos(pair[1] - pair[0])).collect());
-    row("gap of an update on one port, p50", gaps.millis(50), 300.0, "ms", "");
+    report.add(at_most("gap of an update on one port, p50", gaps.percentile(50), 300.0));
     remove(machine, "updated").await;
 }
 
-async fn compose(machine: &Machine) {
+async fn compose(machine: &Machine, report: &mut Report) {
     let services: Value = (0..5).map(|n| (format!("s{n}"), service()["container"].take())).collect();
     let yaml = json!({ "services": services }).to_string();
     fs::write(machine.path("docker-compose.yml"), &yaml).unwrap();
@@ -133,19 +140,13 @@ async fn compose(machine: &Machine) {
         again.add(deploy(machine, "shop", &spec)).await;
         remove(machine, "shop").await;
     }
-    let raw = raw.millis(50);
-    row(
-        "compose project of 5 services, p50",
-        own.millis(50),
-        0.7 * raw,
-        "ms",
-        &format!(": 0.7 × `docker-compose up` ({raw:.0})"),
-    );
-    row("the same order again, p50", again.millis(50), 20.0, "ms", "");
+    let own = Figure::new("compose project of 5 services, p50", own.percentile(50));
+    report.add(own.against("`docker-compose up`", raw.percentile(50)).budget("≤ 0.7 ×", |_, ratio| ratio <= 0.7));
+    report.add(at_most("the same order again, p50", again.percentile(50), 20.0));
 }
 
 /// The hub is killed as soon as its neighbour has the command.
-async fn through_the_mesh(machine: &Machine, hub: &mut Node, near: &Node) {
+async fn through_the_mesh(machine: &Machine, hub: &mut Node, near: &Node, report: &mut Report) {
     let mut times = Times::default();
     for round in 0..ROUNDS {
         let id = format!("m{round}");
@@ -153,7 +154,7 @@ async fn through_the_mesh(machine: &Machine, hub: &mut Node, near: &Node) {
         hub.put("links", &id, &json!({ "is_up": true })).await;
         near.wait_for("links", &id, json!({ "is_up": true })).await;
         let command = async {
-            order(hub, "far", "workload.apply", &id, &service()).await;
+            hub.order("far", "workload.apply", &id, &service()).await;
             near.wait_for("commands", &id, json!({ "target_id": "far" })).await;
             hub.kill();
             machine.wait_for(&id, "r1", ActualState::Running).await;
@@ -161,13 +162,13 @@ async fn through_the_mesh(machine: &Machine, hub: &mut Node, near: &Node) {
         times.add(command).await;
         remove(machine, &id).await;
     }
-    row("command of a hub that dies to running container, two hops, p95", times.millis(95), 2000.0, "ms", "");
+    report.add(at_most("command of a hub that dies to running container, two hops, p95", times.percentile(95), 2000.0));
     let heartbeat = near.get("platforms", "far").await.to_string();
-    row("size of a heartbeat", heartbeat.len() as f64, 1024.0, "bytes", "");
+    report.add(at_most("size of a heartbeat", Quantity::bytes(heartbeat.len() as f64), 1024.0));
 }
 
 /// Leaves the workloads `c0` to `c99` running.
-async fn many_containers(machine: &Machine) {
+async fn many_containers(machine: &Machine, report: &mut Report) {
     let names: Vec<_> = (0..CONTAINERS).map(|n| format!("c{n}")).collect();
     let names: Vec<_> = names.iter().map(String::as_str).collect();
     let raw =
@@ -182,23 +183,27 @@ async fn many_containers(machine: &Machine) {
             machine.wait_for(name, "r1", ActualState::Running).await;
         }
     });
-    let (raw, own) = (raw.millis(50) / 1000.0, own.await.millis(50) / 1000.0);
-    row("100 containers", own, 1.2 * raw, "s", &format!(": 1.2 × `docker run`, 8 at a time ({raw:.1})"));
+    let own = Figure::new("100 containers", own.await.percentile(50));
+    report.add(own.against("`docker run`, 8 at a time", raw.percentile(50)).budget("≤ 1.2 ×", |_, ratio| ratio <= 1.2));
 }
 
-async fn idle(machine: &Machine) {
+async fn idle(machine: &Machine, report: &mut Report) {
     let read = |file: &str| fs::read_to_string(format!("/proc/{}/{file}", machine.agent.id().unwrap())).unwrap();
     // User and system time, in hundredths of a second.
     let ticks = || read("stat").split(' ').skip(13).take(2).map(|ticks| ticks.parse::<f64>().unwrap()).sum::<f64>();
     let before = ticks();
     tokio::time::sleep(IDLE).await;
-    row("idle with 100 containers, of one core", (ticks() - before) / IDLE.as_secs_f64(), 0.5, "%", "");
+    report.add(at_most(
+        "idle with 100 containers, of one core",
+        Quantity::percent((ticks() - before) / IDLE.as_secs_f64()),
+        0.5,
+    ));
     let kib: f64 =
         read("smaps_rollup").split_whitespace().skip_while(|word| *word != "Pss:").nth(1).unwrap().parse().unwrap();
-    row("idle with 100 containers, memory (PSS)", kib / 1024.0, 20.0, "MiB", "");
+    report.add(at_most("idle with 100 containers, memory (PSS)", Quantity::mebibytes(kib / 1024.0), 20.0));
 }
 
-async fn repairs(machine: &Machine) {
+async fn repairs(machine: &Machine, report: &mut Report) {
     for (first, kind, command, goal) in
         [(0, "killed", &["kill"][..], 1000.0), (ROUNDS, "removed", &["rm", "--force"], 2000.0)]
     {
@@ -214,11 +219,11 @@ async fn repairs(machine: &Machine) {
                 })
                 .await;
         });
-        row(&format!("repair of a {kind} container, p95"), times.await.millis(95), goal, "ms", "");
+        report.add(at_most(&format!("repair of a {kind} container, p95"), times.await.percentile(95), goal));
     }
 }
 
-async fn calls(machine: &Machine) {
+async fn calls(machine: &Machine, report: &mut Report) {
     let mut orders = Times::default();
     for id in (0..CONTAINERS).map(|n| format!("s{n}")) {
         orders
@@ -228,19 +233,19 @@ async fn calls(machine: &Machine) {
             .await;
         machine.wait_for(&id, "r1", ActualState::Stopped).await;
     }
-    row("`ApplyWorkload`, durable, p99", orders.millis(99), 10.0, "ms", "");
+    report.add(at_most("`ApplyWorkload`, durable, p99", orders.percentile(99), 10.0));
     let client = &machine.client.workloads;
     let health = Times::of(1000, async |_| client.health_check(Default::default()).await.unwrap()).await;
-    row("`HealthCheck`, p99", health.millis(99), 5.0, "ms", "");
+    report.add(at_most("`HealthCheck`, p99", health.percentile(99), 5.0));
     let status = Times::of(1000, async |_| machine.status("c0").await).await;
-    row("`GetWorkloadStatus`, p99", status.millis(99), 2.0, "ms", "");
+    report.add(at_most("`GetWorkloadStatus`, p99", status.percentile(99), 2.0));
     let list = Times::of(200, async |_| client.list_workloads(Default::default()).await.unwrap()).await;
-    row("`ListWorkloads` of 200, p99", list.millis(99), 20.0, "ms", "");
+    report.add(at_most("`ListWorkloads` of 200, p99", list.percentile(99), 20.0));
 }
 
 /// Counts from Docker's first answer. It starts containers before that.
-async fn restart_offline(machine: &mut Machine) {
-    for (work, restarts_agent, goal) in [("Docker", false, 5.0), ("Docker and agent, without a mesh", true, 10.0)] {
+async fn restart_offline(machine: &mut Machine, report: &mut Report) {
+    for (work, restarts_agent, goal) in [("Docker", false, 5e3), ("Docker and agent, without a mesh", true, 10e3)] {
         machine.docker.signal("TERM");
         machine
             .wait_until("c0", |status| status.is_some_and(|status| status.actual_state != ActualState::Running))
@@ -253,12 +258,7 @@ async fn restart_offline(machine: &mut Machine) {
         for n in 0..CONTAINERS {
             machine.wait_for(&format!("c{n}"), "r1", ActualState::Running).await;
         }
-        row(
-            &format!("100 containers reported running after a restart of {work}"),
-            start.elapsed().as_secs_f64(),
-            goal,
-            "s",
-            "",
-        );
+        let work = format!("100 containers reported running after a restart of {work}");
+        report.add(at_most(&work, Times(vec![start.elapsed()]).percentile(50), goal));
     }
 }

@@ -10,7 +10,7 @@ const SECTION: usize = 5;
 const SUM: usize = 8;
 
 /// Panics if the verification does.
-pub(crate) fn check(bytes: &[u8]) {
+pub fn check(bytes: &[u8]) {
     let _ = check_stream(bytes);
     let _ = check_stream(&with_checksums(bytes.to_vec())[..]);
 }

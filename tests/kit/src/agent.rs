@@ -1,8 +1,11 @@
 //! A real `peat-agent` process with a Docker daemon of its own.
 
-use crate::client::Client;
+mod client;
+
+pub use client::Client;
+
 use crate::daemons::{BUSYBOX, Docker};
-use crate::{TIMEOUT, wait_for};
+use crate::{TIMEOUT, program, wait_for};
 use connectrpc::ErrorCode;
 use peat_proto::agent::persys::agent::v1::{
     ActualState, DeleteWorkloadRequest, GetWorkloadStatusRequest, HealthCheckRequest, WorkloadStatus,
@@ -28,19 +31,21 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Starts the program of `PEAT_AGENT`, or that of this build. None, with a message, if there can be no Docker.
+    /// None if the test is skipped, because this machine can have no Docker.
     pub async fn start(name: &str, flags: &[&str]) -> Option<Self> {
-        let docker = Docker::own().await?;
+        Some(Self::beside(Docker::own().await?, name, flags).await)
+    }
+
+    pub async fn beside(docker: Docker, name: &str, flags: &[&str]) -> Self {
         let folder = docker.sandbox.folder();
-        let mut command =
-            Command::new(std::env::var_os("PEAT_AGENT").unwrap_or_else(|| env!("CARGO_BIN_EXE_peat-agent").into()));
+        let mut command = Command::new(program("peat-agent"));
         command.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).current_dir(folder).kill_on_drop(true);
         command.args(["--node-id", name, "--docker-host", &docker.host(), "--docker-config=.", "--vm-enabled=false"]);
         command.args(["--tls-enabled=false", "--grpc-port=0", "--metrics-addr=127.0.0.1", "--metrics-port=0"]);
         command.args(["--state-path=agent/state.db", "--socket"]).arg(folder.join("agent.sock")).args(flags);
         command.stderr(File::create(folder.join("agent.log")).unwrap());
         File::create(folder.join("starts")).unwrap();
-        Some(Self { agent: command.spawn().unwrap(), client: connect(&docker).await, docker, command })
+        Self { agent: command.spawn().unwrap(), client: connect(&docker).await, docker, command }
     }
 
     /// Ends the agent with SIGKILL, and starts it again.

@@ -1,24 +1,14 @@
-//! Test harness: a real `peat-node` process that tests can kill and restart.
-#![allow(
-    dead_code,
-    unused_imports,
-    clippy::unwrap_used,
-    clippy::panic,
-    missing_docs,
-    unreachable_pub,
-    reason = "a test harness; each suite uses a part of it"
-)]
+//! A real `peat-node` process that tests can kill and restart.
 
 mod calls;
 pub mod network;
 
 pub use calls::put;
 
+use crate::program;
 use connectrpc::client::SharedHttp2Connection;
 use peat_proto::sidecar::peat::sidecar::v1::{GetStatusRequest, NodePhase, PeatSidecarClient};
-use std::ffi::OsString;
 use std::future::Future;
-use std::io::Write as _;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -66,11 +56,6 @@ const ON_DISK: &str = r#"mount -t tmpfs -o size="$0" tmpfs "$1" && shift && exec
 
 /// Mounts the file `$0` over resolv.conf in its own namespace, then runs the other arguments.
 const WITH_RESOLVER: &str = r#"mount --bind "$0" /etc/resolv.conf && exec "$@""#;
-
-/// The program under test: that of this build, or that of `PEAT_NODE`, for manual tests of a release.
-fn program() -> OsString {
-    std::env::var_os("PEAT_NODE").unwrap_or_else(|| env!("CARGO_BIN_EXE_peat-node").into())
-}
 
 impl Node {
     /// Creates the folder, key and port of a node, and does not start it.
@@ -165,19 +150,19 @@ impl Node {
             if let Some(file) = &self.resolver {
                 command.args(["unshare", "--mount", "--", "sh", "-c", WITH_RESOLVER]).arg(file);
             }
-            command.arg(program());
+            command.arg(program("peat-node"));
             return command;
         }
         let Some(size) = self.disk else { return Self::binary() };
         let mut command = Command::new("unshare");
         command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").env("RUST_BACKTRACE", "0");
         command.args(["--mount", "--map-root-user", "--", "sh", "-c", ON_DISK, size]);
-        command.arg(self.dir.path().join("data")).arg(program());
+        command.arg(self.dir.path().join("data")).arg(program("peat-node"));
         command
     }
 
     fn binary() -> Command {
-        let mut command = Command::new(program());
+        let mut command = Command::new(program("peat-node"));
         command.env_clear().env("RUST_BACKTRACE", "0");
         command
     }
@@ -326,7 +311,7 @@ impl Node {
 
 /// The `peat-node` program with an empty environment and no input.
 pub fn peat_node(args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_peat-node"));
+    let mut command = Command::new(program("peat-node"));
     command.env_clear().args(args).stdin(Stdio::null());
     command
 }
@@ -339,18 +324,6 @@ pub async fn admin_get(admin: SocketAddr, path: &str) -> Option<String> {
     let mut text = String::new();
     stream.read_to_string(&mut text).await.ok()?;
     Some(text)
-}
-
-/// Reports that `what` is not tested here. Written to standard error directly, since the test harness hides the output
-/// of passing tests.
-pub fn leave_out(what: &str, reason: &str) {
-    let reason = reason.split_whitespace().collect::<Vec<_>>().join(" ");
-    let _ = write!(std::io::stderr(), "\nleft out: {what}: {reason}\n");
-}
-
-/// The value of `result`. If it is an error, reports that `what` is left out.
-pub fn ok_or_leave_out<T>(what: &str, result: Result<T, impl Into<anyhow::Error>>) -> Option<T> {
-    result.map_err(|error| leave_out(what, &format!("{:#}", error.into()))).ok()
 }
 
 /// A command that runs its arguments in the network and user namespaces of a process.
@@ -376,6 +349,11 @@ impl Drop for Node {
 /// Polls `ask` until it returns a value, for at most [`TIMEOUT`].
 pub async fn wait_for<T, F: Future<Output = Option<T>>>(what: &str, ask: impl Fn() -> F) -> T {
     wait_every(Duration::from_millis(20), what, ask).await
+}
+
+/// Polls until a condition holds, for at most [`TIMEOUT`].
+pub async fn wait_until(what: &str, holds: impl AsyncFn() -> bool) {
+    wait_for(what, || async { holds().await.then_some(()) }).await;
 }
 
 /// Like [`wait_for`], with a longer pause, for questions that cost the nodes much.

@@ -1,4 +1,11 @@
 //! A runtime in memory. It outlives the managers that use it, and fails as a test demands.
+#![allow(
+    clippy::unwrap_used,
+    clippy::unwrap_in_result,
+    clippy::new_without_default,
+    missing_docs,
+    reason = "a test harness"
+)]
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -16,7 +23,7 @@ use tokio_stream::wrappers::BroadcastStream;
 
 /// How the daemon behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mode {
+pub enum Mode {
     Up,
     /// Nobody listens.
     Down,
@@ -28,24 +35,24 @@ pub(crate) enum Mode {
 const DEADLINE: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone)]
-pub(crate) struct Made {
-    pub(crate) record: Record,
-    pub(crate) state: InstanceState,
+pub struct Made {
+    pub record: Record,
+    pub state: InstanceState,
     /// Changes with each instance.
-    pub(crate) number: usize,
+    pub number: usize,
     started_at: i64,
 }
 
 /// What the daemon has, and what happened.
 #[derive(Debug, Default)]
-pub(crate) struct World {
-    pub(crate) instances: BTreeMap<WorkloadId, Made>,
+pub struct World {
+    pub instances: BTreeMap<WorkloadId, Made>,
     /// Steps with an effect, such as `deploy web r1`.
-    pub(crate) steps: Vec<String>,
+    pub steps: Vec<String>,
     /// Images that cannot be pulled, with the cause.
-    pub(crate) missing: BTreeMap<String, Cause>,
+    pub missing: BTreeMap<String, Cause>,
     /// Whether instances are gone as soon as they are made.
-    pub(crate) is_forgetful: bool,
+    pub is_forgetful: bool,
 }
 
 #[derive(Debug)]
@@ -59,10 +66,10 @@ struct Daemon {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Fake(Arc<Daemon>);
+pub struct Fake(Arc<Daemon>);
 
 impl Fake {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         let daemon = Daemon {
             world: Mutex::default(),
             mode: watch::channel(Mode::Up).0,
@@ -73,25 +80,25 @@ impl Fake {
         Self(Arc::new(daemon))
     }
 
-    pub(crate) fn world(&self) -> MutexGuard<'_, World> {
+    pub fn world(&self) -> MutexGuard<'_, World> {
         self.0.world.lock().unwrap()
     }
 
-    pub(crate) fn set_mode(&self, mode: Mode) {
+    pub fn set_mode(&self, mode: Mode) {
         self.0.mode.send_replace(mode);
     }
 
-    pub(crate) fn stall_pulls(&self, has_stalled_pulls: bool) {
+    pub fn stall_pulls(&self, has_stalled_pulls: bool) {
         self.0.has_stalled_pulls.send_replace(has_stalled_pulls);
     }
 
     /// The number of calls so far.
-    pub(crate) fn calls(&self) -> usize {
+    pub fn calls(&self) -> usize {
         self.0.calls.load(Ordering::SeqCst)
     }
 
     /// What somebody else does to an instance.
-    pub(crate) fn change(&self, id: &WorkloadId, change: impl FnOnce(&mut World)) {
+    pub fn change(&self, id: &WorkloadId, change: impl FnOnce(&mut World)) {
         change(&mut self.world());
         let _ = self.0.events.send(id.clone());
     }
@@ -157,7 +164,7 @@ impl World {
         }
     }
 
-    pub(crate) fn exit(&mut self, id: &WorkloadId, code: i64) {
+    pub fn exit(&mut self, id: &WorkloadId, code: i64) {
         let made = self.instances.get_mut(id).unwrap();
         made.state = InstanceState::Exited { code, reason: String::new(), restarts: 0 };
     }

@@ -7,9 +7,10 @@ use anyhow::{Context as _, Result, ensure};
 use bollard::query_parameters::CreateImageOptions;
 use futures::TryStreamExt as _;
 use nix::sched::{CloneFlags, setns};
-use peat_cluster::{apt, wait_for};
+use peat_cluster::apt::{self, PROGRAM_DIRS};
+use peat_cluster::{Unsupported, or_skip, wait_for};
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -22,9 +23,6 @@ pub const BUSYBOX: &str = "127.0.0.1:1/busybox:latest";
 
 /// On a machine that is busy with other tests.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Folders of programs. A root shell's PATH often lacks the second half.
-const PROGRAM_DIRS: [&str; 6] = ["/usr/local/bin", "/usr/bin", "/bin", "/usr/local/sbin", "/usr/sbin", "/sbin"];
 
 /// Holds the namespaces until the end of standard input, then removes the folder `$1` and the control groups of its name.
 const OUTSIDE: &str = r#"
@@ -56,8 +54,9 @@ pub struct Sandbox {
 
 impl Sandbox {
     /// Needs root.
-    pub fn new() -> Result<Self> {
-        ensure!(nix::unistd::geteuid().is_root(), "needs root");
+    pub async fn new() -> Result<Self> {
+        ensure!(nix::unistd::geteuid().is_root(), Unsupported("needs root".to_owned()));
+        apt::tool("ip").await?;
         let folder = tempfile::Builder::new().prefix("peat-sandbox-").tempdir()?.keep();
         let mut command = Command::new("sh");
         // A process group of its own, so that Ctrl-C does not end the shell before it has removed the files.
@@ -65,7 +64,7 @@ impl Sandbox {
         let mut shell = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let mut init = String::new();
         BufReader::new(shell.stdout.take().context("no standard output")?).read_line(&mut init)?;
-        ensure!(!init.is_empty(), "cannot create namespaces");
+        ensure!(!init.is_empty(), Unsupported("root cannot create namespaces here".to_owned()));
         Ok(Self { shell, init: init.trim_end().to_owned(), folder })
     }
 
@@ -110,22 +109,21 @@ pub struct Docker {
 }
 
 impl Docker {
-    /// The daemon that the tests of this program share. None, with a message, if this machine cannot have one.
+    /// The daemon that the tests of this program share. None if the test is skipped.
     pub async fn shared() -> Option<&'static Self> {
-        static SHARED: OnceCell<Result<Docker, String>> = OnceCell::const_new();
-        let shared = SHARED.get_or_init(|| async { Self::start().await.map_err(|error| format!("{error:#}")) }).await;
-        shared.as_ref().map_err(|reason| leave_out(reason)).ok()
+        static SHARED: OnceCell<Docker> = OnceCell::const_new();
+        or_skip(SHARED.get_or_try_init(Self::start).await)
     }
 
-    /// A daemon for one test that kills or stops it.
+    /// A daemon for one test that kills or stops it. None if the test is skipped.
     pub async fn own() -> Option<Self> {
-        Self::start().await.map_err(|error| leave_out(&format!("{error:#}"))).ok()
+        or_skip(Self::start().await)
     }
 
-    async fn start() -> Result<Self> {
-        let sandbox = Sandbox::new()?;
-        apt::find_or_install("docker.io", || find_program("dockerd")).await?;
-        let busybox = apt::find_or_install("busybox-static", || find_program("busybox")).await?;
+    pub async fn start() -> Result<Self> {
+        let sandbox = Sandbox::new().await?;
+        apt::tool("dockerd").await?;
+        let busybox = apt::tool("busybox").await?;
         let dockerd = spawn_dockerd(&sandbox)?;
         let docker = Self { sandbox, dockerd };
         docker.wait_until_ready().await?;
@@ -202,16 +200,4 @@ fn spawn_dockerd(sandbox: &Sandbox) -> Result<Child> {
     command.arg(format!("--cgroup-parent=/{}", sandbox.folder.file_name().unwrap_or_default().display()));
     let log = File::options().create(true).append(true).open(sandbox.folder.join("log"))?;
     Ok(command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?)
-}
-
-fn find_program(name: &str) -> Option<PathBuf> {
-    PROGRAM_DIRS.iter().map(|folder| Path::new(folder).join(name)).find(|path| path.is_file())
-}
-
-/// Reports that this test is not run here. Written to standard error directly, since the test harness hides the output
-/// of passing tests.
-pub fn leave_out(reason: &str) {
-    let reason = reason.split_whitespace().collect::<Vec<_>>().join(" ");
-    let test = std::thread::current().name().unwrap_or_default().to_owned();
-    let _ = write!(std::io::stderr(), "\nleft out: {test}: {reason}\n");
 }

@@ -10,7 +10,7 @@ use peat_uds::documents::DocumentMapper;
 const LIMIT: usize = 2048;
 
 /// Panics if the property above does not hold.
-pub(crate) fn check(bytes: &[u8]) {
+pub fn check(bytes: &[u8]) {
     let mapper = DocumentMapper::new("aurora", StatusCollection::Platforms, LIMIT).unwrap();
     for map in [DocumentMapper::map_status, DocumentMapper::map_deployed, DocumentMapper::map_pulled] {
         let Ok(mapped) = map(&mapper, bytes, 1_800_000_000) else { continue };

@@ -5,7 +5,7 @@ use peat_node_core::docs::row::RowView;
 use peat_node_core::ids::{Collection, Key};
 
 /// Panics if the property above does not hold.
-pub(crate) fn check(bytes: &[u8]) {
+pub fn check(bytes: &[u8]) {
     let collection = Collection::parse("ferries").expect("a name");
     let key = Key::new(&collection, "one").expect("a key");
     let loads = RowSummary::read(key, bytes).is_ok();

@@ -8,7 +8,7 @@ use peat_node_core::timestamp::Timestamp;
 const ACTOR: [u8; 16] = [1; 16];
 
 /// Panics if the property above does not hold.
-pub(crate) fn check(bytes: &[u8]) {
+pub fn check(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let (document, patch) = text.split_once('\n').unwrap_or((text, ""));
     let Ok(mut document) = Document::parse(document) else { return };

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use peat_node_core::sync::frame::Frame;
 
 /// Panics if the property above does not hold.
-pub(crate) fn check(bytes: &[u8]) {
+pub fn check(bytes: &[u8]) {
     if let Ok(frame) = Frame::decode(Bytes::copy_from_slice(bytes)) {
         assert_eq!(Frame::decode(frame.encode()).as_ref(), Ok(&frame));
     }

@@ -2,7 +2,7 @@
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-    KeyUsagePurpose,
+    KeyUsagePurpose, SanType,
 };
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
@@ -19,28 +19,29 @@ use tokio_rustls::client::TlsStream;
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// A certificate chain and its key in PEM.
-pub(crate) struct Pair {
-    pub(crate) chain: String,
-    pub(crate) key: String,
+#[derive(Clone)]
+pub struct Pair {
+    pub chain: String,
+    pub key: String,
 }
 
 /// A certificate authority.
-pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
-    pub(crate) fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         let mut params = params(name, HOUR);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    pub(crate) fn pem(&self) -> String {
+    pub fn pem(&self) -> String {
         self.0.pem()
     }
 
     /// A server certificate for loopback.
-    pub(crate) fn server(&self) -> Pair {
+    pub fn server(&self) -> Pair {
         let mut params = params("peat-node", HOUR);
         params.subject_alt_names =
             CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap().subject_alt_names;
@@ -49,7 +50,7 @@ impl Authority {
     }
 
     /// A client certificate that is valid for `left`. `None`: it expired a minute ago.
-    pub(crate) fn client(&self, left: Option<Duration>) -> Pair {
+    pub fn client(&self, left: Option<Duration>) -> Pair {
         let mut params = params("caller", left.unwrap_or_default());
         if left.is_none() {
             params.not_after -= Duration::from_secs(60);
@@ -58,7 +59,20 @@ impl Authority {
         self.pair(params)
     }
 
-    fn pair(&self, params: CertificateParams) -> Pair {
+    /// A certificate of 127.0.0.1 as server and client, with `uri` if it is not empty.
+    pub fn issue(&self, uri: &str) -> Pair {
+        self.issue_until(uri, SystemTime::now() + HOUR)
+    }
+
+    pub fn issue_until(&self, uri: &str, end: SystemTime) -> Pair {
+        let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        params.subject_alt_names.extend((!uri.is_empty()).then(|| SanType::URI(uri.try_into().unwrap())));
+        (params.not_before, params.not_after) = ((end - 2 * HOUR).into(), end.into());
+        self.pair(params)
+    }
+
+    /// Signs a certificate with a new key.
+    pub fn pair(&self, params: CertificateParams) -> Pair {
         let key = KeyPair::generate().unwrap();
         Pair { chain: params.signed_by(&key, &self.0).unwrap().pem(), key: key.serialize_pem() }
     }
@@ -74,19 +88,19 @@ fn params(name: &str, left: Duration) -> CertificateParams {
 }
 
 /// A temporary folder for the files of flags.
-pub(crate) struct Files(TempDir);
+pub struct Files(TempDir);
 
 impl Files {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
 
-    pub(crate) fn path(&self, name: &str) -> String {
+    pub fn path(&self, name: &str) -> String {
         self.0.path().join(name).display().to_string()
     }
 
     /// Writes or replaces a file atomically. Returns its path.
-    pub(crate) fn write(&self, name: &str, text: &str) -> String {
+    pub fn write(&self, name: &str, text: &str) -> String {
         let unfinished = self.path("unfinished");
         std::fs::write(&unfinished, text).unwrap();
         std::fs::rename(unfinished, self.path(name)).unwrap();
@@ -95,7 +109,7 @@ impl Files {
 
     /// Updates files as the kubelet does for a mounted Secret: they are links through `..data`, itself a link to a
     /// folder that is replaced.
-    pub(crate) fn mount(&self, generation: u32, files: &[(&str, &str)]) {
+    pub fn mount(&self, generation: u32, files: &[(&str, &str)]) {
         let folder = PathBuf::from(self.path(&format!("..generation_{generation}")));
         std::fs::create_dir(&folder).unwrap();
         for (name, text) in files {
@@ -109,17 +123,17 @@ impl Files {
     }
 
     /// Writes a server certificate and its key. Returns the flags that name them.
-    pub(crate) fn server(&self, authority: &Authority) -> Vec<String> {
+    pub fn server(&self, authority: &Authority) -> Vec<String> {
         let Pair { chain, key } = authority.server();
         let (chain, key) = (self.write("tls.crt", &chain), self.write("tls.key", &key));
         ["--api-tls-cert".to_owned(), chain, "--api-tls-key".to_owned(), key].into()
     }
 }
 
-/// A client that trusts `authority` and has the certificate `pair`.
-pub(crate) fn client(authority: &Authority, pair: Option<&Pair>) -> ClientConfig {
+/// A client that trusts `authorities` and has the certificate `pair`.
+pub fn client(authorities: &[&Authority], pair: Option<&Pair>) -> ClientConfig {
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).unwrap()).unwrap();
+    authorities.iter().for_each(|authority| roots.add(authority.0.der().clone()).unwrap());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let builder = builder.with_root_certificates(roots);
@@ -134,7 +148,7 @@ pub(crate) fn client(authority: &Authority, pair: Option<&Pair>) -> ClientConfig
 
 /// Does the TLS handshake. A client finishes it before the server has verified its certificate, so that a refusal
 /// arrives with the first read.
-pub(crate) async fn connect(to: SocketAddr, config: &Arc<ClientConfig>) -> std::io::Result<TlsStream<TcpStream>> {
+pub async fn connect(to: SocketAddr, config: &Arc<ClientConfig>) -> std::io::Result<TlsStream<TcpStream>> {
     let stream = TcpStream::connect(to).await?;
     let name = ServerName::try_from("localhost").unwrap();
     TlsConnector::from(Arc::clone(config)).connect(name, stream).await

@@ -37,12 +37,12 @@ fn chunk(content: &[u8]) -> Vec<u8> {
 }
 
 /// Panics if the property above does not hold.
-pub(crate) fn check(content: &[u8]) {
+pub fn check(content: &[u8]) {
     is_taken(content);
 }
 
 /// Returns whether the change is accepted. If so, checks the document.
-pub(crate) fn is_taken(content: &[u8]) -> bool {
+pub fn is_taken(content: &[u8]) -> bool {
     let change = chunk(content);
     let mut doc = base_document();
     let Ok(Applied { document: Some(_), .. }) = doc.apply(&[&change]) else { return false };

@@ -1,0 +1,135 @@
+//! Nodes of a fleet, for tests of the workload agent: their documents are JSON values.
+
+use crate::node::{self, KEY};
+use crate::{TIMEOUT, wait_for};
+use peat_client::{Client, Options};
+use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
+use peat_proto::sidecar::peat::node::v1::{Edit, WriteRequest};
+use peat_proto::sidecar::peat::sidecar::v1::{StartSyncRequest, StopSyncRequest};
+use serde_json::{Value, json};
+use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
+
+/// A node whose calls wait until it listens. Dropping it kills the process.
+pub struct Node(node::Node);
+
+/// Starts a node for a hub and one for an agent, connected to each other.
+pub fn pair() -> (Node, Node) {
+    let hub = Node::start(&[]);
+    let edge = hub.neighbour();
+    (hub, edge)
+}
+
+impl Node {
+    /// Starts a node that is connected to this one only.
+    pub fn neighbour(&self) -> Self {
+        Self::start(&["--peer", &self.0.address()])
+    }
+
+    fn start(flags: &[&str]) -> Self {
+        let mut node = Self(node::Node::prepare(&[&["--shared-key", KEY], flags].concat()));
+        node.restart();
+        node
+    }
+
+    /// Kills the process if it runs, and starts it again.
+    pub fn restart(&mut self) {
+        self.kill();
+        self.0.spawn(&[]);
+    }
+
+    pub fn kill(&mut self) {
+        self.0.kill();
+    }
+
+    pub fn socket(&self) -> PathBuf {
+        self.0.socket()
+    }
+
+    pub fn url(&self) -> String {
+        self.0.api_url()
+    }
+
+    pub fn options(&self) -> Options {
+        Options { api: Some(self.url()), ..Options::default() }
+    }
+
+    /// A client of the running node.
+    async fn client(&self) -> Client {
+        let socket = self.socket();
+        wait_for("the node to listen", async || tokio::net::UnixStream::connect(&socket).await.map(drop)).await;
+        Client::new(&Options { timeout: TIMEOUT, ..self.options() }).unwrap()
+    }
+
+    pub async fn put(&self, collection: &str, id: &str, document: &Value) {
+        self.put_all(collection, &[(id.to_owned(), document.clone())]).await;
+    }
+
+    /// Writes an order for revision `r1` of a workload. The command has the id of the workload.
+    pub async fn order(&self, target: &str, command_type: &str, id: &str, spec: &Value) {
+        let now = UNIX_EPOCH.elapsed().unwrap();
+        let payload = json!({ "workload_id": id, "revision_id": "r1", "generation": now.as_millis(), "spec": spec });
+        let command = json!({
+            "target_id": target,
+            "command_type": command_type,
+            "status": 1,
+            "created_at": now.as_secs(),
+            "payload_json": payload.to_string(),
+        });
+        self.put("commands", id, &command).await;
+    }
+
+    pub async fn put_all(&self, collection: &str, documents: &[(String, Value)]) {
+        let client = self.client().await;
+        for documents in documents.chunks(1_000) {
+            let put = |(id, document): &(String, Value)| Edit {
+                collection: collection.to_owned(),
+                doc_id: id.clone(),
+                edit: Some(edit::Edit::PutJson(document.to_string())),
+                ..Default::default()
+            };
+            let request = WriteRequest { edits: documents.iter().map(put).collect(), ..Default::default() };
+            let written = client.call(client.node.write_with_options(request, client.deadline())).await.unwrap();
+            for result in written.into_owned().results {
+                assert!(result.error.as_option().is_none(), "{result:?}");
+            }
+        }
+    }
+
+    pub async fn delete(&self, collection: &str, id: &str) {
+        self.client().await;
+        self.0.delete(collection, id).await;
+    }
+
+    /// The document, or null.
+    pub async fn get(&self, collection: &str, id: &str) -> Value {
+        self.client().await;
+        self.0.get(collection, id).await.map_or(Value::Null, |json| serde_json::from_str(&json).unwrap())
+    }
+
+    pub async fn count(&self, collection: &str) -> usize {
+        self.client().await;
+        self.0.list(collection).await.len()
+    }
+
+    /// Lets the node exchange documents with others, or not.
+    pub async fn set_sync(&self, is_on: bool) {
+        let Client { sidecar, .. } = self.client().await;
+        if is_on {
+            sidecar.start_sync(StartSyncRequest::default()).await.unwrap();
+        } else {
+            sidecar.stop_sync(StopSyncRequest::default()).await.unwrap();
+        }
+    }
+
+    /// Waits until fields of a document have these values.
+    pub async fn wait_for(&self, collection: &str, id: &str, fields: Value) -> Value {
+        let what = format!("{collection}/{id} with {fields}");
+        let check = async || {
+            let document = self.get(collection, id).await;
+            let is_expected = fields.as_object().unwrap().iter().all(|(name, value)| document[name] == *value);
+            if is_expected { Ok(document) } else { Err(document) }
+        };
+        wait_for(&what, check).await
+    }
+}

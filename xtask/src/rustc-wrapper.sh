@@ -1,0 +1,8 @@
+#!/usr/bin/env bash
+# Compiles test programs without optimisation, which would take longer than their tests do. The libraries and binaries
+# under test keep theirs. A profile cannot say this: cargo gives all targets of a package the same level.
+# Not sh, which drops variables such as CARGO_BIN_EXE_peat-node.
+for argument; do
+  [ "$argument" = --test ] && exec "$@" -C opt-level=0
+done
+exec "$@"
