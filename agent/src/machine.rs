@@ -27,7 +27,7 @@ impl Memory {
     }
 }
 
-/// The blocks of a file system, without those that only root may use.
+/// The bytes of a file system, without those that only root may use.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Disk {
     pub(crate) used: u64,
@@ -38,7 +38,17 @@ impl Disk {
     /// The file system of `folder`, as `df` shows it. None: it does not say.
     pub(crate) fn of(folder: &Path) -> Option<Self> {
         let disk = statvfs(folder).ok()?;
-        let used = disk.blocks().saturating_sub(disk.blocks_free());
-        Some(Self { used, total: used + disk.blocks_available() })
+        let used = disk.blocks().saturating_sub(disk.blocks_free()) * disk.fragment_size();
+        Some(Self { used, total: used + disk.blocks_available() * disk.fragment_size() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn disk_is_measured_in_bytes() {
+        let df = peat_test_kit::run(std::process::Command::new("df").args(["-B1", "--output=used,avail", "."]));
+        let total: u64 = df.split_whitespace().filter_map(|word| word.parse::<u64>().ok()).sum();
+        assert!(super::Disk::of(".".as_ref()).unwrap().total.abs_diff(total) < total / 10, "{df}");
     }
 }
