@@ -1,8 +1,8 @@
 //! Metrics that a scrape reads from the node's handle.
 
 use crate::handle::{NodeHandle, Phase};
+use peat_node_core::Replication;
 use peat_node_core::event::Source;
-use peat_node_core::{Replication, Stats};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -28,7 +28,7 @@ struct SourceLabel {
 pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
     let view = node.view();
     // 0 until the driver runs.
-    let engine = |figure: fn(&Stats) -> u64| view.as_ref().map_or(0, |view| figure(&view.stats));
+    let stats = view.as_ref().map(|view| view.stats).unwrap_or_default();
     let (subscribers, lag) = node.subscriber_lag();
     let (traffic, quarantined) = (node.sync_stats(), node.quarantined());
     let phase = match node.status().phase {
@@ -38,17 +38,17 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
         Phase::ShuttingDown => 4,
     };
     for (name, help, value) in [
-        ("rows", "Documents that are synced with neighbours, tombstones included", engine(|stats| stats.rows as u64)),
-        ("peers_connected", "Authenticated peers with a live connection", engine(|stats| stats.connected_peers as u64)),
+        ("rows", "Documents that are synced with neighbours, tombstones included", stats.rows as u64),
+        ("peers_connected", "Authenticated peers with a live connection", stats.connected_peers as u64),
         ("peers_known", "Known peers, connected or not", view.as_ref().map_or(0, |view| view.peers.len() as u64)),
-        ("backlog_documents", "Documents in the outboxes of all neighbours", engine(|stats| stats.backlog as u64)),
-        ("sync_active", "1 while sync is on", engine(|stats| stats.sync_active.into())),
+        ("backlog_documents", "Documents in the outboxes of all neighbours", stats.backlog as u64),
+        ("sync_active", "1 while sync is on", u64::from(stats.sync_active)),
         (
             "documents_only_here",
             "1 while no peer, except those shutting down, is known to have all documents of this node",
-            engine(|stats| (stats.replication != Replication::Replicated).into()),
+            u64::from(stats.replication != Replication::Replicated),
         ),
-        ("cache_bytes", "Estimated memory of cached documents", engine(|stats| stats.cache_bytes as u64)),
+        ("cache_bytes", "Estimated memory of cached documents", stats.cache_bytes as u64),
         ("subscribers", "Open change feeds", subscribers as u64),
         ("subscriber_lag_changes", "Changes that the slowest change feed has not read yet", lag),
         ("rows_set_aside", "Corrupt rows in quarantine", quarantined.rows),
@@ -60,64 +60,40 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
     for (name, help, value) in [
         ("mesh_sent", "Mesh traffic sent in QUIC packets", counter(traffic.bytes_sent)),
         ("mesh_received", "Mesh traffic received in QUIC packets", counter(traffic.bytes_received)),
-        ("cache_hits", "Accesses to documents in the cache", counter(engine(|stats| stats.cache_hits))),
+        ("cache_hits", "Accesses to documents in the cache", counter(stats.cache_hits)),
         (
             "cache_misses",
             "Accesses to documents whose history had to be read from the store",
-            counter(engine(|stats| stats.cache_misses)),
+            counter(stats.cache_misses),
         ),
-        (
-            "frames_malformed",
-            "Frames of peers that could not be decoded",
-            counter(engine(|stats| stats.frames_malformed)),
-        ),
-        (
-            "frames_unknown",
-            "Frames of peers of a kind unknown to this release",
-            counter(engine(|stats| stats.frames_unknown)),
-        ),
-        ("merges_failed", "Documents of peers that could not be merged", counter(engine(|stats| stats.merges_failed))),
+        ("frames_malformed", "Frames of peers that could not be decoded", counter(stats.frames_malformed)),
+        ("frames_unknown", "Frames of peers of a kind unknown to this release", counter(stats.frames_unknown)),
+        ("merges_failed", "Documents of peers that could not be merged", counter(stats.merges_failed)),
         (
             "histories_repaired",
             "Documents whose damaged history was replaced by a new one from their text",
-            counter(engine(|stats| stats.histories_repaired)),
+            counter(stats.histories_repaired),
         ),
-        (
-            "histories_mended",
-            "Older name of peat_node_histories_repaired_total",
-            counter(engine(|stats| stats.histories_repaired)),
-        ),
+        ("histories_mended", "Older name of peat_node_histories_repaired_total", counter(stats.histories_repaired)),
         (
             "histories_compacted",
             "Histories compacted by this node because they had grown long",
-            counter(engine(|stats| stats.histories_compacted)),
+            counter(stats.histories_compacted),
         ),
-        (
-            "histories_begun",
-            "Older name of peat_node_histories_compacted_total",
-            counter(engine(|stats| stats.histories_compacted)),
-        ),
-        ("docs_received", "Documents received from peers", counter(engine(|stats| stats.docs_received))),
-        (
-            "docs_redundant",
-            "Documents received from peers that this node already had",
-            counter(engine(|stats| stats.docs_redundant)),
-        ),
+        ("histories_begun", "Older name of peat_node_histories_compacted_total", counter(stats.histories_compacted)),
+        ("docs_received", "Documents received from peers", counter(stats.docs_received)),
+        ("docs_redundant", "Documents received from peers that this node already had", counter(stats.docs_redundant)),
         (
             "docs_refused",
             "Documents of peers dropped because the access policy forbids the write",
-            counter(engine(|stats| stats.docs_refused)),
+            counter(stats.docs_refused),
         ),
         (
             "timestamps_ahead",
             "Documents of peers with a timestamp more than five minutes ahead of this node's clock",
-            counter(engine(|stats| stats.timestamps_ahead)),
+            counter(stats.timestamps_ahead),
         ),
-        (
-            "stamps_ahead",
-            "Older name of peat_node_timestamps_ahead_total",
-            counter(engine(|stats| stats.timestamps_ahead)),
-        ),
+        ("stamps_ahead", "Older name of peat_node_timestamps_ahead_total", counter(stats.timestamps_ahead)),
     ] {
         registry.register(name, help, value);
     }

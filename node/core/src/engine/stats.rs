@@ -6,9 +6,10 @@ use crate::sync::digest::Bucket;
 use crate::sync::neighbour::Neighbour;
 
 /// Whether all documents of this node have copies on another one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Replication {
     /// A peer that stays had everything that is here. Ends with a local write, or when a peer announces its shutdown.
+    #[default]
     Replicated,
     /// As before, but a peer has announced its shutdown since: possibly that one. Ends when another has everything, or
     /// with a local write.
@@ -29,7 +30,7 @@ pub(super) struct Counters {
 }
 
 /// Statistics for metrics and health.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Rows, including tombstones that are not collected.
     pub rows: usize,
