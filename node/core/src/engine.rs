@@ -64,6 +64,25 @@ pub struct Config {
     pub kinds: Kinds,
 }
 
+impl Config {
+    /// The settings of a first start, with synchronisation on and the default limits, access policy and kinds.
+    pub fn new(me: PeerId, actor: [u8; 16], seed: [u8; 32], cache_bytes: usize, tombstone_ttl: Duration) -> Self {
+        Self {
+            me,
+            actor,
+            seed,
+            sync_active: true,
+            cache_bytes,
+            tombstone_ttl,
+            clock_checkpoint: None,
+            replicated_digest: None,
+            compaction: CompactionLimits::default(),
+            access_policy: AccessPolicy::default(),
+            kinds: Kinds::default(),
+        }
+    }
+}
+
 /// Interval at which two neighbours compare the roots of their hash trees, before jitter.
 const ROOT_INTERVAL: Duration = Duration::from_secs(5);
 /// The node with the larger id waits this many intervals.

@@ -5,7 +5,7 @@ use crate::ids::Key;
 #[cfg(any(test, feature = "sim"))]
 mod memory;
 #[cfg(any(test, feature = "sim"))]
-pub use memory::MemoryRows;
+pub use memory::{MemoryRows, Unreadable};
 
 /// The committed rows of the store.
 pub trait Rows {

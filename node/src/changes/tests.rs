@@ -33,19 +33,7 @@ impl Rows for StoredRows<'_> {
 
 impl Fixture {
     fn new() -> Self {
-        let config = Config {
-            me: PeerId([1; 32]),
-            actor: [2; 16],
-            seed: [3; 32],
-            sync_active: true,
-            cache_bytes: 1 << 20,
-            tombstone_ttl: Duration::from_secs(3600),
-            clock_checkpoint: None,
-            replicated_digest: None,
-            compaction: peat_node_core::docs::compaction::CompactionLimits::default(),
-            access_policy: peat_node_core::access::AccessPolicy::default(),
-            kinds: peat_node_core::docs::Kinds::default(),
-        };
+        let config = Config::new(PeerId([1; 32]), [2; 16], [3; 32], 1 << 20, Duration::from_secs(3600));
         let (store, node, recent) = (Arc::default(), MeshEngine::new(config), Arc::default());
         Self { store, node, committed: watch::channel(0).0, recent, subscribers: Arc::default() }
     }

@@ -56,19 +56,7 @@ impl Fixture {
         let actions = Arc::default();
         let network = RecordingNetwork { store: Arc::clone(&store), actions: Arc::clone(&actions) };
         let (view, metrics): (_, Arc<DriverMetrics>) = (Arc::default(), Arc::default());
-        let config = Config {
-            me: ME,
-            actor: [3; 16],
-            seed: [4; 32],
-            sync_active: true,
-            cache_bytes: 1 << 20,
-            tombstone_ttl: Duration::from_secs(3600),
-            clock_checkpoint: None,
-            replicated_digest: None,
-            compaction: peat_node_core::docs::compaction::CompactionLimits::default(),
-            access_policy: peat_node_core::access::AccessPolicy::default(),
-            kinds: peat_node_core::docs::Kinds::default(),
-        };
+        let config = Config::new(ME, [3; 16], [4; 32], 1 << 20, Duration::from_secs(3600));
         let setup = Setup {
             config,
             quotas: QuotaLimits::default(),

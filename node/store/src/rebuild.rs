@@ -198,14 +198,10 @@ fn quarantine_store(folder: &Path) -> Result<PathBuf, StoreError> {
 mod tests {
     use super::*;
     use crate::codec::encode_plain;
+    use crate::disk::tests::{empty_store, key};
     use crate::{DiskStore, FOLDER, Seq, Store as _};
     use peat_node_core::event::Write;
-    use peat_node_core::ids::{Collection, Key};
     use std::collections::BTreeMap;
-
-    fn key(id: &str) -> Key {
-        Key::new(&Collection::parse("agents").unwrap(), id).unwrap()
-    }
 
     fn commit(store: &DiskStore, id: &str) -> Seq {
         let write = Write { row: b"row".to_vec(), history: None, visible: true };
@@ -220,8 +216,7 @@ mod tests {
 
     #[test]
     fn quarantined_rows_change_store_id_and_keep_their_numbers() {
-        let data = tempfile::tempdir().unwrap();
-        let store = DiskStore::open(data.path()).unwrap();
+        let (data, store) = empty_store();
         let first = store.id().unwrap();
         assert_eq!(["a", "b", "c"].map(|id| commit(&store, id)), [1, 2, 3]);
         drop(store);

@@ -49,3 +49,17 @@ impl Rows for MemoryRows {
         Ok(records.collect::<Option<Vec<_>>>().map(|records| records.concat()))
     }
 }
+
+/// A store that cannot be read.
+#[derive(Debug)]
+pub struct Unreadable;
+
+impl Rows for Unreadable {
+    fn read(&self, _: &Key) -> Result<Option<Vec<u8>>, ReadError> {
+        Err(ReadError("no answer".into()))
+    }
+
+    fn history(&self, _: &Key, _: u16) -> Result<Option<Vec<u8>>, ReadError> {
+        Err(ReadError("no answer".into()))
+    }
+}

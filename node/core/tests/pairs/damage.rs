@@ -1,6 +1,6 @@
 //! Rows that were damaged on disk.
 
-use crate::node::{TestNode, exchange, sync};
+use crate::node::{TestNode, exchange, sync, sync_once};
 use peat_node_core::docs::Document;
 use peat_node_core::event::{Condition, Edit};
 use std::time::Duration;
@@ -29,9 +29,7 @@ fn damaged_row_returns_from_a_neighbour_at_once() {
 fn rewritten_document_merges_with_its_damaged_row_when_that_returns() {
     let (mut a, mut b) = (TestNode::new(1), TestNode::new(2));
     a.put("one", r#"{"n":1}"#);
-    sync(&mut a, &mut b);
-    a.disconnect();
-    b.disconnect();
+    sync_once(&mut a, &mut b);
     a.lose_row("one");
     a.put("one", r#"{"m":2}"#);
     sync(&mut a, &mut b);

@@ -21,9 +21,7 @@ fn put(node: &mut TestNode, id: &str, json: &str, ttl: u64) {
 fn document_expires_on_every_node_without_a_message() {
     let (mut a, mut b) = (TestNode::new(1), TestNode::new(2));
     put(&mut a, "a", r#"{"n":1}"#, 7200);
-    sync(&mut a, &mut b);
-    a.disconnect();
-    b.disconnect();
+    sync_once(&mut a, &mut b);
     for node in [&mut a, &mut b] {
         node.advance(HOUR);
         assert!(node.read("a").is_some());

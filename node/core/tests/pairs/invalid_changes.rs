@@ -1,6 +1,6 @@
 //! Changes from a peer that no correct node makes.
 
-use crate::node::{TestNode, key, sync};
+use crate::node::{TestNode, key, sync, sync_once};
 use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType};
 use automerge::{ActorId, Change, ExpandedChange, ObjType};
 use bytes::Bytes;
@@ -32,9 +32,7 @@ fn document_survives_an_invalid_change() {
     let text = Op { action: OpType::Make(ObjType::Text), obj, key, pred: Vec::new().into(), insert: false };
     let (mut a, mut bad, mut c) = (TestNode::new(1), TestNode::new(2), TestNode::new(3));
     a.put("a", r#"{"n":0}"#);
-    sync(&mut a, &mut c);
-    a.disconnect();
-    c.disconnect();
+    sync_once(&mut a, &mut c);
     sync(&mut a, &mut bad);
     a.receive(&bad, frame("a", vec![change(vec![text]).into()]));
     a.disconnect();

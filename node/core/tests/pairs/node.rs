@@ -2,16 +2,13 @@
 
 use bytes::Bytes;
 use peat_node_core::access::AccessPolicy;
-use peat_node_core::docs::compaction::CompactionLimits;
+use peat_node_core::docs::Document;
 use peat_node_core::docs::row::{Revision, RowView, State, Version};
-use peat_node_core::docs::{Document, Kinds};
 use peat_node_core::event::{Condition, Direction, Edit, Priority, Reply, RequestError, WriteConcern, WriteOptions};
 use peat_node_core::ids::{Collection, ConnId, Key, PeerId, RequestId};
-use peat_node_core::rows::MemoryRows;
+use peat_node_core::rows::{MemoryRows, Unreadable};
 use peat_node_core::sync::frame::{Frame, VERSION_3};
-use peat_node_core::{
-    Config, Input, MeshEngine, NetworkAction, Now, Outputs, ReadError, Replication, RowSummary, Rows,
-};
+use peat_node_core::{Config, Input, MeshEngine, NetworkAction, Now, Outputs, Replication, RowSummary};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -57,20 +54,7 @@ pub(crate) fn key(id: &str) -> Key {
 
 /// A new process of node `me`; `number` makes its actor and seed unique.
 fn core(me: PeerId, number: u8) -> MeshEngine {
-    let (actor, seed, tombstone_ttl) = ([number; 16], [number; 32], TOMBSTONE_TTL);
-    MeshEngine::new(Config {
-        me,
-        actor,
-        seed,
-        sync_active: true,
-        cache_bytes: 24 << 20,
-        tombstone_ttl,
-        clock_checkpoint: None,
-        replicated_digest: None,
-        compaction: CompactionLimits::default(),
-        access_policy: AccessPolicy::default(),
-        kinds: Kinds::default(),
-    })
+    MeshEngine::new(Config::new(me, [number; 16], [number; 32], 24 << 20, TOMBSTONE_TTL))
 }
 
 impl TestNode {
@@ -369,19 +353,6 @@ impl TestNode {
 
     pub(crate) fn digest(&self) -> u128 {
         self.core.stats().digest
-    }
-}
-
-/// A store that cannot be read.
-struct Unreadable;
-
-impl Rows for Unreadable {
-    fn read(&self, _: &Key) -> Result<Option<Vec<u8>>, ReadError> {
-        Err(ReadError("no answer".into()))
-    }
-
-    fn history(&self, _: &Key, _: u16) -> Result<Option<Vec<u8>>, ReadError> {
-        Err(ReadError("no answer".into()))
     }
 }
 

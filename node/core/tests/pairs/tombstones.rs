@@ -9,9 +9,9 @@ use peat_node_core::sync::frame::Frame;
 use std::time::Duration;
 
 /// Two nodes with document `a`. Then the first deletes it while they are apart, and collects the tombstone.
-fn deleted_apart() -> (TestNode, TestNode) {
+fn deleted_apart(json: &str) -> (TestNode, TestNode) {
     let (mut here, mut away) = (TestNode::new(1), TestNode::new(2));
-    here.put("a", r#"{"old":1}"#);
+    here.put("a", json);
     sync_once(&mut here, &mut away);
     here.write("a", Edit::Delete, Condition::Always).unwrap();
     here.collect_after(TOMBSTONE_TTL * 2);
@@ -34,14 +34,14 @@ fn collected_tombstone_leaves_the_index_and_its_history_the_store() {
 
 #[test]
 fn returning_node_learns_of_a_collected_delete() {
-    let (mut here, mut away) = deleted_apart();
+    let (mut here, mut away) = deleted_apart(r#"{"old":1}"#);
     sync(&mut here, &mut away);
     assert_eq!((here.read("a"), away.read("a")), (None, None));
 }
 
 #[test]
 fn document_disappears_from_a_new_node_once_it_meets_the_tombstone() {
-    let (mut here, mut away) = deleted_apart();
+    let (mut here, mut away) = deleted_apart(r#"{"old":1}"#);
     let mut fresh = TestNode::new(3);
     fresh.collect_after(TOMBSTONE_TTL * 2);
     sync_once(&mut away, &mut fresh);
@@ -52,7 +52,7 @@ fn document_disappears_from_a_new_node_once_it_meets_the_tombstone() {
 
 #[test]
 fn edit_after_a_collected_delete_restores_the_whole_document() {
-    let (mut here, mut away) = deleted_apart();
+    let (mut here, mut away) = deleted_apart(r#"{"old":1}"#);
     away.collect_after(Duration::from_secs(60));
     away.put("a", r#"{"late":2,"old":1}"#);
     sync(&mut here, &mut away);
@@ -62,7 +62,7 @@ fn edit_after_a_collected_delete_restores_the_whole_document() {
 
 #[test]
 fn unreplicated_document_is_accepted_after_any_absence() {
-    let (mut here, mut away) = deleted_apart();
+    let (mut here, mut away) = deleted_apart(r#"{"old":1}"#);
     away.put("b", r#"{"mine":1}"#);
     [&mut here, &mut away].into_iter().for_each(|node| node.collect_after(TOMBSTONE_TTL * 10));
     sync(&mut here, &mut away);
@@ -71,7 +71,7 @@ fn unreplicated_document_is_accepted_after_any_absence() {
 
 #[test]
 fn recreated_document_has_no_leaf_of_the_deleted_one() {
-    let (mut here, mut away) = deleted_apart();
+    let (mut here, mut away) = deleted_apart(r#"{"old":1}"#);
     here.put("a", r#"{"new":1}"#);
     sync(&mut here, &mut away);
     assert_eq!(here.read("a").unwrap(), r#"{"new":1}"#);
@@ -80,7 +80,7 @@ fn recreated_document_has_no_leaf_of_the_deleted_one() {
 
 #[test]
 fn concurrently_recreated_documents_merge_equally_everywhere() {
-    let (mut here, mut away) = deleted_apart();
+    let (mut here, mut away) = deleted_apart(r#"{"old":1}"#);
     let mut third = TestNode::new(3);
     third.collect_after(TOMBSTONE_TTL * 2);
     sync_once(&mut away, &mut third);
@@ -151,12 +151,7 @@ fn returning_document_merges_with_earlier_local_writes() {
 fn recreated_document_replaces_the_deleted_one_even_if_empty() {
     for json in ["{}", r#"{"new":1}"#] {
         for old in ["{}", r#"{"old":1}"#] {
-            let (mut here, mut away) = (TestNode::new(1), TestNode::new(2));
-            here.put("a", old);
-            sync_once(&mut here, &mut away);
-            here.write("a", Edit::Delete, Condition::Always).unwrap();
-            here.collect_after(TOMBSTONE_TTL * 2);
-            away.collect_after(TOMBSTONE_TTL * 2);
+            let (mut here, mut away) = deleted_apart(old);
             here.put("a", json);
             sync(&mut away, &mut here);
             assert_eq!((here.read("a").as_deref(), away.read("a").as_deref()), (Some(json), Some(json)), "{old}");
@@ -166,7 +161,7 @@ fn recreated_document_replaces_the_deleted_one_even_if_empty() {
 
 #[test]
 fn timestamps_without_content_restore_nothing() {
-    let (mut here, mut away) = deleted_apart();
+    let (mut here, mut away) = deleted_apart(r#"{"old":1}"#);
     let hour = WriteOptions { condition: Condition::Always, ttl: Ttl::from_secs(3600) };
     let new = Document::parse(r#"{"new":1}"#).unwrap();
     here.write("a", Edit::Put(new.clone()), hour).unwrap();

@@ -2,22 +2,14 @@
 
 use super::*;
 use crate::codec::encode_plain;
+use crate::disk::tests::{empty_store, key, put};
 use crate::{DiskStore, MemoryStore, Row, Store};
 use peat_node_core::event::{History, Write};
-use peat_node_core::ids::{Collection, Key};
+use peat_node_core::ids::Key;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-
-fn key(id: &str) -> Key {
-    Key::new(&Collection::parse("agents").unwrap(), id).unwrap()
-}
-
-fn put(store: &dyn Store, id: &str, row: &[u8], history: History) {
-    let write = Write { row: row.to_vec(), history: Some(history), visible: true };
-    store.commit(&BTreeMap::from([(key(id), write)])).unwrap();
-}
 
 /// Writes a row and a history record for each id.
 fn fill(store: &dyn Store, ids: impl Iterator<Item = u32>) {
@@ -81,8 +73,7 @@ fn restored_store_equals_the_original_except_its_id() {
 
 #[test]
 fn backup_is_a_snapshot() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (_folder, store) = empty_store();
     fill(&store, 0..3000);
     let before: Vec<BackupEntry> = store.entries().unwrap().map(Result::unwrap).collect();
     let mut entries = store.entries().unwrap();

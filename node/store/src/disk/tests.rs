@@ -9,8 +9,20 @@ use std::fs;
 use std::io::{ErrorKind, Seek as _, SeekFrom, Write as _};
 use std::sync::{Arc, mpsc};
 
-fn key(id: &str) -> Key {
+/// A new store, and its folder.
+pub(crate) fn empty_store() -> (tempfile::TempDir, DiskStore) {
+    let folder = tempfile::tempdir().unwrap();
+    let store = DiskStore::open(folder.path()).unwrap();
+    (folder, store)
+}
+
+pub(crate) fn key(id: &str) -> Key {
     Key::new(&Collection::parse("agents").unwrap(), id).unwrap()
+}
+
+pub(crate) fn put(store: &dyn Store, id: &str, row: &[u8], history: History) {
+    let write = Write { row: row.to_vec(), history: Some(history), visible: true };
+    store.commit(&BTreeMap::from([(key(id), write)])).unwrap();
 }
 
 fn visible(row: Vec<u8>) -> Write {
@@ -35,8 +47,7 @@ fn all(store: &DiskStore) -> Vec<(String, Vec<u8>)> {
 
 #[test]
 fn committed_rows_survive_reopening() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (folder, store) = empty_store();
     assert_eq!(store.commit(&writes([("a", &b"1"[..]), ("b", b"2")])).unwrap(), 2);
     assert_eq!(store.commit(&writes([("a", &b"3"[..])])).unwrap(), 3);
     drop(store);
@@ -82,8 +93,7 @@ fn id_is_available_while_engine_reopens() {
 
 #[test]
 fn invisible_write_keeps_log_entry() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (_folder, store) = empty_store();
     let unseen =
         |id: &str| BTreeMap::from([(key(id), Write { row: b"unseen".to_vec(), history: None, visible: false })]);
     store.commit(&writes([("a", &b"1"[..])])).unwrap();
@@ -98,8 +108,7 @@ fn invisible_write_keeps_log_entry() {
 
 #[test]
 fn store_cannot_be_opened_twice() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (folder, store) = empty_store();
     let second = DiskStore::open(folder.path());
     assert!(matches!(second, Err(StoreError::Locked { .. })), "{second:?}");
     drop(store);
@@ -108,8 +117,7 @@ fn store_cannot_be_opened_twice() {
 
 #[test]
 fn scan_returns_rows_of_one_collection_in_order() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (_folder, store) = empty_store();
     let mut rows: BTreeMap<Key, Write> =
         (0..2 * PAGE_ROWS + 3).map(|i| (key(&format!("{i:06}")), visible(vec![1; 9]))).collect();
     rows.insert(Key::new(&Collection::parse("agentsx").unwrap(), "z").unwrap(), visible(vec![2]));
@@ -128,8 +136,7 @@ fn scan_returns_rows_of_one_collection_in_order() {
 
 #[test]
 fn page_size_is_limited_by_bytes() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (_folder, store) = empty_store();
     let big = vec![0; PAGE_BYTES];
     store.commit(&writes([("a", &big[..]), ("b", &big[..]), ("c", &big[..])])).unwrap();
     let (page, next) = store.page(&Position::first()).unwrap();
@@ -138,8 +145,7 @@ fn page_size_is_limited_by_bytes() {
 
 #[test]
 fn corrupt_row_is_quarantined() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (folder, store) = empty_store();
     store.commit(&writes([("a", &b"1"[..]), ("b", b"2"), ("c", b"3")])).unwrap();
     store
         .with(|engine| {
@@ -165,12 +171,8 @@ fn corrupt_row_is_quarantined() {
 
 #[test]
 fn history_is_appended_replaced_and_checked() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
-    let put = |history| {
-        let write = Write { row: b"row".to_vec(), history: Some(history), visible: true };
-        store.commit(&BTreeMap::from([(key("a"), write)])).unwrap();
-    };
+    let (_folder, store) = empty_store();
+    let put = |history| put(&store, "a", b"row", history);
     for (number, chunk) in [(0, b"one"), (1, b"two"), (2, b"six")] {
         put(History::Append { number, record: chunk.to_vec() });
     }
@@ -194,12 +196,8 @@ fn quarantine(store: &DiskStore) -> Vec<Vec<u8>> {
 
 #[test]
 fn replaced_history_is_quarantined_only_if_damaged() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
-    let put = |id: &str, history| {
-        let write = Write { row: b"row".to_vec(), history: Some(history), visible: true };
-        store.commit(&BTreeMap::from([(key(id), write)])).unwrap();
-    };
+    let (folder, store) = empty_store();
+    let put = |id: &str, history| put(&store, id, b"row", history);
     for id in ["bad", "good"] {
         (0..3).for_each(|number| put(id, History::Append { number, record: b"chunk".to_vec() }));
     }
@@ -225,8 +223,7 @@ fn replaced_history_is_quarantined_only_if_damaged() {
 
 #[test]
 fn row_found_damaged_by_read_is_quarantined() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (_folder, store) = empty_store();
     let history = Some(History::Append { number: 0, record: b"chunk".to_vec() });
     let mut rows = writes([("a", &b"1"[..]), ("b", b"2"), ("c", b"3")]);
     rows.get_mut(&key("b")).unwrap().history = history;
@@ -255,8 +252,7 @@ fn row_found_damaged_by_read_is_quarantined() {
 
 #[test]
 fn reopened_store_accepts_writes() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (folder, store) = empty_store();
     store.commit(&writes([("a", &b"1"[..])])).unwrap();
     let mut backup = store.entries().unwrap();
     store.reopen().unwrap();
@@ -268,8 +264,7 @@ fn reopened_store_accepts_writes() {
 
 #[test]
 fn reopened_store_keeps_its_incarnation() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (folder, store) = empty_store();
     store.reopen().unwrap();
     assert_eq!((store.incarnation(0), store.commit(&writes([("a", &b"1"[..])])).unwrap()), (Some(0), 1));
     let incarnation = store.incarnation(1).unwrap();
@@ -287,8 +282,7 @@ fn reopened_store_keeps_its_incarnation() {
 
 #[test]
 fn closing_empties_the_journal() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (folder, store) = empty_store();
     let rows: BTreeMap<Key, Write> = (0..5000).map(|i| (key(&format!("{i:06}")), visible(vec![7; 500]))).collect();
     store.commit(&rows).unwrap();
     let files = folder.path().join(FOLDER);
@@ -306,8 +300,7 @@ fn closing_empties_the_journal() {
 
 #[test]
 fn unknown_format_in_meta_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (folder, store) = empty_store();
     store
         .with(|engine| {
             engine.set_format(9);
@@ -322,8 +315,7 @@ fn unknown_format_in_meta_is_refused() {
 
 #[test]
 fn meta_is_written_out_after_start() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (_folder, store) = empty_store();
     let tables = || store.with(|engine| Ok(engine.meta.table_count())).unwrap();
     let began = std::time::Instant::now();
     while tables() == 0 {
@@ -334,8 +326,7 @@ fn meta_is_written_out_after_start() {
 
 #[test]
 fn unreadable_block_costs_only_its_rows() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (folder, store) = empty_store();
     let rows: BTreeMap<Key, Write> = (0..5000).map(|i| (key(&format!("{i:06}")), visible(vec![7; 200]))).collect();
     store.commit(&rows).unwrap();
     let table = store
@@ -383,8 +374,7 @@ fn damage_in_open_store_is_repaired_by_next_start() {
 
 #[test]
 fn unreadable_store_is_quarantined_and_replaced() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (folder, store) = empty_store();
     store.commit(&writes([("a", &b"1"[..])])).unwrap();
     let rows = store.with(|engine| Ok(engine.rows.path().to_owned())).unwrap();
     drop(store);
@@ -401,8 +391,7 @@ fn unreadable_store_is_quarantined_and_replaced() {
 
 /// A closed store with `count` rows in tables only, and one in the journal only.
 fn in_tables(count: usize) -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (folder, store) = empty_store();
     let rows: BTreeMap<Key, Write> = (0..count).map(|i| (key(&format!("{i:06}")), visible(vec![7; 200]))).collect();
     store.commit(&rows).unwrap();
     let is_written_out = store.with(|engine| Ok(engine.write_out(Duration::from_secs(60)).unwrap())).unwrap();
@@ -465,8 +454,7 @@ fn rows_between_unreadable_blocks_are_kept() {
 
 #[test]
 fn torn_journal_end_costs_no_acknowledged_row() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(folder.path()).unwrap();
+    let (folder, store) = empty_store();
     store.commit(&writes([("a", &b"1"[..])])).unwrap();
     // A copy of the files is what a crash leaves.
     let crashed = tempfile::tempdir().unwrap();

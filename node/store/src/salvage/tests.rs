@@ -1,17 +1,14 @@
 //! Salvage from stores on a real disk.
 
 use super::*;
+use crate::Store as _;
+use crate::disk::tests::{empty_store, key};
 use crate::fjall_files::journal;
-use crate::{DiskStore, Store as _};
 use peat_node_core::docs::row::{HistoryLayout, Revision, encode};
 use peat_node_core::event::{History, Write};
-use peat_node_core::ids::{Collection, PeerId};
+use peat_node_core::ids::PeerId;
 use peat_node_core::timestamp::Timestamp;
 use std::collections::BTreeMap;
-
-fn key(id: &str) -> Key {
-    Key::new(&Collection::parse("agents").unwrap(), id).unwrap()
-}
 
 fn row(text: Option<&str>) -> Write {
     let have = Revision::Latest { timestamp: Timestamp(7), writer: PeerId([3; 32]), ttl: None };
@@ -39,8 +36,7 @@ fn found(place: &Path, with_damaged: bool) -> (Vec<String>, SalvageReport) {
 
 #[test]
 fn quarantined_documents_are_found_and_damage_is_counted() {
-    let data = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(data.path()).unwrap();
+    let (data, store) = empty_store();
     let documents = [("a", Some("{\"n\":1}")), ("b", Some("{}")), ("c", None), ("d", Some("{\"n\":4}"))];
     store.commit(&documents.map(|(id, text)| (key(id), row(text))).into()).unwrap();
     store.quarantine_history(&key("a"));
@@ -66,8 +62,7 @@ fn quarantined_documents_are_found_and_damage_is_counted() {
 
 #[test]
 fn unreadable_block_is_reported() {
-    let data = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(data.path()).unwrap();
+    let (data, store) = empty_store();
     let text = format!("{{\"wide\":\"{}\"}}", "x".repeat(500));
     store.commit(&(0..500).map(|n| (key(&format!("{n:03}")), row(Some(&text)))).collect()).unwrap();
     drop(store);
@@ -93,8 +88,7 @@ fn unreadable_block_is_reported() {
 
 #[test]
 fn document_with_wrong_checksum_is_returned_only_on_request() {
-    let data = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(data.path()).unwrap();
+    let (data, store) = empty_store();
     store.commit(&BTreeMap::from([(key("a"), row(Some("{\"n\":1}"))), (key("b"), row(Some("{}")))])).unwrap();
     drop(store);
     let folder = data.path().join(FOLDER);
@@ -114,8 +108,7 @@ fn document_with_wrong_checksum_is_returned_only_on_request() {
 
 #[test]
 fn damaged_journal_batch_costs_only_its_document() {
-    let data = tempfile::tempdir().unwrap();
-    let store = DiskStore::open(data.path()).unwrap();
+    let (data, store) = empty_store();
     for (id, text) in [("a", "{\"n\":1}"), ("b", "{\"n\":2}"), ("c", "{\"n\":3}")] {
         store.commit(&BTreeMap::from([(key(id), row(Some(text)))])).unwrap();
     }

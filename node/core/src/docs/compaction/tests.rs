@@ -8,6 +8,10 @@ use proptest::prelude::*;
 const DAY: Duration = Duration::from_secs(86_400);
 const NOON: Duration = Duration::from_secs(1_800_000_000);
 
+fn params(limits: CompactionLimits) -> Params {
+    Params { limits, history_bytes: 0, document_bytes: 0, now: NOON + DAY, keep_removals: DAY, max_snapshot: 1 << 20 }
+}
+
 /// A node with one document.
 struct Node {
     doc: FullDoc,
@@ -39,14 +43,7 @@ impl Node {
     /// Compacts all but the newest eighth of the history.
     fn compact(&mut self) {
         let limits = CompactionLimits { changes: 1, bytes: 0, settle: Duration::MAX };
-        let params = Params {
-            limits,
-            history_bytes: usize::MAX,
-            document_bytes: 0,
-            now: NOON + DAY,
-            keep_removals: DAY,
-            max_snapshot: 1 << 20,
-        };
+        let params = Params { history_bytes: usize::MAX, ..params(limits) };
         let (doc, generation) = compact(&self.doc, self.generation, params).unwrap().unwrap();
         assert_eq!(doc.document(), self.doc.document(), "readers must see no difference");
         assert!(generation > self.generation);
@@ -269,9 +266,9 @@ fn history_and_removal_markers_stay_bounded() {
         node.put(&format!(r#"{{"seen-{n}":1,"n":{n}}}"#));
         if limits.should_check(node.doc.changes(), 0, 0) {
             let now = Timestamp(node.timestamp).wall();
-            let params =
-                Params { limits, history_bytes: 0, document_bytes: 0, now, keep_removals: DAY, max_snapshot: 1 << 20 };
-            if let Some((doc, generation)) = compact(&node.doc, node.generation, params).unwrap() {
+            if let Some((doc, generation)) =
+                compact(&node.doc, node.generation, Params { now, ..params(limits) }).unwrap()
+            {
                 (node.doc, node.generation) = (doc, generation);
                 (compacted, largest) = (compacted + 1, largest.max(node.doc.save().len()));
             }
@@ -319,17 +316,7 @@ fn recent_changes_are_rebased_even_if_all_timestamps_are_ahead() {
     a.merge(&b);
     // Later timestamps are above it, as on every node.
     (0..20).for_each(|n| a.set("late", n));
-    let params = |changes| {
-        let limits = CompactionLimits { changes, bytes: 1 << 20, settle: Duration::from_secs(4) };
-        Params {
-            limits,
-            history_bytes: 0,
-            document_bytes: 0,
-            now: NOON + DAY,
-            keep_removals: DAY,
-            max_snapshot: 1 << 20,
-        }
-    };
+    let params = |changes| params(CompactionLimits { changes, bytes: 1 << 20, settle: Duration::from_secs(4) });
     assert!(compact(&a.doc, a.generation, params(60)).unwrap().is_none(), "the newest changes may not be everywhere");
     let (compacted, _) = compact(&a.doc, a.generation, params(15)).unwrap().unwrap();
     assert_eq!(
@@ -352,14 +339,8 @@ fn similar_histories_mostly_get_the_same_frontier() {
 fn document_whose_snapshot_is_too_large_keeps_its_history() {
     let (a, _) = pair();
     let limits = CompactionLimits { changes: 1, bytes: 0, settle: Duration::from_secs(1) };
-    let params = |max_snapshot| Params {
-        limits,
-        history_bytes: usize::MAX,
-        document_bytes: 0,
-        now: Duration::ZERO,
-        keep_removals: DAY,
-        max_snapshot,
-    };
+    let params =
+        |max_snapshot| Params { history_bytes: usize::MAX, now: Duration::ZERO, max_snapshot, ..params(limits) };
     assert!(compact(&a.doc, a.generation, params(100)).unwrap().is_none());
     assert!(compact(&a.doc, a.generation, params(2000)).unwrap().is_some());
 }

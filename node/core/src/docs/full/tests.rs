@@ -75,7 +75,6 @@ fn concurrent_edits_around_common_elements_survive() {
 
 #[test]
 fn put_has_its_own_timestamp_even_with_a_value_that_had_lost() {
-    let json = |text: &str| Document::parse(text).unwrap();
     for wanted in [r#"{"k":"x","n":3}"#, r#"{"n":3}"#] {
         let mut a = FullDoc::new([1; 16]);
         a.put(&json(r#"{"k":"0","n":0}"#), Timestamp(1)).unwrap();

@@ -6,7 +6,7 @@ use crate::docs::compaction::CompactionLimits;
 use crate::event::{Condition, Edit, Outputs};
 use crate::ids::{Collection, PeerId};
 use crate::replica::Settings;
-use crate::rows::{MemoryRows, ReadError, Rows};
+use crate::rows::{MemoryRows, Unreadable};
 use crate::sync::outbox::Since;
 use std::time::Duration;
 
@@ -118,19 +118,6 @@ fn repaired_document_merges_with_those_of_neighbours() {
     store.history.clear();
     edit(&mut here, &mut store, r#"{"a":1,"b":2}"#);
     assert_eq!(send(&mut here, &store), r#"{"a":1,"b":2}"#);
-}
-
-/// A store that cannot be read.
-struct Unreadable;
-
-impl Rows for Unreadable {
-    fn read(&self, _: &Key) -> Result<Option<Vec<u8>>, ReadError> {
-        Err(ReadError("no answer".into()))
-    }
-
-    fn history(&self, _: &Key, _: u16) -> Result<Option<Vec<u8>>, ReadError> {
-        Err(ReadError("no answer".into()))
-    }
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use super::bounds::CACHE;
 use super::links::Cut;
 use super::{Event, Node, SimNode, World};
-use crate::docs::Kinds;
 use crate::engine::{Config, MeshEngine};
 use crate::event::{Input, Source};
 use crate::ids::{ConnId, PeerId};
@@ -59,17 +58,10 @@ impl World {
         *boot += 1;
         *is_leaving = false;
         let config = Config {
-            me: *me,
-            actor,
-            seed,
-            sync_active: true,
-            cache_bytes: CACHE,
-            tombstone_ttl: self.scenario.tombstone_ttl,
             clock_checkpoint: *clock_checkpoint,
-            replicated_digest: None,
             compaction: self.scenario.compaction,
             access_policy: access_policy.clone(),
-            kinds: Kinds::default(),
+            ..Config::new(*me, actor, seed, CACHE, self.scenario.tombstone_ttl)
         };
         let mut fresh = MeshEngine::new(config);
         let rows =
