@@ -116,8 +116,7 @@ async fn policy_reloads_and_an_invalid_file_changes_nothing() {
 async fn forbidden_writes_are_dropped_and_counted() {
     let (flags, metrics) = free_admin_port();
     let mesh = Mesh::start(0, &[&flags[0], &flags[1]]).await;
-    let mut unrestricted = Node::prepare(&["--shared-key", KEY]);
-    unrestricted.start(&[]).await;
+    let unrestricted = Node::started(&["--shared-key", KEY]).await;
     unrestricted.put("commands", "forged", r#"{"n":1}"#).await;
     unrestricted.put("charts", "harbour", r#"{"n":1}"#).await;
     unrestricted.connect(&mesh.leader).await.unwrap();

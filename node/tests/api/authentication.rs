@@ -33,8 +33,7 @@ const STATUS: &str = "/peat.sidecar.v1.PeatSidecar/GetStatus";
 /// Starts a node that listens on all interfaces, where authentication applies, and on a Unix socket.
 async fn start(args: &[String]) -> Api {
     let args: Vec<&str> = ["--listen", "tcp://0.0.0.0:0"].into_iter().chain(args.iter().map(String::as_str)).collect();
-    let mut node = Node::prepare(&args);
-    node.start(&[]).await;
+    let node = Node::started(&args).await;
     let tcp = SocketAddr::from(([127, 0, 0, 1], node.api_address().port()));
     Api { node, tcp }
 }

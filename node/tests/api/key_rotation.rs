@@ -25,8 +25,7 @@ impl Member {
         let peers: Vec<String> = peers.iter().map(|peer| peer.node.address()).collect();
         let mut args = vec!["--shared-key-file", file.to_str().unwrap()];
         peers.iter().for_each(|peer| args.extend(["--peer", peer]));
-        let mut node = Node::prepare(&args);
-        node.start(&[]).await;
+        let node = Node::started(&args).await;
         Self { node, file, _folder: folder }
     }
 

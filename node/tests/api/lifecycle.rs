@@ -126,8 +126,7 @@ async fn health_watch_of_an_unknown_service_stays_open() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_wait_for_the_store_to_open() {
-    let mut node = Node::prepare(&[]);
-    node.start(&[]).await;
+    let mut node = Node::started(&[]).await;
     node.shut_down().await;
     let store = BlockedStore::new(&node);
     node.spawn(&[]);
@@ -197,8 +196,7 @@ async fn phase(socket: &Path) -> Option<Value> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn status_reports_every_phase() {
-    let mut node = Node::prepare(&["--auto-sync=false"]);
-    node.start(&[]).await;
+    let mut node = Node::started(&["--auto-sync=false"]).await;
     node.shut_down().await;
     let store = BlockedStore::new(&node);
     node.spawn(&[]);
@@ -234,8 +232,7 @@ async fn second_interrupt_stops_a_node_that_waits_for_peers() {
     let (_socket, address) = silent_peer();
     let peer = format!("{}@{address}", "cd".repeat(32));
     // Without the second signal it would wait for an hour.
-    let mut node = Node::prepare(&["--shared-key", KEY, "--peer", &peer, "--grace-period-secs", "7200"]);
-    node.start(&[]).await;
+    let mut node = Node::started(&["--shared-key", KEY, "--peer", &peer, "--grace-period-secs", "7200"]).await;
     node.put("c", "only-here", "{}").await;
     node.signal("INT");
     let reason = "the node waits for a peer to store all documents reason=no peer is connected";

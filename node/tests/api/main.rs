@@ -47,8 +47,7 @@ struct Api {
 
 impl Api {
     async fn start(args: &[&str]) -> Self {
-        let mut node = Node::prepare(&[&["--listen", "tcp://127.0.0.1:0", "--node-id", "aurora"], args].concat());
-        node.start(&[]).await;
+        let node = Node::started(&[&["--listen", "tcp://127.0.0.1:0", "--node-id", "aurora"], args].concat()).await;
         Self { tcp: node.api_address(), node }
     }
 

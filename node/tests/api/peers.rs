@@ -265,8 +265,7 @@ async fn empty_key_must_be_allowed_on_both_sides() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restart_keeps_ids_and_documents() {
-    let mut node = Node::prepare(&["--listen", "tcp://127.0.0.1:0"]);
-    node.start(&[]).await;
+    let mut node = Node::started(&["--listen", "tcp://127.0.0.1:0"]).await;
     node.put("c", "d", r#"{"n":1}"#).await;
     let ids = async |node: &Node| {
         let status = node.client().get_status(Default::default()).await.unwrap().into_owned();

@@ -32,8 +32,7 @@ fn missing_store_is_an_error() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn quarantined_documents_can_be_salvaged_and_imported() {
-    let mut node = Node::prepare(&[]);
-    node.start(&[]).await;
+    let mut node = Node::started(&[]).await;
     for id in 0..50 {
         node.put("papers", &format!("{id:02}"), &format!(r#"{{"n":{id},"big":9007199254740993}}"#)).await;
     }
@@ -73,8 +72,7 @@ async fn quarantined_documents_can_be_salvaged_and_imported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unreadable_parts_are_named_and_exit_with_1() {
-    let mut node = Node::prepare(&[]);
-    node.start(&[]).await;
+    let mut node = Node::started(&[]).await;
     node.put("papers", "one", "{}").await;
     node.kill();
     damage(&node.data(), "1");

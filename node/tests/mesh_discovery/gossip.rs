@@ -6,8 +6,7 @@ use peat_test_kit::node::{KEY, Node, wait_for};
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_know_one_peer_find_each_other_and_can_lose_it() {
     let flags = ["--shared-key", KEY, "--discovery-mode", "gossip", "--discovery-interval", "1"];
-    let mut first = Node::prepare(&flags);
-    first.start(&[]).await;
+    let mut first = Node::started(&flags).await;
     let mut nodes = [(); 4].map(|()| Node::prepare(&flags));
     for node in &mut nodes {
         node.start(&["--peer", &first.address()]).await;

@@ -248,8 +248,7 @@ fn flip_in_document(store: &Path, text: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn flipped_bit_in_the_journal_loses_one_document_only() {
-    let mut node = Node::prepare(&[]);
-    node.start(&[]).await;
+    let mut node = Node::started(&[]).await;
     let marked = |n: usize| format!("document-{n:03}-{}", "x".repeat(200));
     for n in 0..WRITES {
         node.put("alone", &format!("{n:03}"), &format!(r#"{{"text":"{}"}}"#, marked(n))).await;

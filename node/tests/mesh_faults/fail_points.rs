@@ -125,8 +125,7 @@ async fn process_that_dies_during_a_backup_leaves_no_backup_file() {
 #[tokio::test(flavor = "multi_thread")]
 async fn process_that_dies_while_replacing_a_damaged_store_starts_again() {
     for place in ["BeforeMove", "BetweenNames"] {
-        let mut node = Node::prepare(&[]);
-        node.start(&[]).await;
+        let mut node = Node::started(&[]).await;
         node.put("fail", "one", "{}").await;
         node.kill();
         let log_keyspace = node.data().join("store/keyspaces/3");
@@ -188,8 +187,7 @@ async fn fail_syncs(node: &Node) -> Option<Child> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn put_fails_while_the_disk_fails_to_sync() {
-    let mut node = Node::prepare(&[]);
-    node.start(&[]).await;
+    let node = Node::started(&[]).await;
     node.put("synced", "before", "{}").await;
     let Some(mut failing) = fail_syncs(&node).await else { return };
     let refused = put(&node.client(), "synced", "meanwhile", "{}").await.unwrap_err();

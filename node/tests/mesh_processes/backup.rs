@@ -38,8 +38,7 @@ async fn read_all(node: &Node, collection: &str) -> Vec<(String, Option<String>)
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_made_during_writes_is_consistent_and_converges_after_restore() {
-    let mut first = Node::prepare(&["--shared-key", KEY]);
-    first.start(&[]).await;
+    let first = Node::started(&["--shared-key", KEY]).await;
     first.put("quiet", "kept", r#"{"n":1}"#).await;
     first.put("quiet", "deleted", r#"{"n":2}"#).await;
     first.put("tracks", "latest", r#"{"n":3}"#).await;
@@ -93,8 +92,7 @@ async fn backup_made_during_writes_is_consistent_and_converges_after_restore() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_follows_symbolic_links_and_replaces_only_regular_files() {
-    let mut node = Node::prepare(&[]);
-    node.start(&[]).await;
+    let node = Node::started(&[]).await;
     node.put("quiet", "kept", "{}").await;
     let api = node.api_url();
     let [disk, link] = ["disk", "latest"].map(|name| node.dir().join(name));

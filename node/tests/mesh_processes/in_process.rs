@@ -7,12 +7,10 @@ use peat_node::run::Node;
 use peat_node_core::docs::Document;
 use peat_node_core::event::RequestError;
 use peat_node_core::ids::{Collection, Key, PeerId};
-use peat_test_kit::node::{KEY, TIMEOUT, admin_get};
+use peat_test_kit::node::{KEY, OTHER_KEY, admin_get, wait_until};
 use std::ffi::OsString;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
-
-const OTHER_KEY: &str = "/////wQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 
 /// A data folder and flags, from which the same node can be started repeatedly.
 struct Installation {
@@ -53,21 +51,12 @@ fn get(node: &NodeHandle, id: &str) -> Option<String> {
     node.get_blocking(&Key::new(&ferries(), id).unwrap()).unwrap().map(|(document, _)| document.to_json())
 }
 
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !holds().await {
-        assert!(Instant::now() < end, "timeout: {what}");
-        tokio::task::yield_now().await;
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
 async fn count(node: &NodeHandle) -> usize {
     node.list(&ferries()).unwrap().count().await
 }
 
 async fn wait_until_connected(node: &Node, peers: usize) {
-    until("connected", async || node.handle().status().connected_peers == peers).await;
+    wait_until("connected", async || node.handle().status().connected_peers == peers).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,11 +65,11 @@ async fn documents_and_deletes_are_replicated_both_ways() {
     let a = here.start(&[]).await;
     put(a.handle(), "before", r#"{"n":1}"#).await;
     let b = there.start(&peer_flag(&a)).await;
-    until("the earlier document", async || get(b.handle(), "before").is_some()).await;
+    wait_until("the earlier document", async || get(b.handle(), "before").is_some()).await;
     put(b.handle(), "back", r#"{"n":2}"#).await;
-    until("the answer", async || get(a.handle(), "back").as_deref() == Some(r#"{"n":2}"#)).await;
+    wait_until("the answer", async || get(a.handle(), "back").as_deref() == Some(r#"{"n":2}"#)).await;
     b.handle().delete(Key::new(&ferries(), "before").unwrap()).await.unwrap();
-    until("the delete", async || get(a.handle(), "before").is_none()).await;
+    wait_until("the delete", async || get(a.handle(), "before").is_none()).await;
 
     for node in [&a, &b] {
         let stats = node.handle().sync_stats();
@@ -137,7 +126,7 @@ async fn node_hands_over_its_documents_on_shutdown_and_catches_up_after() {
     assert_eq!(a.handle().status().endpoint, id);
     assert_eq!(count(a.handle()).await, 500);
     put(b.handle(), "later", r#"{"n":2}"#).await;
-    until("the later document", async || get(a.handle(), "later").is_some()).await;
+    wait_until("the later document", async || get(a.handle(), "later").is_some()).await;
     a.shut_down().await;
     b.shut_down().await;
 }
@@ -166,9 +155,9 @@ async fn peer_that_starts_later_is_connected() {
     b.shut_down().await;
     let a = here.start(&flag).await;
     put(a.handle(), "waits", r#"{"n":1}"#).await;
-    until("a failed dial", async || a.handle().peers().iter().any(|peer| peer.last_failure.is_some())).await;
+    wait_until("a failed dial", async || a.handle().peers().iter().any(|peer| peer.last_failure.is_some())).await;
     let b = there.start(&["--iroh-udp-port".to_owned(), port]).await;
-    until("the document", async || get(b.handle(), "waits").is_some()).await;
+    wait_until("the document", async || get(b.handle(), "waits").is_some()).await;
     a.shut_down().await;
     b.shut_down().await;
 }
@@ -184,7 +173,7 @@ async fn node_with_auto_sync_off_catches_up_after_start_sync() {
     put(a.handle(), "one", r#"{"n":1}"#).await;
     put(b.handle(), "two", r#"{"n":2}"#).await;
     b.handle().set_sync(true).await.unwrap();
-    until("both ways", async || count(a.handle()).await == 2 && count(b.handle()).await == 2).await;
+    wait_until("both ways", async || count(a.handle()).await == 2 && count(b.handle()).await == 2).await;
     assert_eq!(b.handle().status().phase, Phase::Syncing);
     a.shut_down().await;
     b.shut_down().await;
@@ -222,7 +211,7 @@ async fn node_with_an_unreachable_peer_is_healthy() {
     assert!(fetch("/livez").await.starts_with("HTTP/1.1 200"));
     assert!(fetch("/readyz").await.starts_with("HTTP/1.1 200"));
     assert!(fetch("/nothing").await.starts_with("HTTP/1.1 404"));
-    until("the count of rows", async || fetch("/metrics").await.contains("\npeat_node_rows 1\n")).await;
+    wait_until("the count of rows", async || fetch("/metrics").await.contains("\npeat_node_rows 1\n")).await;
     let metrics = fetch("/metrics").await;
     for line in [
         "peat_node_peers_known 1",

@@ -109,8 +109,7 @@ async fn outsider(flags: &[&str], a: &Node) -> Node {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_with_another_key_or_app_id_exchange_no_documents() {
-    let mut a = Node::prepare(&SHARED);
-    a.start(&[]).await;
+    let a = Node::started(&SHARED).await;
     a.put("secret", "ours", r#"{"x":1}"#).await;
     let outsiders = [
         outsider(&["--shared-key", OTHER_KEY], &a).await,
@@ -202,8 +201,7 @@ async fn peer_that_starts_later_or_restarts_is_connected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn second_process_on_the_same_store_is_refused_with_a_reason() {
-    let mut a = Node::prepare(&SHARED);
-    a.start(&[]).await;
+    let a = Node::started(&SHARED).await;
     let second = tokio::process::Command::new(env!("CARGO_BIN_EXE_peat-node"))
         .env_clear()
         .args(["--listen", &format!("unix://{}", a.dir().join("second.sock").display())])

@@ -102,8 +102,7 @@ impl Drop for Browser {
 #[tokio::test(flavor = "multi_thread")]
 async fn page_shows_documents_and_peers_live_and_recovers() {
     const SCRIPT: &str = "<img src=x onerror=document.title='changed'>";
-    let mut node = Node::prepare(&["--listen", "tcp://127.0.0.1:0", "--node-id", "aurora", "--shared-key", KEY]);
-    node.start(&[]).await;
+    let mut node = Node::started(&["--listen", "tcp://127.0.0.1:0", "--node-id", "aurora", "--shared-key", KEY]).await;
     let authority = node.api_address().to_string();
     let Some(mut page) = Browser::open(&authority).await else { return };
     page.sees("No peer yet");

@@ -33,8 +33,7 @@ struct Api {
 
 impl Api {
     async fn start() -> Self {
-        let mut node = Node::prepare(&["--listen", "tcp://127.0.0.1:0", "--node-id", NODE_ID]);
-        node.start(&[]).await;
+        let node = Node::started(&["--listen", "tcp://127.0.0.1:0", "--node-id", NODE_ID]).await;
         let authority = node.api_address().to_string();
         Self { node, authority }
     }

@@ -81,6 +81,13 @@ impl Node {
         }
     }
 
+    /// Prepares a node and starts it.
+    pub async fn started(args: &[&str]) -> Self {
+        let mut node = Self::prepare(args);
+        node.start(&[]).await;
+        node
+    }
+
     /// Like [`Node::prepare`], with the data on a small disk that exists as long as the process.
     pub fn prepare_on_disk(args: &[&str], size: &'static str) -> Self {
         let mut node = Self::prepare(args);

@@ -66,13 +66,13 @@ verbose: false
 package: { enabled: false, serviceMeshMode: "", additionalNetworkAllow: [] }
 "#;
 
-async fn render(cluster: &Cluster, namespace: &str, flags: &[&str]) -> Result<Vec<Value>> {
-    render_chart(cluster, NODE_CHART, namespace, flags).await
+async fn render(namespace: &str, flags: &[&str]) -> Result<Vec<Value>> {
+    render_chart(NODE_CHART, namespace, flags).await
 }
 
-async fn render_chart(cluster: &Cluster, chart: &str, namespace: &str, flags: &[&str]) -> Result<Vec<Value>> {
+async fn render_chart(chart: &str, namespace: &str, flags: &[&str]) -> Result<Vec<Value>> {
     let args = ["template", RELEASE, chart, "--namespace", namespace];
-    documents(&cluster.helm(args.iter().chain(flags)).await?)
+    documents(&Cluster::shared_envtest().await?.helm(args.iter().chain(flags)).await?)
 }
 
 fn find<'a>(manifests: &'a [Value], kind: &str, name: &str) -> Result<&'a Value> {
@@ -105,15 +105,14 @@ async fn api_server_accepts_every_object() -> Result<()> {
     let cluster = Cluster::shared_envtest().await?;
     let namespace = cluster.namespace("chart").await?;
     for flags in [&[], EVERYTHING, SINGLE_POD_WITH_CLAIM, SIDECAR] {
-        dry_run(cluster, &render(cluster, namespace.name(), flags).await?).await?;
+        dry_run(cluster, &render(namespace.name(), flags).await?).await?;
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn nodes_find_each_other_by_the_service_of_the_release() -> Result<()> {
-    let cluster = Cluster::shared_envtest().await?;
-    let manifests = render(cluster, "default", &["--set=replicas=2", &format!("--set=sharedKey={KEY}")]).await?;
+    let manifests = render("default", &["--set=replicas=2", &format!("--set=sharedKey={KEY}")]).await?;
     let pod = &find(&manifests, "StatefulSet", NAME)?["spec"]["template"];
     let container = &pod["spec"]["containers"][0];
     assert_eq!(variable(container, "PEAT_NODE_DISCOVERY_MODE"), Some("dns"));
@@ -129,23 +128,21 @@ async fn nodes_find_each_other_by_the_service_of_the_release() -> Result<()> {
 
 #[tokio::test]
 async fn keys_are_in_the_secret_only_and_stay_the_same() -> Result<()> {
-    let cluster = Cluster::shared_envtest().await?;
     let key = format!("--set=sharedKey={KEY},encryptionKey={KEY}");
     let flags = [key.as_str()];
-    let manifests = render(cluster, "default", &flags).await?;
-    assert_eq!(manifests, render(cluster, "default", &flags).await?);
+    let manifests = render("default", &flags).await?;
+    assert_eq!(manifests, render("default", &flags).await?);
     let (secrets, others): (Vec<&Value>, Vec<&Value>) = manifests.iter().partition(|object| object["kind"] == "Secret");
     assert_eq!(secrets.len(), 1);
     assert!(others.iter().all(|object| !object.to_string().contains(KEY)));
-    assert!(render(cluster, "default", &[]).await?.iter().all(|object| object["kind"] != "Secret"));
+    assert!(render("default", &[]).await?.iter().all(|object| object["kind"] != "Secret"));
     Ok(())
 }
 
 #[tokio::test]
 async fn own_variables_replace_those_of_the_chart() -> Result<()> {
-    let cluster = Cluster::shared_envtest().await?;
     let flag = "--set=extraEnv[0].name=PEAT_NODE_ADMIN_LISTEN,extraEnv[0].value=[::]:11205";
-    let manifests = render(cluster, "default", &[flag]).await?;
+    let manifests = render("default", &[flag]).await?;
     let container = &find(&manifests, "StatefulSet", NAME)?["spec"]["template"]["spec"]["containers"][0];
     let variables = container["env"].as_array().context("no variables")?;
     let set: Vec<&Value> = variables.iter().filter(|variable| variable["name"] == "PEAT_NODE_ADMIN_LISTEN").collect();
@@ -155,18 +152,17 @@ async fn own_variables_replace_those_of_the_chart() -> Result<()> {
 
 #[tokio::test]
 async fn values_of_earlier_chart_are_accepted() -> Result<()> {
-    let cluster = Cluster::shared_envtest().await?;
     let values = tempfile::NamedTempFile::new()?;
     fs::write(values.path(), EARLIER_VALUES)?;
     let values = format!("--values={}", values.path().display());
-    let manifests = render(cluster, "default", &[&values]).await?;
+    let manifests = render("default", &[&values]).await?;
     let spec = &find(&manifests, "StatefulSet", NAME)?["spec"];
     assert_eq!(spec["volumeClaimTemplates"], Value::Null);
     let container = &spec["template"]["spec"]["containers"][0];
     assert_eq!(container["image"], "registry.example/peat-node:v1");
     assert_eq!(variable(container, "PEAT_NODE_HTTP2_KEEPALIVE_TIMEOUT_SECS"), Some("20"));
     let flags = [values.as_str(), "--set=verbose=true,autoSync=false,attachment.inbox=/inbox"];
-    let manifests = render(cluster, "default", &flags).await?;
+    let manifests = render("default", &flags).await?;
     let container = &find(&manifests, "StatefulSet", NAME)?["spec"]["template"]["spec"]["containers"][0];
     assert_eq!(variable(container, "PEAT_NODE_LOG_LEVEL"), Some("debug"));
     assert_eq!(variable(container, "PEAT_NODE_AUTO_SYNC"), Some("false"));
@@ -177,8 +173,7 @@ async fn values_of_earlier_chart_are_accepted() -> Result<()> {
 /// UDS Core refuses a Package with a rule that names no other side.
 #[tokio::test]
 async fn every_rule_of_the_uds_package_names_the_other_side() -> Result<()> {
-    let cluster = Cluster::shared_envtest().await?;
-    let manifests = render(cluster, "default", &["--set=package.enabled=true,listen=tcp://0.0.0.0:50051"]).await?;
+    let manifests = render("default", &["--set=package.enabled=true,listen=tcp://0.0.0.0:50051"]).await?;
     let rules = &find(&manifests, "Package", "peat-node")?["spec"]["network"]["allow"];
     let rules = rules.as_array().context("no rules")?;
     assert!(rules.len() == 5 && rules.iter().all(|rule| rule["remoteGenerated"].is_string()), "{rules:?}");
@@ -187,7 +182,6 @@ async fn every_rule_of_the_uds_package_names_the_other_side() -> Result<()> {
 
 #[tokio::test]
 async fn refused_values_are_named_with_their_replacement() -> Result<()> {
-    let cluster = Cluster::shared_envtest().await?;
     let key = format!("sharedKey={KEY}");
     for (values, words) in [
         ("replica=2", &["replica"][..]),
@@ -208,7 +202,7 @@ async fn refused_values_are_named_with_their_replacement() -> Result<()> {
         ("discovery.labelSelector=app=x", &["discovery.labelSelector", "discovery.service"]),
         ("kind=Sidecar,package.enabled=true", &["package.enabled", "your own chart"]),
     ] {
-        let rendered = render(cluster, "default", &[&format!("--set={values}")]).await;
+        let rendered = render("default", &[&format!("--set={values}")]).await;
         let error = rendered.err().with_context(|| format!("{values} was accepted"))?;
         let error = format!("{error:#}");
         // The command line, which comes first, names the values too.
@@ -228,7 +222,7 @@ async fn parent_chart_gets_the_node_as_a_container() -> Result<()> {
     let charts = folder.path().join("charts").display().to_string();
     cluster.helm(["package", NODE_CHART, "--destination", &charts]).await?;
     let parent = folder.path().display().to_string();
-    let manifests = render_chart(cluster, &parent, namespace.name(), &[]).await?;
+    let manifests = render_chart(&parent, namespace.name(), &[]).await?;
     let pod = find(&manifests, "Pod", "app")?;
     let container = &pod["spec"]["containers"][1];
     assert_eq!(container["name"], "peat-node");
