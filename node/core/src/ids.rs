@@ -191,8 +191,13 @@ pub enum NameError {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
+
+    /// The key of a document whose collection does not matter.
+    pub(crate) fn key(id: &str) -> Key {
+        Key::new(&Collection::parse("c").unwrap(), id).unwrap()
+    }
 
     #[test]
     fn key_allows_colon_in_id_but_not_in_collection() {

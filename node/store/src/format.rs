@@ -84,10 +84,8 @@ fn parse(line: &[u8]) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::tests::{commit, empty_store};
     use crate::{DiskStore, FOLDER, Position, Store as _};
-    use peat_node_core::event::Write;
-    use peat_node_core::ids::{Collection, Key};
-    use std::collections::BTreeMap;
     use std::fs;
     use tempfile::TempDir;
 
@@ -95,10 +93,8 @@ mod tests {
 
     /// A data folder with a store of one document.
     fn data_with_store() -> TempDir {
-        let data = tempfile::tempdir().unwrap();
-        let key = Key::new(&Collection::parse("agents").unwrap(), "a").unwrap();
-        let write = Write { row: b"row".to_vec(), history: None, visible: true };
-        DiskStore::open(data.path()).unwrap().commit(&BTreeMap::from([(key, write)])).unwrap();
+        let (data, store) = empty_store();
+        commit(&store, "a");
         data
     }
 

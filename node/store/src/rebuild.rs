@@ -198,15 +198,9 @@ fn quarantine_store(folder: &Path) -> Result<PathBuf, StoreError> {
 mod tests {
     use super::*;
     use crate::codec::encode_plain;
-    use crate::disk::tests::{empty_store, key};
+    use crate::disk::tests::{commit, empty_store, key};
     use crate::{DiskStore, FOLDER, Seq, Store as _};
-    use peat_node_core::event::Write;
     use std::collections::BTreeMap;
-
-    fn commit(store: &DiskStore, id: &str) -> Seq {
-        let write = Write { row: b"row".to_vec(), history: None, visible: true };
-        store.commit(&BTreeMap::from([(key(id), write)])).unwrap()
-    }
 
     /// Replaces a row by one with a wrong checksum.
     fn damage(data: &Path, id: &str, seq: Seq) {

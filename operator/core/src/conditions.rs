@@ -75,10 +75,10 @@ pub fn merge(old: &[Condition], new: Vec<NewCondition>, generation: Option<i64>,
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    fn at(second: i64) -> Time {
+    pub(crate) fn at(second: i64) -> Time {
         serde_json::from_value(format!("2026-01-01T00:00:{second:02}Z").into()).unwrap()
     }
 

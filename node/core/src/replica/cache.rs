@@ -123,12 +123,8 @@ impl Cache<(Key, Generation)> {
 mod tests {
     use super::*;
     use crate::docs::Document;
-    use crate::ids::Collection;
+    use crate::ids::tests::key;
     use crate::timestamp::Timestamp;
-
-    fn key(id: &str) -> Key {
-        Key::new(&Collection::parse("c").unwrap(), id).unwrap()
-    }
 
     fn edited(times: u64) -> FullDoc {
         let mut doc = FullDoc::new([1; 16]);

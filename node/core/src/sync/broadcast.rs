@@ -199,13 +199,9 @@ impl FirstSenders {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Collection;
+    use crate::ids::tests::key;
 
     const T0: Duration = Duration::from_secs(9);
-
-    fn key(id: &str) -> Key {
-        Key::new(&Collection::parse("c").unwrap(), id).unwrap()
-    }
 
     #[test]
     fn announcements_are_gathered_into_one_batch() {

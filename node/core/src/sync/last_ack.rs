@@ -109,11 +109,7 @@ impl LastAck {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Collection;
-
-    fn key(id: &str) -> Key {
-        Key::new(&Collection::parse("ships").unwrap(), id).unwrap()
-    }
+    use crate::ids::tests::key;
 
     const ONCE: Version = [1; 16];
 

@@ -242,13 +242,9 @@ impl OneWay {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Collection;
+    use crate::ids::tests::key;
 
     const T0: Duration = Duration::from_secs(9);
-
-    fn key(id: &str) -> Key {
-        Key::new(&Collection::parse("c").unwrap(), id).unwrap()
-    }
 
     fn restarted() -> OneWay {
         let mut one_way = OneWay::default();

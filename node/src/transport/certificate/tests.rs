@@ -71,10 +71,15 @@ fn verify(bundle: &TrustBundle, leaf: &[u8]) -> Result<Svid, CertificateError> {
     bundle.verify(leaf, &PEER, MESH, NOW, Duration::ZERO)
 }
 
+/// Verifies a leaf of a trusted authority.
+fn verify_leaf(change: impl FnOnce(&mut CertificateParams)) -> Result<Svid, CertificateError> {
+    let authority = authority("one", |_| {});
+    verify(&bundle(&[&authority]), &leaf(&authority, change))
+}
+
 #[test]
 fn certificate_of_the_mesh_is_accepted() {
-    let authority = authority("one", |_| {});
-    let member = verify(&bundle(&[&authority]), &leaf(&authority, |_| {})).unwrap();
+    let member = verify_leaf(|_| {}).unwrap();
     assert_eq!(member.spiffe_id, format!("spiffe://{MESH}/ns/pier/sa/ferry/pod/ferry-0"));
     assert_eq!(member.not_after, NOW + HOUR);
 }
@@ -130,21 +135,17 @@ fn authority_whose_flag_is_not_der_is_not_loaded() {
 
 #[test]
 fn leaf_without_required_key_usages_is_refused() {
-    let authority = authority("one", |_| {});
-    let bundle = bundle(&[&authority]);
-    let no_extended = leaf(&authority, |params| params.extended_key_usages.clear());
-    assert_eq!(verify(&bundle, &no_extended), Err(CertificateError::KeyUsage));
-    let no_usage = leaf(&authority, |params| params.key_usages.clear());
-    assert_eq!(verify(&bundle, &no_usage), Err(CertificateError::KeyUsage));
-    let wrong = leaf(&authority, |params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]);
-    assert_eq!(verify(&bundle, &wrong), Err(CertificateError::KeyUsage));
+    let no_extended = verify_leaf(|params| params.extended_key_usages.clear());
+    assert_eq!(no_extended, Err(CertificateError::KeyUsage));
+    let no_usage = verify_leaf(|params| params.key_usages.clear());
+    assert_eq!(no_usage, Err(CertificateError::KeyUsage));
+    let wrong = verify_leaf(|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]);
+    assert_eq!(wrong, Err(CertificateError::KeyUsage));
 }
 
 #[test]
 fn leaf_must_have_one_uri_as_its_only_name() {
-    let authority = authority("one", |_| {});
-    let bundle = bundle(&[&authority]);
-    let named = |names: Vec<SanType>| verify(&bundle, &leaf(&authority, |params| params.subject_alt_names = names));
+    let named = |names: Vec<SanType>| verify_leaf(|params| params.subject_alt_names = names);
     let ours = || uri(&format!("spiffe://{MESH}/ns/a/sa/b/pod/c"));
     let dns = || SanType::DnsName("ferry.example".to_owned().try_into().unwrap());
     assert_eq!(named(vec![]), Err(CertificateError::AlternativeNames { names: 0, uris: 0 }));
@@ -155,9 +156,7 @@ fn leaf_must_have_one_uri_as_its_only_name() {
 
 #[test]
 fn similar_trust_domains_are_refused() {
-    let authority = authority("one", |_| {});
-    let bundle = bundle(&[&authority]);
-    let named = |text: String| verify(&bundle, &leaf(&authority, |params| params.subject_alt_names = vec![uri(&text)]));
+    let named = |text: String| verify_leaf(|params| params.subject_alt_names = vec![uri(&text)]);
     for other in [
         format!("spiffe://{MESH}0/ns/a/sa/b/pod/c"),
         format!("spiffe://{MESH}.evil/ns/a"),
@@ -183,9 +182,8 @@ fn expired_leaf_is_accepted_within_grace_period() {
 
 #[test]
 fn leaf_that_is_not_valid_yet_is_refused() {
-    let authority = authority("one", |_| {});
-    let early = leaf(&authority, |params| params.not_before = rcgen::date_time_ymd(1970, 1, 1) + (NOW + HOUR / 2));
-    assert_eq!(verify(&bundle(&[&authority]), &early), Err(CertificateError::NotYetValid));
+    let early = verify_leaf(|params| params.not_before = rcgen::date_time_ymd(1970, 1, 1) + (NOW + HOUR / 2));
+    assert_eq!(early, Err(CertificateError::NotYetValid));
 }
 
 #[test]
@@ -201,13 +199,11 @@ fn leaf_of_another_authority_is_refused_even_with_equal_name() {
 
 #[test]
 fn authority_is_not_accepted_as_member() {
-    let authority = authority("one", |_| {});
-    let bundle = bundle(&[&authority]);
-    let ca = leaf(&authority, |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
-    assert_eq!(verify(&bundle, &ca), Err(CertificateError::Authority));
+    let ca = verify_leaf(|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
+    assert_eq!(ca, Err(CertificateError::Authority));
     for usage in [KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign] {
-        let signer = leaf(&authority, |params| params.key_usages.push(usage));
-        assert_eq!(verify(&bundle, &signer), Err(CertificateError::Authority), "{usage:?}");
+        let signer = verify_leaf(|params| params.key_usages.push(usage));
+        assert_eq!(signer, Err(CertificateError::Authority), "{usage:?}");
     }
 }
 

@@ -130,21 +130,12 @@ impl Recorded {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::tests::copy_folder;
+    use crate::disk::tests::{commit, copy_folder};
     use crate::encryption::at_rest::StoreKeys;
     use crate::{DiskStore, FOLDER, Store as _};
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
-    use peat_node_core::event::Write;
-    use peat_node_core::ids::{Collection, Key};
-    use std::collections::BTreeMap;
     use std::path::Path;
-
-    fn commit(store: &DiskStore, id: &str) -> Seq {
-        let key = Key::new(&Collection::parse("agents").unwrap(), id).unwrap();
-        let write = Write { row: b"row".to_vec(), history: None, visible: true };
-        store.commit(&BTreeMap::from([(key, write)])).unwrap()
-    }
 
     fn open(data: &Path) -> DiskStore {
         DiskStore::open(data).unwrap()

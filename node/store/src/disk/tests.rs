@@ -25,6 +25,11 @@ pub(crate) fn put(store: &dyn Store, id: &str, row: &[u8], history: History) {
     store.commit(&BTreeMap::from([(key(id), write)])).unwrap();
 }
 
+/// Commits one row, and returns its sequence number.
+pub(crate) fn commit(store: &DiskStore, id: &str) -> crate::Seq {
+    store.commit(&writes([(id, &b"row"[..])])).unwrap()
+}
+
 fn visible(row: Vec<u8>) -> Write {
     Write { row, history: None, visible: true }
 }

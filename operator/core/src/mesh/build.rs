@@ -16,15 +16,9 @@ pub fn build(mesh: &ValidatedMesh, namespaces: &BTreeSet<String>, content: &Conf
 mod tests {
     use super::*;
     use crate::{
-        mesh::{BootstrapPeer, validate},
+        mesh::{BootstrapPeer, validate::tests::valid_mesh},
         names::EndpointId,
     };
-
-    fn mesh() -> ValidatedMesh {
-        let text = "{apiVersion: peat.mesh/v1alpha1, kind: PeatMesh, metadata: {name: harbour, namespace: coast, \
-                    uid: 0f9a3c5d-1}, spec: {}}";
-        validate(&serde_yaml::from_str(text).unwrap()).unwrap()
-    }
 
     fn content(peers: u8) -> ConfigMapContent {
         let address = "192.0.2.7:11204".parse().unwrap();
@@ -39,7 +33,7 @@ mod tests {
     #[test]
     fn every_namespace_with_pods_gets_a_config_map() {
         let namespaces = BTreeSet::from(["inland".to_owned(), "coast".to_owned()]);
-        let built = build(&mesh(), &namespaces, &content(0)).config_maps;
+        let built = build(&valid_mesh("{}"), &namespaces, &content(0)).config_maps;
         let names: Vec<_> = built
             .iter()
             .map(|c| (c.metadata.namespace.as_deref().unwrap(), c.metadata.name.as_deref().unwrap()))
@@ -49,18 +43,18 @@ mod tests {
 
     #[test]
     fn namespace_of_the_mesh_always_gets_a_config_map() {
-        assert_eq!(build(&mesh(), &BTreeSet::new(), &content(0)).config_maps.len(), 1);
+        assert_eq!(build(&valid_mesh("{}"), &BTreeSet::new(), &content(0)).config_maps.len(), 1);
     }
 
     #[test]
     fn config_map_outlives_the_peat_mesh() {
-        let built = build(&mesh(), &BTreeSet::new(), &content(0));
+        let built = build(&valid_mesh("{}"), &BTreeSet::new(), &content(0));
         assert_eq!(built.config_maps[0].metadata.owner_references, None);
     }
 
     #[test]
     fn config_map_has_at_most_sixteen_bootstrap_peers() {
-        let built = build(&mesh(), &BTreeSet::new(), &content(20));
+        let built = build(&valid_mesh("{}"), &BTreeSet::new(), &content(20));
         let bootstrap = &built.config_maps[0].data.as_ref().unwrap()["bootstrap"];
         assert_eq!(bootstrap.lines().count(), 16);
         assert_eq!(bootstrap.lines().next().unwrap(), format!("{}@192.0.2.7:11204", "00".repeat(32)));

@@ -283,15 +283,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::mesh::{ConfigMapContent, build, validate};
-
-    fn mesh(spec: &str) -> ValidatedMesh {
-        let text = format!(
-            "{{apiVersion: peat.mesh/v1alpha1, kind: PeatMesh, metadata: {{name: harbour, namespace: coast, \
-             uid: 0f9a3c5d-1, generation: 7}}, spec: {spec}}}"
-        );
-        validate(&serde_yaml::from_str(&text).unwrap()).unwrap()
-    }
+    use crate::conditions::tests::at;
+    use crate::mesh::{ConfigMapContent, build, validate::tests::valid_mesh};
 
     fn applied(mesh: &ValidatedMesh) -> Resources<Applied> {
         let content = ConfigMapContent {
@@ -314,12 +307,8 @@ mod tests {
         }
     }
 
-    fn at(second: i64) -> Time {
-        serde_json::from_value(format!("2026-01-01T00:00:{second:02}Z").into()).unwrap()
-    }
-
     fn status_of(observed: Observed) -> PeatMeshStatus {
-        let mesh = mesh("{}");
+        let mesh = valid_mesh("{}");
         status(&mesh, Some(&applied(&mesh)), observed, &[], &at(1))
     }
 
@@ -383,7 +372,7 @@ mod tests {
 
     #[test]
     fn unchanged_mesh_gets_an_equal_status() {
-        let mesh = mesh("{}");
+        let mesh = valid_mesh("{}");
         let first = status(&mesh, Some(&applied(&mesh)), healthy(), &[], &at(1));
         let second = status(&mesh, Some(&applied(&mesh)), healthy(), &first.conditions, &at(2));
         assert_eq!(first, second);
@@ -391,7 +380,7 @@ mod tests {
 
     #[test]
     fn paused_mesh_is_accepted() {
-        let mesh = mesh("{paused: true}");
+        let mesh = valid_mesh("{paused: true}");
         let status = status(&mesh, None, healthy(), &[], &at(1));
         assert_eq!(reason(&status, "Accepted"), ("True".into(), "Paused".into()));
     }
@@ -420,7 +409,7 @@ mod tests {
 
     #[test]
     fn mesh_with_an_invalid_sidecar_is_not_accepted() {
-        let mesh = mesh("{sidecar: {resources: {limits: {cpus: 1}}}}");
+        let mesh = valid_mesh("{sidecar: {resources: {limits: {cpus: 1}}}}");
         let status = status(&mesh, Some(&applied(&mesh)), healthy(), &[], &at(1));
         for kind in ["Accepted", "Ready"] {
             assert_eq!(reason(&status, kind), ("False".into(), "InvalidResources".into()));

@@ -67,13 +67,10 @@ impl<'a> KnownUids<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::conditions::tests::at;
 
     fn key(name: &str) -> NamespacedName {
         NamespacedName::new("coast", name)
-    }
-
-    fn at(second: i64) -> Time {
-        serde_json::from_value(format!("2026-01-01T00:00:{second:02}Z").into()).unwrap()
     }
 
     #[test]

@@ -377,15 +377,19 @@ fn duration(field: &'static str, text: &str, min: Duration, min_text: &'static s
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     fn mesh(spec: &str) -> PeatMesh {
         let text = format!(
             "{{apiVersion: peat.mesh/v1alpha1, kind: PeatMesh, \
-             metadata: {{name: harbour, namespace: coast, uid: 0f9a3c5d-1}}, spec: {spec}}}"
+             metadata: {{name: harbour, namespace: coast, uid: 0f9a3c5d-1, generation: 7}}, spec: {spec}}}"
         );
         serde_yaml::from_str(&text).unwrap()
+    }
+
+    pub(in crate::mesh) fn valid_mesh(spec: &str) -> ValidatedMesh {
+        validate(&mesh(spec)).unwrap()
     }
 
     fn labels(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
@@ -394,7 +398,7 @@ mod tests {
 
     #[test]
     fn empty_spec_gets_the_defaults() {
-        let mesh = validate(&mesh("{}")).unwrap();
+        let mesh = valid_mesh("{}");
         assert_eq!(mesh.key.to_string(), "coast/harbour");
         assert_eq!((mesh.id.as_str(), mesh.uid.0.as_str()), ("0f9a3c5d-1", "0f9a3c5d-1"));
         assert_eq!(mesh.certificate_ttl, Duration::from_secs(24 * 3600));
@@ -405,7 +409,7 @@ mod tests {
 
     #[test]
     fn mesh_id_replaces_uid_as_identity() {
-        let mesh = validate(&mesh("{meshID: north-sea}")).unwrap();
+        let mesh = valid_mesh("{meshID: north-sea}");
         assert_eq!((mesh.id.as_str(), mesh.uid.0.as_str()), ("north-sea", "0f9a3c5d-1"));
     }
 
