@@ -13,86 +13,72 @@ const ZEROS: &str = "00000000000000000000000000000000000000000000000000000000000
 /// Not a public key, unlike [`ZEROS`].
 const TWOS: &str = "0202020202020202020202020202020202020202020202020202020202020202";
 
-/// Method, request, expected code, and a part of the expected message. `peer` and `relay` are valid addresses.
-fn cases(peer: &str, relay: &str) -> Vec<(&'static str, Value, &'static str, &'static str)> {
+/// Method, request, and a part of the expected message.
+type Case = (&'static str, Value, &'static str);
+
+/// The cases of each error code. `peer` and `relay` are valid addresses.
+fn cases(peer: &str, relay: &str) -> [(&'static str, Vec<Case>); 3] {
     let put = |collection: &str, id: &str, json: &str| json!({"collection": collection, "docId": id, "jsonData": json});
     let long = |length: usize| "n".repeat(length);
     let deep = format!("{}1{}", "{\"a\":".repeat(200), "}".repeat(200));
-    vec![
-        ("PutDocument", put("", "a", "{}"), "invalid_argument", "collection"),
-        ("PutDocument", put("a:b", "c", "{}"), "invalid_argument", "collection has a `:`: `a:b`"),
-        ("PutDocument", put("a\nb", "c", "{}"), "invalid_argument", "collection"),
-        ("PutDocument", put(&long(256), "c", "{}"), "invalid_argument", "collection"),
-        ("PutDocument", put("a", "", "{}"), "invalid_argument", "doc_id"),
-        ("PutDocument", put("a", "x\0y", "{}"), "invalid_argument", "doc_id"),
-        ("PutDocument", put("a", &long(1025), "{}"), "invalid_argument", "doc_id"),
-        ("PutDocument", put("a", "b", ""), "invalid_argument", "json_data"),
-        ("PutDocument", put("a", "b", "{\"a\":\n tru}"), "invalid_argument", "line 2"),
-        ("PutDocument", put("a", "b", "[1]"), "invalid_argument", "an array"),
-        ("PutDocument", put("a", "b", "7"), "invalid_argument", "a number"),
-        ("PutDocument", put("a", "b", "null"), "invalid_argument", "null"),
-        ("PutDocument", put("a", "b", &deep), "invalid_argument", "json_data"),
-        (
-            "PutDocument",
-            put("a", "b", &format!("{{\"t\":\"{}\"}}", long(4096))),
-            "resource_exhausted",
-            "--max-document-bytes",
-        ),
-        ("PutDocument", put("a", "b", r#"{"a":[1e400]}"#), "invalid_argument", "json_data: a[0] is 1e400"),
-        ("GetDocument", json!({"collection": "a:b", "docId": "c"}), "invalid_argument", "collection"),
-        ("GetDocument", json!({"collection": "a"}), "invalid_argument", "doc_id"),
-        ("DeleteDocument", json!({"docId": "c"}), "invalid_argument", "collection"),
-        ("ListDocuments", json!({}), "invalid_argument", "collection"),
-        ("PutPlatform", json!({}), "invalid_argument", "platform"),
-        ("PutNode", json!({"node": {"name": "x"}}), "invalid_argument", "node.id"),
-        ("PutCell", json!({"cell": {"id": "x\0"}}), "invalid_argument", "doc_id"),
-        ("PutTrack", json!({"track": {"id": "x", "latitude": "NaN"}}), "invalid_argument", "track.latitude"),
-        ("PutTrack", json!({"track": {"id": "x", "classification": long(4096)}}), "resource_exhausted", "track has "),
-        ("PutCommand", json!({"command": {}}), "invalid_argument", "command.id"),
-        ("ConnectPeer", json!({"endpointId": "xyz", "addresses": [peer]}), "invalid_argument", "endpoint_id"),
-        ("ConnectPeer", json!({"endpointId": TWOS, "addresses": [peer]}), "invalid_argument", "endpoint_id"),
-        ("ConnectPeer", json!({"endpointId": ZEROS}), "invalid_argument", "addresses"),
-        ("ConnectPeer", json!({"endpointId": ZEROS, "addresses": ["nowhere"]}), "invalid_argument", "addresses[0]"),
-        ("ConnectPeer", json!({"endpointId": ZEROS, "relayUrl": relay}), "invalid_argument", "addresses"),
-        ("ConnectPeer", json!({"endpointId": ZEROS, "relayUrl": "a relay"}), "invalid_argument", "relay_url"),
+    let invalid = vec![
+        ("PutDocument", put("", "a", "{}"), "collection"),
+        ("PutDocument", put("a:b", "c", "{}"), "collection has a `:`: `a:b`"),
+        ("PutDocument", put("a\nb", "c", "{}"), "collection"),
+        ("PutDocument", put(&long(256), "c", "{}"), "collection"),
+        ("PutDocument", put("a", "", "{}"), "doc_id"),
+        ("PutDocument", put("a", "x\0y", "{}"), "doc_id"),
+        ("PutDocument", put("a", &long(1025), "{}"), "doc_id"),
+        ("PutDocument", put("a", "b", ""), "json_data"),
+        ("PutDocument", put("a", "b", "{\"a\":\n tru}"), "line 2"),
+        ("PutDocument", put("a", "b", "[1]"), "an array"),
+        ("PutDocument", put("a", "b", "7"), "a number"),
+        ("PutDocument", put("a", "b", "null"), "null"),
+        ("PutDocument", put("a", "b", &deep), "json_data"),
+        ("PutDocument", put("a", "b", r#"{"a":[1e400]}"#), "json_data: a[0] is 1e400"),
+        ("GetDocument", json!({"collection": "a:b", "docId": "c"}), "collection"),
+        ("GetDocument", json!({"collection": "a"}), "doc_id"),
+        ("DeleteDocument", json!({"docId": "c"}), "collection"),
+        ("ListDocuments", json!({}), "collection"),
+        ("PutPlatform", json!({}), "platform"),
+        ("PutNode", json!({"node": {"name": "x"}}), "node.id"),
+        ("PutCell", json!({"cell": {"id": "x\0"}}), "doc_id"),
+        ("PutTrack", json!({"track": {"id": "x", "latitude": "NaN"}}), "track.latitude"),
+        ("PutCommand", json!({"command": {}}), "command.id"),
+        ("ConnectPeer", json!({"endpointId": "xyz", "addresses": [peer]}), "endpoint_id"),
+        ("ConnectPeer", json!({"endpointId": TWOS, "addresses": [peer]}), "endpoint_id"),
+        ("ConnectPeer", json!({"endpointId": ZEROS}), "addresses"),
+        ("ConnectPeer", json!({"endpointId": ZEROS, "addresses": ["nowhere"]}), "addresses[0]"),
+        ("ConnectPeer", json!({"endpointId": ZEROS, "relayUrl": relay}), "addresses"),
+        ("ConnectPeer", json!({"endpointId": ZEROS, "relayUrl": "a relay"}), "relay_url"),
         (
             "ConnectPeer",
             json!({"endpointId": ZEROS, "addresses": vec![peer; 17]}),
-            "invalid_argument",
             "addresses has 17 entries, over the limit of 16",
         ),
-        ("DisconnectPeer", json!({"endpointId": ""}), "invalid_argument", "endpoint_id"),
-        ("SetCollectionConfig", json!({}), "invalid_argument", "config"),
-        ("SetCollectionConfig", json!({"config": {"collection": ""}}), "invalid_argument", "collection"),
-        (
-            "SetCollectionConfig",
-            json!({"config": {"collection": "peat.collections"}}),
-            "invalid_argument",
-            "peat.collections",
-        ),
-        (
-            "SetCollectionConfig",
-            json!({"config": {"collection": "a", "deletionPolicy": 9}}),
-            "invalid_argument",
-            "config.deletion_policy",
-        ),
-        ("GetCollectionConfig", json!({"collection": "a:b"}), "invalid_argument", "collection"),
+        ("DisconnectPeer", json!({"endpointId": ""}), "endpoint_id"),
+        ("SetCollectionConfig", json!({}), "config"),
+        ("SetCollectionConfig", json!({"config": {"collection": ""}}), "collection"),
+        ("SetCollectionConfig", json!({"config": {"collection": "peat.collections"}}), "peat.collections"),
+        ("SetCollectionConfig", json!({"config": {"collection": "a", "deletionPolicy": 9}}), "config.deletion_policy"),
+        ("GetCollectionConfig", json!({"collection": "a:b"}), "collection"),
         (
             "PutDocument",
             json!({"collection": "peat.collections", "docId": "a", "jsonData": "{}"}),
-            "invalid_argument",
             "SetCollectionConfig",
         ),
-        (
-            "DeleteDocument",
-            json!({"collection": "peat.collections", "docId": "a"}),
-            "invalid_argument",
-            "SetCollectionConfig",
-        ),
-        ("SendAttachments", json!({}), "unimplemented", "attachments"),
-        ("GetAttachmentDistribution", json!({}), "unimplemented", "attachments"),
-        ("CancelAttachmentDistribution", json!({}), "unimplemented", "attachments"),
-    ]
+        ("DeleteDocument", json!({"collection": "peat.collections", "docId": "a"}), "SetCollectionConfig"),
+    ];
+    let too_large = vec![
+        ("PutDocument", put("a", "b", &format!("{{\"t\":\"{}\"}}", long(4096))), "--max-document-bytes"),
+        ("PutTrack", json!({"track": {"id": "x", "classification": long(4096)}}), "track has "),
+    ];
+    let unimplemented = vec![
+        ("SendAttachments", json!({}), "attachments"),
+        ("GetAttachmentDistribution", json!({}), "attachments"),
+        ("CancelAttachmentDistribution", json!({}), "attachments"),
+    ];
+    [("invalid_argument", invalid), ("resource_exhausted", too_large), ("unimplemented", unimplemented)]
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,10 +87,12 @@ async fn every_invalid_field_has_its_code_and_name() {
     let ((_peer_socket, peer), (_relay_socket, relay)) = (silent_peer(), refusing_server());
     let relay = format!("https://{relay}");
     for (transport, mut caller) in Caller::all(&api).await {
-        for (method, request, code, text) in cases(&peer, &relay) {
-            let failure = caller.call(method, request.clone()).await.unwrap_err();
-            assert_eq!(failure.code, code, "{transport}: {method} {request}: {}", failure.message);
-            assert!(failure.message.contains(text), "{transport}: {method} {request}: {}", failure.message);
+        for (code, cases) in cases(&peer, &relay) {
+            for (method, request, text) in cases {
+                let failure = caller.call(method, request.clone()).await.unwrap_err();
+                assert_eq!(failure.code, code, "{transport}: {method} {request}: {}", failure.message);
+                assert!(failure.message.contains(text), "{transport}: {method} {request}: {}", failure.message);
+            }
         }
         caller.ok("DisconnectPeer", json!({"endpointId": ZEROS})).await;
         caller.ok("GetStatus", json!({})).await;
