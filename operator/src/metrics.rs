@@ -49,14 +49,8 @@ pub struct Metrics {
 }
 
 impl Default for Metrics {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl Metrics {
     /// Creates all metrics with the value zero.
-    pub fn new() -> Self {
+    fn default() -> Self {
         let mut registry = Registry::with_prefix("peat_operator");
         let admissions = Family::<Outcome, Counter>::default();
         registry.register("admissions", "Admission reviews answered", admissions.clone());
@@ -94,7 +88,9 @@ impl Metrics {
             leader,
         }
     }
+}
 
+impl Metrics {
     /// Counts an answered admission review.
     pub fn admission(&self, outcome: &'static str, duration: Duration) {
         self.admissions.get_or_create(&Outcome { outcome }).inc();
@@ -151,7 +147,7 @@ mod tests {
 
     #[test]
     fn metrics_have_the_prefix() {
-        let metrics = Metrics::new();
+        let metrics = Metrics::default();
         metrics.admission("injected", Duration::from_millis(1));
         metrics.join("joined", Duration::from_millis(9));
         metrics.reconcile("mesh", "ok");

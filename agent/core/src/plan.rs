@@ -1,7 +1,7 @@
 //! The next step for a workload: a pure function of what was ordered, what the runtime reports, and the time.
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use crate::backoff::Backoff;
 use crate::failure::{Cause, Failure};

@@ -38,8 +38,7 @@ async fn on_a_small_disk() {
     let (containers, vms) = (Fake::new(), Fake::new());
     let manager = start(&path, &containers, &vms);
     let mut machine = Machine { folder: super::folder(), containers, vms, manager };
-    machine.apply("web", "r1").await.unwrap();
-    machine.wait_for("web", RUNNING).await;
+    machine.run("web", "r1").await;
     fill(&filler);
 
     // The file has some free pages.

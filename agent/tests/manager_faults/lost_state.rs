@@ -8,8 +8,7 @@ use std::fs;
 async fn a_lost_state_is_rebuilt_from_the_runtimes_without_touching_a_workload() {
     let mut machine = Machine::new();
     for name in ["web", "db", "old"] {
-        machine.apply(name, "r1").await.unwrap();
-        machine.wait_for(name, RUNNING).await;
+        machine.run(name, "r1").await;
     }
     machine.manager.order(apply_vm("vm", "r1"), None).await.unwrap();
     machine.wait_for("vm", RUNNING).await;
@@ -47,8 +46,7 @@ async fn a_workload_without_an_order_is_left_alone_until_it_is_deleted() {
     let copy = fs::read(machine.state_file()).unwrap();
     machine.manager = start(&machine.state_file(), &machine.containers, &machine.vms);
     for name in ["web", "db"] {
-        machine.apply(name, "r2").await.unwrap();
-        machine.wait_for(name, RUNNING).await;
+        machine.run(name, "r2").await;
     }
     machine.manager.stop().await;
 

@@ -56,6 +56,12 @@ impl Machine {
         self.manager.order(apply(name, revision), None).await
     }
 
+    /// Applies a revision and waits until the workload runs.
+    async fn run(&self, name: &str, revision: &str) {
+        self.apply(name, revision).await.unwrap();
+        self.wait_for(name, RUNNING).await;
+    }
+
     async fn delete(&self, name: &str) -> Result<Outcome, Refusal> {
         self.manager.order(order(name, Desired::Deleted), None).await
     }

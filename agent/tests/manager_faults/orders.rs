@@ -116,8 +116,7 @@ async fn of_two_workloads_that_only_fit_once_exactly_one_is_admitted() {
 #[tokio::test]
 async fn a_workload_of_another_type_leaves_nothing_at_the_old_runtime() {
     let mut machine = Machine::new();
-    machine.apply("web", "r1").await.unwrap();
-    machine.wait_for("web", RUNNING).await;
+    machine.run("web", "r1").await;
     machine.containers.set_mode(peat_fake_runtime::Mode::Down);
     machine.manager.order(apply_vm("web", "r2"), None).await.unwrap();
     machine.restart().await;
@@ -187,8 +186,7 @@ async fn a_command_takes_effect_once_and_its_id_belongs_to_it() {
 #[tokio::test]
 async fn in_maintenance_nothing_runs_and_new_workloads_wait() {
     let mut machine = Machine::new();
-    machine.apply("web", "r1").await.unwrap();
-    machine.wait_for("web", RUNNING).await;
+    machine.run("web", "r1").await;
     assert_eq!(machine.manager.set_drained(true).await.unwrap(), 1);
     machine.wait_for("web", STOPPED).await;
     machine.apply("db", "r1").await.unwrap();
@@ -206,8 +204,7 @@ async fn in_maintenance_nothing_runs_and_new_workloads_wait() {
 #[tokio::test]
 async fn reads_ask_no_runtime_and_write_nothing() {
     let machine = Machine::new();
-    machine.apply("web", "r1").await.unwrap();
-    machine.wait_for("web", RUNNING).await;
+    machine.run("web", "r1").await;
     // Nothing else happens then.
     machine.manager.stop().await;
     let before = (machine.containers.calls(), std::fs::read(machine.state_file()).unwrap());

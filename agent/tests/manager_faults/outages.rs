@@ -35,8 +35,7 @@ async fn an_outage_of_a_runtime_loses_and_removes_nothing() {
     let mut machine = Machine::new();
     let names = ["one", "two", "three"];
     for name in names {
-        machine.apply(name, "r1").await.unwrap();
-        machine.wait_for(name, RUNNING).await;
+        machine.run(name, "r1").await;
     }
     let steps = machine.containers.world().steps.clone();
     machine.containers.set_mode(Mode::Down);
@@ -61,8 +60,7 @@ async fn an_outage_of_a_runtime_loses_and_removes_nothing() {
 #[tokio::test]
 async fn a_runtime_that_hangs_delays_neither_answers_nor_other_runtimes() {
     let machine = Machine::new();
-    machine.apply("web", "r1").await.unwrap();
-    machine.wait_for("web", RUNNING).await;
+    machine.run("web", "r1").await;
     machine.containers.set_mode(Mode::Hangs);
     machine.apply("db", "r1").await.unwrap();
     machine.wait_for("db", UNKNOWN).await;
@@ -96,8 +94,7 @@ async fn an_agent_that_starts_before_its_runtimes_uses_them_when_they_are_up() {
 #[tokio::test]
 async fn a_delete_ends_only_when_the_runtime_has_removed_the_workload() {
     let mut machine = Machine::new();
-    machine.apply("web", "r1").await.unwrap();
-    machine.wait_for("web", RUNNING).await;
+    machine.run("web", "r1").await;
     machine.containers.set_mode(Mode::Down);
     machine.delete("web").await.unwrap();
     machine.restart().await;
@@ -137,8 +134,7 @@ async fn a_failure_is_tried_again_until_it_is_over_and_restarts_do_not_forget_it
 #[tokio::test]
 async fn what_somebody_else_ends_or_removes_is_repaired() {
     let machine = Machine::new();
-    machine.apply("web", "r1").await.unwrap();
-    machine.wait_for("web", RUNNING).await;
+    machine.run("web", "r1").await;
     let id = id("web");
     machine.containers.change(&id, |world| world.exit(&id, 137));
     machine.wait("web", "repaired", |_| machine.containers.world().steps.len() == 3).await;

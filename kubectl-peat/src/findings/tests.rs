@@ -91,6 +91,7 @@ fn healthy_cluster_has_no_findings() {
 #[test]
 fn every_planted_fault_is_found_and_explained() {
     let not_joined = || ("/peers/0/status", Value::Null);
+    let authority = |reason: &str| ("/meshes/0/status/conditions/1", condition("AuthorityReady", reason));
     let schema = "/definitions/0/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/paused";
     let sidecar = "/pods/0/status/initContainerStatuses/0/state";
     let policy = json!({"metadata": {"name": "closed", "namespace": "harbour"}, "spec": {"policyTypes": ["Egress"],
@@ -129,21 +130,9 @@ fn every_planted_fault_is_found_and_explained() {
             "as said",
             vec![("/meshes/0/status/conditions/0", condition("Accepted", "InvalidSelector"))],
         ),
-        (
-            "AuthorityLost",
-            "backup",
-            vec![("/meshes/0/status/conditions/1", condition("AuthorityReady", "AuthorityLost"))],
-        ),
-        (
-            "AuthorityPending",
-            "wait",
-            vec![("/meshes/0/status/conditions/1", condition("AuthorityReady", "AuthorityPending"))],
-        ),
-        (
-            "AuthorityFailed",
-            "log",
-            vec![("/meshes/0/status/conditions/1", condition("AuthorityReady", "AuthorityFailed"))],
-        ),
+        ("AuthorityLost", "backup", vec![authority("AuthorityLost")]),
+        ("AuthorityPending", "wait", vec![authority("AuthorityPending")]),
+        ("AuthorityFailed", "log", vec![authority("AuthorityFailed")]),
         ("MeshPaused", "spec.paused", vec![("/meshes/0/spec/paused", json!(true))]),
         (
             "MeshWithoutOperator",

@@ -22,7 +22,7 @@ fn record(desired: Desired, spec: Spec) -> Record {
 }
 
 /// An instance of the record, which has run for an hour.
-fn instance(record: &Record, state: InstanceState) -> Instance {
+pub(crate) fn instance(record: &Record, state: InstanceState) -> Instance {
     Instance {
         revision: "r2".to_owned(),
         hash: Some(record.hash.clone()),

@@ -20,15 +20,8 @@ fn record(desired: Desired, spec: Spec) -> Record {
 }
 
 fn instance(record: &Record, state: InstanceState) -> Instance {
-    Instance {
-        revision: "r2".to_owned(),
-        hash: Some(record.hash.clone()),
-        state,
-        drift: String::new(),
-        started_at: NOW.seconds() - 60,
-        details: BTreeMap::from([("container.id".to_owned(), "abc".to_owned())]),
-        record: None,
-    }
+    let details = BTreeMap::from([("container.id".to_owned(), "abc".to_owned())]);
+    Instance { started_at: NOW.seconds() - 60, details, ..crate::plan::tests::instance(record, state) }
 }
 
 fn old(instance: Instance) -> Instance {
