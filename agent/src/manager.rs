@@ -29,7 +29,7 @@ use peat_agent_core::spec::{Kind, Spec};
 use peat_agent_core::status::has_failed;
 use peat_proto::agent::persys::agent::v1 as proto;
 use reconcile::Reconciler;
-use runtimes::Supervised;
+use runtimes::RuntimeHandle;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::panic::AssertUnwindSafe;
@@ -73,7 +73,7 @@ impl From<Duration> for Config {
 pub struct Manager {
     store: Store,
     capacity: Capacity,
-    runtimes: BTreeMap<Kind, Arc<Supervised>>,
+    runtimes: BTreeMap<Kind, Arc<RuntimeHandle>>,
     workloads: Mutex<BTreeMap<WorkloadId, Arc<Workload>>>,
     actions: Actions,
     is_drained: AtomicBool,
@@ -109,7 +109,7 @@ impl Manager {
         let manager = Arc::new(Self {
             capacity: Capacity { memory_bytes, disk_reserve, folder: store.folder().to_owned() },
             store,
-            runtimes: runtimes.into_iter().map(|(kind, runtime)| (kind, Supervised::new(kind, runtime))).collect(),
+            runtimes: runtimes.into_iter().map(|(kind, runtime)| (kind, RuntimeHandle::new(kind, runtime))).collect(),
             workloads: Mutex::new(workloads.collect()),
             actions,
             is_drained: AtomicBool::new(state.is_drained),
@@ -147,7 +147,7 @@ impl Manager {
         let manager = Arc::clone(self);
         let on_commit = move |decision: &Result<Result<Decision, Refusal>, redb::Error>| {
             if let Ok(Ok(Decision { outcome, record: Some(record), .. })) = decision {
-                manager.reconcile(record.clone(), *outcome == Outcome::Stored);
+                manager.hand_to_reconciler(record.clone(), *outcome == Outcome::Stored);
             }
         };
         let decision = self.store.write(write, on_commit).await?.map_err(StoreError::from)??;
@@ -165,7 +165,7 @@ impl Manager {
     pub async fn prefetch(&self, id: WorkloadId, spec: Spec) -> Result<(), Failure> {
         let runtime = self.runtime(spec.kind(), Cause::InvalidSpec)?;
         let intent = Intent { desired: Desired::Stopped, revision: String::new(), generation: 0, spec };
-        runtime.api.prepare(&Record::new(id, intent, now()), &drop).await
+        runtime.driver.prepare(&Record::new(id, intent, now()), &drop).await
     }
 
     /// The status of a workload, from memory.
@@ -209,7 +209,7 @@ impl Manager {
     /// It cannot be stored.
     pub async fn set_drained(self: &Arc<Self>, drained: bool) -> Result<u32, StoreError> {
         let write = move |tables: &mut Tables<'_>| {
-            tables.sync();
+            tables.request_sync();
             tables.set_drained(drained)
         };
         let manager = Arc::clone(self);
@@ -237,7 +237,7 @@ impl Manager {
     pub async fn logs(&self, id: &WorkloadId, options: LogOptions) -> Result<Option<LogStream>, Failure> {
         let Some(workload) = self.workload(id) else { return Ok(None) };
         let runtime = self.runtime(workload.record().intent.spec.kind(), Cause::Unreachable)?;
-        runtime.api.logs(id, options).await.map(Some)
+        runtime.driver.logs(id, options).await.map(Some)
     }
 
     /// Ends all tasks and closes the store. The workloads keep running.
@@ -263,7 +263,7 @@ impl Manager {
     }
 
     /// Hands a committed record to the reconciler of its workload, and starts a reconciler for a new workload.
-    fn reconcile(self: &Arc<Self>, record: Record, is_new_order: bool) {
+    fn hand_to_reconciler(self: &Arc<Self>, record: Record, is_new_order: bool) {
         let record = Arc::new(record);
         let (workload, is_new) = match lock(&self.workloads).entry(record.id.clone()) {
             Entry::Occupied(entry) => (Arc::clone(entry.get()), false),
@@ -292,7 +292,7 @@ impl Manager {
     }
 
     /// The runtime for a type of workload, or a failure with this cause if it is disabled.
-    fn runtime(&self, kind: Kind, cause: Cause) -> Result<&Arc<Supervised>, Failure> {
+    fn runtime(&self, kind: Kind, cause: Cause) -> Result<&Arc<RuntimeHandle>, Failure> {
         self.runtimes.get(&kind).ok_or_else(|| Failure::new(cause, Refusal::Disabled(kind).to_string()))
     }
 

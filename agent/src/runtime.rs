@@ -41,7 +41,7 @@ pub trait Runtime: fmt::Debug + Send + Sync {
 
     /// Fetches what the workload needs, such as an image that is not on this machine. May take long, and changes nothing
     /// that runs.
-    async fn prepare(&self, record: &Record, progress: Progress<'_>) -> Result<(), Failure>;
+    async fn prepare(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure>;
 
     /// Creates the instance of this record, or replaces one that was made from another spec, and starts it if it is to
     /// run. Data in volumes and on disks stays. If the new one does not start, the old one runs again and the call fails.
@@ -72,7 +72,7 @@ pub trait Runtime: fmt::Debug + Send + Sync {
 }
 
 /// Receives progress messages of a long call, such as an image pull.
-pub type Progress<'a> = &'a (dyn Fn(String) + Sync);
+pub type OnProgress<'a> = &'a (dyn Fn(String) + Sync);
 
 /// Which output to return.
 #[derive(Debug, Clone, Copy, Default)]

@@ -88,7 +88,7 @@ impl Store {
     }
 
     /// Runs `change` in a transaction, which concurrent changes may share. After the commit, the store's thread calls
-    /// `on_commit`, in the order of the changes. The commit is synced to disk only if a change calls [`Tables::sync`].
+    /// `on_commit`, in the order of the changes. The commit is synced to disk only if a change calls [`Tables::request_sync`].
     pub(crate) async fn write<T: Send + 'static>(
         &self,
         change: impl FnOnce(&mut Tables<'_>) -> T + Send + 'static,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The cause of a failure, in a closed set. Runtimes derive it from status codes and error numbers, never from texts.
+/// The cause of a failure, in a closed set. Runtimes derive it from status codes, otherwise from error texts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {

@@ -19,18 +19,19 @@ const RESET_AFTER: u64 = 10 * 60 * 1000;
 /// An instance that exits within this many seconds of its start is crash-looping. Docker uses the same limit.
 const START_SECONDS: i64 = 10;
 
+/// The early crash or the drift that a step repairs. Such a step counts as a failed attempt even if it succeeds, so that
+/// a crash loop is repaired with exponential back-off.
+pub type RepairOf = Option<Failure>;
+
 /// What to do next. Each step can be repeated: after a crash the agent observes and plans again.
-///
-/// A step that carries a [`Failure`] repairs an early crash or drift. It counts as a failed attempt even if it succeeds,
-/// so that a crash loop is repaired with exponential back-off.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Wait until the runtime reports a change, a new order arrives, or this time has come.
     Wait(Option<Time>),
     /// Create the instance, or replace one that has another spec or has drifted.
-    Deploy(Option<Failure>),
+    Deploy(RepairOf),
     /// Start the existing instance.
-    Start(Option<Failure>),
+    Start(RepairOf),
     /// Stop the instance without removing it.
     Stop,
     /// Remove it, with the volumes that are deleted with their workload.
@@ -50,7 +51,7 @@ pub fn plan(record: &Record, observed: &Observed, now: Time) -> Step {
 }
 
 /// The value to store in [`Attempts::run_before_start`] before this step, so that a job runs only once.
-pub fn job_run_to_store(record: &Record, observed: &Observed, step: &Step) -> Option<String> {
+pub fn start_time_to_remember(record: &Record, observed: &Observed, step: &Step) -> Option<String> {
     let is_job = matches!(&record.intent.spec, Spec::Container(container) if container.is_job());
     let starts = record.attempts.must_start && matches!(step, Step::Deploy(_) | Step::Start(_));
     let run = if let Observed::Present(instance) = observed { instance.run_id() } else { None };

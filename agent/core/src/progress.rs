@@ -11,9 +11,9 @@ pub const SUPERSEDED: &str = "superseded by a newer order";
 
 /// The state of a command, and the reason for it, which may be empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Progress(pub CommandState, pub String);
+pub struct CommandProgress(pub CommandState, pub String);
 
-impl Progress {
+impl CommandProgress {
     /// Executing, with nothing to report.
     pub const EXECUTING: Self = Self(CommandState::Executing, String::new());
     /// Completed as ordered.

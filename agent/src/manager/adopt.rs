@@ -1,7 +1,7 @@
 //! Handles unknown instances: those that carry this agent's labels, but have no stored record for their runtime.
 
 use super::Manager;
-use super::runtimes::Supervised;
+use super::runtimes::RuntimeHandle;
 use crate::store::Tables;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::Instance;
@@ -24,14 +24,14 @@ impl Adopter {
     pub(super) async fn adopt(
         &mut self,
         manager: &Arc<Manager>,
-        runtime: &Supervised,
+        runtime: &RuntimeHandle,
         instances: BTreeMap<WorkloadId, Instance>,
     ) {
         let (kind, was_lost) = (runtime.kind, self.is_state_lost);
         let (mut ids, mut records) = (Vec::new(), Vec::new());
         for (id, instance) in instances {
             // The instance may have been removed since it was listed.
-            if matches!(runtime.api.observe(&id).await, Ok(Some(_))) {
+            if matches!(runtime.driver.observe(&id).await, Ok(Some(_))) {
                 let is_own = |record: &Record| record.id == id && record.intent.spec.kind() == kind;
                 records.extend(instance.record.map(|record| *record).filter(is_own));
                 ids.push(id);
@@ -41,7 +41,7 @@ impl Adopter {
         let on_commit = move |adopted: &Result<Vec<Record>, _>| {
             for record in adopted.iter().flatten() {
                 info!(workload = %record.id, runtime = %kind, desired = ?record.intent.desired, "found a workload");
-                owner.reconcile(record.clone(), false);
+                owner.hand_to_reconciler(record.clone(), false);
             }
         };
         let written = manager.store.write(move |tables| write(tables, kind, records, was_lost), on_commit).await;
@@ -69,7 +69,7 @@ fn write(tables: &mut Tables<'_>, kind: Kind, found: Vec<Record>, was_lost: bool
         tables.set_adopted(kind)?;
     }
     if was_lost || !adopted.is_empty() {
-        tables.sync();
+        tables.request_sync();
     }
     Ok(adopted)
 }

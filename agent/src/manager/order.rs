@@ -48,7 +48,7 @@ pub(super) fn write(
         tables.put_command(command, now)?;
     }
     if is_durable {
-        tables.sync();
+        tables.request_sync();
     }
     Ok(Ok(decision))
 }

@@ -1,14 +1,14 @@
 //! The reconcile loop of one workload: observe the runtime, plan a step, execute it, record the result.
 
 use super::actions::RECONCILE;
-use super::runtimes::Supervised;
-use super::workload::{Activity, Workload};
+use super::runtimes::RuntimeHandle;
+use super::workload::{CurrentStep, Workload};
 use super::{Manager, lock, status};
 use crate::clock::{jitter, now};
 use crate::store::Tables;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::instance::Observed;
-use peat_agent_core::plan::{Step, job_run_to_store, plan};
+use peat_agent_core::plan::{Step, plan, start_time_to_remember};
 use peat_agent_core::record::{CommandState, Desired, Record, Time};
 use peat_agent_core::spec::Kind;
 use peat_agent_core::status::has_converged;
@@ -96,15 +96,15 @@ impl Reconciler {
                 Requeue::Later(until)
             }
             step => {
-                let activity = Activity { step, ordered_at: record.updated_at };
-                if let Some(run) = job_run_to_store(&record, &observed, &activity.step) {
+                let current_step = CurrentStep { step, ordered_at: record.updated_at };
+                if let Some(run) = start_time_to_remember(&record, &observed, &current_step.step) {
                     self.update(&record, move |record| record.attempts.run_before_start = Some(run.clone())).await;
-                } else if previous.as_ref() == Some(&activity) {
+                } else if previous.as_ref() == Some(&current_step) {
                     // The step succeeded without any effect. Count that as a failure, or the loop would spin.
                     let failure = Failure::new(Cause::Internal, "the runtime reports success, and nothing has changed");
-                    self.record_attempt(&record, &activity.step, Err(failure)).await;
+                    self.record_attempt(&record, &current_step.step, Err(failure)).await;
                 } else {
-                    self.execute(&record, runtime, activity).await;
+                    self.execute(&record, runtime, current_step).await;
                 }
                 Requeue::Now
             }
@@ -112,9 +112,9 @@ impl Reconciler {
     }
 
     /// Returns the step that was executed since the previous observation.
-    fn record_observation(&self, observed: Observed) -> Option<Activity> {
+    fn record_observation(&self, observed: Observed) -> Option<CurrentStep> {
         let has_changed = self.workload.set_observed(observed);
-        let previous = self.workload.state().activity.take();
+        let previous = self.workload.state().current_step.take();
         if has_changed || previous.is_some() {
             self.manager.notify_change();
         }
@@ -122,19 +122,19 @@ impl Reconciler {
     }
 
     /// Pulls images if the step needs them, waits for a permit, and calls the runtime.
-    async fn execute(&self, record: &Record, runtime: &Supervised, activity: Activity) {
-        let step = activity.step.clone();
-        self.begin_action(record, activity);
-        let permit = async {
+    async fn execute(&self, record: &Record, runtime: &RuntimeHandle, current_step: CurrentStep) {
+        let step = current_step.step.clone();
+        self.begin_action(record, current_step);
+        let pull_then_acquire = async {
             if matches!(step, Step::Deploy(_)) {
-                runtime.api.prepare(record, &|text| self.workload.state().progress = Some(text)).await?;
+                runtime.driver.prepare(record, &|text| self.workload.state().progress = Some(text)).await?;
                 self.workload.state().progress = None;
             }
             Ok(runtime.permits(&step).acquire().await)
         };
         // A newer order or shutdown cancels the pull and the wait, but not the call.
         let result = tokio::select! {
-            permit = permit => match permit {
+            permit = pull_then_acquire => match permit {
                 Ok(_permit) => runtime.execute(&step, record).await,
                 Err(failure) => Err(failure),
             },
@@ -168,8 +168,8 @@ impl Reconciler {
     }
 
     /// Removes leftover volumes, and replaces the record with a tombstone unless a newer order is stored.
-    async fn tombstone(&self, record: &Record, runtime: &Supervised) -> Requeue {
-        if let Err(failure) = runtime.api.remove_leftovers(record).await {
+    async fn tombstone(&self, record: &Record, runtime: &RuntimeHandle) -> Requeue {
+        if let Err(failure) = runtime.driver.remove_leftovers(record).await {
             self.record_attempt(record, &Step::Remove, Err(failure)).await;
             return Requeue::Later(Some(self.workload.record().attempts.retry_at));
         }
@@ -181,7 +181,7 @@ impl Reconciler {
             }
             tables.finish_command(&id, CommandState::Completed, "", now())?;
             tables.put_tombstone(&id, stored.map_or(generation, |stored| stored.intent.generation), now())?;
-            tables.sync();
+            tables.request_sync();
             Ok(true)
         };
         let (manager, id) = (Arc::clone(&self.manager), record.id.clone());
@@ -220,7 +220,7 @@ impl Reconciler {
             if let Some(mut record) = tables.record(&id)?.filter(|record| record.updated_at == ordered_at) {
                 change(&mut record);
                 tables.put_record(&record)?;
-                tables.sync();
+                tables.request_sync();
             }
             Ok(())
         };
@@ -229,11 +229,11 @@ impl Reconciler {
     }
 
     /// Marks the workload's action as running. A repair has no order, so it gets a new action.
-    fn begin_action(&self, record: &Record, activity: Activity) {
+    fn begin_action(&self, record: &Record, current_step: CurrentStep) {
         let Manager { actions, store, .. } = &*self.manager;
         let mut state = self.workload.state();
         let action = *state.action.get_or_insert_with(|| actions.add(store, &record.id, RECONCILE, now()));
-        (state.activity, state.progress) = (Some(activity), None);
+        (state.current_step, state.progress) = (Some(current_step), None);
         drop(state);
         actions.begin(store, action, now());
         self.manager.notify_change();

@@ -15,9 +15,9 @@ use tokio::sync::{Notify, Semaphore};
 const MAX_OBSERVATIONS: usize = 8;
 
 #[derive(Debug)]
-pub(super) struct Supervised {
+pub(super) struct RuntimeHandle {
     pub(super) kind: Kind,
-    pub(super) api: Arc<dyn Runtime>,
+    pub(super) driver: Arc<dyn Runtime>,
     pub(super) health: Mutex<Result<(), Failure>>,
     /// Asks the supervisor to list all instances now, because something may have changed without an event.
     pub(super) relist: Notify,
@@ -27,13 +27,13 @@ pub(super) struct Supervised {
     stop_permits: Semaphore,
 }
 
-impl Supervised {
-    pub(super) fn new(kind: Kind, api: Arc<dyn Runtime>) -> Arc<Self> {
+impl RuntimeHandle {
+    pub(super) fn new(kind: Kind, driver: Arc<dyn Runtime>) -> Arc<Self> {
         // A step of compose or libvirt runs a process that keeps a processor busy.
         let steps = if kind == Kind::Container { 8 } else { 2 };
         Arc::new(Self {
             kind,
-            api,
+            driver,
             health: Mutex::new(Err(Failure::new(Cause::Unreachable, "it was not asked yet"))),
             relist: Notify::new(),
             observe_permits: Semaphore::new(MAX_OBSERVATIONS),
@@ -56,7 +56,7 @@ impl Supervised {
             return Observed::Unknown { reason: failure.message };
         }
         let _permit = self.observe_permits.acquire().await;
-        match self.api.observe(id).await {
+        match self.driver.observe(id).await {
             Ok(instance) => instance.map_or(Observed::Absent, Observed::Present),
             Err(failure) => {
                 self.relist.notify_one();
@@ -72,10 +72,10 @@ impl Supervised {
 
     pub(super) async fn execute(&self, step: &Step, record: &Record) -> Result<(), Failure> {
         match step {
-            Step::Deploy(_) => self.api.deploy(record).await,
-            Step::Start(_) => self.api.start(&record.id).await,
-            Step::Stop => self.api.stop(&record.id).await,
-            Step::Remove => self.api.remove(&record.id).await,
+            Step::Deploy(_) => self.driver.deploy(record).await,
+            Step::Start(_) => self.driver.start(&record.id).await,
+            Step::Stop => self.driver.stop(&record.id).await,
+            Step::Remove => self.driver.remove(&record.id).await,
             Step::Wait(_) | Step::Tombstone => Ok(()),
         }
     }

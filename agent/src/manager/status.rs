@@ -13,13 +13,13 @@ pub(super) fn of(manager: &Manager, workload: &Workload) -> WorkloadStatus {
     let is_running = workload.is_running();
     let state = workload.state();
     let record = &state.record;
-    let step = state.activity.as_ref().map(|activity| &activity.step);
+    let step = state.current_step.as_ref().map(|current_step| &current_step.step);
     let mut status = status(record, &state.observation, step, now());
     if let Some(progress) = step.and(state.progress.as_ref()) {
         status.message = format!("{}: {progress}", status.message);
     }
     let is_drained = manager.is_drained() && record.intent.desired == Desired::Running;
-    if is_drained && state.activity.is_none() && state.observation.outage.is_none() && !is_running {
+    if is_drained && state.current_step.is_none() && state.observation.outage.is_none() && !is_running {
         let is_new = state.observation.latest == Observed::Absent;
         status.actual_state = if is_new { ActualState::Pending } else { ActualState::Stopped }.into();
         status.message = "it waits for the end of the maintenance".to_owned();

@@ -2,7 +2,7 @@
 
 use super::Manager;
 use super::adopt::Adopter;
-use super::runtimes::Supervised;
+use super::runtimes::RuntimeHandle;
 use crate::clock::{jitter, now};
 use futures::StreamExt as _;
 use peat_agent_core::backoff::Backoff;
@@ -21,7 +21,7 @@ const USAGE_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct Supervisor {
     pub(super) manager: Arc<Manager>,
-    pub(super) runtime: Arc<Supervised>,
+    pub(super) runtime: Arc<RuntimeHandle>,
     pub(super) resync: Duration,
 }
 
@@ -45,9 +45,9 @@ impl Supervisor {
     /// Watches the runtime until it fails or its stream of events ends.
     async fn watch(&self, adopter: &mut Adopter) -> Result<(), Failure> {
         let (Self { manager, runtime, resync }, kind) = (self, self.runtime.kind);
-        runtime.api.ping().await?;
+        runtime.driver.ping().await?;
         // Subscribe before listing, so that no change between the two is missed.
-        let mut events = runtime.api.watch().await?;
+        let mut events = runtime.driver.watch().await?;
         self.list(adopter).await?;
         if runtime.set_health(Ok(())) {
             info!(runtime = %kind, "the runtime answers");
@@ -79,7 +79,7 @@ impl Supervisor {
 
     /// Lists all instances, and wakes the reconcilers of those that have changed. Unknown instances go to the adopter.
     async fn list(&self, adopter: &mut Adopter) -> Result<(), Failure> {
-        let mut instances = self.runtime.api.list().await?;
+        let mut instances = self.runtime.driver.list().await?;
         for workload in self.manager.workloads() {
             let record = workload.record();
             if record.intent.spec.kind() == self.runtime.kind {
@@ -112,7 +112,7 @@ impl Supervisor {
     async fn measure_usage(&self) {
         loop {
             if self.runtime.health().is_ok()
-                && let Ok(mut usages) = self.runtime.api.usage().await
+                && let Ok(mut usages) = self.runtime.driver.usage().await
             {
                 for workload in self.manager.workloads() {
                     let mut state = workload.state();

@@ -23,11 +23,11 @@ pub(super) struct State {
     pub(super) record: Arc<Record>,
     pub(super) observation: Observation,
     /// The step in progress. It stays here until the next observation.
-    pub(super) activity: Option<Activity>,
+    pub(super) current_step: Option<CurrentStep>,
     /// The progress of that step's image pull.
     pub(super) progress: Option<String>,
     pub(super) usage: Option<(Usage, Time)>,
-    /// The number of the unfinished action.
+    /// The number of its unfinished entry in the action log, which `peat-agent actions` shows.
     pub(super) action: Option<u64>,
     /// Whether the result of the latest order has been written to its command.
     pub(super) has_result: bool,
@@ -37,7 +37,7 @@ pub(super) struct State {
 
 /// A step, and the order that it is executed for.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Activity {
+pub(super) struct CurrentStep {
     pub(super) step: Step,
     /// The [`Record::updated_at`] of the order.
     pub(super) ordered_at: Time,
@@ -48,7 +48,7 @@ impl Workload {
         let state = State {
             record,
             observation: Observation::default(),
-            activity: None,
+            current_step: None,
             progress: None,
             usage: None,
             action,

@@ -9,7 +9,7 @@ use crate::manager::Manager;
 use peat_agent_core::command::{COMMANDS, Command, Newest, Operation, SpecDocument, SpecSource};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::order::Order;
-use peat_agent_core::progress::{Progress, SUPERSEDED};
+use peat_agent_core::progress::{CommandProgress, SUPERSEDED};
 use peat_agent_core::record::{CommandRecord, CommandState};
 use peat_agent_core::spec::Spec;
 use peat_client::CallError;
@@ -161,16 +161,19 @@ impl Executor {
         // Newest first, so that superseded orders are never written to disk.
         valid.sort_by_cached_key(|(_, command, _)| Reverse(command.precedence()));
         for (key, command, operation) in valid {
-            if !self.newest.add(&command, &operation) {
-                self.set_result(&key, &command, Progress(CommandState::Completed, SUPERSEDED.to_owned()));
+            let is_newest = self.newest.add(&command, &operation);
+            if !is_newest {
+                self.set_result(&key, &command, CommandProgress(CommandState::Completed, SUPERSEDED.to_owned()));
             } else if self.final_state(&key, &command).is_none() {
                 self.execute(key, command, operation, node).await;
             }
         }
     }
 
-    /// Verifies the signature and parses the command. A finished command never expires: it still supersedes older ones.
-    fn validate(&self, command: &Command, is_finished: bool) -> Result<Operation, Progress> {
+    /// Verifies the signature and parses the command.
+    ///
+    /// The expiry of a finished command is not checked, so that it still outranks older commands.
+    fn validate(&self, command: &Command, is_finished: bool) -> Result<Operation, CommandProgress> {
         if let Some(issuers) = &self.issuers {
             issuers.borrow().check(command.collection, &command.id, &command.fields()).map_err(failed)?;
         }
@@ -191,16 +194,16 @@ impl Executor {
             Operation::Prefetch(id, source) => self.prefetch(id, source, node).await.map(Some),
             Operation::Drain(is_drained) => match self.manager.set_drained(*is_drained).await {
                 Ok(_) => Ok(None),
-                Err(error) => Err(Progress(CommandState::Pending, error.to_string())),
+                Err(error) => Err(CommandProgress(CommandState::Pending, error.to_string())),
             },
         };
         match started {
             Ok(prefetch) => {
                 info!(order = key, target = command.target, "executing an order of the mesh");
-                self.set_result(&key, &command, Progress::EXECUTING);
+                self.set_result(&key, &command, CommandProgress::EXECUTING);
                 self.executing.insert(key, Executing { command, operation, prefetch });
             }
-            Err(progress @ Progress(CommandState::Pending, _)) => {
+            Err(progress @ CommandProgress(CommandState::Pending, _)) => {
                 self.set_result(&key, &command, progress);
                 self.pending.insert(key, command);
             }
@@ -215,7 +218,7 @@ impl Executor {
         order: &Order,
         document: &Option<SpecDocument>,
         node: &Node,
-    ) -> Result<(), Progress> {
+    ) -> Result<(), CommandProgress> {
         let mut order = order.clone();
         if let Some(document) = document {
             order.spec = Some(fetch_spec(&order.id, document, node).await?);
@@ -230,10 +233,14 @@ impl Executor {
             reason: String::new(),
             at: now(),
         });
-        self.manager.order(order, record).await.map(drop).map_err(|refusal| Progress::of_refusal(&refusal, command))
+        self.manager
+            .order(order, record)
+            .await
+            .map(drop)
+            .map_err(|refusal| CommandProgress::of_refusal(&refusal, command))
     }
 
-    async fn prefetch(&self, id: &WorkloadId, source: &SpecSource, node: &Node) -> Result<Prefetch, Progress> {
+    async fn prefetch(&self, id: &WorkloadId, source: &SpecSource, node: &Node) -> Result<Prefetch, CommandProgress> {
         let spec = match source {
             SpecSource::Inline(spec) => Spec::clone(spec),
             SpecSource::Document(document) => fetch_spec(id, document, node).await?,
@@ -245,13 +252,16 @@ impl Executor {
     pub(super) fn update_results(&mut self) {
         for (key, executing) in std::mem::take(&mut self.executing) {
             let Executing { command, operation, prefetch } = &executing;
+            let is_newest = self.newest.add(command, operation);
             let progress = match (operation, prefetch) {
-                _ if !self.newest.add(command, operation) => Progress(CommandState::Cancelled, SUPERSEDED.to_owned()),
-                (Operation::Order(order, _), _) => {
-                    Progress::of_order(order.desired, command.generation(), self.manager.status(&order.id).as_ref())
-                }
+                _ if !is_newest => CommandProgress(CommandState::Cancelled, SUPERSEDED.to_owned()),
+                (Operation::Order(order, _), _) => CommandProgress::of_order(
+                    order.desired,
+                    command.generation(),
+                    self.manager.status(&order.id).as_ref(),
+                ),
                 (_, Some(prefetch)) => prefetch.progress.borrow().clone(),
-                (_, None) => Progress::of_drain(self.manager.is_drained(), &self.manager.statuses(None)),
+                (_, None) => CommandProgress::of_drain(self.manager.is_drained(), &self.manager.statuses(None)),
             };
             let is_final = progress.0.is_final();
             self.set_result(&key, command, progress);
@@ -262,7 +272,7 @@ impl Executor {
     }
 
     /// Queues a result for the mesh. A final result is replaced only if the content of the command changes.
-    fn set_result(&mut self, key: &str, command: &Command, Progress(state, reason): Progress) {
+    fn set_result(&mut self, key: &str, command: &Command, CommandProgress(state, reason): CommandProgress) {
         let digest = command.digest();
         let is_same =
             |result: &CommandResult| result.digest == digest && result.state == state && result.reason == reason;
@@ -295,13 +305,13 @@ impl Executor {
 }
 
 /// Reads a spec from its own document. The command is pending until that document has arrived.
-async fn fetch_spec(id: &WorkloadId, document: &SpecDocument, node: &Node) -> Result<Spec, Progress> {
+async fn fetch_spec(id: &WorkloadId, document: &SpecDocument, node: &Node) -> Result<Spec, CommandProgress> {
     let SpecDocument { collection, id: name, .. } = document;
-    let pending = || Progress(CommandState::Pending, format!("waits for the document {collection}/{name}"));
+    let pending = || CommandProgress(CommandState::Pending, format!("waits for the document {collection}/{name}"));
     let json = node.get(collection, name).await.ok().flatten().ok_or_else(pending)?;
     document.parse(id, &json).map_err(failed)?.ok_or_else(pending)
 }
 
-fn failed(error: impl std::error::Error) -> Progress {
-    Progress(CommandState::Failed, error.to_string())
+fn failed(error: impl std::error::Error) -> CommandProgress {
+    CommandProgress(CommandState::Failed, error.to_string())
 }

@@ -4,7 +4,7 @@ use crate::clock::jitter;
 use crate::manager::Manager;
 use peat_agent_core::backoff::Backoff;
 use peat_agent_core::id::WorkloadId;
-use peat_agent_core::progress::Progress;
+use peat_agent_core::progress::CommandProgress;
 use peat_agent_core::record::CommandState;
 use peat_agent_core::spec::Spec;
 use std::sync::Arc;
@@ -16,22 +16,22 @@ const RETRY: Backoff = Backoff { min: 1000, max: 5 * 60 * 1000, failures: 0 };
 /// Retries until the images are pulled or it is dropped. It stores nothing: a restarted agent reads the command again.
 #[derive(Debug)]
 pub(super) struct Prefetch {
-    pub(super) progress: watch::Receiver<Progress>,
+    pub(super) progress: watch::Receiver<CommandProgress>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Prefetch {
     pub(super) fn start(manager: Arc<Manager>, id: WorkloadId, spec: Spec) -> Self {
-        let (sender, progress) = watch::channel(Progress::EXECUTING);
+        let (sender, progress) = watch::channel(CommandProgress::EXECUTING);
         let task = tokio::spawn(async move {
             let mut backoff = RETRY;
             sender.send_replace(loop {
                 match manager.prefetch(id.clone(), spec.clone()).await {
-                    Ok(()) => break Progress::COMPLETED,
+                    Ok(()) => break CommandProgress::COMPLETED,
                     Err(failure) if failure.cause.is_permanent() => {
-                        break Progress(CommandState::Failed, failure.message);
+                        break CommandProgress(CommandState::Failed, failure.message);
                     }
-                    Err(failure) => sender.send_replace(Progress(CommandState::Executing, failure.message)),
+                    Err(failure) => sender.send_replace(CommandProgress(CommandState::Executing, failure.message)),
                 };
                 tokio::time::sleep(backoff.next_delay(jitter())).await;
             });

@@ -1,6 +1,6 @@
 //! A runtime whose steps are measured.
 
-use crate::runtime::{LogOptions, LogStream, Progress, Runtime, Usage};
+use crate::runtime::{LogOptions, LogStream, OnProgress, Runtime, Usage};
 use futures::stream::BoxStream;
 use peat_agent_core::failure::Failure;
 use peat_agent_core::id::WorkloadId;
@@ -65,7 +65,7 @@ impl Runtime for MeasuredRuntime {
         self.runtime.observe(id).await
     }
 
-    async fn prepare(&self, record: &Record, progress: Progress<'_>) -> Result<(), Failure> {
+    async fn prepare(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure> {
         self.measure("prepare", self.runtime.prepare(record, progress)).await
     }
 

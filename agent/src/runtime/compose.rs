@@ -8,7 +8,7 @@ mod project;
 mod state;
 
 use super::docker::usage::Meter;
-use super::{LogOptions, LogStream, Progress, Runtime, Usage};
+use super::{LogOptions, LogStream, OnProgress, Runtime, Usage};
 use engine::{Engine, FOLDER};
 use folder::{COMPOSE_FILE, Folder};
 use futures::StreamExt as _;
@@ -112,7 +112,7 @@ impl Runtime for Compose {
         self.project(id).observe().await
     }
 
-    async fn prepare(&self, record: &Record, progress: Progress<'_>) -> Result<(), Failure> {
+    async fn prepare(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure> {
         // Not in the folder of the project: that has the file of the running containers.
         let mut file = tempfile::Builder::new().suffix(COMPOSE_FILE).tempfile().map_err(internal)?;
         let spec = spec(record)?;

@@ -13,7 +13,7 @@ mod settings;
 pub(crate) mod usage;
 mod volumes;
 
-use super::{LogOptions, LogPart, LogStream, Progress, Runtime, Usage};
+use super::{LogOptions, LogPart, LogStream, OnProgress, Runtime, Usage};
 use bollard::container::LogOutput;
 use bollard::query_parameters::LogsOptions;
 use client::{Client, Container};
@@ -161,7 +161,7 @@ impl Runtime for Docker {
         Ok(self.inspect(container).await?.map(|instance| containers.with_drift(instance)))
     }
 
-    async fn prepare(&self, record: &Record, progress: Progress<'_>) -> Result<(), Failure> {
+    async fn prepare(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure> {
         self.images.ensure(&self.client, &spec(record)?.image, progress).await
     }
 

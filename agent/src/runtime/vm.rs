@@ -18,7 +18,7 @@ mod xml;
 
 pub use host::Acceleration;
 
-use super::{LogOptions, LogStream, Progress, Runtime, Usage};
+use super::{LogOptions, LogStream, OnProgress, Runtime, Usage};
 use domain::{Definition, Machine, REVISION, SPEC_HASH};
 use futures::stream::BoxStream;
 use host::Host;
@@ -286,7 +286,7 @@ impl Runtime for Vm {
     }
 
     /// Tries KVM, the first time.
-    async fn prepare(&self, _record: &Record, _progress: Progress<'_>) -> Result<(), Failure> {
+    async fn prepare(&self, _record: &Record, _progress: OnProgress<'_>) -> Result<(), Failure> {
         self.host().await.map(drop)
     }
 

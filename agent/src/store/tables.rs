@@ -128,7 +128,7 @@ impl<'t> Tables<'t> {
     }
 
     /// Makes the commit durable: it is synced to disk before callers get their answer.
-    pub(crate) const fn sync(&mut self) {
+    pub(crate) const fn request_sync(&mut self) {
         self.needs_sync = true;
     }
 

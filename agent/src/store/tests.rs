@@ -38,7 +38,7 @@ fn file() -> (TempDir, PathBuf) {
 
 async fn put(store: &Store, records: Vec<Record>) {
     let put = move |tables: &mut Tables<'_>| {
-        tables.sync();
+        tables.request_sync();
         records.iter().try_for_each(|record| tables.put_record(record))
     };
     store.write(put, |_| {}).await.unwrap().unwrap();
@@ -168,7 +168,7 @@ async fn changes_take_effect_in_their_order_and_are_reported_before_the_next() {
     let writes = (0..100_u64).map(|number| {
         let reported = Arc::clone(&reported);
         let change = move |tables: &mut Tables<'_>| {
-            tables.sync();
+            tables.request_sync();
             let earlier = tables.tombstone(&id("web")).unwrap();
             tables.put_tombstone(&id("web"), number, NOW).unwrap();
             earlier

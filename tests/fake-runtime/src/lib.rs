@@ -9,7 +9,7 @@
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use peat_agent::runtime::{LogOptions, LogStream, Progress, Runtime, Usage};
+use peat_agent::runtime::{LogOptions, LogStream, OnProgress, Runtime, Usage};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::{Instance, InstanceState};
@@ -184,7 +184,7 @@ impl Runtime for Fake {
         self.call(|world| world.instances.get(id).map(instance)).await
     }
 
-    async fn prepare(&self, record: &Record, progress: Progress<'_>) -> Result<(), Failure> {
+    async fn prepare(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure> {
         progress(format!("pulling {}", image(record)));
         let mut stalled = self.0.has_stalled_pulls.subscribe();
         let _ = stalled.wait_for(|is_stalled| !is_stalled).await;

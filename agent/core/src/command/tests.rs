@@ -1,5 +1,5 @@
 use super::*;
-use crate::progress::{Progress, SUPERSEDED};
+use crate::progress::{CommandProgress, SUPERSEDED};
 use proto::ActualState;
 
 const NOW: Time = Time(1_800_000_000_000);
@@ -250,32 +250,32 @@ fn progress_follows_the_state_of_the_workload() {
         })
     };
     let old = [("target_revision", "r2"), ("failure_message", "no such image")];
-    let executing = |reason: &str| Progress(CommandState::Executing, reason.to_owned());
+    let executing = |reason: &str| CommandProgress(CommandState::Executing, reason.to_owned());
     for (desired, status, expected) in [
         (Desired::Running, None, executing("")),
-        (Desired::Deleted, None, Progress::COMPLETED),
+        (Desired::Deleted, None, CommandProgress::COMPLETED),
         (Desired::Running, status(ActualState::Pending, 7, &[]), executing("")),
         (Desired::Running, status(ActualState::Unknown, 7, &[]), executing("")),
-        (Desired::Running, status(ActualState::Running, 7, &[]), Progress::COMPLETED),
+        (Desired::Running, status(ActualState::Running, 7, &[]), CommandProgress::COMPLETED),
         (Desired::Running, status(ActualState::Running, 7, &old), executing("no such image")),
         (Desired::Running, status(ActualState::Running, 6, &[]), executing("")),
         (
             Desired::Running,
             status(ActualState::Running, 8, &[]),
-            Progress(CommandState::Cancelled, SUPERSEDED.to_owned()),
+            CommandProgress(CommandState::Cancelled, SUPERSEDED.to_owned()),
         ),
-        (Desired::Running, status(ActualState::Stopped, 7, &[("reason", "finished")]), Progress::COMPLETED),
+        (Desired::Running, status(ActualState::Stopped, 7, &[("reason", "finished")]), CommandProgress::COMPLETED),
         (Desired::Running, status(ActualState::Stopped, 7, &[("reason", "drained")]), executing("")),
         (Desired::Stopped, status(ActualState::Running, 7, &[]), executing("")),
-        (Desired::Stopped, status(ActualState::Stopped, 7, &[]), Progress::COMPLETED),
+        (Desired::Stopped, status(ActualState::Stopped, 7, &[]), CommandProgress::COMPLETED),
         (Desired::Deleted, status(ActualState::Stopped, 7, &[]), executing("")),
         (Desired::Running, status(ActualState::Failed, 6, &[]), executing("")),
         (
             Desired::Running,
             status(ActualState::Failed, 7, &[]),
-            Progress(CommandState::Failed, "exit code 1".to_owned()),
+            CommandProgress(CommandState::Failed, "exit code 1".to_owned()),
         ),
     ] {
-        assert_eq!(Progress::of_order(desired, 7, status.as_ref()), expected, "{desired:?} {status:?}");
+        assert_eq!(CommandProgress::of_order(desired, 7, status.as_ref()), expected, "{desired:?} {status:?}");
     }
 }

@@ -55,8 +55,8 @@ fn job_runs_once_if_the_agent_is_killed_while_it_starts() {
             let details = run.map(|run| ("container.started_at".to_owned(), run.to_owned())).into_iter().collect();
             Observed::Present(Instance { details, ..instance(&job, exited(0)) })
         });
-        job.attempts.run_before_start = job_run_to_store(&job, &before, &Step::Start(None));
-        assert_eq!(job_run_to_store(&job, &before, &Step::Start(None)), None, "it is stored once");
+        job.attempts.run_before_start = start_time_to_remember(&job, &before, &Step::Start(None));
+        assert_eq!(start_time_to_remember(&job, &before, &Step::Start(None)), None, "it is stored once");
         assert_eq!(plan(&job, &before, NOW), Step::Start(None), "killed before the start");
         assert_eq!(plan(&job, &after, NOW), Step::Wait(None), "killed after it");
     }

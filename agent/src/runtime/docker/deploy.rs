@@ -52,7 +52,7 @@ impl Deployment<'_> {
             // Rename first: if a foreign container has the name, fail before anything is stopped.
             self.set_name(current, id).await?;
             if self.matches_spec(current).await? {
-                return self.finish(&current.id, previous).await;
+                return self.start_or_roll_back(&current.id, previous).await;
             }
         }
         let was_running = previous.is_some() || current.as_ref().is_some_and(Container::is_running);
@@ -70,7 +70,7 @@ impl Deployment<'_> {
             }
         }
         self.client.rename(&new, id).await?;
-        self.finish(&new, previous).await
+        self.start_or_roll_back(&new, previous).await
     }
 
     fn should_run(&self) -> bool {
@@ -150,7 +150,7 @@ impl Deployment<'_> {
     }
 
     /// Starts the new container if it should run. The previous one is then removed, or runs again if the new one fails.
-    async fn finish(&self, new: &str, previous: Option<Container>) -> Result<(), Failure> {
+    async fn start_or_roll_back(&self, new: &str, previous: Option<Container>) -> Result<(), Failure> {
         let Some(previous) = previous else {
             return if self.should_run() { start(self.client, new).await } else { Ok(()) };
         };

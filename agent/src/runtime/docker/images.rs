@@ -3,7 +3,7 @@
 use super::client::Client;
 use super::credentials::Credentials;
 use super::failure::{ApiError, Request};
-use crate::runtime::Progress;
+use crate::runtime::OnProgress;
 use bollard::models::CreateImageInfo;
 use bollard::query_parameters::CreateImageOptions;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
@@ -41,7 +41,7 @@ impl Images {
     }
 
     /// Pulls an image unless it is on this machine.
-    pub(super) async fn ensure(&self, client: &Client, image: &str, progress: Progress<'_>) -> Result<(), Failure> {
+    pub(super) async fn ensure(&self, client: &Client, image: &str, progress: OnProgress<'_>) -> Result<(), Failure> {
         if client.has_image(image).await? {
             return Ok(());
         }
@@ -55,7 +55,7 @@ impl Images {
         self.pull(client, image, progress).await
     }
 
-    async fn pull(&self, client: &Client, image: &str, progress: Progress<'_>) -> Result<(), Failure> {
+    async fn pull(&self, client: &Client, image: &str, progress: OnProgress<'_>) -> Result<(), Failure> {
         let action = format!("pull the image {image}");
         let credentials = Credentials::read(&self.credentials, image).await;
         let credentials =
