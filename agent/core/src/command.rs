@@ -378,19 +378,25 @@ pub type Precedence = (u64, u64, String);
 pub struct Newest(BTreeMap<Option<WorkloadId>, Precedence>);
 
 impl Newest {
-    /// Adds a command. Returns false if a newer one supersedes it.
-    pub fn add(&mut self, command: &Command, operation: &Operation) -> bool {
-        let subject = match operation {
-            Operation::Prefetch(..) => return true,
-            Operation::Drain(_) => None,
-            Operation::Order(order, _) => Some(order.id.clone()),
-        };
-        let (precedence, newest) = (command.precedence(), self.0.entry(subject).or_default());
-        let is_newest = precedence >= *newest;
-        if is_newest {
-            *newest = precedence;
+    /// Adds a command. It replaces an older one for the same subject.
+    pub fn add(&mut self, command: &Command, operation: &Operation) {
+        if let Some(newest) = subject(operation).map(|subject| self.0.entry(subject).or_default()) {
+            *newest = command.precedence().max(newest.clone());
         }
-        is_newest
+    }
+
+    /// Whether a newer command for the same subject was added.
+    pub fn supersedes(&self, command: &Command, operation: &Operation) -> bool {
+        subject(operation).and_then(|subject| self.0.get(&subject)).is_some_and(|newest| *newest > command.precedence())
+    }
+}
+
+/// The key of an operation in [`Newest`]. A prefetch has none, because nothing supersedes it.
+fn subject(operation: &Operation) -> Option<Option<WorkloadId>> {
+    match operation {
+        Operation::Prefetch(..) => None,
+        Operation::Drain(_) => Some(None),
+        Operation::Order(order, _) => Some(Some(order.id.clone())),
     }
 }
 

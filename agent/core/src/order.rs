@@ -27,7 +27,7 @@ pub struct Order {
 pub enum Outcome {
     /// It changed the desired state or the revision, and is stored durably.
     Stored,
-    /// The same order was stored before.
+    /// The desired state and the revision stay as they were. Its generation or its command may still be stored.
     #[default]
     Unchanged,
 }

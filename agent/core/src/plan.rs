@@ -19,19 +19,19 @@ const RESET_AFTER: u64 = 10 * 60 * 1000;
 /// An instance that exits within this many seconds of its start is crash-looping. Docker uses the same limit.
 const START_SECONDS: i64 = 10;
 
-/// The early crash or the drift that a step repairs. Such a step counts as a failed attempt even if it succeeds, so that
-/// a crash loop is repaired with exponential back-off.
-pub type RepairOf = Option<Failure>;
-
 /// What to do next. Each step can be repeated: after a crash the agent observes and plans again.
+///
+/// `repairs` is the early crash or the drift that a step repairs, if any. Such a step counts as a failed attempt even if
+/// it succeeds, so that a crash loop is repaired with exponential back-off.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(missing_docs, reason = "`repairs` is described above")]
 pub enum Step {
     /// Wait until the runtime reports a change, a new order arrives, or this time has come.
     Wait(Option<Time>),
     /// Create the instance, or replace one that has another spec or has drifted.
-    Deploy(RepairOf),
+    Deploy { repairs: Option<Failure> },
     /// Start the existing instance.
-    Start(RepairOf),
+    Start { repairs: Option<Failure> },
     /// Stop the instance without removing it.
     Stop,
     /// Remove it, with the volumes that are deleted with their workload.
@@ -50,12 +50,12 @@ pub fn plan(record: &Record, observed: &Observed, now: Time) -> Step {
     }
 }
 
-/// The value to store in [`Attempts::run_before_start`] before this step, so that a job runs only once.
+/// The value to store in [`Attempts::previous_started_at`] before this step, so that a job runs only once.
 pub fn start_time_to_remember(record: &Record, observed: &Observed, step: &Step) -> Option<String> {
     let is_job = matches!(&record.intent.spec, Spec::Container(container) if container.is_job());
-    let starts = record.attempts.must_start && matches!(step, Step::Deploy(_) | Step::Start(_));
+    let starts = record.attempts.must_start && matches!(step, Step::Deploy { .. } | Step::Start { .. });
     let run = if let Observed::Present(instance) = observed { instance.run_id() } else { None };
-    (is_job && starts && record.attempts.run_before_start.is_none()).then(|| run.cloned().unwrap_or_default())
+    (is_job && starts && record.attempts.previous_started_at.is_none()).then(|| run.cloned().unwrap_or_default())
 }
 
 /// The next step, without regard to the back-off.
@@ -94,7 +94,7 @@ pub(crate) fn is_current(record: &Record, instance: &Instance) -> bool {
 
 /// Deploys, except after a permanent failure: that needs a new order.
 fn deploy(attempts: &Attempts) -> Step {
-    if attempts.is_permanent() { Step::Wait(None) } else { Step::Deploy(None) }
+    if attempts.is_permanent() { Step::Wait(None) } else { Step::Deploy { repairs: None } }
 }
 
 /// Starts and repairs an instance that has the record's spec.
@@ -102,7 +102,8 @@ fn ensure_running(record: &Record, instance: &Instance, now: Time) -> Step {
     let attempts = &record.attempts;
     let crash = crash(instance);
     // The agent may have been killed after it started a job. If that was in an update, the update is completed first.
-    let has_run = attempts.run_before_start.as_ref().zip(instance.run_id()).is_some_and(|(before, run)| before != run);
+    let has_run =
+        attempts.previous_started_at.as_ref().zip(instance.run_id()).is_some_and(|(before, run)| before != run);
     let must_start = attempts.must_start && !(has_run && instance.drift.is_empty());
     let is_finished = crash.is_some() && !must_start && !restarts(&record.intent.spec, instance);
     if is_finished || attempts.is_permanent() || instance.state == InstanceState::Paused {
@@ -110,13 +111,13 @@ fn ensure_running(record: &Record, instance: &Instance, now: Time) -> Step {
     }
     if !instance.drift.is_empty() {
         let failure = Failure::new(Cause::Drift, format!("changed at the runtime: {}", instance.drift));
-        return Step::Deploy(Some(failure).filter(|_| !must_start));
+        return Step::Deploy { repairs: Some(failure).filter(|_| !must_start) };
     }
     let Some(crash) = crash else { return Step::Wait(None) };
     // Time spent in back-off does not count as running time.
     let started_at = instance.started_at.max(attempts.retry_at.seconds());
     let was_stable = instance.started_at > 0 && now.seconds() >= started_at + START_SECONDS;
-    Step::Start(Some(crash).filter(|_| !must_start && !was_stable))
+    Step::Start { repairs: Some(crash).filter(|_| !must_start && !was_stable) }
 }
 
 /// Replaces an instance of another spec. After a failed update, the old instance runs until the next attempt.
@@ -124,7 +125,7 @@ fn update(record: &Record, old: &Instance) -> Step {
     let spec = old.record.as_ref().map_or(&record.intent.spec, |record| &record.intent.spec);
     let restores_old = record.was_running && record.attempts.last.is_some() && restarts(spec, old);
     match crash(old) {
-        Some(crash) if restores_old => Step::Start(Some(crash)),
+        Some(crash) if restores_old => Step::Start { repairs: Some(crash) },
         _ => deploy(&record.attempts),
     }
 }
@@ -175,7 +176,9 @@ impl Attempts {
     /// Records a successful step.
     pub fn succeeded(&mut self, step: &Step, now: Time, jitter: u64) {
         match step {
-            Step::Deploy(Some(failure)) | Step::Start(Some(failure)) => self.failed(failure.clone(), now, jitter),
+            Step::Deploy { repairs: Some(failure) } | Step::Start { repairs: Some(failure) } => {
+                self.failed(failure.clone(), now, jitter)
+            }
             _ => *self = Self::default(),
         }
         self.must_start = *step == Step::Stop;

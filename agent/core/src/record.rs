@@ -89,10 +89,10 @@ pub struct Attempts {
     /// Whether to start the instance regardless of its restart policy. A new order sets it, and so does a stop by the
     /// agent.
     pub must_start: bool,
-    /// The start time that a job had before the agent started it. If the runtime reports another one, the job has run,
-    /// even if the agent crashed before it could record that.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub run_before_start: Option<String>,
+    /// For a job (a container that runs once): Docker's start time of its previous run, empty if there was none. If
+    /// Docker reports another time, the job has run, even if the agent crashed before it could record that.
+    #[serde(rename = "run_before_start", skip_serializing_if = "Option::is_none")]
+    pub previous_started_at: Option<String>,
 }
 
 impl Record {

@@ -161,10 +161,10 @@ impl Summary {
 fn summarize(record: &Record, observed: &Observed, step: &Step) -> Summary {
     let (kind, target) = (record.intent.spec.kind(), &record.intent.revision);
     let is_retried = match step {
-        Step::Deploy(_) => {
+        Step::Deploy { .. } => {
             return Summary::new(ActualState::Pending, "deploying", format!("revision {target} is being deployed"));
         }
-        Step::Start(_) => return Summary::new(ActualState::Pending, "starting", "it is being started"),
+        Step::Start { .. } => return Summary::new(ActualState::Pending, "starting", "it is being started"),
         Step::Stop => return Summary::new(ActualState::Pending, "stopping", "it is being stopped"),
         Step::Remove | Step::Tombstone => return Summary::new(ActualState::Pending, "removing", "it is being removed"),
         Step::Wait(time) => time.is_some(),

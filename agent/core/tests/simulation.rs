@@ -135,8 +135,8 @@ impl Machine {
             return Err(timeout);
         }
         match step {
-            Step::Deploy(_) => self.deploy(record, observed)?,
-            Step::Start(_) => self.start(),
+            Step::Deploy { .. } => self.deploy(record, observed)?,
+            Step::Start { .. } => self.start(),
             Step::Stop => {
                 self.instances[0].state = exited(137);
                 self.set_desired(Desired::Stopped);

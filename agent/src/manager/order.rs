@@ -25,7 +25,7 @@ pub(super) fn write(
         refused => return Ok(refused),
     };
     let is_new = decision.outcome == Outcome::Stored;
-    // Otherwise the order only raises the generation, which may be lost in a crash.
+    // An order that only raises the generation is not synced to disk: losing it in a crash does no harm.
     let is_durable = is_new || decision.command.is_some() || decision.tombstone.is_some();
     if let Some(record) = &decision.record {
         if is_new && record.intent.desired == Desired::Running {

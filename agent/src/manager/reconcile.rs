@@ -88,7 +88,7 @@ impl Reconciler {
         match plan(&target, &observed, now()) {
             Step::Tombstone if former_kind.is_some() => self.clear_former_kind(&record, kind).await,
             Step::Tombstone => self.tombstone(&record, runtime).await,
-            Step::Deploy(_) if is_drained => Requeue::Later(None),
+            Step::Deploy { .. } if is_drained => Requeue::Later(None),
             Step::Wait(until) => {
                 if !is_drained {
                     self.finish_order();
@@ -98,7 +98,7 @@ impl Reconciler {
             step => {
                 let current_step = CurrentStep { step, ordered_at: record.updated_at };
                 if let Some(run) = start_time_to_remember(&record, &observed, &current_step.step) {
-                    self.update(&record, move |record| record.attempts.run_before_start = Some(run.clone())).await;
+                    self.update(&record, move |record| record.attempts.previous_started_at = Some(run.clone())).await;
                 } else if previous.as_ref() == Some(&current_step) {
                     // The step succeeded without any effect. Count that as a failure, or the loop would spin.
                     let failure = Failure::new(Cause::Internal, "the runtime reports success, and nothing has changed");
@@ -126,7 +126,7 @@ impl Reconciler {
         let step = current_step.step.clone();
         self.begin_action(record, current_step);
         let pull_then_acquire = async {
-            if matches!(step, Step::Deploy(_)) {
+            if matches!(step, Step::Deploy { .. }) {
                 runtime.driver.prepare(record, &|text| self.workload.state().progress = Some(text)).await?;
                 self.workload.state().progress = None;
             }

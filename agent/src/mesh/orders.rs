@@ -149,11 +149,11 @@ impl Executor {
             }
             self.executing.remove(&key);
             self.pending.remove(&key);
-            let result = self.final_state(&key, &command);
-            if command.is_ignored(result) {
+            let final_state = self.final_state(&key, &command);
+            if command.is_ignored(final_state) {
                 continue;
             }
-            match self.validate(&command, result.is_some()) {
+            match self.validate(&command, final_state.is_some()) {
                 Ok(operation) => valid.push((key, command, operation)),
                 Err(failed) => self.set_result(&key, &command, failed),
             }
@@ -161,8 +161,8 @@ impl Executor {
         // Newest first, so that superseded orders are never written to disk.
         valid.sort_by_cached_key(|(_, command, _)| Reverse(command.precedence()));
         for (key, command, operation) in valid {
-            let is_newest = self.newest.add(&command, &operation);
-            if !is_newest {
+            self.newest.add(&command, &operation);
+            if self.newest.supersedes(&command, &operation) {
                 self.set_result(&key, &command, CommandProgress(CommandState::Completed, SUPERSEDED.to_owned()));
             } else if self.final_state(&key, &command).is_none() {
                 self.execute(key, command, operation, node).await;
@@ -252,9 +252,10 @@ impl Executor {
     pub(super) fn update_results(&mut self) {
         for (key, executing) in std::mem::take(&mut self.executing) {
             let Executing { command, operation, prefetch } = &executing;
-            let is_newest = self.newest.add(command, operation);
             let progress = match (operation, prefetch) {
-                _ if !is_newest => CommandProgress(CommandState::Cancelled, SUPERSEDED.to_owned()),
+                _ if self.newest.supersedes(command, operation) => {
+                    CommandProgress(CommandState::Cancelled, SUPERSEDED.to_owned())
+                }
                 (Operation::Order(order, _), _) => CommandProgress::of_order(
                     order.desired,
                     command.generation(),

@@ -229,7 +229,10 @@ fn newest_order_of_a_workload_holds_in_any_sequence() {
     for first in 0..commands.len() {
         for second in 0..commands.len() {
             let mut newest = Newest::default();
-            let mut add = |command: &Command| newest.add(command, &command.parse().unwrap());
+            let mut add = |command: &Command| {
+                newest.add(command, &command.parse().unwrap());
+                !newest.supersedes(command, &command.parse().unwrap())
+            };
             assert!(add(&commands[first]));
             assert_eq!(add(&commands[second]), second >= first, "{second} after {first}");
             assert!(others.iter().all(&mut add), "other subjects");

@@ -55,9 +55,9 @@ fn job_runs_once_if_the_agent_is_killed_while_it_starts() {
             let details = run.map(|run| ("container.started_at".to_owned(), run.to_owned())).into_iter().collect();
             Observed::Present(Instance { details, ..instance(&job, exited(0)) })
         });
-        job.attempts.run_before_start = start_time_to_remember(&job, &before, &Step::Start(None));
-        assert_eq!(start_time_to_remember(&job, &before, &Step::Start(None)), None, "it is stored once");
-        assert_eq!(plan(&job, &before, NOW), Step::Start(None), "killed before the start");
+        job.attempts.previous_started_at = start_time_to_remember(&job, &before, &Step::Start { repairs: None });
+        assert_eq!(start_time_to_remember(&job, &before, &Step::Start { repairs: None }), None, "it is stored once");
+        assert_eq!(plan(&job, &before, NOW), Step::Start { repairs: None }, "killed before the start");
         assert_eq!(plan(&job, &after, NOW), Step::Wait(None), "killed after it");
     }
 }
@@ -72,7 +72,7 @@ fn each_desired_state_is_reached_from_each_state() {
         (Running, State::Running, Step::Wait(None)),
         (Running, unhealthy(), Step::Wait(None)),
         (Running, State::Paused, Step::Wait(None)),
-        (Running, exited(0), Step::Start(None)),
+        (Running, exited(0), Step::Start { repairs: None }),
         (Running, State::Removing, Step::Wait(None)),
         (Stopped, State::Starting, Step::Stop),
         (Stopped, State::Running, Step::Stop),
@@ -88,9 +88,11 @@ fn each_desired_state_is_reached_from_each_state() {
         let record = record(desired, container(Restart::Always));
         assert_eq!(plan_present(&record, instance(&record, state.clone())), expected, "{desired:?} {state:?}");
     }
-    for (desired, expected) in
-        [(Running, Step::Deploy(None)), (Stopped, Step::Deploy(None)), (Deleted, Step::Tombstone)]
-    {
+    for (desired, expected) in [
+        (Running, Step::Deploy { repairs: None }),
+        (Stopped, Step::Deploy { repairs: None }),
+        (Deleted, Step::Tombstone),
+    ] {
         let record = record(desired, container(Restart::Always));
         assert_eq!(plan(&record, &Observed::Absent, NOW), expected, "{desired:?}");
         let unknown = Observed::Unknown { reason: "timeout".to_owned() };
@@ -121,7 +123,7 @@ fn ended_instances_start_again_by_their_policy() {
     ] {
         let record = record(Desired::Running, spec.clone());
         let state = InstanceState::Exited { code, reason: String::new(), restarts };
-        let expected = if starts { Step::Start(None) } else { Step::Wait(None) };
+        let expected = if starts { Step::Start { repairs: None } } else { Step::Wait(None) };
         assert_eq!(plan_present(&record, instance(&record, state)), expected, "{spec:?} {code} {restarts}");
     }
 }
@@ -133,12 +135,12 @@ fn a_new_order_and_the_end_of_a_stop_start_what_its_policy_leaves() {
     assert_eq!(plan_present(&job, ended.clone()), Step::Wait(None));
 
     job.attempts.succeeded(&Step::Stop, NOW, 0);
-    assert_eq!(plan_present(&job, ended.clone()), Step::Start(None));
-    job.attempts.succeeded(&Step::Start(None), NOW, 0);
+    assert_eq!(plan_present(&job, ended.clone()), Step::Start { repairs: None });
+    job.attempts.succeeded(&Step::Start { repairs: None }, NOW, 0);
     assert_eq!(plan_present(&job, ended.clone()), Step::Wait(None));
 
     let repeated = Record::new(job.id.clone(), job.intent, NOW);
-    assert_eq!(plan_present(&repeated, ended), Step::Start(None));
+    assert_eq!(plan_present(&repeated, ended), Step::Start { repairs: None });
 }
 
 #[test]
@@ -152,10 +154,10 @@ fn a_job_that_fails_at_its_start_is_not_started_again() {
 #[test]
 fn another_spec_is_deployed_also_if_it_is_not_started() {
     for (desired, state, expected) in [
-        (Desired::Running, InstanceState::Running, Step::Deploy(None)),
-        (Desired::Running, InstanceState::Paused, Step::Deploy(None)),
-        (Desired::Running, exited(0), Step::Deploy(None)),
-        (Desired::Stopped, exited(0), Step::Deploy(None)),
+        (Desired::Running, InstanceState::Running, Step::Deploy { repairs: None }),
+        (Desired::Running, InstanceState::Paused, Step::Deploy { repairs: None }),
+        (Desired::Running, exited(0), Step::Deploy { repairs: None }),
+        (Desired::Stopped, exited(0), Step::Deploy { repairs: None }),
         // It is down soon, and the new one comes after that.
         (Desired::Stopped, InstanceState::Running, Step::Stop),
     ] {
@@ -170,7 +172,10 @@ fn instances_of_another_agent_are_kept_if_their_revision_is_equal() {
     let record = record(Desired::Running, container(Restart::Always));
     let adopted = Instance { hash: None, ..instance(&record, InstanceState::Running) };
     assert_eq!(plan_present(&record, adopted.clone()), Step::Wait(None));
-    assert_eq!(plan_present(&record, Instance { revision: "r1".to_owned(), ..adopted }), Step::Deploy(None));
+    assert_eq!(
+        plan_present(&record, Instance { revision: "r1".to_owned(), ..adopted }),
+        Step::Deploy { repairs: None }
+    );
 }
 
 #[test]
@@ -180,19 +185,19 @@ fn the_old_instance_goes_on_after_a_failed_update() {
     let mut record = Record::new(old_record.id.clone(), update, NOW).replacing(&old_record);
     let running = instance(&old_record, InstanceState::Running);
     let ended = Instance { record: Some(Box::new(old_record.clone())), ..instance(&old_record, exited(137)) };
-    assert_eq!(plan_present(&record, running.clone()), Step::Deploy(None));
-    assert_eq!(plan_present(&record, ended.clone()), Step::Deploy(None));
+    assert_eq!(plan_present(&record, running.clone()), Step::Deploy { repairs: None });
+    assert_eq!(plan_present(&record, ended.clone()), Step::Deploy { repairs: None });
 
     record.attempts.failed(failure(Cause::ImageMissing), NOW, 0);
     let retry_at = record.attempts.retry_at;
     assert_eq!(plan_present(&record, running.clone()), Step::Wait(Some(retry_at)));
-    assert_eq!(plan(&record, &Observed::Present(running.clone()), retry_at), Step::Deploy(None));
+    assert_eq!(plan(&record, &Observed::Present(running.clone()), retry_at), Step::Deploy { repairs: None });
 
     record.attempts.failed(failure(Cause::InvalidSpec), NOW, 0);
     let later = Time(NOW.0 + 60 * MINUTE);
     assert_eq!(plan(&record, &Observed::Present(running), later), Step::Wait(None));
     let step = plan(&record, &Observed::Present(ended.clone()), later);
-    assert_eq!(step, Step::Start(Some(Failure::new(Cause::Crashed, "ended with exit code 137"))));
+    assert_eq!(step, Step::Start { repairs: Some(Failure::new(Cause::Crashed, "ended with exit code 137")) });
 
     // It was stopped by an order, so nobody wants it to run.
     let stopped = Record { was_running: false, ..record };
@@ -235,7 +240,7 @@ fn the_back_off_doubles_up_to_five_minutes() {
     assert_eq!(delays[10..], [256_000, 300_000, 300_000, 300_000]);
     assert_eq!(attempts.count, 14);
 
-    attempts.succeeded(&Step::Deploy(None), now, 0);
+    attempts.succeeded(&Step::Deploy { repairs: None }, now, 0);
     assert_eq!(attempts, Attempts::default());
 }
 
@@ -243,7 +248,7 @@ fn the_back_off_doubles_up_to_five_minutes() {
 fn a_wrong_clock_does_not_stop_retries() {
     let mut record = record(Desired::Running, container(Restart::Always));
     record.attempts.failed(failure(Cause::Timeout), Time(NOW.0 + 365 * 24 * 60 * MINUTE), 0);
-    assert_eq!(plan(&record, &Observed::Absent, NOW), Step::Deploy(None));
+    assert_eq!(plan(&record, &Observed::Absent, NOW), Step::Deploy { repairs: None });
 }
 
 /// Lets a virtual machine end again and again `millis` after its start, and returns the times between two starts.
@@ -260,7 +265,7 @@ fn restart_intervals(millis: u64) -> Vec<u64> {
                 now = time;
                 step = plan(&record, &Observed::Present(ended), now);
             }
-            assert!(matches!(step, Step::Start(_)), "{step:?}");
+            assert!(matches!(step, Step::Start { .. }), "{step:?}");
             record.attempts.succeeded(&step, now, 0);
             now.0 - started_at.0
         })
@@ -281,7 +286,7 @@ fn drift_is_repaired_ever_more_rarely_until_it_ends() {
     let mut record = record(Desired::Running, container(Restart::Always));
     let changed = Instance { drift: "memory limit".to_owned(), ..instance(&record, InstanceState::Running) };
     let drift = Failure::new(Cause::Drift, "changed at the runtime: memory limit");
-    let repair = Step::Deploy(Some(drift));
+    let repair = Step::Deploy { repairs: Some(drift) };
     assert_eq!(plan_present(&record, changed.clone()), repair);
     record.attempts.succeeded(&repair, NOW, 0);
     let retry_at = record.attempts.retry_at;
@@ -302,11 +307,11 @@ fn drift_of_an_ended_instance_matters_if_it_is_to_run() {
     let mut job = record(Desired::Running, container(Restart::No));
     assert_eq!(plan_present(&job, changed(&job)), Step::Wait(None));
     job.attempts.must_start = true;
-    assert_eq!(plan_present(&job, changed(&job)), Step::Deploy(None));
+    assert_eq!(plan_present(&job, changed(&job)), Step::Deploy { repairs: None });
     let stopped = record(Desired::Stopped, container(Restart::Always));
     assert_eq!(plan_present(&stopped, changed(&stopped)), Step::Wait(None));
     let project = record(Desired::Running, Spec::Compose(Compose::default()));
-    assert!(matches!(plan_present(&project, changed(&project)), Step::Deploy(Some(_))));
+    assert!(matches!(plan_present(&project, changed(&project)), Step::Deploy { repairs: Some(_) }));
 }
 
 fn any_state() -> impl Strategy<Value = InstanceState> {
@@ -361,7 +366,7 @@ fn any_record() -> impl Strategy<Value = Record> {
                 retry_at: Time(retry_at),
                 last: cause.map(failure),
                 must_start,
-                run_before_start: None,
+                previous_started_at: None,
             };
             Record { hash: SpecHash("current".to_owned()), attempts, was_running, ..record(desired, spec) }
         },
@@ -377,8 +382,8 @@ proptest! {
         let desired = record.intent.desired;
         match step {
             Step::Wait(time) => prop_assert!(time.is_none_or(|time| time.0 > now && time.0 - now <= MAX_DELAY)),
-            Step::Deploy(_) => prop_assert_ne!(desired, Desired::Deleted),
-            Step::Start(_) => prop_assert_eq!(desired, Desired::Running),
+            Step::Deploy { .. } => prop_assert_ne!(desired, Desired::Deleted),
+            Step::Start { .. } => prop_assert_eq!(desired, Desired::Running),
             Step::Stop => prop_assert_eq!(desired, Desired::Stopped),
             Step::Remove => prop_assert_eq!(desired, Desired::Deleted),
             Step::Tombstone => prop_assert!(desired == Desired::Deleted && observed == Observed::Absent),

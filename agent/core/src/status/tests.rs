@@ -78,8 +78,8 @@ fn work_in_progress_is_pending() {
     let record = record(Desired::Running, container(Restart::Always));
     let running = || Observed::Present(old(instance(&record, InstanceState::Running)));
     let expected = "PENDING deploying [r1] revision r2 is being deployed";
-    assert_eq!(summary(&record, running(), Some(&Step::Deploy(None))), expected);
-    let status = status(&record, &seen(running()), Some(&Step::Deploy(None)), NOW);
+    assert_eq!(summary(&record, running(), Some(&Step::Deploy { repairs: None })), expected);
+    let status = status(&record, &seen(running()), Some(&Step::Deploy { repairs: None }), NOW);
     assert_eq!(status.metadata["target_revision"], "r2");
     assert_eq!(status.metadata["pending_since"], "2027-01-15T07:59:00Z");
 }
@@ -177,7 +177,7 @@ fn an_outage_keeps_the_last_known_state() {
     ] {
         assert_eq!(silent.metadata[key], value, "{key}");
     }
-    let starting = status(&record, &observation, Some(&Step::Start(None)), NOW);
+    let starting = status(&record, &observation, Some(&Step::Start { repairs: None }), NOW);
     assert_eq!(starting.actual_state, ActualState::Pending);
 
     observation.update(Observed::Absent, NOW);
