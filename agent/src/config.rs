@@ -192,7 +192,7 @@ pub struct MeshConfig {
     pub node_env: Option<String>,
     /// Further labels: `NAME=VALUE`, separated by commas
     #[arg(long, value_name = "LABEL", value_delimiter = ',', value_parser = label)]
-    pub node_labels: Vec<(String, String)>,
+    pub node_labels: Vec<Option<(String, String)>>,
 }
 
 /// A time between repetitions. Timers cannot wait for much longer than the limit.
@@ -201,9 +201,10 @@ fn interval(text: &str) -> Result<Duration, &'static str> {
     time.ok_or("write a time from 1s on, such as `30s` or `5m`")
 }
 
-fn label(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
-    Ok((name.trim().to_owned(), value.trim().to_owned()))
+/// None for the empty item beside a spare comma.
+fn label(text: &str) -> Result<Option<(String, String)>, &'static str> {
+    let parts = peat_files::text::given(text).map(|text| text.split_once('=').ok_or("write NAME=VALUE")).transpose()?;
+    Ok(parts.map(|(name, value)| (name.trim().to_owned(), value.trim().to_owned())))
 }
 
 impl Config {

@@ -161,7 +161,7 @@ fn mesh_config(config: MeshConfig, agent_id: String) -> Option<mesh::Config> {
         token_file: config.node_api_token_file,
         ..Default::default()
     };
-    let mut labels: BTreeMap<String, String> = config.node_labels.into_iter().collect();
+    let mut labels: BTreeMap<String, String> = config.node_labels.into_iter().flatten().collect();
     labels.extend(config.node_region.map(|region| ("region".to_owned(), region)));
     labels.extend(config.node_env.map(|env| ("env".to_owned(), env)));
     Some(mesh::Config { options, agent_id, labels, heartbeat: config.mesh_heartbeat, issuers: config.mesh_issuers })

@@ -15,6 +15,9 @@ fn main() -> ExitCode {
         Ok(Ok(())) => ExitCode::SUCCESS,
         Ok(Err(error)) => {
             tracing::error!(error = format!("{error:#}"), "peat-operator failed");
+            if !tracing::event_enabled!(tracing::Level::ERROR) {
+                peat_cli::output::print_error("peat-operator", error.as_ref());
+            }
             ExitCode::FAILURE
         }
         Err(code) => ExitCode::from(code),

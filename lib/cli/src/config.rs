@@ -15,7 +15,7 @@ pub use settings::{Origin, Settings};
 use crate::usage;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Command, FromArgMatches};
+use clap::{ArgAction, ArgMatches, Command, FromArgMatches};
 use peat_files::text::given;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -28,7 +28,7 @@ pub struct Loaded<C> {
     pub cli: C,
     /// Every flag with its value and origin. Empty with a subcommand.
     pub settings: Settings,
-    /// Warnings about the file, for the log.
+    /// Warnings about doubtful values, for the log.
     pub warnings: Vec<String>,
 }
 
@@ -79,6 +79,14 @@ pub fn load<C: FromArgMatches>(
             }
         }
         matches = sources.parse(&command)?;
+        for (flag, arg) in layers.flags(&command).filter(|(_, arg)| matches!(arg.get_action(), ArgAction::Append)) {
+            let items: Vec<_> = matches.get_raw(arg.get_id().as_str()).into_iter().flatten().collect();
+            let list = items.join(OsStr::new(",")).to_string_lossy().into_owned();
+            // With a colon, the brackets are those of an IPv6 address.
+            if list.starts_with('[') && list.ends_with(']') && !list.contains(':') {
+                warnings.push(format!("--{flag}: the brackets count as part of the items; write a list as `a,b`"));
+            }
+        }
         settings = Settings::collect(layers, &command, &matches, sources.origins.clone());
     }
     let cli = C::from_arg_matches(&matches).map_err(|error| sources.explain(error))?;

@@ -1,6 +1,6 @@
 //! The log on standard error, and the filters of `--log-level`.
 
-use peat_names::flags::log::{is_level, normalise, typo};
+use peat_names::flags::log::{is_level, lacks_comma, normalise, typo};
 use std::io::{self, IsTerminal as _};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -79,6 +79,7 @@ impl Filter {
         if let Some(part) = text.split(',').find(|part| EnvFilter::try_new(part).is_err()) {
             return Err(FilterError(part.to_owned()));
         }
+        let typo = typo.or_else(|| lacks_comma(&text).map(|part| FilterError(part.to_owned())));
         let directives = if is_level(&text) && program != Program::Operator {
             // The names of all crates of Peat begin with `peat`. The libraries of node and agent log much more.
             format!("warn,peat={text}")
@@ -205,6 +206,9 @@ mod tests {
         for (program, text) in [(Operator, "debgu"), (Agent, "debgu,iroh=off")] {
             assert_eq!(Filter::parse(text, program).unwrap().typo, Some(typo.clone()), "{program:?}");
             assert_eq!(level(program, text, "peat_cli"), Some(Level::INFO), "{program:?}");
+        }
+        for text in ["info;iroh=warn", "info iroh=warn"] {
+            assert_eq!(Filter::parse(text, Node).unwrap().typo, Some(FilterError(text.into())));
         }
     }
 }

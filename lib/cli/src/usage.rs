@@ -4,7 +4,7 @@ use crate::suggest::nearest;
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 use clap::{ArgMatches, Command, Parser};
 use std::error::Error as _;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 /// Where clap has an unknown word, and where it has its suggestion for that word.
 const SUGGESTIONS: [(ContextKind, ContextKind); 3] = [
@@ -13,12 +13,14 @@ const SUGGESTIONS: [(ContextKind, ContextKind); 3] = [
     (ContextKind::InvalidArg, ContextKind::SuggestedArg),
 ];
 
-/// Parses `args`, which begin with the name of the program.
+/// Parses `args`, which begin with the name of the program. An empty variable counts as unset.
 ///
 /// # Errors
 /// Those of clap, with the suggestions of [`nearest`].
 pub fn parse<C: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<C, Error> {
-    C::from_arg_matches(&matches(&C::command(), &args.into_iter().collect::<Vec<_>>())?)
+    let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
+    let command = C::command().mut_args(|arg| if arg.get_env().is_some_and(is_empty) { arg.env(None) } else { arg });
+    C::from_arg_matches(&matches(&command, &args.into_iter().collect::<Vec<_>>())?)
 }
 
 pub(crate) fn matches(command: &Command, args: &[OsString]) -> Result<ArgMatches, Error> {

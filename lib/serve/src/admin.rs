@@ -43,7 +43,7 @@ pub fn routes<A: Admin>(admin: A) -> Router {
         .route("/readyz", any(async |admin: State<Arc<A>>| as_text::<A>(admin.readiness().await)))
         .route("/health", any(async |admin: State<Arc<A>>| as_json(admin.liveness().await)))
         .route("/metrics", any(async |admin: State<Arc<A>>| as_open_metrics(admin.metrics().await)))
-        .fallback(async || (StatusCode::NOT_FOUND, "see /metrics"))
+        .fallback(async || (StatusCode::NOT_FOUND, "see /livez, /readyz, /health and /metrics"))
         .with_state(Arc::new(admin))
 }
 
@@ -109,7 +109,7 @@ mod tests {
             (true, "/health", 200, "application/json", r#"{"status":"healthy"}"#),
             (false, "/health", 503, "application/json", r#"{"reason":"stuck","status":"unhealthy"}"#),
             (false, "/metrics", 200, "application/openmetrics-text", "# EOF\n"),
-            (true, "/", 404, "text/plain", "see /metrics"),
+            (true, "/", 404, "text/plain", "see /livez, /readyz, /health and /metrics"),
         ] {
             let request = Request::get(path).body(Body::empty()).unwrap();
             let (head, found) = routes(Program { is_alive }).oneshot(request).await.unwrap().into_parts();

@@ -67,6 +67,9 @@ pub(super) fn read<'a>(
             continue;
         };
         let mut value = yaml::value(&document, key).map_err(|error| invalid(error.to_string()))?;
+        if value.is_map && takes_list(arg) && !takes_map(arg) {
+            return Err(invalid(format!("`{key}` takes a list, not a map")));
+        }
         if text::given(&value.text).is_none() {
             continue;
         }
@@ -94,8 +97,12 @@ pub(super) fn read<'a>(
 
 /// Whether commas separate the items of a flag's value.
 fn takes_list(arg: &Arg) -> bool {
-    let mut names = arg.get_value_names().into_iter().flatten();
-    matches!(arg.get_action(), ArgAction::Append) || names.any(|name| name == "FILTER" || name == "OPTIONS")
+    matches!(arg.get_action(), ArgAction::Append) || takes_map(arg)
+}
+
+/// Whether those items are `NAME=VALUE`.
+fn takes_map(arg: &Arg) -> bool {
+    arg.get_value_names().into_iter().flatten().any(|name| ["FILTER", "LABEL", "OPTIONS"].contains(&name.as_str()))
 }
 
 /// Adds a remedy to an error of the YAML parser, if it stopped at a character that has a meaning of its own.

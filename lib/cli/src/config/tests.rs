@@ -12,7 +12,7 @@ struct Cli {
     data_dir: Option<String>,
     #[arg(long)]
     port: Option<u16>,
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long, value_name = "LABEL", value_delimiter = ',')]
     listen: Vec<String>,
 }
 
@@ -34,6 +34,13 @@ fn read(layers: &Layers, content: impl AsRef<[u8]>) -> Result<(Cli, Vec<String>)
     let loaded = load::<Cli>(layers, Cli::command(), args, |_| None).map_err(|error| error.to_string());
     assert!(loaded.as_ref().err().is_none_or(|error| error.starts_with(&format!("in {}: ", file.path().display()))));
     loaded.map(|Loaded { cli, warnings, .. }| (Cli { config: None, ..cli }, warnings))
+}
+
+#[test]
+fn list_with_the_brackets_of_yaml_in_its_text_gives_a_warning() {
+    let warnings =
+        ["'[a,b]'", "[a,b]", "'[::1]'"].map(|list| read(&STRICT, format!("listen: {list}")).unwrap().1.len());
+    assert_eq!(warnings, [1, 0, 0]);
 }
 
 #[test]

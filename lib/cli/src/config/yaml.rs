@@ -10,6 +10,7 @@ pub(super) struct Value {
     pub(super) text: String,
     /// Whether it was written as a list or a map.
     pub(super) is_list: bool,
+    pub(super) is_map: bool,
 }
 
 /// The keys of a document, in their order.
@@ -22,15 +23,16 @@ pub(super) fn keys(document: &str) -> Result<Vec<String>, serde_yaml::Error> {
 pub(super) fn value(document: &str, key: &str) -> Result<Value, serde_yaml::Error> {
     // serde_yaml gives the text of a scalar only to a caller that asks for a string, so each form is tried in turn.
     let scalar = read::<Option<String>>(document, key);
-    let scalar = scalar.map(|text| Value { text: text.flatten().unwrap_or_default(), is_list: false });
+    let scalar = scalar.map(|text| Value { text: text.flatten().unwrap_or_default(), is_list: false, is_map: false });
     scalar.or_else(|error| {
         let list =
             read::<Vec<Option<String>>>(document, key).map(|list| list.into_iter().flatten().flatten().collect());
+        let is_map = list.is_err();
         let items: Result<Vec<String>, _> = list.or_else(|_| {
             let entries = read::<Entries<Option<String>>>(document, key)?.into_iter().flat_map(|map| map.0);
             Ok(entries.map(|(name, value)| format!("{name}={}", value.unwrap_or_default())).collect())
         });
-        items.map(|items| Value { text: items.join(","), is_list: true }).map_err(|_: serde_yaml::Error| error)
+        items.map(|items| Value { text: items.join(","), is_list: true, is_map }).map_err(|_: serde_yaml::Error| error)
     })
 }
 

@@ -22,3 +22,8 @@ pub fn typo(filter: &str) -> Option<&str> {
     let is_module = |word: &str| word.starts_with("peat") || word.contains(['_', ':']);
     words().find(|word| !is_module(word)).filter(|_| !words().any(is_level))
 }
+
+/// A part such as `info;iroh=warn`, which needs a comma. `tracing` would take it for one module, and log nothing.
+pub fn lacks_comma(filter: &str) -> Option<&str> {
+    filter.split(',').find(|part| part.contains([';', ' ']) && !part.contains(['[', ']']))
+}
