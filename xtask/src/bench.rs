@@ -3,8 +3,8 @@
 use anyhow::{Context as _, Result, ensure};
 use tokio::process::Command;
 
-/// The benchmark's own crate is compiled without optimisation for tests. Here it must not slow down the measurements.
-const OPTIMISED: &str = "profile.dev.package.peat-bench.opt-level=2";
+/// These are compiled without optimisation for tests. Here they must not slow down the measurements.
+const OPTIMISED: [&str; 4] = ["peat-bench", "peat-proto", "peat-operator", "peat-operator-core"];
 
 /// What to measure.
 #[derive(Debug, clap::Args)]
@@ -21,7 +21,8 @@ pub(crate) struct Args {
 /// Builds and runs the benchmark, which prints a table and writes `target/bench.json`.
 pub(crate) async fn run(Args { release, flags }: Args) -> Result<()> {
     let root = crate::root()?;
-    crate::cargo::build(&["--workspace", "--bins", "--config", OPTIMISED]).await?;
+    let levels = OPTIMISED.map(|name| format!("--config=profile.dev.package.{name}.opt-level=2"));
+    crate::cargo::build(&[&["--workspace", "--bins"], &levels.each_ref().map(String::as_str)[..]].concat()).await?;
     if needs_images(&flags) && nix::unistd::geteuid().is_root() {
         crate::image::write().await?;
     }

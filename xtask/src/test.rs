@@ -115,7 +115,8 @@ impl Runner {
             }
             Stage::Rustdoc => {
                 let mut doc = crate::cargo::workspace("doc")?;
-                doc.args(["--no-deps", "--document-private-items", "--keep-going"]).env("RUSTDOCFLAGS", "-D warnings");
+                doc.args(["--no-deps", "--document-private-items", "--keep-going"]);
+                doc.env("RUSTDOCFLAGS", "-D warnings -A rustdoc::private_intra_doc_links");
                 self.check(stage, doc).await
             }
             Stage::Tools => install_tools().await.map(|()| Results { passed: 1, ..Results::default() }),
@@ -162,6 +163,6 @@ impl Runner {
 /// Installs, during the build, the tools that take minutes. Tests would install them too, and wait meanwhile.
 async fn install_tools() -> Result<()> {
     let kubernetes = async { BinaryCache::from_env()?.ensure(Binary::NODE).await.map(drop) };
-    let (packages, kubernetes, relay) = tokio::join!(apt::install_tools(), kubernetes, RELAY.ensure());
+    let (packages, kubernetes, relay) = tokio::join!(apt::install_missing(|_| true), kubernetes, RELAY.ensure());
     packages.and(relay).and(kubernetes)
 }

@@ -1,13 +1,5 @@
 //! The agent and its runtimes against real daemons.
-
-#![allow(
-    clippy::unwrap_used,
-    clippy::unwrap_in_result,
-    clippy::panic,
-    missing_docs,
-    unreachable_pub,
-    reason = "a test suite"
-)]
+#![allow(clippy::unwrap_used, clippy::unwrap_in_result, clippy::panic, unreachable_pub, reason = "a test suite")]
 
 mod compose;
 mod docker;

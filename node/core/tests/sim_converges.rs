@@ -1,4 +1,4 @@
-//! Acceptance suite of the simulator: the first fifty seeds, and every seed that once failed.
+//! Acceptance suite of the simulator: the first seeds, and every seed that once failed.
 //!
 //! `PEAT_SIM_NODES`, `PEAT_SIM_WRITES`, `PEAT_SIM_SEEDS` and `PEAT_SIM_FIRST_SEED` choose another size;
 //! `cargo xtask sim` sets them, and selects tests by the beginning of their names. `PEAT_SIM_FAILING` is the
@@ -47,7 +47,7 @@ fn neighbours_with_files_exchange_only_permitted_documents() {
     // Two nodes meet in every possible way. In a larger mesh, a document withheld by one arrives from another.
     let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 8], |nodes| vec![nodes as usize]);
     for nodes in nodes {
-        every_seed(|seed| Scenario::with_policies(seed, nodes));
+        every_seed(50, |seed| Scenario::with_policies(seed, nodes));
     }
 }
 
@@ -99,15 +99,16 @@ fn every_seed_that_once_failed_converges() {
 #[test]
 fn a_hundred_nodes_converge_for_every_seed() {
     let nodes = size("PEAT_SIM_NODES").unwrap_or(100) as usize;
-    // A quarter of the usual writes, so that fifty seeds take some three minutes on two cores.
-    let (shut_down, removed) = every_seed(|seed| Scenario { writes: nodes * 3 / 2, ..Scenario::faulty(seed, nodes) });
+    // A quarter of the usual writes, so that a seed takes some seconds. `make test-long` runs more of them.
+    let (shut_down, removed) =
+        every_seed(10, |seed| Scenario { writes: nodes * 3 / 2, ..Scenario::faulty(seed, nodes) });
     println!("{shut_down} nodes left, {removed} of them with their disks");
     assert!(removed > 0 || shut_down < 50, "no write was acknowledged, so the check is void");
 }
 
 /// Returns how many nodes shut down, and how many of them lost their disks because a peer had everything.
-fn every_seed(scenario: impl Fn(u64) -> Scenario + Sync) -> (usize, usize) {
-    let seeds = size("PEAT_SIM_SEEDS").unwrap_or(50);
+fn every_seed(default_seeds: u64, scenario: impl Fn(u64) -> Scenario + Sync) -> (usize, usize) {
+    let seeds = size("PEAT_SIM_SEEDS").unwrap_or(default_seeds);
     let first = size("PEAT_SIM_FIRST_SEED").unwrap_or(0);
     let next = AtomicU64::new(first);
     let (failures, shut_down, removed) = (Mutex::new(Vec::new()), AtomicUsize::new(0), AtomicUsize::new(0));

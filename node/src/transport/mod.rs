@@ -53,7 +53,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
-/// ALPN of the mesh protocol. Its version is negotiated by the [`handshake`].
+/// ALPN of the mesh protocol. Its version is negotiated by the [`mod@handshake`].
 pub const ALPN: &[u8] = b"peat/mesh/1";
 
 /// Label of the TLS exporter that binds a proof to its connection.

@@ -1,15 +1,7 @@
 //! Node processes with failures of the network, of neighbours, of the disk and of the processes themselves.
 //!
 //! Environment variables make the tests run longer; CONTRIBUTING.md lists them.
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::print_stdout,
-    clippy::cast_precision_loss,
-    missing_docs,
-    unreachable_pub,
-    reason = "a test suite"
-)]
+#![allow(clippy::unwrap_used, clippy::panic, clippy::print_stdout, unreachable_pub, reason = "a test suite")]
 
 mod bounded;
 mod clocks;

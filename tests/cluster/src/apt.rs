@@ -17,26 +17,31 @@ pub const PROGRAM_DIRS: [&str; 6] = ["/usr/local/bin", "/usr/bin", "/bin", "/usr
 /// Another apt-get may hold the lock for minutes.
 const LOCK_TIMEOUT: &str = "DPkg::Lock::Timeout=300";
 
-/// Each program or library that tests ask [`tool`] for, and its Debian package.
-const TOOLS: [(&str, &str); 18] = [
-    ("busybox", "busybox-static"),
-    ("chromium", "chromium"),
-    ("curl", "curl"),
-    ("docker-compose", "docker-compose"),
-    ("dockerd", "docker.io"),
-    ("faketime/libfaketimeMT.so.1", "libfaketime"),
-    ("gcc", "gcc"),
-    ("genisoimage", "genisoimage"),
-    ("ip", "iproute2"),
-    ("libvirtd", "libvirt-daemon-system"),
-    ("nft", "nftables"),
-    ("openssl", "openssl"),
-    ("promtool", "prometheus"),
-    ("python3", "python3"),
-    ("qemu-img", "qemu-utils"),
-    ("qemu-system-x86_64", "qemu-system-x86"),
-    ("strace", "strace"),
-    ("virsh", "libvirt-clients"),
+/// Each Debian package that tests need, with its programs or libraries.
+const PACKAGES: [(&str, &[&str]); 23] = [
+    ("busybox-static", &["busybox"]),
+    ("chromium", &["chromium"]),
+    ("conntrack", &["conntrack"]),
+    ("containerd", &["containerd", "ctr", "containerd-shim-runc-v2"]),
+    ("curl", &["curl"]),
+    ("docker-compose", &["docker-compose"]),
+    ("docker.io", &["dockerd"]),
+    ("gcc", &["gcc"]),
+    ("genisoimage", &["genisoimage"]),
+    ("iproute2", &["ip"]),
+    ("iptables", &["iptables"]),
+    ("libfaketime", &["faketime/libfaketimeMT.so.1"]),
+    ("libvirt-clients", &["virsh"]),
+    ("libvirt-daemon-system", &["libvirtd"]),
+    ("nftables", &["nft"]),
+    ("openssl", &["openssl"]),
+    ("prometheus", &["promtool"]),
+    ("python3", &["python3"]),
+    ("qemu-system-x86", &["qemu-system-x86_64"]),
+    ("qemu-utils", &["qemu-img"]),
+    ("runc", &["runc"]),
+    ("socat", &["socat"]),
+    ("strace", &["strace"]),
 ];
 
 /// The path of a program or library. If it is missing, installs it where possible.
@@ -44,22 +49,18 @@ const TOOLS: [(&str, &str); 18] = [
 /// # Errors
 /// [`Unsupported`] if it is missing and this process cannot install packages.
 pub async fn tool(name: &str) -> Result<PathBuf> {
-    let wanted = TOOLS.into_iter().filter(|(tool, _)| *tool == name);
-    install_missing(wanted.clone()).await?;
-    let hints: String = wanted.map(|(_, package)| format!(" (on Debian: apt-get install {package})")).collect();
-    Ok(program(name).ok_or_else(|| Unsupported(format!("{name} is not installed{hints}")))?)
+    install_missing(|tool| tool == name).await?;
+    let packages = PACKAGES.iter().filter(|(_, tools)| tools.contains(&name));
+    let hint: String = packages.map(|(package, _)| format!(" (on Debian: apt-get install {package})")).collect();
+    Ok(program(name).ok_or_else(|| Unsupported(format!("{name} is not installed{hint}")))?)
 }
 
-/// Installs every missing tool at once, where possible.
-pub async fn install_tools() -> Result<()> {
-    install_missing(TOOLS).await
-}
-
-async fn install_missing(tools: impl IntoIterator<Item = (&str, &str)>) -> Result<()> {
+/// Installs at once, where possible, the packages of all tools that are wanted and missing.
+pub async fn install_missing(is_wanted: impl Fn(&str) -> bool) -> Result<()> {
     // Also waits for an installation of another test, whose program may be there before its libraries are.
     let _lock = lock().await?;
-    let missing = tools.into_iter().filter(|(name, _)| program(name).is_none());
-    install(&missing.map(|(_, package)| package).collect::<Vec<_>>()).await
+    let missing = PACKAGES.iter().filter(|(_, tools)| tools.iter().any(|t| is_wanted(t) && program(t).is_none()));
+    install(&missing.map(|(package, _)| *package).collect::<Vec<_>>()).await
 }
 
 /// Excludes other tests and test programs from apt. `apt-get update` fails instead of waiting for another one.
@@ -80,7 +81,7 @@ pub(crate) async fn install(packages: &[&str]) -> Result<()> {
     install.output().await.map(drop)
 }
 
-pub(crate) fn program(name: &str) -> Option<PathBuf> {
+fn program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let libraries = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH).into();
     let folders = PROGRAM_DIRS.iter().map(PathBuf::from).chain(std::env::split_paths(&path)).chain([libraries]);

@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWriteExt as _, BufReader};
 
 use crate::Unsupported;
 
-/// The exit code with which `sh`, `env` and `nice` report a missing program.
+/// The exit code with which `sh` and `env` report a missing program.
 const COMMAND_NOT_FOUND: i32 = 127;
 /// Bytes of standard error in an error message, from its end.
 const STDERR_SHOWN: usize = 2_000;

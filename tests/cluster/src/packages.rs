@@ -65,8 +65,8 @@ impl Packages {
             files::write(&folder.join(name), content)?;
         }
         for line in self.install {
-            // `nice`, because tests that run meanwhile measure time.
-            let ran = Run::new("nice").args(*line).dir(&folder).output().await;
+            // By `env`, whose exit code tells a missing program from a failed one.
+            let ran = Run::new("env").args(*line).dir(&folder).output().await;
             ran.with_context(|| format!("install {}", self.name))?;
         }
         files::write(&fingerprint_path, &fingerprint)?;

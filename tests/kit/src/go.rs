@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 /// Builds the tools of a `go.mod` into `bin`.
 pub const INSTALL: &[&[&str]] =
-    &[&["env", "GOWORK=off", "GOFLAGS=", "CGO_ENABLED=0", "go", "build", "-trimpath", "-o", "bin/", "tool"]];
+    &[&["GOWORK=off", "GOFLAGS=", "CGO_ENABLED=0", "go", "build", "-trimpath", "-o", "bin/", "tool"]];
 
 /// The source of a program.
 pub struct Program {

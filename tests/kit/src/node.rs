@@ -5,7 +5,7 @@ pub mod network;
 
 pub use calls::put;
 
-use crate::program;
+use crate::{program, run};
 use connectrpc::client::SharedHttp2Connection;
 use peat_proto::sidecar::peat::sidecar::v1::{GetStatusRequest, NodePhase, PeatSidecarClient};
 use std::future::Future;
@@ -61,10 +61,8 @@ impl Node {
     /// Creates the folder, key and port of a node, and does not start it.
     pub fn prepare(args: &[&str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let id = Self::binary().arg("id").arg("--data-dir").arg(dir.path().join("data")).output().unwrap();
-        assert!(id.status.success(), "{id:?}");
+        let id = run(peat_node(&["id", "--data-dir"]).arg(dir.path().join("data"))).trim().to_owned();
         let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let id = String::from_utf8(id.stdout).unwrap().trim().to_owned();
         Self {
             dir,
             args: args.iter().map(ToString::to_string).collect(),
@@ -160,17 +158,11 @@ impl Node {
             command.arg(program("peat-node"));
             return command;
         }
-        let Some(size) = self.disk else { return Self::binary() };
+        let Some(size) = self.disk else { return peat_node(&[]) };
         let mut command = Command::new("unshare");
         command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").env("RUST_BACKTRACE", "0");
         command.args(["--mount", "--map-root-user", "--", "sh", "-c", ON_DISK, size]);
         command.arg(self.dir.path().join("data")).arg(program("peat-node"));
-        command
-    }
-
-    fn binary() -> Command {
-        let mut command = Command::new(program("peat-node"));
-        command.env_clear().env("RUST_BACKTRACE", "0");
         command
     }
 
@@ -254,8 +246,7 @@ impl Node {
 
     /// Sends a signal by the name that `kill` uses. After `STOP` this returns once all threads are stopped.
     pub fn signal(&self, name: &str) {
-        let sent = Command::new("kill").args(["-s", name, &self.pid().to_string()]).status().unwrap();
-        assert!(sent.success(), "kill -s {name}: {sent}");
+        run(Command::new("kill").args(["-s", name, &self.pid().to_string()]));
         let end = Instant::now() + TIMEOUT;
         while name == "STOP" && !self.is_stopped() {
             assert!(Instant::now() < end, "waited {TIMEOUT:?} for the process to stop");
@@ -319,7 +310,7 @@ impl Node {
 /// The `peat-node` program with an empty environment and no input.
 pub fn peat_node(args: &[&str]) -> Command {
     let mut command = Command::new(program("peat-node"));
-    command.env_clear().args(args).stdin(Stdio::null());
+    command.env_clear().env("RUST_BACKTRACE", "0").args(args).stdin(Stdio::null());
     command
 }
 

@@ -10,10 +10,10 @@ pub(crate) const PREPARATION: [&[Stage]; 3] =
 
 /// What runs then. The suites mostly wait, and the last lane takes the processor time that they leave.
 pub(crate) const SUITES: [&[Stage]; 4] = [
-    // One lane, because the second checks that clusters leave nothing behind on this machine.
-    &[Stage::Pods, Stage::LocalClusters],
+    // One lane, because `LocalClusters` checks that clusters leave nothing behind on this machine.
+    &[Stage::Pods, Stage::LocalClusters, Stage::ControlPlane],
     &[Stage::Nodes, Stage::Chart],
-    &[Stage::Generated, Stage::Unit, Stage::Workloads, Stage::ControlPlane],
+    &[Stage::Generated, Stage::Unit, Stage::Workloads],
     BACKGROUND,
 ];
 

@@ -1,7 +1,7 @@
 //! Access policies: applies local changes, exchanges permissions with neighbours, and filters what they send.
 //!
 //! Every key that is named to a neighbour, or requested from it, passes the checks of
-//! [`Neighbour`](crate::sync::neighbour::Neighbour). Everything that a neighbour sends passes [`MeshEngine::filter`].
+//! [`Neighbour`]. Everything that a neighbour sends passes [`MeshEngine::filter`].
 
 use super::MeshEngine;
 use crate::access::{AccessPolicy, Permissions};

@@ -2,36 +2,19 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, bail};
 
 use crate::Unsupported;
-use crate::apt::{self, program};
+use crate::apt;
 
 /// Folders of the CNI plugins in different distributions.
 const CNI_DIRS: [&str; 4] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni", "/usr/local/lib/cni"];
 /// The CNI plugins of the pod network.
 const CNI_PLUGINS: [&str; 3] = ["ptp", "host-local", "portmap"];
 
-/// Required programs, each with its Debian package.
-const PROGRAMS: [(&str, &str); 17] = [
-    ("containerd", "containerd"),
-    ("ctr", "containerd"),
-    ("containerd-shim-runc-v2", "containerd"),
-    ("runc", "runc"),
-    ("nft", "nftables"),
-    ("iptables", "iptables"),
-    ("conntrack", "conntrack"),
-    ("socat", "socat"),
-    ("busybox", "busybox-static"),
-    ("ip", "iproute2"),
-    ("nsenter", "util-linux"),
-    ("unshare", "util-linux"),
-    ("setsid", "util-linux"),
-    ("mount", "mount"),
-    ("bash", "bash"),
-    ("getent", "libc-bin"),
-    ("ldd", "libc-bin"),
-];
+/// Required programs.
+const PROGRAMS: &str = "containerd ctr containerd-shim-runc-v2 runc nft iptables conntrack socat busybox ip nsenter \
+    unshare setsid mount bash getent ldd";
 const CNI_PACKAGE: &str = "containernetworking-plugins";
 
 /// Paths of host tools for the configuration of a node.
@@ -54,33 +37,17 @@ pub(crate) fn require_root() -> Result<()> {
 /// Finds the tools, after installing missing ones if possible.
 pub(crate) async fn ensure() -> Result<HostTools> {
     require_root()?;
-    let _lock = apt::lock().await?;
-    let absent = missing();
-    let mut packages: Vec<&str> = absent.iter().map(|&(_, package)| package).collect();
-    packages.sort_unstable();
-    packages.dedup();
-    apt::install(&packages).await?;
-    find().ok_or_else(|| {
-        let missing: Vec<&str> = missing().iter().map(|&(what, _)| what).collect();
-        let (missing, packages) = (missing.join(", "), packages.join(" "));
-        anyhow!(Unsupported(format!("a local cluster needs {missing} (on Debian: apt-get install {packages})")))
-    })
-}
-
-fn find() -> Option<HostTools> {
-    if !missing().is_empty() {
-        return None;
+    apt::install_missing(|tool| PROGRAMS.split(' ').any(|name| name == tool)).await?;
+    for name in PROGRAMS.split(' ') {
+        apt::tool(name).await?;
     }
-    Some(HostTools { cni_dir: cni_dir()?, busybox: program("busybox")? })
-}
-
-/// Missing programs, each with its Debian package.
-fn missing() -> Vec<(&'static str, &'static str)> {
-    let mut missing: Vec<_> = PROGRAMS.into_iter().filter(|(name, _)| program(name).is_none()).collect();
     if cni_dir().is_none() {
-        missing.push(("the CNI plugins ptp, host-local and portmap", CNI_PACKAGE));
+        let _lock = apt::lock().await?;
+        apt::install(&[CNI_PACKAGE]).await?;
     }
-    missing
+    let missing =
+        || Unsupported(format!("the CNI plugins are not installed (on Debian: apt-get install {CNI_PACKAGE})"));
+    Ok(HostTools { cni_dir: cni_dir().ok_or_else(missing)?, busybox: apt::tool("busybox").await? })
 }
 
 fn cni_dir() -> Option<PathBuf> {

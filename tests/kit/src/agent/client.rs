@@ -9,7 +9,7 @@ use peat_proto::agent::persys::agent::v1::AgentServiceClient;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 
 /// Both services of an agent.
 #[derive(Clone)]
@@ -44,11 +44,6 @@ impl Client {
     }
 
     pub fn unix(path: &Path) -> Self {
-        let path = path.to_owned();
-        let connect = tower::service_fn(move |_| {
-            let path = path.clone();
-            async move { UnixStream::connect(path).await.map(TokioIo::new) }
-        });
-        Self::new(Http2Connection::lazy_with_connector(connect, "http://localhost".parse().unwrap()))
+        Self::new(Http2Connection::lazy_unix(path.to_owned(), "http://localhost".parse().unwrap()))
     }
 }
