@@ -76,7 +76,6 @@ impl Program {
         #[derive(Deserialize)]
         struct Target {
             name: String,
-            kind: Vec<String>,
         }
         #[derive(Deserialize)]
         struct Profile {
@@ -84,9 +83,8 @@ impl Program {
         }
         let Message { manifest_path, target, profile, executable } = serde_json::from_str(line).ok()?;
         let folder = manifest_path.parent().filter(|_| profile.test)?.to_owned();
-        let is_suite = target.kind.iter().any(|kind| kind == "test");
-        let crate_name = folder.file_name()?.to_string_lossy();
-        let name = if is_suite { target.name.clone() } else { format!("{crate_name}/{}", target.name) };
+        // With the crate, because node and agent both have a program `api`.
+        let name = format!("{}/{}", folder.file_name()?.display(), target.name);
         Some(Self { name, stage: Stage::of(&target.name), executable, folder })
     }
 
@@ -137,8 +135,7 @@ mod tests {
             )
         };
         let program = Program::from_message(&message("test", true)).unwrap();
-        assert_eq!((program.name.as_str(), program.stage), ("sim_loss", Stage::Simulator));
-        assert_eq!(Program::from_message(&message("lib", true)).unwrap().name, "tests/sim_loss");
+        assert_eq!((program.name.as_str(), program.stage), ("tests/sim_loss", Stage::Simulator));
         assert!(Program::from_message(&message("bin", false)).is_none());
         assert!(Program::from_message("   Compiling peat-node v0.1.0").is_none());
     }
