@@ -147,7 +147,7 @@ impl Manager {
         let manager = Arc::clone(self);
         let on_commit = move |decision: &Result<Result<Decision, Refusal>, redb::Error>| {
             if let Ok(Ok(Decision { outcome, record: Some(record), .. })) = decision {
-                manager.hand_to_reconciler(record.clone(), *outcome == Outcome::Stored);
+                manager.hand_to_reconciler(record.clone(), *outcome == Outcome::Changed);
             }
         };
         let decision = self.store.write(write, on_commit).await?.map_err(StoreError::from)??;
@@ -281,7 +281,7 @@ impl Manager {
                 self.actions.end(&self.store, replaced, Some("replaced by a newer order"), now());
             }
         }
-        (state.record, state.has_result) = (record, false);
+        (state.record, state.is_command_finished) = (record, false);
         drop(state);
         if is_new {
             Reconciler::spawn(self, workload)

@@ -32,8 +32,8 @@ pub trait Runtime: fmt::Debug + Send + Sync {
     /// Fails unless the runtime answers.
     async fn ping(&self) -> Result<(), Failure>;
 
-    /// The instances of all workloads that belong to this agent, with a constant number of calls. Instances of
-    /// other owners are left out, even if they have the name of a workload.
+    /// The instances of all workloads that belong to this agent, inspecting only those that may have changed.
+    /// Instances of other owners are left out, even if they have the name of a workload.
     async fn list(&self) -> Result<BTreeMap<WorkloadId, Instance>, Failure>;
 
     /// The instance of one workload, `None` if the runtime has none.

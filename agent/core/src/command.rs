@@ -254,6 +254,7 @@ impl Command {
 
     /// Whether the agent ignores the command: it has failed here, or it had ended before this agent saw it. `result` is
     /// the final state that this agent has reported for it.
+    /// A command that this agent has completed or cancelled is not ignored, so that it still outranks older ones.
     pub fn is_ignored(&self, result: Option<CommandState>) -> bool {
         result.map_or(self.status > CommandState::Executing as i64, |result| result == CommandState::Failed)
     }

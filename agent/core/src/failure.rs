@@ -67,7 +67,7 @@ impl fmt::Display for Cause {
 pub struct Failure {
     /// The cause.
     pub cause: Cause,
-    /// What failed, why, and what to do. Without secrets.
+    /// What failed, why, and what to do. It may quote a container's output, and is reported to the mesh.
     pub message: String,
 }
 

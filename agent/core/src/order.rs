@@ -26,7 +26,7 @@ pub struct Order {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Outcome {
     /// It changed the desired state or the revision, and is stored durably.
-    Stored,
+    Changed,
     /// The desired state and the revision stay as they were. Its generation or its command may still be stored.
     #[default]
     Unchanged,
@@ -122,7 +122,7 @@ pub fn decide(order: Order, command: Option<CommandRecord>, current: &Current, n
     // `updated_at` identifies an order, so it must increase even if the clock is set back.
     let updated_at = current.record.as_ref().map_or(now, |stored| stored.updated_at.plus(1).max(now));
     let mut record = Record::new(id, intent, updated_at);
-    let mut outcome = Outcome::Stored;
+    let mut outcome = Outcome::Changed;
     if let Some(previous) = previous {
         let is_same_revision = previous.intent.revision == record.intent.revision;
         if is_same_revision && previous.hash != record.hash {

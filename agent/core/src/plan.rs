@@ -101,7 +101,7 @@ fn deploy(attempts: &Attempts) -> Step {
 fn ensure_running(record: &Record, instance: &Instance, now: Time) -> Step {
     let attempts = &record.attempts;
     let crash = crash(instance);
-    // The agent may have been killed after it started a job. If that was in an update, the update is completed first.
+    // Never start a job twice after a kill of the agent, but finish an interrupted update, which shows as drift.
     let has_run =
         attempts.previous_started_at.as_ref().zip(instance.run_id()).is_some_and(|(before, run)| before != run);
     let must_start = attempts.must_start && !(has_run && instance.drift.is_empty());

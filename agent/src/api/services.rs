@@ -114,7 +114,7 @@ impl AgentService for Services {
         match self.order(order).await {
             Ok(outcome) => {
                 self.wait(&context, || self.manager.status(&id).is_none()).await;
-                answer(true, if outcome == Outcome::Stored { "stored" } else { "nothing to do" }.to_owned())
+                answer(true, if outcome == Outcome::Changed { "stored" } else { "nothing to do" }.to_owned())
             }
             Err(refusal) => answer(false, refusal.to_string()),
         }
@@ -219,7 +219,7 @@ impl Services {
     async fn order(&self, order: Order) -> Result<Outcome, Refusal> {
         let result = self.manager.order(order, None).await;
         self.metrics.count_order(match &result {
-            Ok(Outcome::Stored) => "stored",
+            Ok(Outcome::Changed) => "stored",
             Ok(Outcome::Unchanged) => "unchanged",
             Err(_) => "refused",
         });

@@ -24,7 +24,7 @@ pub(super) fn write(
         Ok(decision) => decision,
         refused => return Ok(refused),
     };
-    let is_new = decision.outcome == Outcome::Stored;
+    let is_new = decision.outcome == Outcome::Changed;
     // An order that only raises the generation is not synced to disk: losing it in a crash does no harm.
     let is_durable = is_new || decision.command.is_some() || decision.tombstone.is_some();
     if let Some(record) = &decision.record {

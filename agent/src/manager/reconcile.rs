@@ -256,7 +256,7 @@ impl Reconciler {
             return;
         };
         self.end_action(error.as_deref());
-        if !std::mem::replace(&mut self.workload.state().has_result, true) {
+        if !std::mem::replace(&mut self.workload.state().is_command_finished, true) {
             let (id, reason) = (self.workload.record().id.clone(), error.unwrap_or_default());
             self.manager.store.write_later(move |tables| tables.finish_command(&id, state, &reason, now()));
         }

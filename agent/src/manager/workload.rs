@@ -29,8 +29,8 @@ pub(super) struct State {
     pub(super) usage: Option<(Usage, Time)>,
     /// The number of its unfinished entry in the action log, which `peat-agent actions` shows.
     pub(super) action: Option<u64>,
-    /// Whether the result of the latest order has been written to its command.
-    pub(super) has_result: bool,
+    /// Whether the latest order's `CommandRecord` is marked as finished in the state file.
+    pub(super) is_command_finished: bool,
     /// The instance in the runtime's latest list. Used only to detect changes.
     listed: Option<Instance>,
 }
@@ -52,7 +52,7 @@ impl Workload {
             progress: None,
             usage: None,
             action,
-            has_result: false,
+            is_command_finished: false,
             listed: None,
         };
         Self { state: Mutex::new(state), wake: Notify::new() }

@@ -19,7 +19,7 @@ async fn the_last_of_several_orders_holds_however_fast_they_come() {
 #[tokio::test]
 async fn equal_orders_change_nothing_and_a_reused_revision_is_refused() {
     let machine = Machine::new();
-    assert_eq!(machine.apply("web", "r1").await.unwrap(), Outcome::Stored);
+    assert_eq!(machine.apply("web", "r1").await.unwrap(), Outcome::Changed);
     machine.wait_for("web", RUNNING).await;
     assert_eq!(machine.apply("web", "r1").await.unwrap(), Outcome::Unchanged);
     let mut relabelled = apply("web", "r1");
@@ -29,9 +29,9 @@ async fn equal_orders_change_nothing_and_a_reused_revision_is_refused() {
     assert_eq!(machine.manager.order(relabelled, None).await.unwrap(), Outcome::Unchanged);
     let reused = Order { revision: "r1".to_owned(), ..apply("web", "r2") };
     assert!(matches!(machine.manager.order(reused, None).await, Err(Refusal::RevisionReused(..))));
-    assert_eq!(machine.manager.order(order("web", Desired::Stopped), None).await.unwrap(), Outcome::Stored);
+    assert_eq!(machine.manager.order(order("web", Desired::Stopped), None).await.unwrap(), Outcome::Changed);
     machine.wait_for("web", STOPPED).await;
-    assert_eq!(machine.manager.order(order("web", Desired::Running), None).await.unwrap(), Outcome::Stored);
+    assert_eq!(machine.manager.order(order("web", Desired::Running), None).await.unwrap(), Outcome::Changed);
     machine.wait_for_revision("web", "r1").await;
     assert_eq!(machine.containers.world().steps, ["deploy web r1", "start web", "stop web", "start web"]);
     assert!(matches!(machine.manager.order(order("db", Desired::Running), None).await, Err(Refusal::NotFound(_))));
@@ -41,7 +41,7 @@ async fn equal_orders_change_nothing_and_a_reused_revision_is_refused() {
 async fn of_equal_orders_at_the_same_time_one_is_stored() {
     let machine = Machine::new();
     let outcomes = join_all((0..50).map(|_| machine.apply("web", "r1"))).await;
-    assert_eq!(outcomes.into_iter().filter(|outcome| matches!(outcome, Ok(Outcome::Stored))).count(), 1);
+    assert_eq!(outcomes.into_iter().filter(|outcome| matches!(outcome, Ok(Outcome::Changed))).count(), 1);
     machine.wait_for("web", RUNNING).await;
     assert_eq!(machine.containers.world().steps, ["deploy web r1", "start web"]);
 }
@@ -51,7 +51,7 @@ async fn five_hundred_workloads_at_once_all_run() {
     let machine = Machine::new();
     let names: Vec<String> = (100..600).map(|number| format!("w{number}")).collect();
     for outcome in join_all(names.iter().map(|name| machine.apply(name, "r1"))).await {
-        assert_eq!(outcome.unwrap(), Outcome::Stored);
+        assert_eq!(outcome.unwrap(), Outcome::Changed);
     }
     for name in &names {
         machine.wait_for(name, RUNNING).await;
@@ -96,7 +96,7 @@ async fn a_refused_upgrade_leaves_the_old_revision_in_force() {
     assert_eq!((status.revision_id.as_str(), status.metadata.get("target_revision")), ("r1", None));
 
     machine.delete("db").await.unwrap();
-    assert_eq!(machine.manager.order(apply_with_memory("web", "r2", 60), None).await.unwrap(), Outcome::Stored);
+    assert_eq!(machine.manager.order(apply_with_memory("web", "r2", 60), None).await.unwrap(), Outcome::Changed);
     machine.wait_for_revision("web", "r2").await;
 }
 
@@ -105,7 +105,7 @@ async fn of_two_workloads_that_only_fit_once_exactly_one_is_admitted() {
     let machine = Machine::new();
     let orders = ["one", "two"].map(|name| machine.manager.order(apply_with_memory(name, "r1", 50), None));
     let outcomes = join_all(orders).await;
-    assert!(matches!(outcomes.as_slice(), [Ok(Outcome::Stored), Err(Refusal::Capacity(_))]), "{outcomes:?}");
+    assert!(matches!(outcomes.as_slice(), [Ok(Outcome::Changed), Err(Refusal::Capacity(_))]), "{outcomes:?}");
     // A stopped workload reserves nothing, until it shall run again.
     machine.manager.order(order("one", Desired::Stopped), None).await.unwrap();
     machine.manager.order(apply_with_memory("two", "r1", 50), None).await.unwrap();

@@ -25,12 +25,12 @@ fn only_a_newer_and_consistent_order_is_stored() {
     let (id, deleted) = (|| WorkloadId::parse("web").unwrap(), Current { tombstone: Some(5), ..Current::default() });
     for (current, order, expected) in [
         (&running(), order(Desired::Stopped, 4, None), Err(Refusal::Stale(id()))),
-        (&running(), order(Desired::Stopped, 5, None), Ok(Outcome::Stored)),
-        (&running(), Order { generation: None, ..order(Desired::Deleted, 0, None) }, Ok(Outcome::Stored)),
+        (&running(), order(Desired::Stopped, 5, None), Ok(Outcome::Changed)),
+        (&running(), Order { generation: None, ..order(Desired::Deleted, 0, None) }, Ok(Outcome::Changed)),
         (&running(), order(Desired::Running, 6, Some("nginx")), Ok(Outcome::Unchanged)),
         (&running(), order(Desired::Running, 6, Some("redis")), Err(Refusal::RevisionReused(id(), "r1".to_owned()))),
         (&deleted, order(Desired::Running, 5, Some("nginx")), Err(Refusal::Stale(id()))),
-        (&deleted, order(Desired::Running, 6, Some("nginx")), Ok(Outcome::Stored)),
+        (&deleted, order(Desired::Running, 6, Some("nginx")), Ok(Outcome::Changed)),
         (&deleted, order(Desired::Running, 6, None), Err(Refusal::NotFound(id()))),
     ] {
         assert_eq!(decide(order.clone(), None, current, NOW).map(|decision| decision.outcome), expected, "{order:?}");

@@ -49,7 +49,7 @@ impl Deployment<'_> {
             self.client.remove(&next.id, Volumes::Remove).await?;
         }
         if let Some(current) = &current {
-            // Rename first: if a foreign container has the name, fail before anything is stopped.
+            // Undo a manual rename first. If a foreign container has the name, this fails before anything is stopped.
             self.set_name(current, id).await?;
             if self.matches_spec(current).await? {
                 return self.start_or_roll_back(&current.id, previous).await;

@@ -21,8 +21,8 @@ pub(super) async fn start(client: &Client, id: &str) -> Result<(), Failure> {
         client.set_restart_policy(id, spec.restart).await?;
     }
     let mut started = client.start(id).await;
-    // A Docker that was killed during a start can leave a task in containerd, and then never starts this container. The
-    // next attempt creates another one, which would not find anonymous volumes.
+    // A Docker that was killed during a start can leave a task in containerd, and then never starts this container.
+    // Remove it so that the next attempt recreates it, unless that would lose anonymous volumes.
     let is_stuck = |failure: &Failure| failure.message.contains(&format!("task {id}: already exists"));
     if started.as_ref().is_err_and(is_stuck) && !has_anonymous_volumes {
         client.remove(id, Volumes::Keep).await?;
