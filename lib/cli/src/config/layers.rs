@@ -9,7 +9,7 @@ use std::ffi::OsString;
 pub struct Layers {
     /// Beginnings of its variables: the present one, and that of its predecessor.
     pub prefixes: [&'static str; 2],
-    /// The variables of a flag, of which the first with a value wins. Empty: only the command line has the flag.
+    /// The variables of a flag. The first one with a value wins. Empty if only the command line can set the flag.
     pub variables: fn(&Arg) -> Vec<String>,
     /// What to do instead of setting a variable of the predecessor that has no flag.
     pub replacement: fn(&str) -> Option<&'static str>,
