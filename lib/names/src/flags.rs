@@ -138,7 +138,16 @@ pub fn forms() -> impl Iterator<Item = (&'static str, Form)> {
         (File, &FILES),
         (
             Unmanaged,
-            &["app-id", "shared-key", "shared-key-file", "allow-empty-key", "peer", "discovery-mode", "identity"],
+            &[
+                "app-id",
+                "shared-key",
+                "shared-key-file",
+                "allow-empty-key",
+                "peer",
+                "discovery-mode",
+                "identity",
+                "join-file",
+            ],
         ),
         (Unavailable, &["nats-url", "enable-kubernetes-discovery", "print-config"]),
     ];

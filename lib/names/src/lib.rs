@@ -42,6 +42,12 @@ pub mod annotation {
     /// On a PeatMesh whose certificate authority is lost: the public key of that authority, which allows the operator
     /// to create a new one.
     pub const REPLACE_AUTHORITY: &str = "peat.mesh/replace-authority";
+    /// On a PeatMesh: the newest public key of its certificate authority, to which the operator then adds a successor.
+    pub const ROTATE_AUTHORITY: &str = "peat.mesh/rotate-authority";
+    /// On a Secret in the operator's namespace: `<namespace>/<name>` of the PeatMesh that it is for.
+    pub const MESH: &str = "peat.mesh/mesh";
+    /// Set by the operator on the Secret of a certificate authority: sites or a hub know its key, so it is never deleted.
+    pub const FEDERATED: &str = "peat.mesh/federated";
     /// Of the cluster autoscaler: names of `emptyDir` volumes, separated by commas, with which it may evict the pod.
     pub const EVICTABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
 }
@@ -106,6 +112,9 @@ pub mod sidecar {
     /// Where [`VOLUME_MESH`] is mounted.
     pub const MESH_DIR: &str = "/etc/peat/mesh";
 }
+
+/// Name prefix of the stores of `spec.persistence`.
+pub const STORE_PREFIX: &str = "peat-store-";
 
 /// Audience of the projected service account token.
 pub const TOKEN_AUDIENCE: &str = "peat-operator";
@@ -173,6 +182,11 @@ pub mod env {
     /// Seconds for which the API of a new node waits for the first sync. Images of earlier releases ignore it.
     pub const FIRST_SYNC_TIMEOUT: &str = "PEAT_NODE_FIRST_SYNC_TIMEOUT_SECS";
 
+    /// URL of the relay, in stores. `spec.sidecar.env` may override it.
+    pub const RELAY: &str = "PEAT_NODE_RELAY";
+    /// PEM of the relay's certificate authorities, in stores. `spec.sidecar.env` may override it.
+    pub const RELAY_CA: &str = "PEAT_NODE_RELAY_CA";
+
     /// Variables that the operator always sets and that `spec.sidecar.env` must not set.
     pub const INJECTED: [&str; 17] = [
         POD_NAME,
@@ -231,6 +245,8 @@ pub mod secret {
     pub const OPERATOR_CA: &str = "peat-operator-ca";
     /// Name prefix of a mesh's certificate authority; the UID of the mesh follows.
     pub const AUTHORITY_PREFIX: &str = "peat-authority-";
+    /// Key of the text in the Secret of an invitation.
+    pub const INVITATION: &str = "invitation";
 }
 
 /// Name of a mesh's ConfigMap: `peat-<mesh>-<first 8 characters of the UID>`. A long mesh name is truncated, so that

@@ -1,0 +1,304 @@
+//! The hub's record of its sites, from which it answers requests and signs notices.
+
+use crate::lineage::Lineage;
+use crate::request::{Answer, Application, Request};
+use crate::signed::{Key, Signed, Signer};
+use crate::standing::Standing;
+use crate::statements::{Certificate, Gateway, Hub, Notice, name_hash};
+use prost::Message;
+use std::collections::BTreeMap;
+
+/// Most sites of a hub, counting those that were shut out and whose certificates have not expired.
+pub const MAX_SITES: usize = 3000;
+
+/// Why a site is not admitted. The site receives the text.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SiteError {
+    /// The request is malformed, or for another hub.
+    #[error("the request is not for this hub, or not signed")]
+    Invalid,
+    /// Neither key nor invitation is in the ledger.
+    #[error("the hub knows neither this key nor this invitation: run `kubectl peat invite` there")]
+    Unknown,
+    /// Its PeatPeer was deleted.
+    #[error("the hub has shut out site {0}: create its PeatPeer again, or run `kubectl peat invite` there")]
+    Removed(String),
+    /// Its invitation has ended.
+    #[error("the invitation of site {0} has expired: run `kubectl peat invite` at the hub again")]
+    Expired(String),
+    /// Another key was first.
+    #[error("the invitation of site {0} was used by another key: each site needs its own, and keeps its key")]
+    Used(String),
+    /// A cluster has the invitation of a machine, or the reverse.
+    #[error("site {0} was invited as another type: see `kubectl peat invite --type`")]
+    Type(String),
+    /// The key has another name already.
+    #[error("this key or invitation is that of site {0}: delete its PeatPeer first")]
+    Taken(String),
+    /// There are [`MAX_SITES`].
+    #[error("the hub has {MAX_SITES} sites, counting those that were shut out and whose certificates have not expired")]
+    Full,
+}
+
+/// What the hub's administrator says about a site.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Terms {
+    /// The public key of its invitation, or its own key.
+    #[prost(bytes, tag = "1")]
+    pub admits: Key,
+    /// The end of the invitation. None if `admits` is the key of the site.
+    #[prost(uint64, optional, tag = "2")]
+    pub invited_until: Option<u64>,
+    /// Whether it is a cluster or a machine.
+    #[prost(bool, tag = "3")]
+    pub is_cluster: bool,
+    /// Whether it may write orders and collection policies.
+    #[prost(bool, tag = "4")]
+    pub may_order: bool,
+    /// If `admits` is the key of the site: a new certificate is issued whenever this number changes.
+    #[prost(int64, tag = "5")]
+    pub renewal: i64,
+}
+
+/// The record of a site. It outlasts the site's removal, so that its invitation stays used.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Site {
+    /// On which it is admitted.
+    #[prost(message, required, tag = "1")]
+    pub terms: Terms,
+    /// Whether it is shut out.
+    #[prost(bool, tag = "2")]
+    pub is_removed: bool,
+    /// Its newest certified key. Empty while its invitation is unused.
+    #[prost(bytes, tag = "3")]
+    pub key: Key,
+    /// Serial of its last certificate.
+    #[prost(uint64, tag = "4")]
+    serial: u64,
+    /// When that was issued. 0: it needs a new one.
+    #[prost(uint64, tag = "5")]
+    issued: u64,
+    /// When all its certificates have ended.
+    #[prost(uint64, tag = "6")]
+    pub not_after: u64,
+}
+
+/// An entry of the notice.
+#[derive(Clone, PartialEq, Eq, Message)]
+struct Void {
+    #[prost(uint64, tag = "1")]
+    serial: u64,
+    /// When the certificates that it voids have ended.
+    #[prost(uint64, tag = "2")]
+    until: u64,
+}
+
+/// The authority of the hub at one moment.
+#[derive(Clone, Copy)]
+pub struct Issuer<'a> {
+    /// Its keys.
+    pub lineage: &'a Lineage,
+    /// Has the newest of them.
+    pub signer: &'a dyn Signer,
+    /// Lifetime of certificates in seconds.
+    pub lifetime: u64,
+    /// The time.
+    pub now: u64,
+}
+
+impl std::fmt::Debug for Issuer<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Issuer").field("now", &self.now).finish_non_exhaustive()
+    }
+}
+
+/// The sites of a hub.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Ledger {
+    /// As in the last notice.
+    #[prost(message, required, tag = "1")]
+    pub hub: Hub,
+    /// By name.
+    #[prost(btree_map = "string, message", tag = "2")]
+    pub sites: BTreeMap<String, Site>,
+    #[prost(btree_map = "fixed64, message", tag = "3")]
+    voided: BTreeMap<u64, Void>,
+    #[prost(message, optional, tag = "4")]
+    notice: Option<Signed>,
+}
+
+impl Ledger {
+    /// Makes `wanted` the sites of the hub, and shuts out all others. Returns those that it cannot admit.
+    pub fn set_sites(&mut self, wanted: &BTreeMap<String, Terms>, issuer: Issuer<'_>) -> BTreeMap<String, SiteError> {
+        let (serial, now) = (self.next_number(issuer), issuer.now);
+        for (name, site) in self.sites.iter_mut().filter(|(_, site)| !site.is_removed) {
+            let Terms { invited_until, renewal, .. } = site.terms;
+            let is_same = |new: &Terms| Terms { invited_until, renewal, ..new.clone() } == site.terms;
+            if !wanted.get(name).is_some_and(is_same) {
+                (site.is_removed, site.issued) = (true, 0);
+                self.voided.insert(name_hash(name), Void { serial, until: site.not_after });
+            }
+        }
+        self.voided.retain(|_, void| now <= void.until);
+        self.sites.retain(|name, site| {
+            let is_remembered =
+                now <= site.not_after.max(site.terms.invited_until.unwrap_or(0)) && !site.key.is_empty();
+            !site.is_removed || is_remembered || wanted.contains_key(name)
+        });
+        let refused = wanted.iter().filter_map(|(name, terms)| Some((name.clone(), self.admit(name, terms).err()?)));
+        let refused = refused.collect();
+        self.publish(issuer);
+        for (name, _) in wanted.iter().filter(|(_, terms)| terms.invited_until.is_none()) {
+            // People carry the certificates of these sites, so they are issued without a request.
+            if self.sites.get(name).is_some_and(|site| !site.is_removed && site.issued == 0) {
+                self.renew(name, issuer);
+            }
+        }
+        refused
+    }
+
+    fn admit(&mut self, name: &str, terms: &Terms) -> Result<(), SiteError> {
+        if let Some(site) = self.sites.get_mut(name).filter(|site| !site.is_removed) {
+            if site.terms.renewal != terms.renewal {
+                site.issued = 0;
+            }
+            site.terms = terms.clone();
+            return Ok(());
+        }
+        let earlier = self.sites.get(name).cloned().unwrap_or_default();
+        let is_returning = earlier.terms.admits == terms.admits && earlier.terms.is_cluster == terms.is_cluster;
+        let key = match terms.invited_until {
+            _ if is_returning => earlier.key,
+            Some(_) => Key::new(),
+            None => terms.admits.clone(),
+        };
+        let conflicts = |site: &Site| {
+            // An invitation stays used, also under another name.
+            let is_spent = terms.invited_until.is_some() && site.terms.admits == terms.admits;
+            is_spent || !site.is_removed && !key.is_empty() && site.key == key
+        };
+        if let Some((other, _)) = self.sites.iter().find(|(other, site)| *other != name && conflicts(site)) {
+            return Err(SiteError::Taken(other.clone()));
+        }
+        if self.sites.len() >= MAX_SITES && !self.sites.contains_key(name) {
+            return Err(SiteError::Full);
+        }
+        let site = Site { terms: terms.clone(), key, not_after: earlier.not_after, ..Site::default() };
+        self.sites.insert(name.to_owned(), site);
+        Ok(())
+    }
+
+    /// Says where sites find the hub.
+    pub fn set_gateways(&mut self, gateways: Vec<Gateway>, relay: String, relay_ca: String, issuer: Issuer<'_>) {
+        (self.hub.gateways, self.hub.relay, self.hub.relay_ca) = (gateways, relay, relay_ca);
+        self.publish(issuer);
+    }
+
+    /// Takes over a notice of this hub that is newer than its own: the ledger was restored from a backup.
+    pub fn recover(&mut self, news: &Answer, issuer: Issuer<'_>) {
+        let Some(mut standing) = self.standing() else { return };
+        if standing.learn(news) != Ok(true) {
+            return;
+        }
+        let Notice { hub, voided } = standing.notice();
+        for (site, serial) in voided {
+            let void = self.voided.entry(site).or_default();
+            *void = Void { serial: serial.max(void.serial), until: void.until.max(issuer.now + issuer.lifetime) };
+        }
+        (self.hub.number, self.notice) = (hub.number, None);
+        self.publish(issuer);
+    }
+
+    /// Also above the numbers of a ledger that was lost since this one was backed up, as far as clocks can tell.
+    fn next_number(&self, issuer: Issuer<'_>) -> u64 {
+        (self.hub.number + 1).max(issuer.now.saturating_mul(1000))
+    }
+
+    /// Signs a new notice if its content has changed.
+    fn publish(&mut self, issuer: Issuer<'_>) {
+        self.hub.lineage = issuer.lineage.clone();
+        let voided = self.voided.iter().map(|(site, void)| (*site, void.serial)).collect();
+        let mut notice = Notice { hub: self.hub.clone(), voided };
+        if self.notice.as_ref().and_then(Signed::unverified).as_ref() != Some(&notice) {
+            self.hub.number = self.next_number(issuer);
+            notice.hub.number = self.hub.number;
+            self.notice = Some(Signed::new(&notice, issuer.signer));
+        }
+    }
+
+    /// The standing of the hub's own nodes. None before the first notice.
+    pub fn standing(&self) -> Option<Standing> {
+        Some(Standing { hub: self.hub.clone(), notice: Some(self.notice.clone()?), ..Standing::default() })
+    }
+
+    /// Answers a request. The first key that an invitation signs becomes that of its site.
+    pub fn answer(&mut self, request: &Request, issuer: Issuer<'_>) -> Answer {
+        let application = request.verify().filter(|application| application.hub == issuer.lineage.first);
+        let name =
+            application.ok_or(SiteError::Invalid).and_then(|application| self.recognise(application, issuer.now));
+        match name {
+            Ok(name) => {
+                self.publish(issuer);
+                self.renew(&name, issuer);
+                Answer {
+                    certificate: self.certificate(&name, issuer),
+                    notice: self.notice.clone(),
+                    ..Answer::default()
+                }
+            }
+            Err(error @ SiteError::Removed(_)) => Answer { notice: self.notice.clone(), ..Answer::refused(error) },
+            Err(error) => Answer::refused(error),
+        }
+    }
+
+    /// The name of the site that applies. Records its key.
+    fn recognise(&mut self, application: Application, now: u64) -> Result<String, SiteError> {
+        let Application { lineage, key, is_cluster, invitation, .. } = application;
+        let keys = lineage.keys();
+        let has_key = |site: &Site| keys.contains(&site.key);
+        let is_invited = |site: &Site| site.terms.invited_until.is_some() && site.terms.admits == invitation;
+        let known = self.sites.iter_mut().filter(|(_, site)| has_key(site) || is_invited(site));
+        let (name, site) = known.min_by_key(|(_, site)| (site.is_removed, !has_key(site))).ok_or(SiteError::Unknown)?;
+        let name = name.clone();
+        if site.is_removed {
+            return Err(SiteError::Removed(name));
+        }
+        if site.terms.is_cluster != is_cluster {
+            return Err(SiteError::Type(name));
+        }
+        if site.key.is_empty() {
+            if site.terms.invited_until.is_some_and(|end| end < now) {
+                return Err(SiteError::Expired(name));
+            }
+        } else if !has_key(site) {
+            return Err(SiteError::Used(name));
+        }
+        // A site never returns to an earlier key.
+        if site.key != key && lineage.since(&site.key).is_none_or(|later| is_cluster && later.keys().contains(&key)) {
+            (site.key, site.issued) = (key, 0);
+        }
+        Ok(name)
+    }
+
+    /// Issues a new certificate if the last one is due or void. Repeated requests change nothing.
+    fn renew(&mut self, name: &str, issuer: Issuer<'_>) {
+        let Some(site) = self.sites.get_mut(name) else { return };
+        let last =
+            Certificate { issued: site.issued, not_after: site.issued + issuer.lifetime, ..Certificate::default() };
+        // Half of the period, so that a site whose clock is a little ahead does not ask in vain.
+        let is_due = site.issued == 0 || issuer.now.abs_diff(site.issued) >= last.renewal_period() / 2;
+        if is_due || self.voided.get(&name_hash(name)).is_some_and(|void| site.serial < void.serial) {
+            (site.serial, site.issued) = (self.hub.number, issuer.now);
+        }
+        site.not_after = site.not_after.max(site.issued + issuer.lifetime);
+    }
+
+    /// The last certificate of a site, signed by the newest key. None if it has none, or is shut out.
+    pub fn certificate(&self, name: &str, issuer: Issuer<'_>) -> Option<Signed> {
+        let site = self.sites.get(name).filter(|site| !site.is_removed && site.issued != 0)?;
+        let Site { terms: Terms { is_cluster, may_order, .. }, key, serial, issued, not_after, .. } = site.clone();
+        let not_after = not_after.min(issued + issuer.lifetime);
+        let certificate = Certificate { name: name.to_owned(), key, is_cluster, may_order, serial, issued, not_after };
+        Some(Signed::new(&certificate, issuer.signer))
+    }
+}

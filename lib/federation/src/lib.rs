@@ -1,0 +1,27 @@
+//! What a hub and its sites sign and verify. It has no I/O and no clock: times are arguments, in Unix seconds.
+//!
+//! One rule covers joining, renewal and return: while the hub's [`Ledger`] has a site, the holder of its key can send a
+//! [`Request`] and gets a current [`Certificate`]. A [`Notice`] makes certificates void. Everything is a protobuf
+//! message, and only an [`Invitation`] has a secret.
+
+mod invitation;
+mod ledger;
+mod lineage;
+mod request;
+mod signed;
+mod standing;
+mod statements;
+#[cfg(test)]
+mod tests;
+
+pub use invitation::{Invitation, InvitationError};
+pub use ledger::{Issuer, Ledger, MAX_SITES, Site, SiteError, Terms};
+pub use lineage::{Lineage, MAX_LINKS};
+pub use prost::Message;
+pub use request::{Answer, Request};
+pub use signed::{Key, SecretKey, Signed, Signer};
+pub use standing::{Claim, Passport, Standing, TrustError};
+pub use statements::{Certificate, Gateway, Hub, Notice};
+
+/// Largest encoded [`Answer`]: that of a hub which has shut out [`MAX_SITES`].
+pub const MAX_ANSWER_BYTES: usize = 128 * 1024;

@@ -1,0 +1,196 @@
+//! What a node knows of its hub, and by which it verifies the nodes of other places.
+
+use crate::invitation::Invitation;
+use crate::lineage::Lineage;
+use crate::request::{Answer, Request};
+use crate::signed::{Key, Signed, Signer};
+use crate::statements::{Certificate, Hub, Notice, name_hash};
+use prost::Message;
+
+/// Why a certificate or notice is not accepted. A refused peer receives the text.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TrustError {
+    /// No trusted key of the hub has signed it.
+    #[error("it is not signed by the hub of this node, or by a key that the hub has retired")]
+    Untrusted,
+    /// It names a key that this site does not have.
+    #[error("the certificate of site {0} is for another key")]
+    WrongKey(String),
+    /// It has ended.
+    #[error("the certificate of site {0} has expired")]
+    Expired(String),
+    /// The notice voids it.
+    #[error("the hub has withdrawn the certificate of site {0}")]
+    Void(String),
+}
+
+/// What a node shows to those of other places, besides the certificate of its pod.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Passport {
+    /// The links of the hub, which the other node may not know yet.
+    #[prost(message, repeated, tag = "1")]
+    pub hub_links: Vec<Signed>,
+    /// The certificate of its site. None for the hub.
+    #[prost(message, optional, tag = "2")]
+    pub certificate: Option<Signed>,
+    /// The links of its site since the certified key.
+    #[prost(message, repeated, tag = "3")]
+    pub site_links: Vec<Signed>,
+}
+
+/// A verified [`Passport`]. The node must still show that it has one of the keys, or a certificate signed by one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Claim {
+    /// None for the hub.
+    pub site: Option<Certificate>,
+    /// The keys of its place.
+    pub keys: Vec<Key>,
+}
+
+/// The place of a node or cluster among a hub and its sites. It has no secret, and is verified as it is added to.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Standing {
+    /// The newest that an invitation or notice has said.
+    #[prost(message, required, tag = "1")]
+    pub hub: Hub,
+    /// The newest [`Notice`].
+    #[prost(message, optional, tag = "2")]
+    pub notice: Option<Signed>,
+    /// The [`Certificate`] of this site, valid or not.
+    #[prost(message, optional, tag = "3")]
+    pub certificate: Option<Signed>,
+    /// How this site asks for one. None for the hub.
+    #[prost(message, optional, tag = "4")]
+    pub request: Option<Request>,
+    /// The keys of this site.
+    #[prost(message, required, tag = "5")]
+    pub own: Lineage,
+}
+
+impl Standing {
+    /// The standing of a site with the keys `own` that has `invitation`, and had `before`. `site` has one of these keys.
+    ///
+    /// # Errors
+    /// The invitation has a certificate that is not for this site.
+    pub fn invited(
+        before: Option<Self>,
+        invitation: &Invitation,
+        own: Lineage,
+        site: &dyn Signer,
+    ) -> Result<Self, TrustError> {
+        let Invitation { hub, is_cluster, certificate, .. } = invitation;
+        let before =
+            before.filter(|before| before.hub.lineage.first == hub.lineage.first && before.own.first == own.first);
+        let mut standing = before.unwrap_or_else(|| Self { hub: hub.clone(), ..Self::default() });
+        if hub.number > standing.hub.number && hub.lineage.extends(&standing.hub.lineage) {
+            standing.hub = hub.clone();
+        }
+        let secret = invitation.secret_key();
+        let secret = secret.as_ref().map(|secret| secret as &dyn Signer);
+        standing.request = Some(Request::new(hub.lineage.first.clone(), own.clone(), site, *is_cluster, secret));
+        standing.own = own;
+        standing.learn(&Answer { certificate: certificate.clone(), ..Answer::default() })?;
+        Ok(standing)
+    }
+
+    /// Whether this is the hub itself.
+    pub const fn is_hub(&self) -> bool {
+        self.request.is_none()
+    }
+
+    /// The content of the site's certificate.
+    pub fn site(&self) -> Option<Certificate> {
+        self.certificate.as_ref()?.unverified()
+    }
+
+    /// The content of the notice; empty if there is none.
+    pub fn notice(&self) -> Notice {
+        self.notice.as_ref().and_then(Signed::unverified).unwrap_or_default()
+    }
+
+    /// What [`Self::learn`] takes elsewhere.
+    pub fn news(&self) -> Answer {
+        Answer { certificate: self.certificate.clone(), notice: self.notice.clone(), ..Answer::default() }
+    }
+
+    /// Takes the notice and the certificate of `news` where they are newer. Returns whether one was.
+    ///
+    /// # Errors
+    /// The certificate is not for this site. A notice that is not the hub's is ignored.
+    pub fn learn(&mut self, news: &Answer) -> Result<bool, TrustError> {
+        let has_notice = news.notice.as_ref().is_some_and(|notice| self.learn_notice(notice));
+        let Some(signed) = news.certificate.as_ref().filter(|_| !self.is_hub()) else { return Ok(has_notice) };
+        if self.certificate.as_ref() == Some(signed) {
+            return Ok(has_notice);
+        }
+        let new: Certificate = verify(signed, &self.hub.lineage.keys())?;
+        if !self.own.keys().contains(&new.key) {
+            return Err(TrustError::WrongKey(new.name));
+        }
+        let is_newer = self.site().is_none_or(|old| (old.serial, old.issued) < (new.serial, new.issued));
+        if is_newer {
+            self.certificate = Some(signed.clone());
+        }
+        Ok(has_notice || is_newer)
+    }
+
+    fn learn_notice(&mut self, signed: &Signed) -> bool {
+        let Some(Notice { hub, .. }) = signed.unverified() else { return false };
+        let known = self.notice().hub;
+        // Only the newest key may sign, so a retired one cannot end the updates by a high number.
+        let is_accepted = (hub.lineage.links.len(), hub.number) > (known.lineage.links.len(), known.number)
+            && hub.lineage.extends(&self.hub.lineage)
+            && signed.verify::<Notice>(&hub.lineage.newest()).is_some();
+        if is_accepted {
+            self.notice = Some(signed.clone());
+            if hub.number >= self.hub.number || hub.lineage != self.hub.lineage {
+                self.hub = hub;
+            }
+        }
+        is_accepted
+    }
+
+    /// None for a site without a certificate.
+    pub fn passport(&self) -> Option<Passport> {
+        let site_links = if self.is_hub() { Vec::new() } else { self.own.since(&self.site()?.key)?.links };
+        Some(Passport { hub_links: self.hub.lineage.links.clone(), certificate: self.certificate.clone(), site_links })
+    }
+
+    /// `now`, or a later time that has certainly passed. So a clock that was never set accepts no old certificates.
+    pub fn earliest(&self, now: u64) -> u64 {
+        self.site().map_or(now, |site| now.max(site.issued))
+    }
+
+    /// Verifies the passport of another node. No certificate is refused for being too new, since clocks may be behind.
+    ///
+    /// # Errors
+    /// [`TrustError`].
+    pub fn verify(&self, passport: &Passport, now: u64) -> Result<Claim, TrustError> {
+        let (known, now) = (&self.hub.lineage, self.earliest(now));
+        let shown = Lineage { first: known.first.clone(), links: passport.hub_links.clone() };
+        let keys = if shown.extends(known) { &shown } else { known }.trusted_keys(now);
+        let Some(signed) = &passport.certificate else { return Ok(Claim { site: None, keys }) };
+        let site: Certificate = verify(signed, &keys)?;
+        self.check(&site, now)?;
+        let lineage = Lineage { first: site.key.clone(), links: passport.site_links.clone() };
+        if !lineage.is_valid() || !(site.is_cluster || lineage.links.is_empty()) {
+            return Err(TrustError::WrongKey(site.name));
+        }
+        Ok(Claim { site: Some(site), keys: lineage.trusted_keys(now) })
+    }
+
+    /// Checks a certificate of the hub against notice and time.
+    ///
+    /// # Errors
+    /// [`TrustError::Void`] or [`TrustError::Expired`].
+    pub fn check(&self, site: &Certificate, now: u64) -> Result<(), TrustError> {
+        if self.notice().voided.get(&name_hash(&site.name)).is_some_and(|serial| site.serial < *serial) {
+            return Err(TrustError::Void(site.name.clone()));
+        }
+        if now > site.not_after { Err(TrustError::Expired(site.name.clone())) } else { Ok(()) }
+    }
+}
+
+fn verify(signed: &Signed, keys: &[Key]) -> Result<Certificate, TrustError> {
+    keys.iter().rev().find_map(|key| signed.verify(key)).ok_or(TrustError::Untrusted)
+}

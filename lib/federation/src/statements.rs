@@ -1,0 +1,103 @@
+//! What a hub signs.
+
+use crate::lineage::Lineage;
+use crate::signed::{Key, Signed, Statement};
+use prost::Message;
+use ring::digest::{SHA256, digest};
+use std::collections::BTreeMap;
+
+/// Longest time between two renewals of a certificate.
+const WEEK: u64 = 7 * 24 * 3600;
+
+/// A node of the hub that sites dial.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Gateway {
+    /// Its endpoint id.
+    #[prost(bytes, tag = "1")]
+    pub id: Key,
+    /// `HOST:PORT`, for UDP.
+    #[prost(string, repeated, tag = "2")]
+    pub addresses: Vec<String>,
+}
+
+/// Who and where a hub is.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Hub {
+    /// The keys of its authority.
+    #[prost(message, required, tag = "1")]
+    pub lineage: Lineage,
+    /// Grows with each change of the [`Notice`].
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// Its gateways.
+    #[prost(message, repeated, tag = "3")]
+    pub gateways: Vec<Gateway>,
+    /// URL of its relay, or empty.
+    #[prost(string, tag = "4")]
+    pub relay: String,
+    /// Certificate authorities of the relay as PEM. Empty: those that browsers trust.
+    #[prost(string, tag = "5")]
+    pub relay_ca: String,
+}
+
+/// What all sites must know. They pass it on to each other.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Notice {
+    /// Its newest key signs the notice.
+    #[prost(message, required, tag = "1")]
+    pub hub: Hub,
+    /// By the hash of a site's name: the serial below which its certificates are void.
+    #[prost(btree_map = "fixed64, uint64", tag = "2")]
+    pub voided: BTreeMap<u64, u64>,
+}
+
+impl Statement for Notice {
+    const PURPOSE: &'static str = "peat notice 1";
+}
+
+/// The hub admits a site. It is public, and useless without the site's key.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Certificate {
+    /// Name of the site.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The endpoint id of a machine, or a key of a cluster's authority.
+    #[prost(bytes, tag = "2")]
+    pub key: Key,
+    /// Whether the key certifies pods.
+    #[prost(bool, tag = "3")]
+    pub is_cluster: bool,
+    /// Whether the site may write orders and collection policies.
+    #[prost(bool, tag = "4")]
+    pub may_order: bool,
+    /// The number of the notice when it was issued.
+    #[prost(uint64, tag = "5")]
+    pub serial: u64,
+    /// When it was issued.
+    #[prost(uint64, tag = "6")]
+    pub issued: u64,
+    /// The end of its validity.
+    #[prost(uint64, tag = "7")]
+    pub not_after: u64,
+}
+
+impl Statement for Certificate {
+    const PURPOSE: &'static str = "peat site certificate 1";
+}
+
+impl Certificate {
+    /// The content of `signed`, whoever has signed it.
+    pub fn unverified(signed: &Signed) -> Option<Self> {
+        signed.unverified()
+    }
+
+    /// Seconds from its issue to its renewal.
+    pub fn renewal_period(&self) -> u64 {
+        (self.not_after.saturating_sub(self.issued) / 3).clamp(1, WEEK)
+    }
+}
+
+/// The key of a site in [`Notice::voided`].
+pub(crate) fn name_hash(name: &str) -> u64 {
+    digest(&SHA256, name.as_bytes()).as_ref().iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
+}

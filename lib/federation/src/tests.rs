@@ -1,0 +1,323 @@
+//! A hub and its sites, with a clock that the test sets.
+
+use super::*;
+use std::collections::BTreeMap;
+
+const DAY: u64 = 24 * 3600;
+const YEAR: u64 = 365 * DAY;
+const START: u64 = 1_800_000_000;
+
+fn key(seed: u8) -> SecretKey {
+    SecretKey::from_seed(&[seed; 32]).unwrap()
+}
+
+/// A hub whose keys have the seeds from `first` on.
+#[derive(Clone)]
+struct Harbour {
+    first: u8,
+    lineage: Lineage,
+    ledger: Ledger,
+    wanted: BTreeMap<String, Terms>,
+    now: u64,
+}
+
+impl Harbour {
+    fn new(first: u8) -> Self {
+        let lineage = Lineage::new(key(first).key());
+        let mut hub = Self { first, lineage, ledger: Ledger::default(), wanted: BTreeMap::new(), now: START };
+        hub.sync();
+        hub
+    }
+
+    fn newest(&self) -> u8 {
+        self.first + self.lineage.links.len() as u8
+    }
+
+    fn with<T>(&mut self, action: impl FnOnce(&mut Ledger, Issuer<'_>) -> T) -> T {
+        let signer = key(self.newest());
+        action(&mut self.ledger, Issuer { lineage: &self.lineage, signer: &signer, lifetime: YEAR, now: self.now })
+    }
+
+    fn sync(&mut self) -> BTreeMap<String, SiteError> {
+        let wanted = self.wanted.clone();
+        self.with(|ledger, issuer| ledger.set_sites(&wanted, issuer))
+    }
+
+    fn rotate(&mut self) {
+        let newest = self.newest();
+        self.lineage.push(&key(newest), key(newest + 1).key(), self.now + YEAR);
+        self.sync();
+    }
+
+    /// The invitation has the seed `secret`.
+    fn invite(&mut self, name: &str, secret: u8, is_cluster: bool) -> Invitation {
+        let terms =
+            Terms { admits: key(secret).key(), invited_until: Some(self.now + DAY), is_cluster, ..Terms::default() };
+        self.wanted.insert(name.to_owned(), terms);
+        assert_eq!(self.sync(), BTreeMap::new());
+        let (hub, name) = (self.ledger.hub.clone(), name.to_owned());
+        Invitation { hub, name, is_cluster, secret: vec![secret; 32], certificate: None }
+    }
+
+    fn remove(&mut self, name: &str) -> Terms {
+        let terms = self.wanted.remove(name).unwrap();
+        self.sync();
+        terms
+    }
+
+    /// Returns the refusal.
+    fn serve(&mut self, site: &mut Standing) -> String {
+        let answer = self.with(|ledger, issuer| ledger.answer(site.request.as_ref().unwrap(), issuer));
+        site.learn(&answer).unwrap();
+        answer.refusal
+    }
+
+    /// Admits a machine whose key has the seed `seed`.
+    fn machine(&mut self, name: &str, seed: u8) -> Standing {
+        let mut site = invited(&self.invite(name, seed + 100, false), seed);
+        assert_eq!(self.serve(&mut site), "");
+        site
+    }
+}
+
+fn invited(invitation: &Invitation, seed: u8) -> Standing {
+    Standing::invited(None, invitation, Lineage::new(key(seed).key()), &key(seed)).unwrap()
+}
+
+fn meet(verifier: &Standing, other: &Standing, now: u64) -> Result<Claim, TrustError> {
+    verifier.verify(&other.passport().unwrap(), now)
+}
+
+#[test]
+fn invitation_admits_one_key_and_that_one_again() {
+    let mut hub = Harbour::new(1);
+    let invitation = hub.invite("tablet", 50, false);
+    let (mut first, mut second) = (invited(&invitation, 10), invited(&invitation, 11));
+    assert_eq!(hub.serve(&mut first.clone()), "", "this answer is lost");
+    let ledger = hub.ledger.clone();
+    assert_eq!((hub.serve(&mut first), &hub.ledger), (String::new(), &ledger));
+    assert_eq!(hub.serve(&mut second), SiteError::Used("tablet".into()).to_string());
+    assert_eq!(meet(&hub.ledger.standing().unwrap(), &first, START).unwrap().keys, [key(10).key()]);
+
+    let terms = hub.remove("tablet");
+    hub.wanted.insert("other".into(), terms.clone());
+    assert_eq!(hub.sync()["other"], SiteError::Taken("tablet".into()));
+    hub.wanted = [("tablet".to_owned(), terms)].into();
+    hub.sync();
+    assert_eq!(hub.serve(&mut second), SiteError::Used("tablet".into()).to_string(), "applied again");
+}
+
+#[test]
+fn invitation_that_is_expired_foreign_or_of_another_type_is_refused() {
+    let (mut hub, mut other) = (Harbour::new(1), Harbour::new(5));
+    let invitation = hub.invite("tablet", 50, false);
+    assert_eq!(other.serve(&mut invited(&invitation, 10)), SiteError::Invalid.to_string());
+    let guessed = Invitation { secret: vec![51; 32], ..invitation.clone() };
+    assert_eq!(hub.serve(&mut invited(&guessed, 10)), SiteError::Unknown.to_string());
+    let as_cluster = Invitation { is_cluster: true, ..invitation.clone() };
+    assert_eq!(hub.serve(&mut invited(&as_cluster, 10)), SiteError::Type("tablet".into()).to_string());
+    hub.now += DAY + 1;
+    assert_eq!(hub.serve(&mut invited(&invitation, 10)), SiteError::Expired("tablet".into()).to_string());
+}
+
+#[test]
+fn altered_request_is_refused() {
+    let mut hub = Harbour::new(1);
+    let request = invited(&hub.invite("tablet", 50, false), 10).request.unwrap().encode_to_vec();
+    for at in 0..request.len() {
+        let mut altered = request.clone();
+        altered[at] ^= 1;
+        let Ok(altered) = Request::decode(&altered[..]) else { continue };
+        assert_eq!(hub.with(|ledger, issuer| ledger.answer(&altered, issuer)).certificate, None, "byte {at}");
+    }
+}
+
+#[test]
+fn site_returns_after_its_certificate_and_two_rotations() {
+    let mut hub = Harbour::new(1);
+    let mut site = hub.machine("ship", 10);
+    for _ in 0..2 {
+        hub.rotate();
+        hub.now += 2 * YEAR;
+    }
+    let gateway = hub.ledger.standing().unwrap();
+    assert_eq!(meet(&gateway, &site, hub.now), Err(TrustError::Untrusted));
+    assert_eq!(hub.serve(&mut site), "");
+    assert!(meet(&gateway, &site, hub.now).is_ok());
+    assert_eq!(meet(&site, &gateway, hub.now).unwrap().keys, [key(3).key()]);
+}
+
+#[test]
+fn sites_of_different_generations_accept_each_other() {
+    let mut hub = Harbour::new(1);
+    let early = hub.machine("early", 10);
+    hub.rotate();
+    let late = hub.machine("late", 11);
+    assert!(meet(&early, &late, START).is_ok() && meet(&late, &early, START).is_ok());
+}
+
+#[test]
+fn cluster_rotates_without_the_hub_and_never_returns_to_an_old_key() {
+    let mut hub = Harbour::new(1);
+    let invitation = hub.invite("ship", 50, true);
+    let mut ship = invited(&invitation, 10);
+    hub.serve(&mut ship);
+    let (mut old, mut own) = (ship.clone(), ship.own.clone());
+    own.push(&key(10), key(11).key(), START + DAY);
+    let mut ship = Standing::invited(Some(ship), &invitation, own, &key(11)).unwrap();
+    let gateway = hub.ledger.standing().unwrap();
+    assert_eq!(meet(&gateway, &ship, START).unwrap().keys, [key(10).key(), key(11).key()]);
+    hub.now += 1;
+    assert_eq!((hub.serve(&mut ship), ship.site().unwrap().key), (String::new(), key(11).key()));
+    assert_eq!(hub.serve(&mut old), SiteError::Used("ship".into()).to_string());
+}
+
+#[test]
+fn removed_site_is_refused_through_a_carrier_and_returns_with_its_record() {
+    let mut hub = Harbour::new(1);
+    let [mut ship, mut carrier, mut remote] =
+        [("ship", 10), ("carrier", 11), ("remote", 12)].map(|(n, s)| hub.machine(n, s));
+    let (old_notice, terms) = (Answer { notice: ship.notice.clone(), ..Answer::default() }, hub.remove("ship"));
+    assert!(meet(&remote, &ship, START).is_ok());
+    hub.serve(&mut carrier);
+    assert_eq!(remote.learn(&Answer { notice: carrier.notice.clone(), ..Answer::default() }), Ok(true));
+    assert_eq!(remote.learn(&old_notice), Ok(false));
+    assert_eq!(meet(&remote, &ship, START), Err(TrustError::Void("ship".into())));
+    assert_eq!(hub.serve(&mut ship), SiteError::Removed("ship".into()).to_string());
+    hub.wanted.insert("ship".into(), terms);
+    hub.sync();
+    assert_eq!(hub.serve(&mut ship), "");
+    assert!(meet(&remote, &ship, START).is_ok());
+}
+
+#[test]
+fn withdrawn_right_to_order_voids_the_certificate() {
+    let mut hub = Harbour::new(1);
+    let mut site = hub.machine("office", 10);
+    for may_order in [true, false] {
+        hub.wanted.get_mut("office").unwrap().may_order = may_order;
+        hub.sync();
+        assert_eq!(meet(&hub.ledger.standing().unwrap(), &site, START), Err(TrustError::Void("office".into())));
+        hub.serve(&mut site);
+        assert_eq!(meet(&hub.ledger.standing().unwrap(), &site, START).unwrap().site.unwrap().may_order, may_order);
+    }
+}
+
+#[test]
+fn removed_site_is_forgotten_when_its_certificate_has_ended() {
+    let mut hub = Harbour::new(1);
+    hub.machine("ship", 10);
+    hub.remove("ship");
+    assert!(hub.ledger.sites["ship"].is_removed);
+    hub.now += YEAR + 1;
+    hub.sync();
+    assert!(hub.ledger.sites.is_empty() && hub.ledger.standing().unwrap().notice().voided.is_empty());
+}
+
+#[test]
+fn key_of_a_site_signs_no_certificate_link_or_notice_of_the_hub() {
+    let mut hub = Harbour::new(1);
+    let (mut victim, thief) = (hub.machine("victim", 10), hub.machine("thief", 11));
+    let certificate = Certificate { name: "further".into(), key: key(12).key(), ..thief.site().unwrap() };
+    let mut lineage = hub.lineage.clone();
+    lineage.push(&key(11), key(11).key(), 0);
+    let (certificate, hub_links) = (Some(Signed::new(&certificate, &key(11))), lineage.links.clone());
+    let forged = Passport { certificate, hub_links: hub_links.clone(), site_links: Vec::new() };
+    assert_eq!(victim.verify(&forged, START), Err(TrustError::Untrusted));
+    assert_eq!(victim.verify(&Passport { hub_links, ..Passport::default() }, START).unwrap().keys, [key(1).key()]);
+    for lineage in [lineage, hub.lineage.clone()] {
+        let notice = Notice { hub: Hub { lineage, number: u64::MAX, ..Hub::default() }, voided: BTreeMap::new() };
+        let news = Answer { notice: Some(Signed::new(&notice, &key(11))), ..Answer::default() };
+        assert_eq!(victim.learn(&news), Ok(false));
+    }
+    assert_eq!(victim.learn(&thief.news()), Err(TrustError::WrongKey("thief".into())));
+    let mut own = thief.own.clone();
+    own.push(&key(11), key(12).key(), 0);
+    assert_eq!(meet(&victim, &Standing { own, ..thief }, START), Err(TrustError::WrongKey("thief".into())));
+}
+
+#[test]
+fn earlier_key_of_the_hub_signs_no_notice() {
+    let mut hub = Harbour::new(1);
+    let mut stolen = hub.clone();
+    hub.rotate();
+    let mut site = hub.machine("ship", 10);
+    stolen.now += YEAR;
+    stolen.with(|ledger, issuer| ledger.set_gateways(vec![Gateway::default()], String::new(), String::new(), issuer));
+    assert_eq!(site.learn(&stolen.ledger.standing().unwrap().news()), Ok(false));
+}
+
+#[test]
+fn clock_that_was_never_set_refuses_only_what_had_expired() {
+    let mut hub = Harbour::new(1);
+    let old = hub.machine("old", 10);
+    hub.now += 2 * YEAR;
+    let (unset, current) = (hub.machine("unset", 11), hub.machine("current", 12));
+    assert!(meet(&unset, &current, 0).is_ok());
+    assert_eq!(meet(&unset, &old, 0), Err(TrustError::Expired("old".into())));
+}
+
+#[test]
+fn restored_hub_learns_whom_it_had_shut_out() {
+    let mut hub = Harbour::new(1);
+    let (ship, mut witness) = (hub.machine("ship", 10), hub.machine("witness", 11));
+    let mut restored = hub.clone();
+    hub.now += DAY;
+    hub.remove("ship");
+    hub.serve(&mut witness);
+    restored.with(|ledger, issuer| ledger.recover(&witness.news(), issuer));
+    let gateway = restored.ledger.standing().unwrap();
+    assert_eq!(meet(&gateway, &ship, START), Err(TrustError::Void("ship".into())));
+    assert_eq!(witness.learn(&gateway.news()), Ok(true));
+}
+
+#[test]
+fn site_with_a_known_key_needs_no_link_to_the_hub() {
+    let mut hub = Harbour::new(1);
+    let other = hub.machine("other", 11);
+    hub.wanted.insert("buoy".into(), Terms { admits: key(10).key(), ..Terms::default() });
+    hub.sync();
+    let certificate = hub.with(|ledger, issuer| ledger.certificate("buoy", issuer));
+    let text = Invitation { hub: hub.ledger.hub.clone(), certificate, ..Invitation::default() };
+    assert!(meet(&other, &invited(&text, 10), START).is_ok());
+    let elsewhere = Standing::invited(None, &text, Lineage::new(key(12).key()), &key(12));
+    assert_eq!(elsewhere, Err(TrustError::WrongKey("buoy".into())));
+    hub.now += 30 * DAY;
+    for (renewal, not_after) in [(0, START + YEAR), (1, hub.now + YEAR)] {
+        hub.wanted.get_mut("buoy").unwrap().renewal = renewal;
+        hub.sync();
+        assert_eq!(hub.ledger.sites["buoy"].not_after, not_after);
+    }
+}
+
+#[test]
+fn fullest_ledger_fits_a_secret_and_its_notice_an_answer() {
+    let mut hub = Harbour::new(1);
+    let terms = |n: usize| Terms { admits: format!("{n:032}").into(), ..Terms::default() };
+    hub.wanted = (0..=MAX_SITES).map(|n| (format!("{n:063}"), terms(n))).collect();
+    assert_eq!(hub.sync().into_values().collect::<Vec<_>>(), [SiteError::Full]);
+    hub.wanted.clear();
+    hub.sync();
+    assert!(hub.ledger.encode_to_vec().len() < 900 * 1024);
+    assert!(hub.ledger.standing().unwrap().news().encoded_len() < MAX_ANSWER_BYTES / 2);
+}
+
+#[test]
+fn invitation_survives_mail_and_damage_is_named() {
+    let invitation = Harbour::new(1).invite("tablet", 50, false);
+    let text = invitation.to_text();
+    let lines: Vec<_> =
+        text.as_bytes().chunks(40).map(|line| format!("> {}\r\n", str::from_utf8(line).unwrap())).collect();
+    assert_eq!(Invitation::parse(&format!("Here it is:\n{}\nRegards.", lines.concat())), Ok(invitation.clone()));
+    for (text, error) in [
+        (" \n".to_owned(), InvitationError::Empty),
+        ("apiVersion: v1".to_owned(), InvitationError::Missing),
+        (text.repeat(2), InvitationError::Several),
+        (text.replace("-1.", "-2."), InvitationError::Format),
+        (text[..text.len() - 9].to_owned(), InvitationError::Damaged),
+        (text.replacen("1.C", "1.D", 1), InvitationError::Damaged),
+    ] {
+        assert_eq!(Invitation::parse(&text), Err(error), "{text}");
+    }
+    assert!(!format!("{invitation:?}").contains("50"));
+}
