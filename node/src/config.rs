@@ -7,6 +7,7 @@ mod agent_sync;
 mod api;
 mod discovery;
 mod error;
+mod join;
 mod keys;
 mod mesh;
 mod unsupported;
@@ -17,6 +18,7 @@ pub(crate) use address::{is_dialable, is_relay_url, parse_peer_address, parse_re
 pub use api::{AccessConfig, ApiConfig, Listen};
 pub use discovery::{Discovery, DnsService};
 pub use error::ConfigError;
+pub use join::Join;
 pub(crate) use keys::{document_encryption, store_keys};
 pub use mesh::{ConfiguredPeer, IdentitySource, ManagedMesh, MeshConfig, MeshKey, Mode, UnmanagedMesh};
 pub(crate) use value::check_name;
@@ -141,8 +143,10 @@ impl Config {
         let api = ApiConfig::parse(api, document_limit, &mut warnings)?;
         let admin_listen = parsed("admin-listen", &node.admin_listen, "IP:PORT, such as 127.0.0.1:11205")?;
 
-        let mesh = MeshConfig::parse(mesh)?;
-        let mode = Mode::parse(managed, unmanaged, mesh.relay.as_ref())?;
+        let data_dir = path(&node.data_dir).unwrap_or_else(|| DEFAULT_DATA_DIR.into());
+        let key_dir = path(&node.key_dir).unwrap_or_else(|| data_dir.clone());
+        let mut mesh = MeshConfig::parse(mesh)?;
+        let mode = Mode::parse(managed, unmanaged, &mut mesh.relay, &key_dir)?;
         let (pod_name, discovery) = match &mode {
             Mode::Unmanaged(mode) => (None, Some(&mode.discovery)),
             Mode::Managed(mode) => (Some(mode.pod_name.clone()), None),
@@ -150,7 +154,7 @@ impl Config {
         let node_id = given(&node.node_id).map(|text| check_name("node-id", text)).transpose()?.or(pod_name);
         warnings.extend(discovery::dns_warning(unmanaged, discovery, admin_listen).map(str::to_owned));
         if matches!(&mode, Mode::Unmanaged(UnmanagedMesh { key: MeshKey::Absent, .. })) {
-            let text = "no --shared-key-file: this node has no peers (--allow-empty-key connects it to any node)";
+            let text = "no --shared-key-file or --join-file: this node has no peers (--allow-empty-key connects it to any node)";
             warnings.push(text.to_owned());
         }
         let identity = IdentitySource::parse(unmanaged, &mode, node_id.as_deref())?;
@@ -159,12 +163,11 @@ impl Config {
             warnings.push(text.to_owned());
         }
 
-        let data_dir = path(&node.data_dir).unwrap_or_else(|| DEFAULT_DATA_DIR.into());
         Ok(Self {
             kinds: kinds(&documents.latest_collections)?,
             agent_sync: agent_sync::parse(agent, node_id.as_deref(), &mut warnings)?,
             node_id,
-            key_dir: path(&node.key_dir).unwrap_or_else(|| data_dir.clone()),
+            key_dir,
             data_dir,
             store_keys: store_keys(&documents.store_key_file)?,
             identity,

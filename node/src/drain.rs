@@ -49,6 +49,11 @@ pub enum Pending {
     /// Everything was sent.
     #[error("no peer has acknowledged all documents")]
     Unacknowledged,
+    /// The peers have all that they may have.
+    #[error(
+        "no connected peer may have some documents that were written here: see access policy, spec.exchange and mayOrder"
+    )]
+    Withheld,
 }
 
 /// Why the node drains.
@@ -217,7 +222,7 @@ fn pending(caller: DrainFor, view: &NodeView, peers_known: bool) -> Option<Pendi
     } else if is_pending(|peer| peer.backlog + peer.unacknowledged) {
         Some(Pending::Unacknowledged)
     } else {
-        None
+        (caller == DrainFor::Client && view.stats.withholds).then_some(Pending::Withheld)
     }
 }
 

@@ -1,18 +1,21 @@
 //! Access policy: which peers may read and write which collections.
 //!
 //! A line of a policy file has the form `collection right peer`. The right is `read`, `write` or `both`; the peer is an
-//! endpoint id, `*` for everybody, or `nobody`. Commas separate several collections. Default: deny.
+//! endpoint id, `*` for everybody, `nobody`, or a place: `hub`, `site:NAME`, `site:*` or `own-site`. Commas separate
+//! several collections. Default: deny.
 //!
 //! Reading and writing are decided separately. If lines name the collection for this right, they decide, in any order;
 //! otherwise the lines of the collection `*` do. So a named collection is open only to the peers named with it.
 //!
 //! [`AccessPolicy`] holds these rules. [`Permissions`] is their result for one peer, which neighbours send each other.
 
+mod border;
 mod parse;
 
 use crate::ids::{POLICY_COLLECTION, PeerId};
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use border::{Border, MAX_LISTED, ORDER_COLLECTIONS, Origin, Place};
 pub use parse::{AccessPolicyError, AccessPolicyWarning, MAX_COLLECTIONS, MAX_LINES};
 
 /// Access to one collection.
@@ -31,18 +34,30 @@ impl Permission {
     pub const NONE: Self = Self { read: false, write: false };
 }
 
+/// Most collections that [`Permissions`] name: those of a policy file, and those of a [`Border`].
+pub const MAX_NAMED: usize = MAX_COLLECTIONS + ORDER_COLLECTIONS.len() + 2 * MAX_LISTED;
+
+/// A name by which a rule may refer to a peer.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum PeerName {
+    Id(PeerId),
+    Place(Place),
+    AnySite,
+    OwnSite,
+}
+
 /// The peers that have one right.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Peers {
     All,
-    Only(BTreeSet<PeerId>),
+    Only(BTreeSet<PeerName>),
 }
 
 impl Peers {
-    fn has(&self, peer: &PeerId) -> bool {
+    fn has(&self, names: &[PeerName]) -> bool {
         match self {
             Self::All => true,
-            Self::Only(peers) => peers.contains(peer),
+            Self::Only(peers) => names.iter().any(|name| peers.contains(name)),
         }
     }
 }
@@ -76,13 +91,26 @@ impl Default for AccessPolicy {
 }
 
 impl AccessPolicy {
-    /// The permissions of `peer`. Every peer may read the [deletion and expiry policies](crate::policy).
+    /// The permissions of `peer` in a mesh without sites.
     pub fn permissions(&self, peer: &PeerId) -> Permissions {
-        let of = |read: &Peers, write: &Peers| Permission { read: read.has(peer), write: write.has(peer) };
+        self.permissions_at(&Border::default(), peer, &Origin::OwnSite)
+    }
+
+    /// The permissions of `peer`. Every peer may read the [deletion and expiry policies](crate::policy).
+    pub fn permissions_at(&self, border: &Border, peer: &PeerId, origin: &Origin) -> Permissions {
+        let (place, own_site) = match origin {
+            Origin::OwnSite => (border.place.clone(), Some(PeerName::OwnSite)),
+            Origin::Other { place, .. } => (Some(place.clone()), None),
+        };
+        let any_site = matches!(place, Some(Place::Site(_))).then_some(PeerName::AnySite);
+        let names = [Some(PeerName::Id(*peer)), place.map(PeerName::Place), any_site, own_site];
+        let names: Vec<PeerName> = names.into_iter().flatten().collect();
+        let of = |read: &Peers, write: &Peers| Permission { read: read.has(&names), write: write.has(&names) };
         let named = self.read.named.keys().chain(self.write.named.keys()).map(|name| &**name);
         let named = named.map(|name| (name, of(self.read.of(name), self.write.of(name))));
         let policies = of(&Peers::All, self.write.of(POLICY_COLLECTION));
-        Permissions::new(of(&self.read.rest, &self.write.rest), named.chain([(POLICY_COLLECTION, policies)]))
+        let rest = of(&self.read.rest, &self.write.rest);
+        border.restrict(Permissions::new(rest, named.chain([(POLICY_COLLECTION, policies)])), origin)
     }
 
     /// Number of collections that the rules name.

@@ -16,10 +16,12 @@ pub enum Capability {
     Splitting = 4,
     /// It accepts [`Frame::FirstSync`](crate::sync::frame::Frame::FirstSync).
     FirstSync = 5,
+    /// It can connect its site to a hub.
+    Sites = 6,
 }
 
 impl Capability {
-    const ALL: [Self; 5] = [Self::Pieces, Self::Packing, Self::Metered, Self::Splitting, Self::FirstSync];
+    const ALL: [Self; 6] = [Self::Pieces, Self::Packing, Self::Metered, Self::Splitting, Self::FirstSync, Self::Sites];
 }
 
 /// The capabilities of a node, as far as this release knows them.

@@ -12,7 +12,7 @@ mod receive;
 mod stats;
 mod write_concern;
 
-use crate::access::AccessPolicy;
+use crate::access::{AccessPolicy, Border};
 use crate::batch::PendingRows;
 use crate::docs::Kinds;
 use crate::docs::compaction::CompactionLimits;
@@ -120,6 +120,7 @@ pub struct MeshEngine {
     draining_callers: usize,
     counters: Counters,
     access_policy: AccessPolicy,
+    border: Border,
     /// Uptime at the last flush.
     uptime: Duration,
     replication: Replication,
@@ -176,6 +177,7 @@ impl MeshEngine {
             draining_callers: 0,
             counters: Counters::default(),
             access_policy,
+            border: Border::default(),
             uptime: Duration::ZERO,
             replication: Replication::Replicated,
             leaving_peers: BTreeSet::new(),
@@ -291,7 +293,7 @@ impl MeshEngine {
             Input::ExpectPeers(are_expected) => self.first_sync.expects_peers = are_expected,
             Input::NetworkChanged => self.peers.network_changed(uptime),
             Input::LinkMeasured { conn, peer, link } => self.on_link(conn, peer, link, uptime),
-            Input::Connected { conn, peer, direction, version, capabilities, link } => {
+            Input::Connected { conn, peer, direction, version, capabilities, link, origin } => {
                 match self.peers.on_connected(conn, peer, direction, uptime, &mut batch.outputs.answers) {
                     Admission::Rejected(reason) => {
                         batch.outputs.actions.push(NetworkAction::Close { conn, peer, reason });
@@ -305,7 +307,9 @@ impl MeshEngine {
                         // A connection that is replaced was lost, unless both nodes dialled at once.
                         self.keep_unfinished(peer, true, uptime);
                         let unfinished = self.absent.take(&peer, uptime);
-                        self.attach(peer, Neighbour::new(conn, version, capabilities, link, unfinished), uptime);
+                        let mut neighbour = Neighbour::new(conn, version, capabilities, link, unfinished);
+                        neighbour.origin = origin;
+                        self.attach(peer, neighbour, uptime);
                     }
                 }
             }
@@ -316,7 +320,14 @@ impl MeshEngine {
             }
             Input::Frame { conn, peer, frame } => self.receive(now, conn, peer, frame, batch),
             Input::Sent { conn, peer, priority, bytes } => self.release_window(conn, peer, priority, bytes),
-            Input::AccessPolicy(policy) => self.on_policy(policy, uptime),
+            Input::AccessPolicy(policy) => {
+                self.access_policy = policy;
+                self.apply_permissions(uptime);
+            }
+            Input::Border(border) => {
+                self.border = border;
+                self.apply_permissions(uptime);
+            }
             Input::Sync { request, active } => {
                 self.switch_sync(active, uptime);
                 batch.outputs.answers.push((request, Ok(Reply::Done)));

@@ -1,6 +1,6 @@
 //! Inputs and outputs of the mesh engine, [`crate::MeshEngine`]. Its driver is that of a real node, or the simulator.
 
-use crate::access::AccessPolicy;
+use crate::access::{AccessPolicy, Border, Origin};
 use crate::capability::Capabilities;
 use crate::docs::full::Conflict;
 use crate::docs::lifecycle::Ttl;
@@ -152,7 +152,15 @@ pub enum Input {
     HandshakeWasted { peer: PeerId },
     /// A connection is up and `peer` is authenticated. `version`: the protocol version on this connection.
     /// `capabilities`: those of the peer. `link`: as the handshake measured it.
-    Connected { conn: ConnId, peer: PeerId, direction: Direction, version: u16, capabilities: Capabilities, link: Link },
+    Connected {
+        conn: ConnId,
+        peer: PeerId,
+        direction: Direction,
+        version: u16,
+        capabilities: Capabilities,
+        link: Link,
+        origin: Origin,
+    },
     /// The round trip or the rate of a connection has changed.
     LinkMeasured { conn: ConnId, peer: PeerId, link: Link },
     /// The addresses of this machine have changed. Peers that were unreachable may be reachable now.
@@ -180,6 +188,8 @@ pub enum Input {
     Shutdown,
     /// The access policy changed.
     AccessPolicy(AccessPolicy),
+    /// The mesh has become a hub or a site, or exchanges other collections.
+    Border(Border),
     /// `StartSync` or `StopSync`.
     Sync { request: RequestId, active: bool },
 }

@@ -206,7 +206,7 @@ pub struct MeshFlags {
     /// Run `iroh-relay` there, and set the same on all nodes [default: off]
     #[arg(long, value_name = "URL")]
     pub relay: Option<String>,
-    /// Certificate authorities of the relay, PEM [default: those that browsers trust]
+    /// Certificate authorities of the relay, PEM: a file, or the text itself [default: those that browsers trust]
     #[arg(long, value_name = "FILE")]
     pub relay_ca: Option<String>,
     /// UDP port of the mesh. Set it where peers or firewalls need a fixed one; 0 lets the system choose [default: 0]
@@ -220,6 +220,10 @@ pub struct MeshFlags {
 /// Name, key and peers of a mesh that no operator manages.
 #[derive(Debug, Clone, Default, Args)]
 pub struct UnmanagedFlags {
+    /// Join a hub with the invitation that `kubectl peat invite` prints, instead of using a shared key. Once the node
+    /// has joined, it needs neither file nor flag: its certificate is in the key folder
+    #[arg(long, value_name = "FILE")]
+    pub join_file: Option<String>,
     /// Name of the mesh. Only nodes with the same name connect [default: peat-default]
     #[arg(long, value_name = "NAME")]
     pub app_id: Option<String>,

@@ -9,10 +9,14 @@ use iroh::RelayUrl;
 use peat_files::pem::{read_certificates, root_store};
 use peat_node_core::event::Address;
 use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
 use std::net::{IpAddr, SocketAddr};
 
 /// Longest URL of a relay in bytes: the longest host name, with scheme and port.
 const MAX_RELAY_URL_BYTES: usize = 300;
+
+/// How a value of `--relay-ca` begins that is no path.
+pub(super) const PEM: &str = "-----BEGIN";
 
 /// The relay of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,7 +48,11 @@ impl Relay {
 
 /// Reads certificates, and fails if TLS cannot use one of them. The endpoint would ignore it without an error.
 fn usable_certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    let certificates = read_certificates(path)?;
+    let certificates = if path.starts_with(PEM) {
+        CertificateDer::pem_slice_iter(path.as_bytes()).collect::<Result<_, _>>().map_err(|_| "is not PEM")?
+    } else {
+        read_certificates(path)?
+    };
     root_store(certificates.clone()).map_err(|_| "has a certificate that cannot be used")?;
     Ok(certificates)
 }

@@ -3,6 +3,7 @@
 use super::ConfigError;
 use super::address::{Relay, is_dialable, is_relay_url, parse_peer_address};
 use super::discovery::{Discovery, is_discovery_on};
+use super::join::Join;
 use super::value::{boolean, check_name, given, invalid, list, number, parsed, path, read_keys, secret};
 use crate::cli::{ManagedFlags, MeshFlags, UnmanagedFlags};
 use crate::identity::{SharedKey, SharedKeys, is_public_key};
@@ -10,7 +11,7 @@ use peat_names::flags;
 use peat_node_core::event::Address;
 use peat_node_core::ids::PeerId;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Sync and sockets, in every mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,6 +75,8 @@ pub struct UnmanagedMesh {
 pub enum MeshKey {
     /// That they have one of these keys.
     Shared(SharedKeys),
+    /// That a hub has admitted them.
+    Site(Box<Join>),
     /// Only the name of the mesh (`--allow-empty-key`).
     Empty,
     /// No key is set, so the node has no peers.
@@ -117,11 +120,13 @@ pub struct ManagedMesh {
 }
 
 impl Mode {
-    /// The operator manages the mesh if any of its flags is set, apart from those that only describe the pod.
+    /// The operator manages the mesh if any of its flags is set, apart from those that only describe the pod. A machine
+    /// without a `relay` gets that of its hub.
     pub(super) fn parse(
         managed: &ManagedFlags,
         unmanaged: &UnmanagedFlags,
-        relay: Option<&Relay>,
+        relay: &mut Option<Relay>,
+        key_dir: &Path,
     ) -> Result<Self, ConfigError> {
         let operator_flags = [
             ("mesh-uid", &managed.mesh_uid),
@@ -132,7 +137,7 @@ impl Mode {
             ("mesh-dir", &managed.mesh_dir),
         ];
         let Some((managed_flag, _)) = operator_flags.into_iter().find(|(_, text)| given(text).is_some()) else {
-            return UnmanagedMesh::parse(unmanaged, relay).map(Self::Unmanaged);
+            return UnmanagedMesh::parse(unmanaged, relay, key_dir).map(Self::Unmanaged);
         };
         match unmanaged_flag(unmanaged)? {
             Some(flag) => Err(ConfigError::Conflict { flag, managed: managed_flag }),
@@ -144,6 +149,7 @@ impl Mode {
 /// The first flag that is set of those for meshes without the operator.
 fn unmanaged_flag(flags: &UnmanagedFlags) -> Result<Option<&'static str>, ConfigError> {
     let set = [
+        ("join-file", given(&flags.join_file).is_some()),
         ("app-id", given(&flags.app_id).is_some()),
         ("shared-key", secret(&flags.shared_key).is_some()),
         ("shared-key-file", given(&flags.shared_key_file).is_some()),
@@ -187,9 +193,19 @@ impl ManagedMesh {
 }
 
 impl UnmanagedMesh {
-    fn parse(flags: &UnmanagedFlags, relay: Option<&Relay>) -> Result<Self, ConfigError> {
+    fn parse(flags: &UnmanagedFlags, relay: &mut Option<Relay>, key_dir: &Path) -> Result<Self, ConfigError> {
         let app_id = check_name("app-id", given(&flags.app_id).unwrap_or("peat-default"))?;
-        let key = MeshKey::parse(flags)?;
+        let key = match (MeshKey::parse(flags)?, given(&flags.join_file)) {
+            (MeshKey::Absent, _) => {
+                Join::read(&flags.join_file, key_dir)?.map(Box::new).map_or(MeshKey::Absent, MeshKey::Site)
+            }
+            (key, None) => key,
+            (_, Some(_)) => return Err(invalid("join-file", "replaces the shared key: remove the flag of that")),
+        };
+        if let (MeshKey::Site(join), None) = (&key, &relay) {
+            *relay = join.relay();
+        }
+        let relay = relay.as_ref();
         let peers = list(&flags.peer).map(|text| ConfiguredPeer::parse(text, relay)).collect::<Result<Vec<_>, _>>()?;
         if !peers.is_empty() && key == MeshKey::Absent {
             return Err(invalid("peer", NEEDS_KEY));
@@ -202,7 +218,8 @@ impl UnmanagedMesh {
     }
 }
 
-const NEEDS_KEY: &str = "needs --shared-key-file or --shared-key (or --allow-empty-key, to connect to any node)";
+const NEEDS_KEY: &str =
+    "needs --shared-key-file, --shared-key or --join-file (or --allow-empty-key, to connect to any node)";
 
 impl MeshKey {
     fn parse(flags: &UnmanagedFlags) -> Result<Self, ConfigError> {

@@ -85,6 +85,7 @@ pub(super) fn changes_view(input: &Input) -> bool {
         | Input::AwaitPeers { .. }
         | Input::Shutdown
         | Input::AccessPolicy(_)
+        | Input::Border(_)
         | Input::Tick => false,
         Input::AddCandidate { .. }
         | Input::RemoveCandidate { .. }

@@ -95,8 +95,16 @@ impl Fixture {
     async fn connect_peer(&self) -> ConnId {
         let conn = ConnId(1);
         let (capabilities, link) = (Default::default(), peat_node_core::link::Link::FAST);
-        self.event(Input::Connected { conn, peer: PEER, direction: Direction::In, version: 3, capabilities, link })
-            .await;
+        self.event(Input::Connected {
+            conn,
+            peer: PEER,
+            direction: Direction::In,
+            version: 3,
+            capabilities,
+            link,
+            origin: Default::default(),
+        })
+        .await;
         conn
     }
 

@@ -9,12 +9,14 @@ mod metrics;
 mod mounts;
 mod revocations;
 mod session;
+mod sites;
 mod state;
 
 pub use metrics::MembershipMetrics;
 
 use crate::config::ManagedMesh;
 use crate::driver::Message;
+use crate::federation::Federation;
 use crate::handle::NodeHandle;
 use crate::identity::Identity;
 use crate::transport::certificate::{self, TrustBundle};
@@ -71,6 +73,10 @@ pub struct Membership {
 }
 
 impl Membership {
+    fn federation(&self) -> Federation {
+        Federation { sites: Arc::clone(&self.credentials.sites), messages: self.messages.clone() }
+    }
+
     /// Runs until `stop`.
     pub async fn run(self, stop: CancellationToken) {
         stop.run_until_cancelled(async {

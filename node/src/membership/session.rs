@@ -3,6 +3,7 @@
 //! `peat/membership/v1/membership.proto` describes the messages and their order.
 
 use super::mounts::{Server, TokenError, read_server, read_token};
+use super::sites::SiteSession;
 use super::{Membership, PeerAddresses};
 use crate::config::parse_relay_url;
 use crate::handle::NodeHandle;
@@ -34,7 +35,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(25);
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Queued requests: `Hello`, `Proof`, `LinkState` and `TurnedAway`.
+/// Requests that wait for the network.
 const REQUEST_QUEUE: usize = 4;
 
 /// Minimum interval between two `LinkState` requests.
@@ -128,6 +129,7 @@ pub(super) struct Session {
     link_state_interval: Interval,
     credentials: Arc<MeshCredentials>,
     turned_away_interval: Interval,
+    sites: SiteSession,
     /// Whether the operator expects further peers, as of the last update.
     pub(super) expects_peers: bool,
 }
@@ -160,6 +162,7 @@ impl Session {
             link_state_interval: interval(LINK_STATE_INTERVAL),
             credentials: Arc::clone(credentials),
             turned_away_interval: interval(TURNED_AWAY_INTERVAL),
+            sites: SiteSession::new(&membership.federation(), node).await,
             expects_peers: false,
         };
         let Response::Challenge(challenge) = session.receive().await? else { return Err(SessionError::OutOfOrder) };
@@ -171,7 +174,10 @@ impl Session {
             relay_url: relay.clone().unwrap_or_default(),
         };
         send(&session.requests, Request::Proof(proof)).await?;
-        let response = session.receive().await?;
+        let mut response = session.receive().await?;
+        if let Response::Joined(joined) = &mut response {
+            session.sites.install(joined.federation.take().unwrap_or_default()).await;
+        }
         match session.parse(response)? {
             joined @ Update::Joined { .. } => Ok((session, joined)),
             Update::Peers { .. } | Update::Renewed { .. } | Update::Revoked(_) | Update::Reinstated(_) => {
@@ -185,11 +191,14 @@ impl Session {
         loop {
             tokio::select! {
                 response = self.responses.message() => match response? {
+                    Some(JoinResponse { message: Some(Response::Federation(state)) }) => self.sites.install(state).await,
+                    Some(JoinResponse { message: Some(Response::SiteAnswer(site)) }) => self.sites.answer(site.answer),
                     Some(JoinResponse { message: Some(message) }) => return self.parse(message),
                     // A message of a later release.
                     Some(JoinResponse { message: None }) => {}
                     None => return Err(SessionError::Closed),
                 },
+                request = self.sites.next() => send(&self.requests, request).await?,
                 _ = self.link_state_interval.tick() => self.report_link_state().await?,
                 _ = self.turned_away_interval.tick() => self.report_turned_away().await?,
             }
@@ -257,7 +266,9 @@ impl TryFrom<Response> for Update {
 
     fn try_from(response: Response) -> Result<Self, SessionError> {
         Ok(match response {
-            Response::Challenge(_) => return Err(SessionError::OutOfOrder),
+            Response::Challenge(_) | Response::Federation(_) | Response::SiteAnswer(_) => {
+                return Err(SessionError::OutOfOrder);
+            }
             Response::Joined(joined) => Self::Joined {
                 certificate: joined.certificate,
                 trust_bundle: joined.trust_bundle,

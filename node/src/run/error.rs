@@ -23,6 +23,9 @@ pub enum RunError {
         /// The cause.
         source: IdentityError,
     },
+    /// The certificate in the invitation or in the key folder is not this node's.
+    #[error("--join-file: {0}: invite the key that `peat-node id` prints for this folder")]
+    Join(peat_federation::TrustError),
     /// A file in the data folder.
     #[error("--data-dir: read or write {}", path.display())]
     DataDir {
@@ -77,6 +80,6 @@ pub enum RunError {
 impl RunError {
     /// Whether the configuration is wrong, so that a restart does not help.
     pub const fn is_configuration_error(&self) -> bool {
-        matches!(self, Self::Store(StoreError::Key { .. }) | Self::Traces(_) | Self::AgentSync(_))
+        matches!(self, Self::Store(StoreError::Key { .. }) | Self::Join(_) | Self::Traces(_) | Self::AgentSync(_))
     }
 }

@@ -4,16 +4,19 @@ use super::RunError;
 use crate::access_policy;
 use crate::checkpoint::{self, Checkpoint};
 use crate::command_policy::{self, CommandPolicy};
-use crate::config::{Config, ConfiguredPeer, ManagedMesh, MeshKey, Mode, Relay, UnmanagedMesh};
+use crate::config::{Config, ConfiguredPeer, Join, ManagedMesh, MeshKey, Mode, Relay, UnmanagedMesh};
 use crate::discovery::{self, DiscoveryTasks};
 use crate::drain::{Drain, DrainError, DrainFor};
 use crate::driver::{self, Message};
 use crate::expiry;
+use crate::federation::{self, Federation};
 use crate::handle::{Backend, NodeHandle};
 use crate::identity::Identity;
 use crate::membership::Membership;
 use crate::metrics::Metrics;
-use crate::transport::{self, ConnectionStats, Credentials, Keyring, MeshCredentials, Transport};
+use crate::site_state::SiteState;
+use crate::transport::{self, ConnectionStats, Credentials, Keyring, MeshCredentials, Sites, Transport};
+use peat_federation::{Lineage, Standing, TrustError};
 use peat_node_core::access::AccessPolicy;
 use peat_node_core::docs::compaction::CompactionLimits;
 use peat_node_core::event::{Address, Input, Source};
@@ -62,6 +65,8 @@ enum Authentication<'a> {
     Managed(&'a ManagedMesh, Arc<MeshCredentials>),
     /// Without a keyring, the node refuses all peers. With `--allow-empty-key`, there is a keyring without a key.
     Unmanaged(&'a UnmanagedMesh, Option<Arc<Keyring>>),
+    /// A site of a hub.
+    Machine(&'a UnmanagedMesh, &'a Join, Arc<Sites>),
 }
 
 impl Authentication<'_> {
@@ -70,6 +75,7 @@ impl Authentication<'_> {
             Self::Managed(_, credentials) => Credentials::Certificate(Arc::clone(credentials)),
             Self::Unmanaged(_, Some(keyring)) => Credentials::SharedKey(Arc::clone(keyring)),
             Self::Unmanaged(_, None) => Credentials::Absent,
+            Self::Machine(_, _, sites) => Credentials::Machine(Arc::clone(sites)),
         }
     }
 }
@@ -107,7 +113,7 @@ impl Mesh {
         setup.node.traffic().restore(checkpoint::last_seen::read(&setup.config.data_dir));
         // Before any write. A disk that refuses this refuses those too, and the next checkpoint tries again.
         let _ = setup.node.view().map(|view| checkpoint::mark_first_sync(&setup.config.data_dir, &view));
-        let (set_peers_known, peers_known) = watch::channel(matches!(authentication, Authentication::Unmanaged(..)));
+        let (set_peers_known, peers_known) = watch::channel(!matches!(authentication, Authentication::Managed(..)));
         setup.node.attach(Backend {
             messages: messages.clone(),
             store: Arc::clone(&setup.store),
@@ -121,6 +127,7 @@ impl Mesh {
             relay: setup.relay(),
             udp: transport.bound_sockets(),
         });
+        setup.start_federation(&authentication, &messages, &transport).await?;
         transport.listen();
         info!(udp = ?transport.bound_sockets(), "the node accepts connections of peers");
         let discovery = match authentication {
@@ -128,7 +135,9 @@ impl Mesh {
                 setup.start_membership(mesh, credentials, &messages, &transport, set_peers_known);
                 None
             }
-            Authentication::Unmanaged(mesh, _) => Some(setup.start_discovery(mesh, &messages, &transport).await),
+            Authentication::Unmanaged(mesh, _) | Authentication::Machine(mesh, ..) => {
+                Some(setup.start_discovery(mesh, &messages, &transport).await)
+            }
         };
         Ok(Self {
             discovery,
@@ -219,6 +228,7 @@ impl Setup<'_> {
                 let keys = match &mesh.key {
                     MeshKey::Shared(keys) => Some(keys),
                     MeshKey::Empty => None,
+                    MeshKey::Site(join) => return Authentication::Machine(mesh, join, Arc::default()),
                     MeshKey::Absent => return Authentication::Unmanaged(mesh, None),
                 };
                 Authentication::Unmanaged(mesh, Some(Arc::new(Keyring::new(mesh.app_id.clone(), keys))))
@@ -316,6 +326,33 @@ impl Setup<'_> {
         Checkpoints { stop, task }
     }
 
+    /// Continues as the hub or site that this node was, or that its invitation makes it.
+    async fn start_federation(
+        &self,
+        authentication: &Authentication<'_>,
+        messages: &mpsc::Sender<Message>,
+        transport: &Transport,
+    ) -> Result<(), RunError> {
+        let key_dir = self.config.key_dir.clone();
+        let (sites, pod, state) = match authentication {
+            Authentication::Unmanaged(..) => return Ok(()),
+            // If the file is damaged, the operator sends it again.
+            Authentication::Managed(mesh, credentials) => {
+                (&credentials.sites, Some(mesh.pod_name.clone()), SiteState::load(&key_dir).ok().flatten())
+            }
+            Authentication::Machine(_, join, sites) => {
+                let standing = standing_of(join, self.identity).map_err(RunError::Join)?;
+                (sites, None, Some(SiteState { standing, send: None, receive: None }))
+            }
+        };
+        let federation = Federation { sites: Arc::clone(sites), messages: messages.clone() };
+        federation.install(state).await;
+        let (transport, node, is_metered) = (transport.clone(), self.node.clone(), self.config.mesh.is_metered);
+        let run = federation.run(federation::Setup { transport, node, pod, key_dir, is_metered });
+        tokio::spawn(self.stop.child_token().run_until_cancelled_owned(run));
+        Ok(())
+    }
+
     /// Starts to follow the operator, which issues the certificate and names the peers to dial.
     fn start_membership(
         &self,
@@ -358,6 +395,19 @@ impl Setup<'_> {
             metrics: Arc::clone(&self.metrics.discovery),
         })
     }
+}
+
+fn standing_of(Join { invitation, saved }: &Join, identity: &Identity) -> Result<Standing, TrustError> {
+    let own = Lineage::new(identity.id().0.to_vec());
+    let Some(invitation) = invitation else {
+        let name = saved.as_ref().and_then(Standing::site).map(|site| site.name).unwrap_or_default();
+        return saved.clone().filter(|saved| saved.own == own).ok_or(TrustError::WrongKey(name));
+    };
+    if let Some(site) = saved.as_ref().and_then(Standing::site).filter(|site| site.name != invitation.name) {
+        let (site, invited) = (site.name, &invitation.name);
+        warn!(site, invited, "this node keeps its name as a site until its PeatPeer is deleted at the hub");
+    }
+    Standing::invited(saved.clone(), invitation, own, identity)
 }
 
 /// Makes the peers of `--peer` dial candidates. A peer may have several flags, one for each address.

@@ -22,8 +22,8 @@ use tracing::debug;
 const MAX_HANDSHAKES: usize = 64;
 
 /// Concurrent connections opened by peers. With the operator, each node dials up to 16
-/// peers, so in a large mesh about as many dial it.
-const MAX_INBOUND: usize = 256;
+/// peers, so in a large mesh about as many dial it. A store has up to 256 of them, and a gateway its sites too.
+const MAX_INBOUND: usize = 1024;
 
 /// Accepts connections until the node stops or an endpoint closes.
 pub(super) async fn run(shared: Arc<Shared>) {
@@ -112,7 +112,7 @@ async fn authenticate(shared: &Shared, connection: Connection) -> Option<Authent
     let refusal = match shared.authenticate(&connection, send, recv, Role::Acceptor).await {
         Ok(authenticated) => return Some(authenticated),
         Err(HandshakeError::Refused(refusal)) => refusal,
-        Err(HandshakeError::Interrupted(_)) => return None,
+        Err(HandshakeError::Interrupted(_) | HandshakeError::Request(_)) => return None,
     };
     debug!(peer = %connection.peer.short(), reason = %refusal, "refused a peer that dialled this node");
     shared.metrics.handshake(HandshakeOutcome::Refused(refusal.category()));

@@ -4,8 +4,9 @@
 //! leaves to its caller are checked here: for a certificate authority when it is loaded, for a member when it connects.
 //! Source: SPIFFE X.509-SVID standard, <https://spiffe.io/docs/latest/spiffe-specs/x509-svid/>.
 
+use peat_node_core::access::Origin;
 use peat_node_core::ids::PeerId;
-use rustls_pki_types::{CertificateDer, UnixTime};
+use rustls_pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use std::time::Duration;
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 use x509_parser::oid_registry::OID_X509_EXT_BASIC_CONSTRAINTS;
@@ -74,12 +75,14 @@ pub enum RootError {
 /// A verified certificate of a member (SPIFFE Verifiable Identity Document).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Svid {
-    /// `spiffe://<mesh id>/ns/<namespace>/sa/<service account>/pod/<name>`.
+    /// `spiffe://<mesh id>/ns/<namespace>/sa/<service account>/pod/<name>`. Empty for a machine.
     pub spiffe_id: String,
     /// Begin of its validity, since the Unix epoch.
     pub not_before: Duration,
     /// End of its validity, since the Unix epoch.
     pub not_after: Duration,
+    /// The cluster or machine that it is of.
+    pub origin: Origin,
 }
 
 struct Root {
@@ -130,41 +133,70 @@ impl TrustBundle {
         now: Duration,
         grace: Duration,
     ) -> Result<Svid, CertificateError> {
-        if leaf.len() > MAX_CERTIFICATE_BYTES {
-            return Err(CertificateError::Unreadable);
-        }
         let der = CertificateDer::from(leaf);
-        let certificate = EndEntityCert::try_from(&der).map_err(|_| CertificateError::Unreadable)?;
-        if certificate.subject_public_key_info().as_ref().strip_prefix(&ED25519_PREFIX) != Some(&peer.0[..]) {
-            return Err(CertificateError::WrongKey);
-        }
-        let (fields, not_before, not_after) = parse(leaf).ok_or(CertificateError::Unreadable)?;
-        let is_for_clients = fields.extended_key_usage()?.is_some_and(|usage| usage.value.client_auth);
-        let usage = fields.key_usage()?.map(|usage| usage.value);
-        let usage =
-            usage.filter(|usage| is_for_clients && usage.digital_signature()).ok_or(CertificateError::KeyUsage)?;
-        let is_ca = fields.basic_constraints()?.is_some_and(|constraints| constraints.value.ca);
-        if is_ca || usage.key_cert_sign() || usage.crl_sign() {
-            return Err(CertificateError::Authority);
-        }
-        let uri = only_uri(fields.subject_alternative_name()?.map_or(&[], |names| &names.value.general_names))?;
-        check_trust_domain(uri, trust_domain)?;
-        self.verify_chain(&certificate, verification_time(now, grace, not_after)?)?;
-        Ok(Svid { spiffe_id: uri.to_owned(), not_before, not_after })
-    }
-
-    fn verify_chain(&self, certificate: &EndEntityCert<'_>, at: Duration) -> Result<(), CertificateError> {
+        let (certificate, svid) = read_leaf(&der, peer)?;
+        check_trust_domain(&svid.spiffe_id, trust_domain)?;
+        let at = verification_time(now, grace, svid.not_after)?;
         let current = self.0.iter().filter(|root| root.not_before <= at && at <= root.not_after);
         // This cannot fail: it succeeded when the authority was loaded.
         let anchors: Vec<_> = current.filter_map(|root| anchor_from_trusted_cert(&root.certificate).ok()).collect();
-        let algorithms = [webpki::ring::ED25519];
-        let at = UnixTime::since_unix_epoch(at);
-        match certificate.verify_for_usage(&algorithms, &anchors, &[], at, KeyUsage::client_auth(), None, None) {
-            Ok(_) => Ok(()),
-            Err(webpki::Error::CertExpired { .. }) => Err(CertificateError::Expired),
-            Err(webpki::Error::CertNotValidYet { .. }) => Err(CertificateError::NotYetValid),
-            Err(other) => Err(CertificateError::Untrusted(other.to_string())),
-        }
+        verify_chain(&certificate, &anchors, at).map(|()| svid)
+    }
+}
+
+/// Verifies the `leaf` of a pod in another cluster, whose authority has one of `keys`. Its trust domain decides nothing,
+/// and neither does the start of its validity, since that cluster has a clock of its own.
+pub(super) fn verify_signed_by(
+    keys: &[Vec<u8>],
+    leaf: &[u8],
+    peer: &PeerId,
+    now: Duration,
+    grace: Duration,
+) -> Result<Svid, CertificateError> {
+    let der = CertificateDer::from(leaf);
+    let (certificate, svid) = read_leaf(&der, peer)?;
+    let anchor = |key: &Vec<u8>| TrustAnchor {
+        subject: certificate.issuer().into(),
+        // Without the header of its sequence.
+        subject_public_key_info: [&ED25519_PREFIX[2..], key].concat().into(),
+        name_constraints: None,
+    };
+    let at = verification_time(now, grace, svid.not_after)?.max(svid.not_before);
+    verify_chain(&certificate, &keys.iter().map(anchor).collect::<Vec<_>>(), at).map(|()| svid)
+}
+
+/// Checks all that does not depend on the issuer or the time.
+fn read_leaf<'a>(leaf: &'a CertificateDer<'a>, peer: &PeerId) -> Result<(EndEntityCert<'a>, Svid), CertificateError> {
+    if leaf.len() > MAX_CERTIFICATE_BYTES {
+        return Err(CertificateError::Unreadable);
+    }
+    let certificate = EndEntityCert::try_from(leaf).map_err(|_| CertificateError::Unreadable)?;
+    if certificate.subject_public_key_info().as_ref().strip_prefix(&ED25519_PREFIX) != Some(&peer.0[..]) {
+        return Err(CertificateError::WrongKey);
+    }
+    let (fields, not_before, not_after) = parse(leaf).ok_or(CertificateError::Unreadable)?;
+    let is_for_clients = fields.extended_key_usage()?.is_some_and(|usage| usage.value.client_auth);
+    let usage = fields.key_usage()?.map(|usage| usage.value);
+    let usage = usage.filter(|usage| is_for_clients && usage.digital_signature()).ok_or(CertificateError::KeyUsage)?;
+    let is_ca = fields.basic_constraints()?.is_some_and(|constraints| constraints.value.ca);
+    if is_ca || usage.key_cert_sign() || usage.crl_sign() {
+        return Err(CertificateError::Authority);
+    }
+    let uri = only_uri(fields.subject_alternative_name()?.map_or(&[], |names| &names.value.general_names))?;
+    Ok((certificate, Svid { spiffe_id: uri.to_owned(), not_before, not_after, origin: Origin::OwnSite }))
+}
+
+fn verify_chain(
+    certificate: &EndEntityCert<'_>,
+    anchors: &[TrustAnchor<'_>],
+    at: Duration,
+) -> Result<(), CertificateError> {
+    let (algorithms, at) = ([webpki::ring::ED25519], UnixTime::since_unix_epoch(at));
+    match certificate.verify_for_usage(&algorithms, anchors, &[], at, KeyUsage::client_auth(), None, None) {
+        Ok(_) => Ok(()),
+        Err(webpki::Error::CertExpired { .. }) => Err(CertificateError::Expired),
+        Err(webpki::Error::CertNotValidYet { .. }) => Err(CertificateError::NotYetValid),
+        Err(other) => Err(CertificateError::Untrusted(other.to_string())),
     }
 }
 

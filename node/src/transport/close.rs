@@ -4,9 +4,11 @@
 
 use super::certificate::CertificateError;
 use super::connection::Connection;
+use jiff::Timestamp;
 use noq::{ConnectionError, TransportErrorCode, VarInt};
 use peat_node_core::event::CloseReason;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 /// Why a node refuses a peer in the handshake. The peer receives the text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -25,8 +27,8 @@ pub enum Refusal {
         /// Highest version of the peer.
         theirs_max: u16,
     },
-    /// One node is configured by flags, the other by an operator.
-    #[error("one side proves membership by shared key, the other by certificate")]
+    /// One node has a shared key, the other a certificate.
+    #[error("one side proves membership by shared key, the other by certificate: see `kubectl peat invite`")]
     Mode,
     /// The proof of the shared key is invalid.
     #[error("wrong shared key or app id: give both nodes the same --shared-key-file and --app-id")]
@@ -34,6 +36,15 @@ pub enum Refusal {
     /// The certificate is invalid.
     #[error(transparent)]
     Certificate(#[from] CertificateError),
+    /// The peer is of another place, and its certificates are invalid.
+    #[error("{0}")]
+    Site(String),
+    /// The peer is of another place, and this node knows none.
+    #[error("the mesh of this node has not joined that hub")]
+    NoSites,
+    /// The hub has not certified this machine.
+    #[error("this node has not joined its hub yet: {0}")]
+    NotJoined(String),
     /// The operator revoked the peer.
     #[error("revoked")]
     Revoked,
@@ -55,16 +66,27 @@ pub enum Refusal {
 }
 
 impl Refusal {
+    /// Names this node's time if the reason may be a wrong clock.
+    pub(super) fn site(error: &dyn std::fmt::Display, now: Duration) -> Self {
+        let (text, time) =
+            (error.to_string(), i64::try_from(now.as_secs()).ok().and_then(|now| Timestamp::from_second(now).ok()));
+        Self::Site(match time.filter(|_| text.contains("expired")) {
+            // Without the time of day, so that the text stays the same from dial to dial.
+            Some(time) => format!("{text} by the clock of the refusing node, which says {}", time.strftime("%F")),
+            None => text,
+        })
+    }
+
     /// The label of metrics.
     pub fn category(&self) -> &'static str {
         match self {
             Self::Version { .. } => "version",
             Self::Mode => "mode",
             Self::Proof => "proof",
-            Self::Certificate(_) => "certificate",
+            Self::Certificate(_) | Self::Site(_) => "certificate",
             Self::Revoked => "revoked",
             Self::NoKey => "no_key",
-            Self::NoCertificateYet => "no_certificate",
+            Self::NoCertificateYet | Self::NoSites | Self::NotJoined(_) => "no_certificate",
             Self::Malformed => "malformed",
             Self::Timeout => "slow",
             Self::Busy => "busy",
@@ -76,10 +98,10 @@ impl Refusal {
             Self::Version { .. } => 16,
             Self::Mode => 17,
             Self::Proof => 18,
-            Self::Certificate(_) => 19,
+            Self::Certificate(_) | Self::Site(_) => 19,
             Self::Revoked => 20,
             Self::NoKey => 21,
-            Self::NoCertificateYet => 22,
+            Self::NoCertificateYet | Self::NoSites | Self::NotJoined(_) => 22,
             Self::Malformed => 23,
             Self::Timeout => 24,
             Self::Busy => 25,
@@ -147,6 +169,12 @@ impl CloseCode {
 
     /// Another process has connected with the key of the peer.
     pub(super) const CLONE: Self = Self(10, "another node has the same endpoint id");
+
+    /// A notice of the hub voids the certificate of the peer's site, or this node has left the hub.
+    pub(super) const SHUT_OUT: Self = Self(11, "the certificate of the site is withdrawn");
+
+    /// The site has another connection to the hub.
+    pub(super) const NOT_NEEDED: Self = Self(12, "the site has another connection to the hub");
 
     /// Whether the peer has closed `connection` with this code.
     pub(super) fn has_closed(self, connection: &Connection) -> bool {

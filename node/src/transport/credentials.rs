@@ -2,11 +2,14 @@
 //!
 //! There are two modes, and nodes of different modes do not connect. In a mesh configured by flags, both sides prove
 //! the shared key (see [`Keyring`]). In a mesh managed by an operator, both sides present a certificate of the mesh.
+//! Nodes of a hub and its sites add a passport (see [`Sites`]), and a machine has only that.
 
 use super::certificate::{CertificateError, Svid, TrustBundle};
 use super::close::Refusal;
 use super::keyring::{ChannelBinding, Keyring, MemberKey};
+use super::sites::{Sites, Visitor};
 use arc_swap::ArcSwapOption;
+use peat_federation::Passport;
 use peat_node_core::ids::PeerId;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -17,6 +20,8 @@ use std::time::Duration;
 pub(super) enum Mode {
     SharedKey = 1,
     Certificate = 2,
+    /// No membership: a site asks for its certificate.
+    Request = 3,
 }
 
 /// What a peer proved in the handshake.
@@ -26,12 +31,15 @@ pub(super) enum PeerProof {
     SharedKey(MemberKey),
     /// This certificate was issued to it.
     Certificate(Svid),
+    /// It is of another place.
+    Visitor(Box<Visitor>),
 }
 
 impl PeerProof {
     pub(super) fn into_certificate(self) -> Option<Svid> {
         match self {
             Self::Certificate(svid) => Some(svid),
+            Self::Visitor(visitor) => Some(visitor.svid),
             Self::SharedKey(_) => None,
         }
     }
@@ -46,6 +54,8 @@ pub enum Credentials {
     SharedKey(Arc<Keyring>),
     /// The certificate in a mesh managed by an operator.
     Certificate(Arc<MeshCredentials>),
+    /// Those of a machine that joins a hub.
+    Machine(Arc<Sites>),
 }
 
 /// The credentials of a node in a managed mesh: its certificate, the trust bundle and the revoked peers. The operator
@@ -53,6 +63,8 @@ pub enum Credentials {
 pub struct MeshCredentials {
     /// Identity of the mesh, and the trust domain of its certificates: `spec.meshID` of the PeatMesh, else its UID.
     mesh_id: String,
+    /// For nodes outside the cluster.
+    pub sites: Arc<Sites>,
     issued: ArcSwapOption<IssuedCertificate>,
     revoked: RwLock<BTreeSet<PeerId>>,
     /// Revoked peers that were refused since the last [`MeshCredentials::take_turned_away`].
@@ -86,6 +98,7 @@ impl MeshCredentials {
     pub fn new(mesh_id: String, is_candidate: impl Fn(&PeerId) -> bool + Send + Sync + 'static) -> Self {
         Self {
             mesh_id,
+            sites: Arc::default(),
             issued: ArcSwapOption::empty(),
             revoked: RwLock::default(),
             turned_away: Mutex::default(),
@@ -124,7 +137,13 @@ impl MeshCredentials {
         self.turned_away.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn verify(&self, peer: &PeerId, certificate: &[u8], now: Duration) -> Result<Svid, Refusal> {
+    fn verify(
+        &self,
+        peer: &PeerId,
+        certificate: &[u8],
+        passport: Option<&Passport>,
+        now: Duration,
+    ) -> Result<PeerProof, Refusal> {
         if self.revoked.read().unwrap_or_else(PoisonError::into_inner).contains(peer) {
             self.lock_turned_away().insert(*peer);
             return Err(Refusal::Revoked);
@@ -136,7 +155,13 @@ impl MeshCredentials {
             Err(CertificateError::Expired) if (self.is_candidate)(peer) => verify(issued.expiry_grace),
             verified => verified,
         };
-        verified.map_err(Refusal::Certificate)
+        match (verified, passport) {
+            (Ok(svid), _) => Ok(PeerProof::Certificate(svid)),
+            (Err(error), None) => Err(error.into()),
+            (Err(error), Some(passport)) => {
+                Ok(PeerProof::Visitor(Box::new(self.sites.verify(peer, passport, certificate, now)?.ok_or(error)?)))
+            }
+        }
     }
 }
 
@@ -151,6 +176,15 @@ impl Credentials {
             Self::SharedKey(_) => Ok(Mode::SharedKey),
             Self::Certificate(credentials) if credentials.is_issued() => Ok(Mode::Certificate),
             Self::Certificate(_) => Err(Refusal::NoCertificateYet),
+            Self::Machine(sites) => sites.passport().map(|_| Mode::Certificate).ok_or_else(|| sites.not_joined()),
+        }
+    }
+
+    pub(super) fn sites(&self) -> Option<&Sites> {
+        match self {
+            Self::Absent | Self::SharedKey(_) => None,
+            Self::Certificate(credentials) => Some(&credentials.sites),
+            Self::Machine(sites) => Some(sites),
         }
     }
 
@@ -162,7 +196,7 @@ impl Credentials {
             Self::SharedKey(keyring) => {
                 let key = dialer.and_then(|proof| match proof {
                     PeerProof::SharedKey(key) => Some(key),
-                    PeerProof::Certificate(_) => None,
+                    PeerProof::Certificate(_) | PeerProof::Visitor(_) => None,
                 });
                 Ok(keyring.prove(binding, key))
             }
@@ -170,15 +204,27 @@ impl Credentials {
                 let issued = credentials.issued.load();
                 issued.as_ref().map(|issued| issued.certificate.clone()).ok_or(Refusal::NoCertificateYet)
             }
+            Self::Machine(_) => Ok(Vec::new()),
         }
     }
 
     /// Verifies the proof of the peer. `now`: wall-clock time since the Unix epoch.
-    pub(super) fn verify(&self, binding: &ChannelBinding, proof: &[u8], now: Duration) -> Result<PeerProof, Refusal> {
+    pub(super) fn verify(
+        &self,
+        binding: &ChannelBinding,
+        proof: &[u8],
+        passport: Option<&Passport>,
+        now: Duration,
+    ) -> Result<PeerProof, Refusal> {
         match self {
             Self::Absent => Err(Refusal::NoKey),
             Self::SharedKey(keyring) => keyring.verify(binding, proof).map(PeerProof::SharedKey),
-            Self::Certificate(credentials) => credentials.verify(&binding.peer, proof, now).map(PeerProof::Certificate),
+            Self::Certificate(credentials) => credentials.verify(&binding.peer, proof, passport, now),
+            Self::Machine(sites) => {
+                let unknown = || Refusal::Site("the peer's mesh has not joined the hub of this node".to_owned());
+                let visitor = sites.verify(&binding.peer, passport.ok_or_else(unknown)?, proof, now)?;
+                Ok(PeerProof::Visitor(Box::new(visitor.ok_or_else(unknown)?)))
+            }
         }
     }
 

@@ -40,7 +40,7 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 const CLOSE_REASON_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The first interval between two echo requests of a dial.
-const ECHO_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const ECHO_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Where the first answer takes this long, a failed handshake is worth a longer pause.
 const SLOW_ANSWER: Duration = Duration::from_millis(300);
@@ -79,8 +79,13 @@ pub(super) async fn run(shared: &Arc<Shared>, request: DialRequest) {
         }
         Err(error) => {
             shared.metrics.dial_failed(error.category());
-            if !is_configured {
-                debug!(peer = %peer.short(), reason = %error, "cannot connect to a discovered peer");
+            if let Some(sites) =
+                shared.credentials.sites().filter(|sites| error.is_permanent() && sites.is_gateway(&peer))
+            {
+                sites.refused.notify_one();
+            }
+            if !is_configured || matches!(error, DialError::Refused(Refusal::NotJoined(_))) {
+                debug!(peer = %peer.short(), reason = %error, "cannot connect to a peer");
             } else if shared.dial_failures.record(peer, &error.to_string()) {
                 warn!(peer = %peer.short(), reason = %error, "cannot connect to a peer; the node tries again");
             }
@@ -259,6 +264,7 @@ async fn authenticate(
     let refusal = match result {
         Ok(Ok(authenticated)) => return Ok(authenticated),
         Ok(Err(HandshakeError::Refused(refusal))) => refusal,
+        Ok(Err(HandshakeError::Request(_))) => Refusal::Malformed,
         Ok(Err(HandshakeError::Interrupted(error))) => {
             // A peer refuses by closing the connection. The close code has the reason.
             shared.metrics.handshake(HandshakeOutcome::RefusedByPeer);
@@ -275,16 +281,16 @@ async fn authenticate(
 
 /// The addresses of a peer, as far as this node can dial them.
 #[derive(Default)]
-struct Resolved<'a> {
-    sockets: Vec<SocketAddr>,
+pub(super) struct Resolved<'a> {
+    pub(super) sockets: Vec<SocketAddr>,
     /// The addresses that gave them, and the relay.
-    tried: Vec<&'a str>,
+    pub(super) tried: Vec<&'a str>,
     /// The others, each with what is wrong with it.
-    unusable: Vec<String>,
+    pub(super) unusable: Vec<String>,
 }
 
 /// Resolves host names. Iroh resolves the name of the relay when it connects to it.
-async fn resolve<'a>(shared: &Shared, addresses: &[&'a Address]) -> Resolved<'a> {
+pub(super) async fn resolve<'a>(shared: &Shared, addresses: &[&'a Address]) -> Resolved<'a> {
     let lookups = addresses.iter().map(|address| async move {
         if is_relay_url(address) {
             return Ok(Vec::new());

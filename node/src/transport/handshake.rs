@@ -14,6 +14,9 @@
 //! The dialer proves itself first. It dialled a known key, which QUIC has authenticated. The acceptor knows nothing
 //! about the dialer, and reveals nothing before the proof.
 //!
+//! A site that asks for its certificate sends a Hello of the mode `Request` and its request as the Proof, and gets an
+//! Answer.
+//!
 //! A message is a 32-bit big-endian length and that many bytes, the first of which is a tag. Bytes behind the known
 //! fields of a Hello are ignored, so that later versions can add fields. Version 4 has added the [`Offer`].
 
@@ -22,6 +25,7 @@ use super::close::Refusal;
 use super::credentials::{Credentials, Mode, PeerProof};
 use super::keyring::{ChannelBinding, Role};
 use peat_cli::output::printable;
+use peat_federation::{MAX_ANSWER_BYTES, Message as _, Passport};
 use peat_node_core::capability::Capabilities;
 use peat_node_core::sync::frame::VERSION_4;
 use std::io;
@@ -32,12 +36,13 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 /// Lowest and highest version of the mesh protocol that this release speaks.
 pub const PROTOCOL_VERSIONS: (u16, u16) = (1, 4);
 
-/// The longest message is a certificate with its tag.
-const MAX_MESSAGE: usize = MAX_CERTIFICATE_BYTES + 1;
+/// The longest Hello or Proof with its tag. A passport with all links is a little longer than a certificate.
+const MAX_MESSAGE: usize = MAX_CERTIFICATE_BYTES + 2048;
 
 const HELLO: u8 = 1;
 const PROOF: u8 = 2;
 const ACCEPT: u8 = 3;
+const ANSWER: u8 = 4;
 
 /// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
@@ -48,6 +53,9 @@ pub(super) enum HandshakeError {
     /// The connection was lost, or the peer closed it and the close code says why.
     #[error("handshake interrupted")]
     Interrupted(#[from] io::Error),
+    /// The dialer is no peer yet, and waits for an [`answer`] to this request.
+    #[error("a site asks for its certificate")]
+    Request(Vec<u8>),
 }
 
 /// Most addresses in an offer.
@@ -55,7 +63,7 @@ const MAX_ADDRESSES: usize = 8;
 
 /// What a node says about itself: a count and that many numbers of capabilities, then a count and that many addresses,
 /// each as a length and a text; then its name in the same way, and eight bytes for its process. Counts and lengths have
-/// one byte.
+/// one byte. If it has a passport, the byte 1, a length of two bytes and the passport follow.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Offer {
     pub(super) capabilities: Capabilities,
@@ -65,6 +73,7 @@ pub(super) struct Offer {
     pub(super) name: String,
     /// Random for each process.
     pub(super) process: u64,
+    pub(super) passport: Option<Passport>,
 }
 
 impl Offer {
@@ -75,7 +84,10 @@ impl Offer {
         let addresses: Vec<_> = addresses.collect();
         let name = counted(&self.name.as_bytes()[..self.name.floor_char_boundary(u8::MAX.into())]);
         let (numbers, count) = (counted(&self.capabilities.numbers()), vec![addresses.len() as u8]);
-        [numbers, count, addresses.concat(), name, self.process.to_be_bytes().into()].concat()
+        let passport = self.passport.as_ref().map(Passport::encode_to_vec);
+        let passport = passport.map(|bytes| [&[1][..], &(bytes.len() as u16).to_be_bytes(), &bytes].concat());
+        [numbers, count, addresses.concat(), name, self.process.to_be_bytes().into(), passport.unwrap_or_default()]
+            .concat()
     }
 
     /// None if `bytes` are cut short.
@@ -93,7 +105,13 @@ impl Offer {
         addresses.truncate(MAX_ADDRESSES);
         let (name, rest) = counted(rest)?;
         let (name, process) = (printable(&String::from_utf8_lossy(name)), u64::from_be_bytes(*rest.first_chunk()?));
-        Some(Self { capabilities: Capabilities::from_numbers(numbers), addresses, name, process })
+        let passport = match rest[8..] {
+            [1, high, low, ref rest @ ..] => {
+                Some(Passport::decode(rest.get(..u16::from_be_bytes([high, low]).into())?).ok()?)
+            }
+            _ => None,
+        };
+        Some(Self { capabilities: Capabilities::from_numbers(numbers), addresses, name, process, passport })
     }
 }
 
@@ -121,18 +139,37 @@ pub(super) async fn handshake(
         Role::Dialer => {
             send_hello_and_proof(send, mode, own, &credentials.prove(binding, None)?).await?;
             let (version, offer) = negotiate(&read(recv, HELLO).await?, mode)?;
-            let proof = credentials.verify(binding, &read(recv, PROOF).await?, now)?;
+            let proof = credentials.verify(binding, &read(recv, PROOF).await?, offer.passport.as_ref(), now)?;
             write(send, ACCEPT, &[]).await?;
             Ok(HandshakeData { version, offer, proof })
         }
         Role::Acceptor => {
-            let (version, offer) = negotiate(&read(recv, HELLO).await?, mode)?;
-            let proof = credentials.verify(binding, &read(recv, PROOF).await?, now)?;
+            let hello = read(recv, HELLO).await?;
+            if hello.get(4) == Some(&(Mode::Request as u8)) {
+                return Err(HandshakeError::Request(read(recv, PROOF).await?));
+            }
+            let (version, offer) = negotiate(&hello, mode)?;
+            let proof = credentials.verify(binding, &read(recv, PROOF).await?, offer.passport.as_ref(), now)?;
             send_hello_and_proof(send, mode, own, &credentials.prove(binding, Some(&proof))?).await?;
             read(recv, ACCEPT).await?;
             Ok(HandshakeData { version, offer, proof })
         }
     }
+}
+
+/// Sends the request of a site, and returns the answer.
+pub(super) async fn request(
+    send: &mut (impl AsyncWrite + Unpin),
+    recv: &mut (impl AsyncRead + Unpin),
+    request: &[u8],
+) -> Result<Vec<u8>, HandshakeError> {
+    send_hello_and_proof(send, Mode::Request, &Offer::default(), request).await?;
+    read(recv, ANSWER).await
+}
+
+/// Answers a [`HandshakeError::Request`].
+pub(super) async fn answer(send: &mut (impl AsyncWrite + Unpin), answer: &[u8]) -> io::Result<()> {
+    write(send, ANSWER, answer).await
 }
 
 async fn send_hello_and_proof(
@@ -171,7 +208,8 @@ async fn write(send: &mut (impl AsyncWrite + Unpin), tag: u8, fields: &[u8]) -> 
 /// The fields of the next message, which must have this tag. The length is checked before anything is allocated.
 async fn read(recv: &mut (impl AsyncRead + Unpin), tag: u8) -> Result<Vec<u8>, HandshakeError> {
     let length = recv.read_u32().await? as usize;
-    if !(1..=MAX_MESSAGE).contains(&length) || recv.read_u8().await? != tag {
+    let limit = if tag == ANSWER { MAX_ANSWER_BYTES } else { MAX_MESSAGE };
+    if !(1..=limit).contains(&length) || recv.read_u8().await? != tag {
         return Err(Refusal::Malformed.into());
     }
     let mut fields = vec![0; length - 1];
@@ -251,7 +289,13 @@ mod tests {
     #[test]
     fn hello_negotiates_version_and_ignores_unknown_fields() {
         let (addresses, name) = (vec!["[::1]:7".parse().unwrap()], "Ærø".to_owned());
-        let offer = Offer { capabilities: Capabilities::own(true), addresses, name, process: 7 };
+        let offer = Offer {
+            capabilities: Capabilities::own(true),
+            addresses,
+            name,
+            process: 7,
+            passport: Some(Passport::default()),
+        };
         let later = [&[0, 1, 0, 9, 1][..], &offer.encode(), &[0xff, 0xff]].concat();
         assert_eq!(negotiate(&later, Mode::SharedKey), Ok((4, offer)));
         assert_eq!(negotiate(&later[..later.len() - 3], Mode::SharedKey), Err(Refusal::Malformed));

@@ -20,9 +20,12 @@ mod key_file;
 mod keyring;
 mod metrics;
 mod network;
+mod notices;
 mod path;
 mod relay;
+mod request;
 mod session;
+mod sites;
 mod socket;
 mod split;
 mod stats;
@@ -36,6 +39,8 @@ pub use handshake::PROTOCOL_VERSIONS;
 pub use history::Contact;
 pub use keyring::Keyring;
 pub use metrics::TransportMetrics;
+pub(crate) use sites::SiteRequest;
+pub use sites::Sites;
 pub use stats::{ConnectionInfo, ConnectionStats, TrafficStats};
 pub use tls::ALPN;
 
@@ -193,6 +198,13 @@ impl Transport {
             tokio::join!(relay, shared.stop.run_until_cancelled(join(network, discovery)));
         });
         self.0.tasks.spawn(accept::run(Arc::clone(&self.0)));
+    }
+
+    /// Closes the connection to a gateway that this node does not need.
+    pub(crate) fn leave_gateway(&self, gateway: &PeerId) {
+        let connections = self.0.connections();
+        let live = connections.values().filter(|live| live.connection.peer == *gateway);
+        live.for_each(|live| CloseCode::NOT_NEEDED.close(&live.connection));
     }
 
     /// Resolves when an endpoint has closed by itself. The node is unreachable until it binds new sockets.

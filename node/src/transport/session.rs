@@ -2,14 +2,16 @@
 
 use super::close::{self, CloseCode, Refusal};
 use super::connection::Connection;
-use super::handshake::{HandshakeData, HandshakeError, Offer, handshake};
+use super::credentials::PeerProof;
+use super::handshake::{HandshakeData, HandshakeError, Offer, answer, handshake};
 use super::history::Cloned;
 use super::keyring::{ChannelBinding, Role};
 use super::metrics::HandshakeOutcome;
 use super::streams::{OutgoingStream, StreamError, Streams};
-use super::{LiveConnection, SHUTDOWN_TIMEOUT, Shared, path};
+use super::{LiveConnection, SHUTDOWN_TIMEOUT, Shared, notices, path, sites};
 use crate::driver::Message;
 use noq::{RecvStream, SendStream};
+use peat_node_core::access::{Origin, Place};
 use peat_node_core::capability::{Capabilities, Capability};
 use peat_node_core::event::{CloseReason, Direction, Input};
 use peat_node_core::ids::{ConnId, PeerId};
@@ -49,12 +51,20 @@ impl Shared {
         let exporter = connection.exporter(EXPORTER_LABEL).ok_or(Refusal::Malformed)?;
         let binding = ChannelBinding { role, local: self.local_id, peer: connection.peer, exporter };
         let (capabilities, name) = (Capabilities::own(self.is_metered), self.name.clone());
-        let mut offer = Offer { capabilities, addresses: Vec::new(), name, process: self.process };
+        let sites = self.credentials.sites();
+        let passport = sites.and_then(|sites| sites.passport());
+        let mut offer = Offer { capabilities, addresses: Vec::new(), name, process: self.process, passport };
         if connection.is_relayed() && role == Role::Acceptor {
             offer.addresses = self.interfaces.addresses(&self.bound_sockets());
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let data = handshake(&mut send, &mut recv, &self.credentials, &binding, &offer, now).await?;
+        let data = handshake(&mut send, &mut recv, &self.credentials, &binding, &offer, now).await;
+        if let Err(HandshakeError::Request(asked)) = &data {
+            answer(&mut send, &sites::answer(sites, &self.local_id, asked.clone()).await).await?;
+            // The site closes it when it has the answer.
+            connection.closed().await;
+        }
+        let data = data?;
         connection.open_window();
         self.metrics.handshake(HandshakeOutcome::Accepted);
         Ok(AuthenticatedConnection { connection: connection.clone(), handshake: data, send, recv })
@@ -82,18 +92,28 @@ impl Shared {
             proof: proof.clone(),
             since: Instant::now(),
         };
-        self.recognise(peer, offer);
+        let certificate = proof.clone().into_certificate();
+        let origin = certificate.as_ref().map(|certificate| certificate.origin.clone()).unwrap_or_default();
+        let name = match (&origin, &certificate) {
+            (Origin::Other { place: Place::Site(site), .. }, Some(svid)) if svid.spiffe_id.is_empty() => {
+                site.to_string()
+            }
+            (Origin::Other { place: Place::Site(site), .. }, _) => format!("{site}/{}", offer.name),
+            (Origin::Other { place: Place::Hub, .. }, _) => format!("hub/{}", offer.name),
+            (Origin::OwnSite, _) => offer.name.clone(),
+        };
+        self.recognise(peer, Offer { name, ..offer });
         self.connections().insert(conn, live);
         // The shared key may have been withdrawn before the insert. From now on, a withdrawal finds the connection.
         if !self.credentials.accepts_key(&proof) {
             CloseCode::KEY_WITHDRAWN.close(&connection);
         }
-        self.traffic.add(conn, &connection, version, proof.into_certificate());
+        self.traffic.add(conn, &connection, version, capabilities, certificate);
         let outages = self.traffic.with_history(peer, |history| history.outages(Instant::now()));
         connection.meter.estimate().outages = outages;
         let link = connection.meter.first_report(is_metered);
         info!(peer = %peer.short(), ?direction, round_trip_ms = link.round_trip.as_millis(), "connected to a peer");
-        let connected = Input::Connected { conn, peer, direction, version, capabilities, link };
+        let connected = Input::Connected { conn, peer, direction, version, capabilities, link, origin };
         let mut is_lost = false;
         if self.messages.send(Message::Event(connected)).await.is_ok() {
             let (may_pack, messages) = (capabilities.has(Capability::Packing), self.messages.clone());
@@ -110,7 +130,16 @@ impl Shared {
                     () = path::bypassed(&connection, || self.echo(peer, addresses, BYPASS_INTERVALS)), if !addresses.is_empty() => {}
                 }
             };
+            let notices = async {
+                match (self.credentials.sites(), &proof) {
+                    (Some(sites), PeerProof::Visitor(visitor)) => {
+                        notices::run(sites, visitor, &connection, direction).await
+                    }
+                    _ => std::future::pending().await,
+                }
+            };
             let ended = tokio::select! {
+                () = notices => Ok(()),
                 ended = streams.write(main, urgent) => ended,
                 ended = streams.read(recv, self.receive_budget.clone()) => ended,
                 () = connection.closed() => Ok(()),

@@ -5,6 +5,7 @@
 use super::certificate::Svid;
 use super::connection::Connection;
 use super::history::{Contact, History};
+use peat_node_core::capability::Capabilities;
 use peat_node_core::event::Address;
 use peat_node_core::ids::{ConnId, PeerId};
 use std::collections::BTreeMap;
@@ -44,6 +45,8 @@ pub struct ConnectionInfo {
     pub bytes: TrafficStats,
     /// Negotiated version of the mesh protocol.
     pub version: u16,
+    /// Those of the peer.
+    pub capabilities: Capabilities,
     /// The certificate of the peer. None if it was authenticated by shared key.
     pub certificate: Option<Svid>,
 }
@@ -54,6 +57,7 @@ struct Entry {
     is_ipv6: bool,
     since: SystemTime,
     version: u16,
+    capabilities: Capabilities,
     certificate: Option<Svid>,
 }
 
@@ -129,7 +133,7 @@ impl ConnectionStats {
         (connections.contact(peer).unwrap_or_default(), has_clone)
     }
 
-    /// All peers that were connected at some time, by id. Not those with certificates: the operator lists them.
+    /// All peers that were connected at some time, by id. Not pods: the operator lists them.
     pub(crate) fn contacts(&self) -> Vec<(PeerId, Contact)> {
         let connections = self.connections();
         let peers = connections.histories.iter().filter(|(_, history)| !history.has_certificate);
@@ -155,7 +159,7 @@ impl ConnectionStats {
     /// The state of a live connection. None once it has closed.
     pub fn connection(&self, conn: ConnId) -> Option<ConnectionInfo> {
         let connections = self.connections();
-        let Entry { connection, since, version, certificate, .. } = connections.live.get(&conn)?;
+        let Entry { connection, since, version, capabilities, certificate, .. } = connections.live.get(&conn)?;
         let (path, bytes) = (connection.path(), add(TrafficStats::default(), connection));
         // After the calls above: QUIC locks the estimate while it holds its own lock.
         let estimate = connection.meter.estimate();
@@ -170,14 +174,30 @@ impl ConnectionStats {
             since: *since,
             bytes,
             version: *version,
+            capabilities: *capabilities,
             certificate: certificate.clone(),
         })
     }
 
-    pub(super) fn add(&self, conn: ConnId, connection: &Connection, version: u16, certificate: Option<Svid>) {
+    pub(super) fn add(
+        &self,
+        conn: ConnId,
+        connection: &Connection,
+        version: u16,
+        capabilities: Capabilities,
+        certificate: Option<Svid>,
+    ) {
         let is_ipv6 = connection.path().and_then(|path| path.remote).is_some_and(|remote| remote.starts_with('['));
-        self.connections().history(connection.peer).has_certificate = certificate.is_some();
-        let entry = Entry { connection: connection.clone(), is_ipv6, since: SystemTime::now(), version, certificate };
+        self.connections().history(connection.peer).has_certificate =
+            certificate.as_ref().is_some_and(|svid| !svid.spiffe_id.is_empty());
+        let entry = Entry {
+            connection: connection.clone(),
+            is_ipv6,
+            since: SystemTime::now(),
+            version,
+            capabilities,
+            certificate,
+        };
         self.connections().live.insert(conn, entry);
     }
 

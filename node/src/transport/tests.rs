@@ -236,7 +236,7 @@ async fn nodes_of_different_modes_refuse_each_other() {
     keyed.dial(&managed);
     assert_eq!(
         keyed.dial_error().await,
-        "refused by the peer: one side proves membership by shared key, the other by certificate"
+        "refused by the peer: one side proves membership by shared key, the other by certificate: see `kubectl peat invite`"
     );
     keyed.dial(&without_key);
     assert_eq!(keyed.dial_error().await, format!("refused by the peer: {NO_KEY}"));

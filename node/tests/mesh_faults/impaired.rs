@@ -1,8 +1,8 @@
 //! Links with high latency, low bandwidth and packet loss.
 
-use super::link::Conditions;
 use super::number;
 use super::pair::{Pair, put_each, report, traffic, write_all};
+use peat_test_kit::link::Conditions;
 use peat_test_kit::node::{put, wait_for};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};

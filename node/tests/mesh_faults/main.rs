@@ -9,7 +9,6 @@ mod damaged;
 mod fail_points;
 mod impaired;
 mod killed;
-mod link;
 mod packet_filter;
 mod pair;
 mod parted;

@@ -1,6 +1,5 @@
 //! Test harness: two nodes with a [`Link`] between them, bulk writes, and comparison of nodes.
 
-use super::link::Link;
 use connectrpc::ConnectError;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
@@ -8,6 +7,7 @@ use peat_proto::sidecar::peat::node::v1::{Delete, DigestRequest, Edit, ReadReque
 use peat_proto::sidecar::peat::sidecar::v1::{
     CollectionConfig, DeletionPolicy, GetCollectionConfigRequest, GetSyncStatsRequest, SetCollectionConfigRequest,
 };
+use peat_test_kit::link::Link;
 use peat_test_kit::node::{Client, KEY, Node, TIMEOUT, put, wait_every, wait_until};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;

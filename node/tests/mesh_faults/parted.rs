@@ -1,8 +1,8 @@
 //! Partitions: links that are cut and restored.
 
-use super::link::Conditions;
 use super::number;
 use super::pair::{Pair, node, report, write_all};
+use peat_test_kit::link::Conditions;
 use peat_test_kit::node::{put, wait_until};
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};

@@ -1,8 +1,8 @@
 //! Neighbours that stop reading, and bursts of writes.
 
-use super::link::Conditions;
 use super::number;
 use super::pair::{Pair, documents, memory, node, put_each, report, wait_until_equal, write_all};
+use peat_test_kit::link::Conditions;
 use peat_test_kit::node::{Node, put, wait_until};
 use std::time::{Duration, Instant};
 

@@ -2,10 +2,10 @@
 //!
 //! These check bytes and that documents arrive. Seconds depend on the load of the machine, and are left to the rig.
 
-use super::link::Conditions;
 use super::pair::{Pair, traffic};
 use peat_cluster::{Unsupported, apt, or_skip};
 use peat_proto::sidecar::peat::node::v1::{Peer, PeersRequest};
+use peat_test_kit::link::Conditions;
 use peat_test_kit::node::{Node, wait_for, wait_until};
 use rand::distr::{Alphanumeric, SampleString as _};
 use rand::{SeedableRng as _, rngs::StdRng};

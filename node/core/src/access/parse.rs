@@ -1,6 +1,6 @@
 //! Parser of access policy files.
 
-use super::{AccessPolicy, Peers, Rules};
+use super::{AccessPolicy, PeerName, Peers, Place, Rules};
 use crate::ids::{Collection, NameError, PeerId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +41,10 @@ pub enum AccessPolicyError {
         found: String,
     },
     /// The third part is not a peer.
-    #[error("line {line}: {found:?} is not an endpoint id of 64 hexadecimal digits, `*` or `nobody`")]
+    #[error(
+        "line {line}: {found:?} is not an endpoint id of 64 hexadecimal digits, `*`, `nobody`, `hub`, `site:NAME`, \
+         `site:*` or `own-site`"
+    )]
     Peer {
         /// The line number.
         line: usize,
@@ -116,7 +119,7 @@ impl PeerLists {
         match (peer, listed) {
             (NamedPeer::Everybody, listed) => *listed = Peers::All,
             (NamedPeer::One(peer), Peers::Only(peers)) => {
-                peers.insert(*peer);
+                peers.insert(peer.clone());
             }
             (NamedPeer::One(_), Peers::All) | (NamedPeer::Nobody, _) => {}
         }
@@ -132,7 +135,7 @@ impl PeerLists {
 enum NamedPeer {
     Everybody,
     Nobody,
-    One(PeerId),
+    One(PeerName),
 }
 
 /// Characters without a width, which text copied from a web page may have.
@@ -201,6 +204,19 @@ impl AccessPolicy {
     }
 }
 
+fn peer_name(text: &str) -> Option<PeerName> {
+    let is_site_name = |name: &str| {
+        !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
+    };
+    match (text, text.strip_prefix("site:")) {
+        ("hub", _) => Some(PeerName::Place(Place::Hub)),
+        ("own-site", _) => Some(PeerName::OwnSite),
+        (_, Some(REST)) => Some(PeerName::AnySite),
+        (_, Some(name)) => is_site_name(name).then(|| PeerName::Place(Place::Site(name.into()))),
+        (id, None) => PeerId::parse(id).ok().map(PeerName::Id),
+    }
+}
+
 /// Splits a line into collections, right and peer. The name of a collection may contain blanks.
 fn parts(line: usize, text: &str) -> Result<(&str, &str, NamedPeer), AccessPolicyError> {
     let last_blank = |text: &str| text.rfind(char::is_whitespace);
@@ -215,7 +231,7 @@ fn parts(line: usize, text: &str) -> Result<(&str, &str, NamedPeer), AccessPolic
     let peer = match peer {
         REST => NamedPeer::Everybody,
         "nobody" => NamedPeer::Nobody,
-        id => NamedPeer::One(PeerId::parse(id).map_err(|_| AccessPolicyError::Peer { line, found: id.to_owned() })?),
+        name => NamedPeer::One(peer_name(name).ok_or_else(|| AccessPolicyError::Peer { line, found: name.into() })?),
     };
     if let Some(found) = collection.chars().find(|c| ZERO_WIDTH.contains(c) || (c.is_whitespace() && *c != ' ')) {
         return Err(AccessPolicyError::Invisible { line, found });

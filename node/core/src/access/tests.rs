@@ -109,7 +109,11 @@ fn parse_error_names_line_and_reason() {
         ("ships read", "line 1 is not `collection right who`"),
         ("# ours\n\nships", "line 3 is not `collection right who`"),
         ("* both *\nships see *", "line 2: \"see\" is not `read`, `write` or `both`"),
-        ("ships read 12", "line 1: \"12\" is not an endpoint id of 64 hexadecimal digits, `*` or `nobody`"),
+        (
+            "ships read 12",
+            "line 1: \"12\" is not an endpoint id of 64 hexadecimal digits, `*`, `nobody`, `hub`, `site:NAME`, \
+             `site:*` or `own-site`",
+        ),
         ("a:b read *", "line 1: collection has a `:`"),
         ("\n# nothing\n", "there is no rule in it; `* both *` allows everything, `* both nobody` nothing"),
     ] {

@@ -4,7 +4,7 @@
 //! [`Neighbour`]. Everything that a neighbour sends passes [`MeshEngine::filter`].
 
 use super::MeshEngine;
-use crate::access::{AccessPolicy, Permissions};
+use crate::access::Permissions;
 use crate::batch::PendingRows;
 use crate::ids::PeerId;
 use crate::sync::digest::CollectionSet;
@@ -15,11 +15,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 impl MeshEngine {
-    /// The access policy changed. It applies immediately.
-    pub(super) fn on_policy(&mut self, policy: AccessPolicy, uptime: Duration) {
-        self.access_policy = policy;
+    /// The access policy or the border changed. That applies immediately.
+    pub(super) fn apply_permissions(&mut self, uptime: Duration) {
         for (peer, neighbour) in &mut self.neighbours {
-            if neighbour.set_peer_permissions(self.access_policy.permissions(peer)) {
+            let permissions = self.access_policy.permissions_at(&self.border, peer, &neighbour.origin);
+            if neighbour.set_peer_permissions(permissions) {
                 compare_soon(neighbour, self.me < *peer, uptime);
             }
         }

@@ -22,7 +22,8 @@ impl MeshEngine {
     pub(super) fn attach(&mut self, peer: PeerId, mut neighbour: Neighbour, uptime: Duration) {
         neighbour.next_root = self.next_root(&peer, &neighbour.link, uptime);
         neighbour.outbox.set_classes(&self.classes);
-        let is_restricted = neighbour.set_peer_permissions(self.access_policy.permissions(&peer));
+        let permissions = self.access_policy.permissions_at(&self.border, &peer, &neighbour.origin);
+        let is_restricted = neighbour.set_peer_permissions(permissions);
         // On a fast link the root is sent before pending documents, so that both sides find at once what they lack.
         neighbour.must_send_root = self.me < peer && neighbour.can_compare();
         neighbour.first_sync.catch_up = (!self.first_sync.is_done()).then(|| CatchUp::new(uptime));

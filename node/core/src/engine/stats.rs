@@ -48,6 +48,8 @@ pub struct Stats {
     pub first_sync: FirstSync,
     /// Local writes that have not left this node.
     pub unsent: UnsentWrites,
+    /// Whether one of them may go to no neighbour. Known only while the node drains.
+    pub withholds: bool,
     /// Undecodable frames, since start.
     pub frames_malformed: u64,
     /// Skipped frames of kinds that this release does not know, since start.
@@ -88,6 +90,7 @@ impl MeshEngine {
             replication: self.replication,
             first_sync: self.first_sync(),
             unsent: self.unsent.count(),
+            withholds: self.draining_callers > 0 && self.withholds(),
             frames_malformed: self.counters.frames_malformed,
             frames_unknown: self.counters.frames_unknown,
             merges_failed: self.counters.merges_failed,
@@ -102,6 +105,11 @@ impl MeshEngine {
             cache_misses,
             digest: self.replica.index.root(),
         }
+    }
+
+    fn withholds(&self) -> bool {
+        let flows = || self.neighbours.values().map(|neighbour| &neighbour.flow);
+        !flows().any(|flow| flow.is_all()) && self.unsent.keys().any(|key| !flows().any(|flow| flow.sends(key)))
     }
 
     /// A neighbour has everything that is here. This does not count if it is shutting down.

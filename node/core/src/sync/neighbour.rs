@@ -14,7 +14,7 @@ use super::one_way::OneWay;
 use super::outbox::{Outbox, Since};
 use super::pieces::Assembly;
 use super::recent::Recent;
-use crate::access::Permissions;
+use crate::access::{Origin, Permissions};
 use crate::capability::{Capabilities, Capability};
 use crate::docs::row::{Revision, Version};
 use crate::event::Priority;
@@ -48,6 +48,7 @@ const MAX_REQUESTS: usize = 1 << 16;
 #[derive(Debug)]
 pub(crate) struct Neighbour {
     pub(crate) conn: ConnId,
+    pub(crate) origin: Origin,
     /// As the transport measured it last.
     pub(crate) link: Link,
     capabilities: Capabilities,
@@ -130,6 +131,7 @@ impl Neighbour {
         }
         Self {
             conn,
+            origin: Origin::OwnSite,
             link,
             capabilities,
             in_flight: [0; 2],

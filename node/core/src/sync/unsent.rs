@@ -42,6 +42,10 @@ impl Unsent {
         UnsentWrites { documents: self.documents.len(), oldest }
     }
 
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.documents.keys()
+    }
+
     /// `key` was written at this wall time. What the node writes about itself does not count.
     pub(crate) fn add(&mut self, key: &Key, written: Duration) {
         if key.collection() != ADDRESS_COLLECTION {

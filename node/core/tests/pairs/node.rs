@@ -369,7 +369,15 @@ impl TestNode {
 
     fn connected(&self, peer: PeerId, direction: Direction, version: u16) -> Input {
         let capabilities = if version >= VERSION_4 { Capabilities::own(false) } else { Capabilities::default() };
-        Input::Connected { conn: CONN, peer, direction, version, capabilities, link: self.link }
+        Input::Connected {
+            conn: CONN,
+            peer,
+            direction,
+            version,
+            capabilities,
+            link: self.link,
+            origin: Default::default(),
+        }
     }
 
     /// Reports that `bytes` have been sent to `peer`.

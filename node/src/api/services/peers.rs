@@ -267,6 +267,7 @@ mod tests {
             spiffe_id: "spiffe://m/ns/n/sa/s/pod/p".to_owned(),
             not_before: Duration::from_secs(1_800_000_000),
             not_after: Duration::from_secs(1_800_086_400),
+            origin: Default::default(),
         };
         let link = ConnectionInfo {
             remote: Some("[::1]:7".to_owned()),
@@ -278,6 +279,7 @@ mod tests {
             since: at(1_800_000_001) + Duration::from_micros(2_500),
             bytes: TrafficStats { bytes_sent: 1, bytes_received: 2 },
             version: 1,
+            capabilities: Default::default(),
             certificate: Some(certificate),
         };
         let view = PeerView {

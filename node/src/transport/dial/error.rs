@@ -29,7 +29,7 @@ pub(super) enum DialError {
     OtherNode { found: PeerId, address: SocketAddr },
     #[error("refused by the peer: {reason}")]
     RefusedByPeer { reason: String, is_permanent: bool },
-    #[error("this node refuses the peer: {0}")]
+    #[error("{prefix}{0}", prefix = if matches!(.0, Refusal::NotJoined(_)) { "" } else { "this node refuses the peer: " })]
     Refused(Refusal),
 }
 
@@ -49,7 +49,7 @@ impl DialError {
         }
     }
 
-    fn is_permanent(&self) -> bool {
+    pub(super) fn is_permanent(&self) -> bool {
         match self {
             Self::InvalidKey | Self::OtherNode { .. } => true,
             Self::OtherRelay(_)

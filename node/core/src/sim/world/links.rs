@@ -5,6 +5,7 @@
 //! its own time.
 
 use super::{Event, Node, World};
+use crate::access::Origin;
 use crate::capability::Capabilities;
 use crate::event::{DialFailure, Direction, Input, NetworkAction};
 use crate::ids::ConnId;
@@ -108,7 +109,15 @@ impl World {
         let their_boot = self.nodes[to].boot;
         let link = self.scenario.rate.map_or(Link::FAST, |rate| Link { rate, ..Link::FAST });
         let (version, capabilities) = (VERSION_4, Capabilities::own(false));
-        let connected = |peer, direction| Input::Connected { conn, peer, direction, version, capabilities, link };
+        let connected = |peer, direction| Input::Connected {
+            conn,
+            peer,
+            direction,
+            version,
+            capabilities,
+            link,
+            origin: Origin::OwnSite,
+        };
         let inbound = connected(me, Direction::In);
         self.after(Duration::ZERO, Event::Arrive { node: to, boot: their_boot, input: inbound });
         let outbound = connected(peer, Direction::Out);

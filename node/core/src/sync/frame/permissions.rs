@@ -2,7 +2,7 @@
 
 use super::wire::{put_bucket, put_list, take_bucket, take_list, take_u8, take_u64};
 use super::{FrameError, ProbeOutcome};
-use crate::access::{MAX_COLLECTIONS, Permission, Permissions};
+use crate::access::{MAX_NAMED, Permission, Permissions};
 use crate::ids::Collection;
 use crate::sync::digest::Bucket;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
@@ -39,8 +39,7 @@ pub(super) fn take_permissions(input: &mut Bytes) -> Result<Permissions, FrameEr
     let rest = take_permission(input)?;
     let named: Vec<(Collection, Permission)> =
         take_list(input, 3, |input| Ok((take_name(input)?, take_permission(input)?)))?;
-    // As many as a policy file may name, and the collection of policies.
-    if named.len() > MAX_COLLECTIONS + 1 {
+    if named.len() > MAX_NAMED {
         return Err(FrameError::Field("permissions"));
     }
     Ok(Permissions::new(rest, named.iter().map(|(name, permission)| (name.as_str(), *permission))))

@@ -1,7 +1,7 @@
 //! Frames round-trip, and other bytes are rejected.
 
 use super::*;
-use crate::access::{MAX_COLLECTIONS, Permission};
+use crate::access::{MAX_NAMED, Permission};
 use crate::docs::generation::Generation;
 use crate::ids::Collection;
 use automerge::ChangeHash;
@@ -131,7 +131,7 @@ fn permissions_for_too_many_collections_are_rejected() {
         Frame::Permissions(Permissions::new(Permission::ALL, names.iter().map(|name| (&**name, Permission::NONE))))
     };
     // The collection of policies is one more.
-    let most = MAX_COLLECTIONS + 1;
+    let most = MAX_NAMED;
     assert_eq!(Frame::decode(frame(most).encode()), Ok(frame(most)));
     assert_eq!(Frame::decode(frame(most + 1).encode()), Err(FrameError::Field("permissions")));
 }

@@ -1,0 +1,127 @@
+//! Where peers are in a mesh of a hub and its sites, and which collections pass between these.
+
+use super::{Permission, Permissions};
+use crate::ids::POLICY_COLLECTION;
+use std::collections::BTreeSet;
+
+/// Collections that only the hub writes, and sites that may order. Agents execute the first two.
+pub const ORDER_COLLECTIONS: [&str; 3] = ["commands", "desired", POLICY_COLLECTION];
+
+/// Most collections in each list of a [`Border`].
+pub const MAX_LISTED: usize = 32;
+
+/// The hub, or one of its sites.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Place {
+    /// The cluster that admits the sites.
+    Hub,
+    /// The cluster or machine with this name.
+    Site(Box<str>),
+}
+
+/// Where a peer is, as its certificates prove.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Origin {
+    /// In the same cluster as this node, or in its mesh with a shared key.
+    #[default]
+    OwnSite,
+    /// Elsewhere.
+    Other {
+        /// Where.
+        place: Place,
+        /// Whether it may write the [`ORDER_COLLECTIONS`].
+        may_order: bool,
+    },
+}
+
+/// Where this node is, and what it exchanges with other places. The default has no restrictions.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Border {
+    /// None: the mesh has no sites.
+    pub place: Option<Place>,
+    /// The collections that leave. None: all.
+    pub send: Option<BTreeSet<String>>,
+    /// The collections that enter. None: all.
+    pub receive: Option<BTreeSet<String>>,
+}
+
+impl Border {
+    /// Takes from `granted` what may not pass between this node and a peer of `origin`.
+    ///
+    /// Collection policies decide about deletes, so all places need the same: the lists do not apply to them.
+    pub(super) fn restrict(&self, granted: Permissions, origin: &Origin) -> Permissions {
+        let Origin::Other { may_order, .. } = origin else { return granted };
+        let passes = |list: &Option<BTreeSet<String>>, name: &str| {
+            name == POLICY_COLLECTION || list.as_ref().is_none_or(|list| list.contains(name))
+        };
+        let of = |name: &str| {
+            let Permission { read, write } = granted.of(name);
+            let is_trusted = *may_order || !ORDER_COLLECTIONS.contains(&name);
+            Permission {
+                read: read && passes(&self.send, name),
+                write: write && is_trusted && passes(&self.receive, name),
+            }
+        };
+        let listed = [&self.send, &self.receive].into_iter().flatten().flat_map(|list| list.iter().take(MAX_LISTED));
+        let names = granted.named().map(|(name, _)| name).chain(ORDER_COLLECTIONS).chain(listed.map(String::as_str));
+        let Permission { read, write } = granted.rest();
+        let rest = Permission { read: read && self.send.is_none(), write: write && self.receive.is_none() };
+        Permissions::new(rest, names.map(|name| (name, of(name))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::AccessPolicy;
+    use crate::ids::PeerId;
+
+    const READ: Permission = Permission { read: true, write: false };
+    const WRITE: Permission = Permission { read: false, write: true };
+
+    fn site(name: &str, may_order: bool) -> Origin {
+        Origin::Other { place: Place::Site(name.into()), may_order }
+    }
+
+    fn of(policy: &str, border: &Border, origin: &Origin, collection: &str) -> Permission {
+        AccessPolicy::parse(policy).unwrap().permissions_at(border, &PeerId([1; 32]), origin).of(collection)
+    }
+
+    #[test]
+    fn site_writes_orders_only_if_it_was_invited_to() {
+        let border = Border::default();
+        for collection in ORDER_COLLECTIONS {
+            assert_eq!(of("* both *", &border, &site("tablet", false), collection), READ);
+            assert_eq!(of("* both site:tablet", &border, &site("tablet", false), collection), READ);
+            assert_eq!(of("* both *", &border, &site("tablet", true), collection), Permission::ALL);
+        }
+        assert_eq!(of("* both *", &border, &site("tablet", false), "command_results"), Permission::ALL);
+    }
+
+    #[test]
+    fn lists_restrict_other_places_only() {
+        let list = |name: &str| Some(BTreeSet::from([name.to_owned()]));
+        let border = Border { place: Some(Place::Hub), send: list("charts"), receive: list("reports") };
+        let ship = site("aurora", true);
+        let rights = ["charts", "reports", "wages", POLICY_COLLECTION].map(|name| of("* both *", &border, &ship, name));
+        assert_eq!(rights, [READ, WRITE, Permission::NONE, Permission::ALL]);
+        assert_eq!(of("* both *", &border, &Origin::OwnSite, "wages"), Permission::ALL);
+        assert_eq!(of("* both *\ncharts read nobody", &border, &ship, "charts"), Permission::NONE);
+    }
+
+    #[test]
+    fn policy_names_places() {
+        let policy = "a read hub\nb read site:aurora\nc read site:*\nd read own-site";
+        let readable = |place: Option<Place>, origin: Origin| {
+            let border = Border { place, ..Border::default() };
+            ["a", "b", "c", "d"].into_iter().filter(|name| of(policy, &border, &origin, name).read).collect::<String>()
+        };
+        let aurora = || Some(Place::Site("aurora".into()));
+        assert_eq!(readable(aurora(), Origin::Other { place: Place::Hub, may_order: true }), "a");
+        assert_eq!(readable(aurora(), site("borealis", false)), "c");
+        assert_eq!(readable(aurora(), Origin::OwnSite), "bcd");
+        assert_eq!(readable(Some(Place::Hub), site("aurora", false)), "bc");
+        assert_eq!(readable(Some(Place::Hub), Origin::OwnSite), "ad");
+        assert_eq!(readable(None, Origin::OwnSite), "d");
+    }
+}

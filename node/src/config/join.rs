@@ -1,0 +1,76 @@
+//! `--join-file`: a machine that is a site of a hub.
+
+use super::ConfigError;
+use super::address::{PEM, Relay};
+use super::value::{given, invalid};
+use crate::site_state::{self, SiteState};
+use peat_federation::{Invitation, Standing};
+use peat_files::text;
+use std::fs::File;
+use std::io::{ErrorKind, Read as _};
+use std::path::Path;
+
+const FLAG: &str = "join-file";
+
+/// Bytes of the file that are read. An invitation has a few hundred.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// How a machine joins its hub. It has at least one of both.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Join {
+    /// From the file.
+    pub invitation: Option<Invitation>,
+    /// From an earlier run.
+    pub saved: Option<Standing>,
+}
+
+impl Join {
+    /// None if there is no `file`, and the node in `key_dir` has never joined.
+    pub(super) fn read(file: &Option<String>, key_dir: &Path) -> Result<Option<Self>, ConfigError> {
+        let saved = match SiteState::load(key_dir) {
+            Err(error) if error.kind() == ErrorKind::InvalidData && given(file).is_none() => {
+                let path = key_dir.join(site_state::FILE);
+                return Err(invalid(FLAG, format!("{} is damaged: name the invitation again", path.display())));
+            }
+            // The node reports a folder that it cannot read when it loads its key.
+            saved => saved.ok().flatten(),
+        };
+        // Not that of a pod, whose folder this may be.
+        let saved = saved.map(|state| state.standing).filter(|saved| saved.site().is_none_or(|site| !site.is_cluster));
+        let saved = saved.filter(|saved| !saved.is_hub());
+        let Some(path) = given(file) else {
+            return Ok(saved.map(|saved| Self { invitation: None, saved: Some(saved) }));
+        };
+        let invitation = match File::open(path).and_then(|file| text::read_bytes(file.take(MAX_FILE_BYTES))) {
+            Err(error) if error.kind() == ErrorKind::NotFound && saved.is_some() => None,
+            Err(error) if path.starts_with("peat-invitation-") => {
+                return Err(invalid(FLAG, format!("takes the name of a file, not the invitation itself: {error}")));
+            }
+            Err(error) => return Err(invalid(FLAG, format!("cannot read {path}: {error}"))),
+            Ok(bytes) => Some(Invitation::parse(&String::from_utf8_lossy(&bytes))),
+        };
+        let joined = saved.as_ref().and_then(|saved| Some((saved.site()?.name, saved.hub.lineage.first.clone())));
+        match (invitation.transpose().map_err(|error| invalid(FLAG, format!("{path} {error}")))?, joined) {
+            (Some(Invitation { is_cluster: true, .. }), _) => {
+                Err(invalid(FLAG, format!("{path} invites a cluster: use `kubectl peat join`, or invite a machine")))
+            }
+            (Some(invitation), Some((name, hub))) if invitation.hub.lineage.first != hub => {
+                let file = key_dir.join(site_state::FILE);
+                let advice =
+                    format!("To move it, and give all its documents to the new hub, delete {}", file.display());
+                Err(invalid(FLAG, format!("{path} is not of the hub whose site {name} this node is. {advice}")))
+            }
+            (invitation, _) => Ok(Some(Self { invitation, saved })),
+        }
+    }
+
+    /// The relay of the hub, if it has one.
+    pub(super) fn relay(&self) -> Option<Relay> {
+        let invited = self.invitation.as_ref().map(|invitation| &invitation.hub);
+        let saved = self.saved.as_ref().map(|saved| &saved.hub);
+        let saved = saved.filter(|saved| invited.is_none_or(|hub| hub.lineage.first == saved.lineage.first));
+        let hub = invited.into_iter().chain(saved).max_by_key(|hub| hub.number)?;
+        let ca = Some(hub.relay_ca.clone()).filter(|ca| ca.starts_with(PEM));
+        Relay::parse(&Some(hub.relay.clone()), &ca).ok()?
+    }
+}

@@ -1,0 +1,86 @@
+//! The life of a node among a hub and its sites: it keeps its [`SiteState`], and connects its site to the hub.
+
+mod uplink;
+
+use crate::driver::Message;
+use crate::handle::NodeHandle;
+use crate::site_state::SiteState;
+use crate::transport::{Sites, Transport};
+use peat_node_core::access::Border;
+use peat_node_core::event::Input;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use tracing::warn;
+use uplink::Uplink;
+
+/// Changes the [`SiteState`] of a node.
+#[derive(Debug, Clone)]
+pub(crate) struct Federation {
+    /// Has the state, for the transport.
+    pub(crate) sites: Arc<Sites>,
+    /// Receives the border and dial candidates.
+    pub(crate) messages: mpsc::Sender<Message>,
+}
+
+/// What [`Federation::run`] needs.
+#[derive(Debug)]
+pub(crate) struct Setup {
+    pub(crate) transport: Transport,
+    pub(crate) node: NodeHandle,
+    /// The name of its pod. None for a machine.
+    pub(crate) pod: Option<String>,
+    pub(crate) key_dir: PathBuf,
+    pub(crate) is_metered: bool,
+}
+
+impl Federation {
+    /// Replaces the state, but keeps a newer certificate or notice of the same hub.
+    pub(crate) async fn install(&self, state: Option<SiteState>) {
+        if state.is_none() && self.sites.current().is_none() {
+            return;
+        }
+        // First, so that no document crosses under the earlier border.
+        self.set_border(state.as_ref()).await;
+        self.sites.state.send_if_modified(|current| {
+            let mut state = state;
+            if let (Some(state), Some(current)) = (&mut state, &current) {
+                // An error: they are those of another hub or key.
+                let _ = state.standing.learn(&current.standing.news());
+            }
+            let is_changed = state.as_ref() != current.as_deref();
+            *current = state.map(Arc::new);
+            is_changed
+        });
+    }
+
+    async fn set_border(&self, state: Option<&SiteState>) {
+        // Connections to other places may last for another moment.
+        let closed = || Border { place: None, send: Some(BTreeSet::new()), receive: Some(BTreeSet::new()) };
+        self.send(Input::Border(state.map_or_else(closed, SiteState::border))).await;
+    }
+
+    async fn send(&self, input: Input) {
+        // Fails only when the driver has stopped, and with it the node.
+        let _ = self.messages.send(Message::Event(input)).await;
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn run(self, setup: Setup) {
+        let save = async {
+            let (mut states, mut saved) = (self.sites.state.subscribe(), None);
+            loop {
+                let state = states.borrow_and_update().clone();
+                if state != saved
+                    && let Err(error) = SiteState::save(state.as_deref(), &setup.key_dir)
+                {
+                    warn!(%error, "cannot save the certificate of the site: after a restart this node must ask for it again");
+                }
+                saved = state;
+                let _ = states.changed().await;
+            }
+        };
+        tokio::join!(save, Uplink::new(&self, &setup).run());
+    }
+}

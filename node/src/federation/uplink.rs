@@ -1,0 +1,213 @@
+//! The one connection of a site to its hub, and the renewal of the site's certificate.
+//!
+//! A machine makes it itself. In a cluster, each node makes it unless a neighbour ranks before it: stores first, then by
+//! endpoint id. So documents cross the link once, and another node takes over without the operator.
+
+use super::{Federation, Setup};
+use crate::config::parse_peer_address;
+use crate::handle::PeerDetail;
+use peat_cli::output::printable;
+use peat_federation::{Answer, Gateway, Standing};
+use peat_node_core::PeerState;
+use peat_node_core::access::Origin;
+use peat_node_core::capability::Capability;
+use peat_node_core::event::{Direction, Input, PeerAddresses, Source, candidate_changes};
+use peat_node_core::ids::PeerId;
+use peat_proto::membership::HubLink;
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+const TICK: Duration = Duration::from_millis(500);
+
+/// A new pod has this long to meet its neighbours, before it would dial the hub for lack of them.
+const SETTLING_TIME: Duration = Duration::from_secs(3);
+
+/// Longest pause between requests that got no answer, and between those that cost a handshake in vain.
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+const MAX_PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(15 * 60);
+/// Pauses on a metered link may be this many times longer.
+const METERED_FACTOR: u32 = 8;
+
+/// Longest reason that is logged and reported, in characters.
+const MAX_REASON: usize = 500;
+
+pub(super) struct Uplink<'a> {
+    federation: &'a Federation,
+    setup: &'a Setup,
+    started: Instant,
+    /// The gateways that the engine dials.
+    candidates: PeerAddresses,
+    /// The gateway that was connected last.
+    preferred: Option<PeerId>,
+    /// Whether a gateway and this node have refused each other since the last request.
+    is_refused: bool,
+    /// Requests since the site was last connected with a current certificate.
+    attempts: u32,
+    not_before: Instant,
+    /// When the hub last sent a certificate.
+    renewed: Option<Instant>,
+    /// The last answer, if it had none.
+    refusal: Option<Answer>,
+}
+
+impl<'a> Uplink<'a> {
+    pub(super) fn new(federation: &'a Federation, setup: &'a Setup) -> Self {
+        Self {
+            federation,
+            setup,
+            started: Instant::now(),
+            candidates: PeerAddresses::new(),
+            preferred: None,
+            is_refused: false,
+            attempts: 0,
+            not_before: Instant::now(),
+            renewed: None,
+            refusal: None,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let sites = &self.federation.sites;
+        let (mut states, mut last_request) = (sites.state.subscribe(), None);
+        loop {
+            let state = states.borrow_and_update().clone().filter(|state| !state.standing.is_hub());
+            let request = state.as_ref().and_then(|state| state.standing.request.clone());
+            let earlier = std::mem::replace(&mut last_request, request);
+            if earlier != last_request {
+                // Another invitation or key.
+                (self.attempts, self.not_before, self.renewed, self.refusal) = (0, Instant::now(), None, None);
+                self.is_refused = earlier.is_some();
+            }
+            let peers = self.setup.node.peer_details();
+            match state.as_ref().filter(|_| self.is_first(&peers)) {
+                Some(state) => self.connect(&state.standing, &peers).await,
+                None => {
+                    sites.hub_link.send_replace(None);
+                    self.dial(PeerAddresses::new(), &peers).await;
+                }
+            }
+            tokio::select! {
+                _ = states.changed() => {}
+                () = sites.refused.notified() => self.is_refused = true,
+                () = sleep(TICK), if state.is_some() => {}
+            }
+        }
+    }
+
+    fn is_first(&self, peers: &[PeerDetail]) -> bool {
+        let Some(pod) = &self.setup.pod else { return true };
+        let rank = |pod: &str, id: PeerId| (!pod.starts_with(peat_names::STORE_PREFIX), id);
+        let own = rank(pod, self.setup.node.status().endpoint);
+        let ranks_before = |peer: &PeerDetail| {
+            let link = peer.link.as_ref().filter(|link| link.capabilities.has(Capability::Sites))?;
+            let svid = link.certificate.as_ref().filter(|svid| svid.origin == Origin::OwnSite)?;
+            Some(rank(svid.spiffe_id.rsplit('/').next()?, peer.view.peer) < own)
+        };
+        self.started.elapsed() > SETTLING_TIME && !peers.iter().any(|peer| ranks_before(peer) == Some(true))
+    }
+
+    async fn connect(&mut self, standing: &Standing, peers: &[PeerDetail]) {
+        let view = |id: &PeerId| peers.iter().map(|peer| &peer.view).find(|view| view.peer == *id);
+        let order = self.order(&standing.hub.gateways);
+        let connected = order.iter().find(|(id, _)| view(id).is_some_and(|view| view.connected.is_some()));
+        let failure = |id: &PeerId| view(id)?.last_failure.clone();
+        let chosen = match connected {
+            Some(connected) => std::slice::from_ref(connected),
+            // Those that have failed stay, so that their pauses grow.
+            None => &order[..order.len().min(1 + order.iter().take_while(|(id, _)| failure(id).is_some()).count())],
+        };
+        let relay = parse_peer_address(&standing.hub.relay).ok();
+        let with_relay = |(id, gateway): &(PeerId, &Gateway)| {
+            (*id, gateway.addresses.iter().cloned().chain(relay.clone()).collect())
+        };
+        // The status of a machine says at its gateways why it has not joined. A cluster has its PeatMesh for that.
+        let site = standing.site();
+        let may_dial = site.is_some() || self.setup.pod.is_none();
+        self.dial(chosen.iter().filter(|_| may_dial).map(with_relay).collect(), peers).await;
+        self.preferred = connected.map(|(id, _)| *id).or(self.preferred);
+
+        let is_due = site.as_ref().is_none_or(|site| {
+            let period = Duration::from_secs(site.renewal_period());
+            let age = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().abs_diff(site.issued);
+            // A wrong clock makes it look due all the time.
+            age >= period.as_secs() && self.renewed.is_none_or(|renewed| renewed.elapsed() >= period / 2)
+        });
+        if connected.is_some() && !is_due {
+            (self.attempts, self.refusal) = (0, None);
+        }
+        let refusal = self.refusal.as_ref().filter(|_| site.is_none() || self.is_refused);
+        let failure = order.first().filter(|_| site.is_some()).and_then(|(id, _)| failure(id));
+        let link = match (connected, refusal) {
+            (Some(_), _) => HubLink { connected: true, ..HubLink::default() },
+            (None, Some(answer)) => {
+                HubLink { connected: false, refused: !answer.is_temporary, reason: answer.refusal.clone() }
+            }
+            (None, None) => HubLink { connected: false, refused: false, reason: failure.unwrap_or_default() },
+        };
+        self.federation.sites.hub_link.send_replace(Some(link));
+        let is_needed = site.is_none() || self.is_refused || is_due && connected.is_some();
+        if is_needed && self.not_before <= Instant::now() {
+            self.ask(standing).await;
+        }
+    }
+
+    /// The gateways in the order in which this node tries them. It differs from site to site.
+    fn order<'g>(&self, gateways: &'g [Gateway]) -> Vec<(PeerId, &'g Gateway)> {
+        let ids = gateways.iter().filter_map(|gateway| Some((PeerId(gateway.id[..].try_into().ok()?), gateway)));
+        let mut order: Vec<_> = ids.collect();
+        let own = usize::from(self.setup.node.status().endpoint.0[15]) % order.len().max(1);
+        let first = order.iter().position(|(id, _)| Some(*id) == self.preferred).unwrap_or(own);
+        order.rotate_left(first);
+        order
+    }
+
+    /// Makes `wanted` the only gateways that this node dials.
+    async fn dial(&mut self, wanted: PeerAddresses, peers: &[PeerDetail]) {
+        for input in candidate_changes(Source::Membership, &self.candidates, &wanted) {
+            self.federation.send(input).await;
+        }
+        self.candidates = wanted;
+        for view in peers.iter().map(|peer| &peer.view).filter(|view| !self.candidates.contains_key(&view.peer)) {
+            let is_unwanted = view.state == PeerState::Connected(Direction::Out) && view.sources.is_empty();
+            if is_unwanted && self.federation.sites.is_gateway(&view.peer) && !self.is_hub() {
+                self.setup.transport.leave_gateway(&view.peer);
+            }
+        }
+    }
+
+    fn is_hub(&self) -> bool {
+        self.federation.sites.current().is_some_and(|state| state.standing.is_hub())
+    }
+
+    /// Asks the hub for the certificate of the site.
+    async fn ask(&mut self, standing: &Standing) {
+        let (Some(request), sites) = (&standing.request, &self.federation.sites) else { return };
+        let mut answer = self.setup.transport.ask_hub(&standing.hub.gateways, request).await;
+        if let Err(error) = sites.learn(&answer) {
+            answer = Answer::later(error);
+        }
+        let longest = if answer.is_temporary { MAX_PAUSE } else { MAX_PAUSE_AFTER_REFUSAL };
+        let longest = longest * if self.setup.is_metered { METERED_FACTOR } else { 1 };
+        let pause = longest.min(Duration::from_secs(1 << self.attempts.min(16)));
+        (self.attempts, self.not_before) =
+            (self.attempts + 1, Instant::now() + pause.mul_f64(rand::random_range(0.5..1.0)));
+        let state = sites.current();
+        let site = state.as_ref().and_then(|state| state.standing.site());
+        if let Some(site) = site.filter(|_| answer.certificate.is_some()) {
+            (self.is_refused, self.renewed, self.refusal) = (false, Some(Instant::now()), None);
+            if Some(&site) != standing.site().as_ref() {
+                let days = site.not_after.saturating_sub(site.issued) / (24 * 3600);
+                info!(site = site.name, days, may_order = site.may_order, "the hub has certified this site");
+                self.federation.set_border(state.as_deref()).await;
+                self.federation.send(Input::NetworkChanged).await;
+            }
+        } else {
+            answer.refusal = printable(&answer.refusal).chars().take(MAX_REASON).collect();
+            if self.refusal.as_ref().is_none_or(|last| last.refusal != answer.refusal) {
+                warn!(reason = answer.refusal, "no certificate from the hub; the node asks again");
+            }
+            self.refusal = Some(Answer { notice: None, ..answer });
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! What a node tells its operator about hub and sites, and the requests that a gateway passes on.
+
+use crate::federation::Federation;
+use crate::handle::NodeHandle;
+use crate::site_state::SiteState;
+use crate::transport::SiteRequest;
+use peat_federation::{Answer, Message as _};
+use peat_node_core::access::{Origin, Place};
+use peat_proto::membership::join_request::Message as Request;
+use peat_proto::membership::{self as proto, HubLink, SiteLink};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
+
+/// Least time between two reports. The operator accepts one message per second on average.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A gateway reports its sites at least this often.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
+
+/// The part of a session that is about hub and sites.
+pub(super) struct SiteSession {
+    federation: Federation,
+    node: NodeHandle,
+    requests: OwnedMutexGuard<mpsc::Receiver<SiteRequest>>,
+    /// Waits for the operator's answer.
+    asking: Option<oneshot::Sender<Vec<u8>>>,
+    next_report: Instant,
+    /// What the operator has.
+    news: Answer,
+    hub_link: Option<HubLink>,
+    /// The sites of the last report, with whether each has been up to date since the last refresh.
+    sites: Option<BTreeMap<String, bool>>,
+    next_refresh: Instant,
+}
+
+impl SiteSession {
+    pub(super) async fn new(federation: &Federation, node: &NodeHandle) -> Self {
+        Self {
+            requests: Arc::clone(&federation.sites.requests).lock_owned().await,
+            federation: federation.clone(),
+            node: node.clone(),
+            asking: None,
+            next_report: Instant::now(),
+            news: Answer::default(),
+            hub_link: None,
+            sites: None,
+            next_refresh: Instant::now() + REFRESH_INTERVAL,
+        }
+    }
+
+    pub(super) async fn install(&mut self, federation: proto::Federation) {
+        let state = SiteState::from_wire(federation);
+        self.news = state.as_ref().map(|state| state.standing.news()).unwrap_or_default();
+        self.federation.install(state).await;
+    }
+
+    pub(super) fn answer(&mut self, answer: Vec<u8>) {
+        // The site may have given up.
+        let _ = self.asking.take().map(|site| site.send(answer));
+    }
+
+    /// The next message to the operator. It is safe to cancel.
+    pub(super) async fn next(&mut self) -> Request {
+        loop {
+            tokio::select! {
+                Some((request, site)) = self.requests.recv(), if self.asking.is_none() => if !site.is_closed() {
+                    self.asking = Some(site);
+                    return Request::SiteRequest(proto::SiteRequest { request });
+                },
+                () = sleep_until(self.next_report), if self.federation.sites.current().is_some() => {
+                    self.next_report = Instant::now() + REPORT_INTERVAL;
+                    if let Some(report) = self.report() {
+                        return report;
+                    }
+                }
+                else => std::future::pending().await,
+            }
+        }
+    }
+
+    fn report(&mut self) -> Option<Request> {
+        let sites = &self.federation.sites;
+        let news = sites.current()?.standing.news();
+        if news != self.news {
+            self.news = news;
+            return Some(Request::HubNews(proto::HubNews { answer: self.news.encode_to_vec() }));
+        }
+        if sites.is_gateway(&self.node.status().endpoint) {
+            return self.report_sites();
+        }
+        let link = sites.hub_link.borrow().clone();
+        let is_changed = std::mem::replace(&mut self.hub_link, link) != self.hub_link;
+        self.hub_link.clone().filter(|_| is_changed).map(Request::HubLink)
+    }
+
+    fn report_sites(&mut self) -> Option<Request> {
+        let is_due = self.next_refresh <= Instant::now();
+        let links = self.node.peer_details().into_iter().filter_map(|peer| {
+            let link = peer.link?;
+            let Origin::Other { place: Place::Site(name), .. } = link.certificate?.origin else { return None };
+            let was_up_to_date = !is_due && self.sites.as_ref().is_some_and(|sites| sites.get(&*name) == Some(&true));
+            Some(SiteLink {
+                name: name.into(),
+                up_to_date: was_up_to_date || peer.view.is_up_to_date && link.silent_for.is_none(),
+                round_trip_ms: link.round_trip.unwrap_or_default().as_millis().try_into().unwrap_or(u32::MAX),
+                backlog: peer.view.backlog as u64,
+            })
+        });
+        let links: BTreeMap<String, SiteLink> = links.map(|link| (link.name.clone(), link)).collect();
+        let sites = Some(links.iter().map(|(name, link)| (name.clone(), link.up_to_date)).collect());
+        if is_due {
+            self.next_refresh = Instant::now() + REFRESH_INTERVAL;
+        }
+        let is_changed = std::mem::replace(&mut self.sites, sites) != self.sites;
+        (is_changed || is_due).then(|| Request::SiteLinks(proto::SiteLinks { sites: links.into_values().collect() }))
+    }
+}

@@ -1,0 +1,71 @@
+//! Nodes of different places pass on the hub's notice, and part when it shuts one out.
+//!
+//! The acceptor opens a stream for that. A message is the number of the sender's notice in 64 bits, a 32-bit length and
+//! the notice. The first message has no notice; later ones are sent when the peer has an older one.
+
+use super::close::CloseCode;
+use super::connection::Connection;
+use super::sites::{Sites, Visitor};
+use noq::{RecvStream, SendStream};
+use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _, Signed};
+use peat_node_core::event::Direction;
+use std::io;
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::watch;
+
+/// Closes the connection when the peer is shut out. Never resolves.
+pub(super) async fn run(sites: &Sites, visitor: &Visitor, connection: &Connection, direction: Direction) {
+    let shut_out = async {
+        let mut states = sites.state.subscribe();
+        let _ = states.wait_for(|state| state.as_ref().is_none_or(|state| !visitor.is_welcome(&state.standing))).await;
+        CloseCode::SHUT_OUT.close(connection);
+    };
+    let exchange = async {
+        let (send, recv) = match direction {
+            Direction::In => connection.open_bi().await?,
+            Direction::Out => connection.accept_bi().await?,
+        };
+        let known = watch::Sender::new(None);
+        tokio::try_join!(write(sites, send, &known), read(sites, recv, &known))
+    };
+    // If the stream fails, so does the connection, or the peer does without notices.
+    let _ = tokio::join!(shut_out, exchange);
+    std::future::pending().await
+}
+
+/// `known`: the number of the peer's notice, once it has sent it.
+async fn write(sites: &Sites, mut send: SendStream, known: &watch::Sender<Option<u64>>) -> io::Result<()> {
+    let (mut states, mut numbers) = (sites.state.subscribe(), known.subscribe());
+    let mut is_first = true;
+    loop {
+        let Some(state) = states.borrow_and_update().clone() else { return Ok(()) };
+        let number = state.standing.notice().hub.number;
+        let is_newer = numbers.borrow_and_update().is_some_and(|known| known < number);
+        if is_first || is_newer {
+            let notice =
+                state.standing.notice.as_ref().filter(|_| is_newer).map(Signed::encode_to_vec).unwrap_or_default();
+            let length = u32::try_from(notice.len()).map_err(io::Error::other)?;
+            known.send_modify(|known| *known = known.map(|known| known.max(number)));
+            send.write_all(&[&number.to_be_bytes()[..], &length.to_be_bytes(), &notice].concat()).await?;
+        }
+        is_first = false;
+        tokio::select! {
+            _ = states.changed() => {}
+            _ = numbers.changed() => {}
+        }
+    }
+}
+
+async fn read(sites: &Sites, mut recv: RecvStream, known: &watch::Sender<Option<u64>>) -> io::Result<()> {
+    loop {
+        let (number, length) = (recv.read_u64().await?, recv.read_u32().await? as usize);
+        if length > MAX_ANSWER_BYTES {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let mut notice = vec![0; length];
+        recv.read_exact(&mut notice).await.map_err(io::Error::other)?;
+        known.send_modify(|known| *known = Some(number).max(*known));
+        // Only a certificate can be an error.
+        let _ = sites.learn(&Answer { notice: Signed::decode(&notice[..]).ok(), ..Answer::default() });
+    }
+}
