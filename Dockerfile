@@ -1,8 +1,9 @@
 # syntax=docker/dockerfile:1
-# All images from one build:
+# All images:
 #   docker build --target operator -t peat-operator:0.1.0 .
 #   docker build --target node     -t peat-node:0.1.0 .
 #   docker build --target agent    -t peat-agent:0.1.0 .
+#   docker build --target relay    -t peat-relay:0.1.0 .
 
 FROM rust:1.95-slim-bookworm AS build
 # For the node's allocator.
@@ -22,6 +23,17 @@ RUN for root in /out/operator /out/node; do \
       mkdir -p "$root/tmp" "$root/etc" && chmod 1777 "$root/tmp" \
       && echo 'peat:x:65532:65532::/:/none' > "$root/etc/passwd"; \
     done && mkdir -p /out/data/peat-node
+
+FROM rust:1.95-slim-bookworm AS build-relay
+RUN --mount=type=cache,target=/usr/local/cargo/registry \
+    cargo install --locked iroh-relay@1.4.1 --features server --no-track --root /out/usr \
+    && ldd /out/usr/bin/iroh-relay | grep -o '/[^ ]*' | xargs -I{} cp --parents -L {} /out
+
+FROM scratch AS relay
+COPY --from=build-relay /out /
+ENV RUST_LOG=info
+USER 65532:65532
+ENTRYPOINT ["/usr/bin/iroh-relay"]
 
 # Backtraces of a panic would load the symbol tables for good; the message and the place are in the log without them.
 FROM scratch AS operator

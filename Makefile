@@ -1,12 +1,12 @@
 # The few commands a newcomer needs. Every other job is a subcommand of `cargo xtask` (see `cargo xtask help`).
 .PHONY: demo demo-down test test-long image lint
 
-demo: ## a real local cluster, the chart, a mesh, documents crossing
-	@echo "A real Kubernetes on this machine, with the operator and pods that exchange documents."
-	@echo "The first run compiles all of it: some 20 minutes on two cores. Later runs take a minute or two."
+demo: ## two real clusters and a machine that share documents through an outage
+	@echo "Two real Kubernetes clusters on this machine and a node outside, which share documents through an outage."
+	@echo "The first run compiles all of it: some 20 minutes on two cores. Later runs take two or three."
 	@cargo xtask demo
 
-demo-down: ## takes the demo's cluster down again
+demo-down: ## takes the demo's clusters down again
 	@cargo xtask demo-down
 
 test: ## everything, with one summary at the end
@@ -17,6 +17,7 @@ SOAK = 1h
 KILLS = 1000
 CHAOS_SECONDS = 600
 NODES = 1000
+SITES = 200
 SEEDS = 200
 LINKS = --seed 1 --seed 2 --seed 3
 
@@ -24,6 +25,7 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI does
 	PEAT_KILLS=$(KILLS) cargo xtask test --only nodes --filter killed::
 	PEAT_FAULT_RUNS=$(KILLS) cargo xtask test --only nodes --filter go_client
 	PEAT_CHAOS_SECS=$(CHAOS_SECONDS) cargo xtask test --only pods --filter chaos::
+	PEAT_SITES=$(SITES) cargo xtask test --only control-plane --filter all_sites_are_back
 	cargo xtask sim --seeds $(SEEDS)
 	cargo xtask sim --seeds $(SEEDS) --files --nodes 8
 	cargo xtask sim --seeds 1 --gossip --nodes $(NODES)
@@ -35,6 +37,7 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI does
 lint: ## format and lints only
 	@cargo xtask test --only format --only lints
 
-image: ## both images with Docker, for clusters that pull from a registry
+image: ## the images of operator, node and relay with Docker, for clusters that pull from a registry
 	docker build --target operator -t peat-operator:dev .
 	docker build --target node -t peat-node:dev .
+	docker build --target relay -t peat-relay:dev .

@@ -1,16 +1,21 @@
 //! The custom resource `PeatMesh`: a mesh of pods that share documents.
 
+pub mod federation;
 mod persistence;
 mod resources;
 pub mod sidecar;
 pub mod status;
 
-use k8s_openapi::apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::LabelSelector};
+use k8s_openapi::apimachinery::pkg::{
+    api::resource::Quantity,
+    apis::meta::v1::{Condition, LabelSelector},
+};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{names, schema};
+use federation::{ExchangeSpec, ExposeSpec, JoinSpec};
 pub use persistence::PersistenceSpec;
 pub use resources::Resources;
 use sidecar::{ObjectName, PodOverrides, SidecarVolume, ValueSource};
@@ -68,6 +73,12 @@ pub use status::PeatMeshStatus;
 #[x_kube(validation = Rule::new(
     "has(self.meshID) == has(oldSelf.meshID) && (!has(self.meshID) || self.meshID == oldSelf.meshID)"
 ).message("meshID is part of every node certificate and cannot be added, changed or removed; create another PeatMesh with the meshID you want"))]
+#[x_kube(
+    validation = Rule::new("!has(self.expose) || has(self.persistence)")
+        .message("expose needs persistence, because the stores are the gateways; write persistence: {}"),
+    validation = Rule::new("!has(self.join) || !has(self.join.relay) || has(self.persistence)")
+        .message("join.relay needs persistence, because only stores use the relay; write persistence: {}")
+)]
 #[serde(rename_all = "camelCase")]
 pub struct PeatMeshSpec {
     /// Identity of the mesh: the trust domain in the SPIFFE ID of every node. Immutable. Defaults to the UID of this
@@ -86,6 +97,18 @@ pub struct PeatMeshSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistence: Option<PersistenceSpec>,
 
+    /// Makes the stores reachable from outside, as gateways for sites. Setting or changing it needs the verb `federate`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expose: Option<ExposeSpec>,
+
+    /// Makes the mesh a site of a hub; `kubectl peat join` sets it. Setting or changing it needs the verb `federate`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub join: Option<JoinSpec>,
+
+    /// Restricts which collections leave and enter the cluster. Changing it needs the verb `federate`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exchange: Option<ExchangeSpec>,
+
     /// Which pods may join.
     #[serde(default)]
     pub injection: InjectionSpec,
@@ -102,6 +125,13 @@ pub struct PeatMeshSpec {
     /// pod that restarts meanwhile keeps its sidecar.
     #[serde(default)]
     pub paused: bool,
+}
+
+impl PeatMesh {
+    /// Its condition of this type.
+    pub fn condition(&self, kind: &str) -> Option<&Condition> {
+        self.status.as_ref()?.conditions.iter().find(|condition| condition.type_ == kind)
+    }
 }
 
 /// The sidecar container that the operator injects.
@@ -310,11 +340,21 @@ pub struct IdentitySpec {
     #[schemars(length(max = 32), regex(pattern = r"^([0-9]+(h|m|s))+$"))]
     #[x_kube(validation = schema::duration_between("0s", "2160h", "168h"))]
     pub expiry_grace: String,
+
+    /// Lifetime of the certificates of sites: how long they accept each other without the hub. Defaults to `8760h`.
+    #[serde(rename = "siteCertificateTTL", default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32), regex(pattern = r"^([0-9]+(h|m|s))+$"))]
+    #[x_kube(validation = schema::duration_between("10s", "87600h", "8760h"))]
+    pub site_certificate_ttl: Option<String>,
 }
 
 impl Default for IdentitySpec {
     fn default() -> Self {
-        Self { certificate_ttl: default_certificate_ttl(), expiry_grace: default_expiry_grace() }
+        Self {
+            certificate_ttl: default_certificate_ttl(),
+            expiry_grace: default_expiry_grace(),
+            site_certificate_ttl: None,
+        }
     }
 }
 

@@ -3,10 +3,14 @@
 //! The operator writes a pod's PeatPeer three times: when it creates, registers and deletes it. Link state and
 //! certificates change too often for the API server and are in metrics.
 
+pub mod site;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use site::{SiteConnection, SiteSpec, SiteStatus};
 
 /// Maximum number of addresses of a peer.
 pub const MAX_ADDRESSES: usize = 8;
@@ -23,7 +27,7 @@ pub const MAX_ADDRESSES: usize = 8;
     namespaced,
     status = "PeatPeerStatus",
     derive = "PartialEq",
-    doc = "A node of a mesh. The operator creates one for each pod; create one of type External for a node outside the cluster.",
+    doc = "A node of a mesh. The operator creates one for each pod; `kubectl peat invite` creates one of type Site for a cluster or machine outside.",
     label("app.kubernetes.io/name", "peat-crds"),
     label("app.kubernetes.io/part-of", "peat"),
     selectable = ".spec.meshRef.name",
@@ -55,13 +59,15 @@ pub const MAX_ADDRESSES: usize = 8;
         .message("podRef goes with type: Pod, and only with it; for a node outside the cluster write type: External and external"),
     validation = Rule::new("has(self.external) == (self.type == 'External')")
         .message("external goes with type: External, and only with it; write external.endpointID and external.addresses"),
+    validation = Rule::new("has(self.site) == (self.type == 'Site')")
+        .message("site goes with type: Site, and only with it; kubectl peat invite --manifest writes such a PeatPeer"),
     validation = Rule::new("self.type != 'Pod' || has(self.meshRef.uid)")
         .message("a peer of type Pod names its mesh by UID too; write meshRef.uid, as in metadata.uid of the PeatMesh")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct PeatPeerSpec {
-    /// Pod: a pod of this cluster, created by the operator. External: a node outside the cluster, created by a user.
-    /// Immutable.
+    /// Pod: a pod of this cluster, created by the operator. Site: a cluster or machine that the mesh admits. External:
+    /// the address of a node outside that pods dial. Immutable.
     #[serde(rename = "type")]
     pub kind: PeerType,
 
@@ -79,6 +85,11 @@ pub struct PeatPeerSpec {
     /// Key and addresses of the node. Required with `type: External`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external: Option<ExternalPeer>,
+
+    /// Whom the mesh admits under the name of this PeatPeer. Required with `type: Site`, which needs the verb `federate`
+    /// for the mesh.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site: Option<SiteSpec>,
 }
 
 /// What kind of node a peer is.
@@ -88,6 +99,8 @@ pub enum PeerType {
     Pod,
     /// A node outside the cluster.
     External,
+    /// A cluster or machine that the mesh admits.
+    Site,
 }
 
 /// The mesh of a peer.
@@ -100,7 +113,7 @@ pub struct MeshRef {
     /// Name of the PeatMesh.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-    /// `metadata.uid` of the PeatMesh. Without it (type External only), the peer belongs to whichever PeatMesh has this
+    /// `metadata.uid` of the PeatMesh. Without it (not for type Pod), the peer belongs to whichever PeatMesh has this
     /// name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
@@ -155,7 +168,7 @@ pub struct PeatPeerStatus {
     pub phase: Option<PeerPhase>,
 
     /// Conditions of the types Registered (the node proved possession of its key) and Ready (the operator announces the
-    /// peer to other nodes).
+    /// peer to other nodes, or the site has a certificate). Sites also have Connected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -188,6 +201,14 @@ pub struct PeatPeerStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar_version: Option<String>,
 
+    /// Key and certificate of a site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<SiteStatus>,
+
+    /// The last connection of a site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connection: Option<SiteConnection>,
+
     /// Values of the columns of `kubectl get`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<PeerSummary>,
@@ -197,7 +218,7 @@ pub struct PeatPeerStatus {
 /// Rejected: the PeatPeer cannot be used, see its conditions.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerPhase {
-    /// Reserved. The operator leaves the phase empty instead, since a PeatPeer is created without a status.
+    /// A site is invited, and has not joined yet.
     Pending,
     /// The node proved its key, or the PeatPeer is of type External and valid.
     Registered,

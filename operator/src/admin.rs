@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use peat_serve::admin::Admin;
 
+use crate::caches::Caches;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
 
 /// The operator is ready when its TLS certificate is loaded and all caches are synced.
 pub(crate) struct AdminState {
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) caches: Arc<Caches>,
     pub(crate) readiness: Readiness,
 }
 
@@ -26,6 +28,6 @@ impl Admin for AdminState {
     }
 
     async fn metrics(&self) -> Result<String, fmt::Error> {
-        self.metrics.text()
+        self.metrics.text(self.caches.peers.all().iter().map(|record| &record.object))
     }
 }

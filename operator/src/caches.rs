@@ -124,7 +124,7 @@ impl Caches {
     /// PeatPeers of the pods of a mesh.
     pub fn pod_peers(&self, mesh_uid: &str) -> Vec<Arc<PeerRecord>> {
         let is_pod_of_mesh = |record: &Arc<PeerRecord>| {
-            !record.is_external() && record.object.spec.mesh_ref.uid.as_deref() == Some(mesh_uid)
+            record.object.spec.pod_ref.is_some() && record.object.spec.mesh_ref.uid.as_deref() == Some(mesh_uid)
         };
         self.peers.all().into_iter().filter(is_pod_of_mesh).collect()
     }
@@ -146,7 +146,17 @@ impl Caches {
 
     /// PeatPeers of the external nodes of a mesh.
     pub fn external_peers(&self, mesh: &NamespacedName) -> Vec<Arc<PeerRecord>> {
-        self.peers.by_index(&mesh.to_string())
+        self.peers.by_index(&mesh.to_string()).into_iter().filter(|record| record.is_external()).collect()
+    }
+
+    /// PeatPeers of the sites of a mesh.
+    pub fn sites(&self, mesh: &NamespacedName) -> Vec<Arc<PeerRecord>> {
+        self.peers.by_index(&mesh.to_string()).into_iter().filter(|record| record.is_site()).collect()
+    }
+
+    /// The resource version of the Secret with the authority of a mesh. `None` if there is none.
+    pub(crate) fn authority_version(&self, mesh_uid: &str) -> Option<String> {
+        self.secrets.by_index(mesh_uid).first().map(|secret| secret.version.clone())
     }
 
     /// Whether a PeatPeer registers this key for the pod in the mesh.

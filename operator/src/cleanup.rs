@@ -1,7 +1,8 @@
 //! `peat-operator cleanup`: deletes the objects that the operator created. The chart runs it before an uninstall.
 //!
 //! It can be repeated after a failure. It does not change application pods, objects created by users, or the
-//! CustomResourceDefinitions. If another installation manages the cluster, its objects stay.
+//! CustomResourceDefinitions. If another installation manages the cluster, its objects stay. So does a
+//! certificate authority that sites or a hub know.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, Secret};
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
 use kube::core::{DeserializeGuard, PartialObjectMeta, Selector};
 use kube::{Client, ResourceExt};
-use peat_crds::names::{label, mesh_config_map, secret};
+use peat_crds::names::{annotation, label, mesh_config_map, secret};
 use peat_crds::{PeatMesh, PeatPeer};
 use peat_operator_core::labels::MANAGER;
 use peat_operator_core::mesh::status::uninstalled;
@@ -206,7 +207,12 @@ async fn delete_secrets(
     authorities: &[PartialObjectMeta<Secret>],
 ) -> Result<usize, CleanupError> {
     let api: Api<Secret> = Api::namespaced(client, namespace);
-    for authority in authorities {
+    let (kept, authorities): (Vec<_>, Vec<_>) =
+        authorities.iter().partition(|authority| authority.annotations().contains_key(annotation::FEDERATED));
+    for authority in kept {
+        tracing::warn!(secret = authority.name_any(), "keeping a certificate authority, for its sites or its hub");
+    }
+    for authority in &authorities {
         ignore_not_found(
             "delete Secrets",
             api.delete(&authority.name_any(), &DeleteParams::default()).await.map(drop),

@@ -14,7 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::authority::mesh::MeshAuthorities;
 use crate::controller::{
-    Context, ExternalPeerController, MeshController, PeerController, UninjectedPodController, Workers,
+    Context, ExternalPeerController, FederationController, MeshController, PeerController, UninjectedPodController,
+    Workers,
 };
 use crate::lease::{Claim, LeaderLease};
 use crate::metrics::Metrics;
@@ -96,6 +97,7 @@ impl Leadership {
         requeue_meshes_on_change(workers, context, settings.ca_bundle.clone());
         requeue_meshes_on_change(workers, context, webhook_state.clone());
         workers.start(MeshController::new(context.clone(), authorities, settings.clone(), webhook_state), metrics);
+        workers.start(FederationController::new(context.clone(), Arc::clone(&self.authorities)), metrics);
         workers.start(PeerController::new(context.clone()), metrics);
         let uninjected_pods = UninjectedPodController::new(context.clone(), settings.clone(), Arc::clone(metrics));
         workers.start(uninjected_pods, metrics);

@@ -22,7 +22,6 @@ use peat_operator_core::mesh::{NamespaceView, ValidateError, ValidatedMesh, dns_
 use peat_operator_core::names::{NamespacedName, is_store};
 use peat_operator_core::peer::{self, PeerKind, ValidatedPeer};
 
-use crate::authority::mesh::MESH_ANNOTATION;
 use crate::reflector::{Indexed, Uid};
 
 /// A PeatMesh.
@@ -142,7 +141,7 @@ pub struct PeerRecord {
     pub namespace: String,
     /// Name.
     pub name: String,
-    /// UID of its pod, or `namespace/name` of its mesh if the node is external.
+    /// UID of its pod, or `namespace/name` of its mesh for external nodes and sites.
     pub index_key: String,
     /// The object, without managed fields.
     pub object: PeatPeer,
@@ -217,7 +216,7 @@ pub fn node(object: PartialObjectMeta<Node>) -> (Uid, Option<NodeRecord>) {
 /// The record of a certificate authority's Secret.
 pub fn secret(object: PartialObjectMeta<Secret>) -> (Uid, Option<SecretRecord>) {
     let version = object.resource_version().unwrap_or_default();
-    let mesh = object.annotations().get(MESH_ANNOTATION).and_then(|mesh| parse_key(mesh));
+    let mesh = object.annotations().get(annotation::MESH).and_then(|mesh| parse_key(mesh));
     let mesh_uid = object.labels().get(label::MESH_UID).cloned();
     (object.uid().unwrap_or_default(), mesh_uid.map(|mesh_uid| SecretRecord { mesh_uid, mesh, version }))
 }
@@ -469,6 +468,11 @@ impl PeerRecord {
         self.object.spec.kind == PeerType::External
     }
 
+    /// Whether it admits a site.
+    pub fn is_site(&self) -> bool {
+        self.object.spec.kind == PeerType::Site
+    }
+
     /// Whether the node is a store of its mesh.
     pub fn is_store(&self) -> bool {
         let mesh = NamespacedName::new(&self.object.spec.mesh_ref.namespace, &self.object.spec.mesh_ref.name);
@@ -488,7 +492,7 @@ impl PeerRecord {
             PeerKind::Pod { name: _, uid } => {
                 Some(RegisteredNode { mesh_uid: mesh_uid?.0, pod_uid: uid, peer: announced? })
             }
-            PeerKind::External => None,
+            PeerKind::External | PeerKind::Site => None,
         }
     }
 }

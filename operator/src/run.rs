@@ -163,7 +163,11 @@ impl Operator {
             return Ok(());
         }
         installation::annotate(client, own, None).await.map_err(RunError::Installations)?;
-        let state = AdminState { metrics: Arc::clone(&self.metrics), readiness: self.readiness.clone() };
+        let state = AdminState {
+            metrics: Arc::clone(&self.metrics),
+            caches: Arc::clone(&self.context.caches),
+            readiness: self.readiness.clone(),
+        };
         self.tasks.spawn(admin::serve(admin, admin::routes(state), self.stop.clone()));
         let watches = Watches {
             context: self.context.clone(),
@@ -203,7 +207,11 @@ impl Operator {
         self.tasks.spawn(ca_bundle::keep_current(api, own.clone(), tls.ca_bundle(), state, true, stop.clone()));
         let app = standby::router(&self.config.namespace, first);
         self.tasks.spawn(tls::serve(webhook, tls, app, WEBHOOK_LIMITS, self.tasks.clone(), stop.clone()));
-        let state = AdminState { metrics: Arc::clone(&self.metrics), readiness: Readiness::default() };
+        let state = AdminState {
+            metrics: Arc::clone(&self.metrics),
+            caches: Arc::clone(&self.context.caches),
+            readiness: Readiness::default(),
+        };
         self.tasks.spawn(admin::serve(admin, admin::routes(state), stop.clone()));
         stop.run_until_cancelled(standby::wait_for_takeover(client, own)).await;
         Ok(())

@@ -13,6 +13,9 @@ use serde_json::json;
 
 use crate::error::{is_conflict, is_not_found};
 
+/// Field manager of the connection between a hub and a site, in the status of both.
+pub(crate) const CONNECTION_MANAGER: &str = "peat-operator-connection";
+
 /// Applies `status` to `object`. Returns false if the object was deleted, or if the API server reports a conflict, such
 /// as a new object with the same name.
 pub(crate) async fn apply_status<K, S>(

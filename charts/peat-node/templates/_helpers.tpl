@@ -27,7 +27,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 
 {{/* Not empty if the node can have peers. The key may also come from variables of your own. */}}
 {{- define "peat-node.admitsPeers" -}}
-{{- if or .Values.sharedKey .Values.sharedKeySecret.name (regexMatch "PEAT_NODE_(SHARED_KEY|ALLOW_EMPTY_KEY)" (toJson .Values.extraEnv)) -}}
+{{- if or .Values.sharedKey .Values.sharedKeySecret.name (regexMatch "PEAT_NODE_(SHARED_KEY|ALLOW_EMPTY_KEY|JOIN_FILE)" (toJson .Values.extraEnv)) -}}
 true
 {{- end -}}
 {{- end -}}

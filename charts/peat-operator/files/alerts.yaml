@@ -45,6 +45,25 @@ groups:
           summary: The Peat operator cannot update objects of the cluster
           description: Its controller {{ $labels.controller }} has been failing for 15 minutes.
           runbook: docs/operate/alerts.md#peatreconciliationfailing
+      - alert: PeatSiteSilent
+        expr: time() - max by (mesh, site) (peat_operator_site_last_seen_seconds) > 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: A site has not been connected to its hub for a day
+          description: Site {{ $labels.site }} of {{ $labels.mesh }} gets no documents from the hub, and sends none.
+          runbook: docs/operate/alerts.md#peatsitesilent
+      - alert: PeatSiteCertificateEnding
+        expr: >-
+          max by (mesh, site) (peat_operator_site_certificate_not_after_seconds) - time() < 30 * 86400
+          and max by (mesh, site) (peat_operator_site_connected) == 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: The certificate of a site that is away ends within 30 days
+          description: Other sites will then refuse {{ $labels.site }} of {{ $labels.mesh }}, until it reaches the hub.
+          runbook: docs/operate/alerts.md#peatsitecertificateending
 
   - name: peat-node
     rules:

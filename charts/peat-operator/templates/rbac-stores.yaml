@@ -17,6 +17,10 @@ rules:
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, create, patch, delete]
+  # For spec.expose.
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [get, create, patch, delete]
 {{- range $namespace := $persistence.namespaces | default (list "") }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

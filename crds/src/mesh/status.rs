@@ -8,6 +8,8 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::federation::{HubStatus, JoinStatus};
+
 /// The observed state of a mesh.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
@@ -17,7 +19,8 @@ pub struct PeatMeshStatus {
     pub observed_generation: Option<i64>,
 
     /// Conditions of the types Accepted, AuthorityReady, InjectionReady, PodsInjected, PodsJoined, Durable and Ready.
-    /// ConfigMapsApplied and PodsLinked are there only while they are false.
+    /// ConfigMapsApplied and PodsLinked are there only while they are false. Exposed goes with `spec.expose`, Joined and
+    /// HubConnected with `spec.join`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -37,6 +40,14 @@ pub struct PeatMeshStatus {
     /// Public part of the certificate authority of the mesh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<AuthorityStatus>,
+
+    /// Set if the mesh admits sites.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hub: Option<HubStatus>,
+
+    /// Set if the mesh is a site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub join: Option<JoinStatus>,
 
     /// Image of newly injected sidecars.
     #[serde(default, skip_serializing_if = "Option::is_none")]

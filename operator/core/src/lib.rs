@@ -6,6 +6,7 @@
 //! | [`mesh`] | the ConfigMaps and the status of a PeatMesh |
 //! | [`store`] | the StatefulSet of `spec.persistence` |
 //! | [`peer`] | the PeatPeer of a pod, and the status of a PeatPeer |
+//! | [`federation`] | the Services of `spec.expose`, and the status of a hub and its sites |
 //! | [`discovery`] | which peers each node dials |
 //! | [`identity`] | what a node signs to join, and the content of its certificate |
 //! | [`lease`] | which replica of the operator writes |
@@ -17,6 +18,7 @@
 pub mod backoff;
 pub mod conditions;
 pub mod discovery;
+pub mod federation;
 pub mod identity;
 pub mod inject;
 pub mod labels;

@@ -112,7 +112,7 @@ pub fn peer_revision(name: &str, pod: &str, pod_uid: &str) -> Option<u32> {
 pub fn store_name(mesh: &str) -> String {
     // Kubernetes appends a hash of 11 characters to make a label value.
     const MAX_LENGTH: usize = 52;
-    let name = format!("peat-store-{mesh}");
+    let name = format!("{}{mesh}", peat_crds::names::STORE_PREFIX);
     if name.len() <= MAX_LENGTH && !name.contains('.') {
         return name;
     }
@@ -132,7 +132,7 @@ pub(crate) fn is_dns_label(text: &str) -> bool {
 }
 
 /// Whether `text` is a valid name of a custom resource (a DNS subdomain of RFC 1123).
-pub(crate) fn is_dns_subdomain(text: &str) -> bool {
+pub fn is_dns_subdomain(text: &str) -> bool {
     let is_label = |label: &str| {
         !label.is_empty()
             && !label.starts_with('-')

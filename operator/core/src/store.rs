@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Container, PodSpec, Volume, VolumeMount};
+use k8s_openapi::api::core::v1::{Container, EnvVar, PodSpec, Volume, VolumeMount};
 use peat_crds::{
     mesh::PersistenceSpec,
     names::{GROUP, VERSION, annotation, env, label, port, sidecar},
@@ -57,12 +57,7 @@ pub fn build(
     limits: &Limits,
 ) -> Result<StoreObjects, String> {
     let name = store_name(&mesh.key.name);
-    let mut labels = labels::for_mesh_object(&mesh.uid, COMPONENT);
-    labels.insert(label::STORE.to_owned(), name.clone());
-    let owner = json!({
-        "apiVersion": format!("{GROUP}/{VERSION}"), "kind": "PeatMesh", "name": mesh.key.name, "uid": owner, "controller": true,
-    });
-    let metadata = json!({"name": name, "namespace": mesh.key.namespace, "labels": labels, "ownerReferences": [owner]});
+    let metadata = metadata(mesh, &name, owner);
     let selector = json!({"matchLabels": {label::STORE: name}});
     let annotations = json!({annotation::INJECT: "false", annotation::EVICTABLE_VOLUMES: sidecar::VOLUME_RUN});
     let mut claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": spec.size}}});
@@ -81,7 +76,7 @@ pub fn build(
             "minReadySeconds": MIN_READY_SECONDS,
             "selector": selector,
             "template": {
-                "metadata": {"labels": labels, "annotations": annotations},
+                "metadata": {"labels": metadata["labels"], "annotations": annotations},
                 "spec": pod_spec(mesh, spec, config, limits, &selector)?,
             },
             "volumeClaimTemplates": [{"metadata": {"name": CLAIM}, "spec": claim}],
@@ -97,6 +92,16 @@ pub fn build(
     Ok(StoreObjects { stateful_set, budget })
 }
 
+/// The metadata of an object of the stores, which the PeatMesh with the UID `owner` owns.
+pub(crate) fn metadata(mesh: &ValidatedMesh, name: &str, owner: &str) -> Value {
+    let mut labels = labels::for_mesh_object(&mesh.uid, COMPONENT);
+    labels.insert(label::STORE.to_owned(), store_name(&mesh.key.name));
+    let owner = json!({
+        "apiVersion": format!("{GROUP}/{VERSION}"), "kind": "PeatMesh", "name": mesh.key.name, "uid": owner, "controller": true,
+    });
+    json!({"name": name, "namespace": mesh.key.namespace, "labels": labels, "ownerReferences": [owner]})
+}
+
 fn pod_spec(
     mesh: &ValidatedMesh,
     spec: &PersistenceSpec,
@@ -110,6 +115,7 @@ fn pod_spec(
     let (mut container, mut volumes) =
         SidecarTemplate::for_store(mesh, config, spec.run_as_user).map_err(|error| error.to_string())?;
     use_claim(&mut container, &mut volumes);
+    use_relay(&mut container, mesh);
     if let Some(resources) = &spec.resources {
         check_resources("spec.persistence", resources).map_err(|error| error.to_string())?;
         container.resources = Some(requirements(resources));
@@ -139,6 +145,17 @@ fn pod_spec(
         "priorityClassName": spec.priority_class_name.as_deref().unwrap_or_default(),
         "topologySpreadConstraints": spread,
     }))
+}
+
+/// Gives the store the relay of the hub, unless the mesh names one for all its nodes.
+fn use_relay(container: &mut Container, mesh: &ValidatedMesh) {
+    let joined = mesh.join.as_ref().and_then(|join| join.relay.as_ref());
+    let relay = joined.or_else(|| mesh.expose.as_ref()?.relay.as_ref());
+    let vars = container.env.get_or_insert_default();
+    let Some(relay) = relay.filter(|_| vars.iter().all(|var| var.name != env::RELAY)) else { return };
+    let values = [(env::RELAY, Some(relay.url.clone())), (env::RELAY_CA, relay.ca.clone())];
+    let values = values.into_iter().filter(|(_, value)| value.is_some());
+    vars.extend(values.map(|(name, value)| EnvVar { name: name.to_owned(), value, value_from: None }));
 }
 
 /// Moves store and key into folders of the claim. The node creates them: with `subPath` the kubelet would, as root.

@@ -3,24 +3,28 @@
 //! In a Secret, `ca.crt` and `ca.key` contain the PEM blocks of all generations, oldest first.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use peat_crds::mesh::status::AuthorityCertificate;
+use peat_federation::{Ledger, Lineage, MAX_LINKS, Signer};
+use peat_operator_core::mesh::ValidatedMesh;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    PKCS_ECDSA_P256_SHA256, PKCS_ED25519, SignatureAlgorithm,
+    PKCS_ECDSA_P256_SHA256, PKCS_ED25519, SignatureAlgorithm, SigningKey as _,
 };
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
+use super::Federation;
 use super::x509::{CLOCK_SKEW, random_serial, set_validity};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a new generation is trusted before it signs, so that all readers of the trust bundle know it.
 const OVERLAP: Duration = DAY.saturating_mul(2);
-/// Maximum number of generations in a Secret. A rotation needs two; more exist only after manual changes.
+/// Maximum number of generations in a Secret. A rotation needs two.
 const MAX_GENERATIONS: usize = 4;
 
 pub(super) const CERTIFICATES: &str = "ca.crt";
@@ -81,9 +85,12 @@ struct Generation {
 }
 
 /// A certificate authority. It always has at least one generation; the oldest is first.
+#[derive(Clone)]
 pub struct CertificateAuthority {
     kind: AuthorityKind,
-    generations: Vec<Generation>,
+    generations: Vec<Arc<Generation>>,
+    /// Only the authority of a mesh uses it.
+    pub federation: Federation,
 }
 
 impl std::fmt::Debug for CertificateAuthority {
@@ -98,7 +105,23 @@ impl std::fmt::Debug for CertificateAuthority {
 impl CertificateAuthority {
     /// Creates an authority with one generation and a new key. `name` is part of its subject.
     pub fn create(kind: AuthorityKind, name: &str, now: Timestamp) -> Result<Self, AuthorityError> {
-        Ok(Self { kind, generations: vec![Generation::create(kind, name, now)?] })
+        Ok(Self::new(kind, vec![Arc::new(Generation::create(kind, name, now)?)], Federation::default()))
+    }
+
+    /// Somebody may have added or replaced generations by hand, so the lineage follows them.
+    fn new(kind: AuthorityKind, generations: Vec<Arc<Generation>>, mut federation: Federation) -> Self {
+        if kind == AuthorityKind::Mesh {
+            if !generations.iter().any(|generation| generation.key() == federation.lineage.newest()) {
+                federation.lineage = Lineage::new(generations[0].key());
+            }
+            for (old, new) in generations.iter().zip(&generations[1..]) {
+                if federation.lineage.newest() == old.key() {
+                    federation.lineage.push(old.as_ref(), new.key(), unix(old.not_after));
+                }
+            }
+            federation.ledger.take_if(|ledger| ledger.hub.lineage.first != federation.lineage.first);
+        }
+        Self { kind, generations, federation }
     }
 
     /// Reads the data of a Secret, as written by [`Self::to_data`].
@@ -109,18 +132,24 @@ impl CertificateAuthority {
             let detail = format!("{} certificates and {} keys", certificates.len(), keys.len());
             return Err(AuthorityError::Invalid { key: CERTIFICATES, detail });
         }
-        let generations =
-            certificates.iter().zip(&keys).map(|(c, k)| Generation::read(c, k)).collect::<Result<_, _>>()?;
-        Ok(Self { kind, generations })
+        let generations = certificates
+            .iter()
+            .zip(&keys)
+            .map(|(c, k)| Generation::read(c, k).map(Arc::new))
+            .collect::<Result<_, _>>()?;
+        let federation =
+            Federation::from_data(data).map_err(|key| AuthorityError::Invalid { key, detail: "damaged".to_owned() })?;
+        Ok(Self::new(kind, generations, federation))
     }
 
     /// Returns the data of a Secret, including private keys.
     pub fn to_data(&self) -> BTreeMap<String, ByteString> {
         let keys: String = self.generations.iter().map(|g| g.issuer.key().serialize_pem()).collect();
-        BTreeMap::from([
+        let keys = [
             (CERTIFICATES.to_owned(), ByteString(self.bundle_pem().into_bytes())),
             (KEYS.to_owned(), ByteString(keys.into_bytes())),
-        ])
+        ];
+        keys.into_iter().chain(self.federation.to_data()).collect()
     }
 
     /// The trust bundle as PEM, oldest certificate first.
@@ -157,7 +186,7 @@ impl CertificateAuthority {
     /// The trust bundle for the status of a mesh, the signing certificate first.
     pub fn describe(&self, now: Timestamp) -> Vec<AuthorityCertificate> {
         let signer = self.signing_generation(now);
-        let others = self.generations.iter().filter(|g| !std::ptr::eq(*g, signer));
+        let others = self.generations.iter().map(Arc::as_ref).filter(|g| !std::ptr::eq(*g, signer));
         let describe = |g: &Generation| AuthorityCertificate {
             subject: g.subject.clone(),
             public_key: hex::encode(g.issuer.key().public_key_raw()),
@@ -166,20 +195,85 @@ impl CertificateAuthority {
         std::iter::once(signer).chain(others).map(describe).collect()
     }
 
-    /// Adds a generation in the last third of the newest one's lifetime, and removes expired ones. Called only for the
-    /// operator's own authority: those of meshes are not rotated.
+    /// Adds a generation in the last third of the newest one's lifetime, and removes expired ones. For the
+    /// operator's own authority.
     ///
     /// Returns whether the authority changed and must be stored.
     pub fn rotate(&mut self, name: &str, now: Timestamp) -> Result<bool, AuthorityError> {
         let newest_not_after = self.generations.iter().map(|g| g.not_after).max().unwrap_or(now);
         let is_due = duration_between(now, newest_not_after) < self.kind.lifetime() / 3;
         if is_due {
-            self.generations.push(Generation::create(self.kind, name, now)?);
+            self.generations.push(Arc::new(Generation::create(self.kind, name, now)?));
         }
         let before = self.generations.len();
         self.generations.retain(|g| g.not_after > now);
         Ok(is_due || self.generations.len() != before)
     }
+
+    /// Adds a generation to the authority of `mesh` on request, or in the last third of the newest one's lifetime. Removes
+    /// those whose pods have certificates of a later one.
+    pub fn rotate_for(&mut self, mesh: &ValidatedMesh, now: Timestamp) -> Result<(), AuthorityError> {
+        let pods = mesh.certificate_ttl + mesh.expiry_grace;
+        while self.generations.get(1).is_some_and(|next| duration_between(next.not_before, now) > OVERLAP + pods) {
+            self.generations.remove(0);
+        }
+        let newest = Arc::clone(self.newest());
+        let is_requested = mesh.rotate_authority == Some(hex::encode(newest.key()));
+        let is_due = duration_between(now, newest.not_after) < self.kind.lifetime() / 3;
+        let has_room = self.generations.len() < MAX_GENERATIONS && self.federation.lineage.links.len() < MAX_LINKS;
+        if (is_requested || is_due) && has_room {
+            let next = Generation::create(self.kind, &format!("mesh {}", mesh.uid), now)?;
+            let sites = self.federation.ledger.iter().flat_map(|ledger| ledger.sites.values());
+            let retired = sites.map(|site| site.not_after).fold(unix(now) + (OVERLAP + pods).as_secs(), u64::max);
+            self.federation.lineage.push(newest.as_ref(), next.key(), retired);
+            self.generations.push(Arc::new(next));
+        }
+        Ok(())
+    }
+
+    fn newest(&self) -> &Arc<Generation> {
+        &self.generations[self.generations.len() - 1]
+    }
+
+    /// The oldest key, which a hub certifies: it leads to all that sign the certificates of pods.
+    pub fn oldest_key(&self) -> &dyn Signer {
+        self.generations[0].as_ref()
+    }
+
+    /// Calls `action` with the ledger of `mesh`, if it has one. The newest key signs: sites learn it from its link.
+    pub fn with_ledger<T>(
+        &mut self,
+        mesh: &ValidatedMesh,
+        now: Timestamp,
+        action: impl FnOnce(&mut Ledger, peat_federation::Issuer<'_>) -> T,
+    ) -> Option<T> {
+        let (signer, lifetime) = (Arc::clone(self.newest()), mesh.site_certificate_ttl.as_secs());
+        let Federation { lineage, ledger, .. } = &mut self.federation;
+        Some(action(
+            ledger.as_mut()?,
+            peat_federation::Issuer { lineage, signer: signer.as_ref(), lifetime, now: unix(now) },
+        ))
+    }
+
+    /// Whether both would be stored alike.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.federation == other.federation && self.bundle_pem() == other.bundle_pem()
+    }
+}
+
+impl Signer for Generation {
+    fn key(&self) -> Vec<u8> {
+        self.issuer.key().public_key_raw().to_vec()
+    }
+
+    fn sign(&self, message: &[u8]) -> Vec<u8> {
+        // Ed25519 cannot fail.
+        self.issuer.key().sign(message).unwrap_or_default()
+    }
+}
+
+fn unix(time: Timestamp) -> u64 {
+    time.as_second().try_into().unwrap_or(0)
 }
 
 impl Generation {

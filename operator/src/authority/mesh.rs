@@ -18,12 +18,9 @@ use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::names::{MeshUid, NamespacedName};
 
 use super::secret::{ATTEMPTS, AuthoritySecret, SecretError};
-use super::{AuthorityKind, CertificateAuthority};
+use super::{AuthorityError, AuthorityKind, CertificateAuthority};
 use crate::error::is_not_found;
 
-/// Annotation of the Secret: `namespace/name` of the mesh. By it, a PeatMesh that is created again finds the authority
-/// of the earlier one, and the operator the ConfigMaps of a deleted mesh.
-pub(crate) const MESH_ANNOTATION: &str = "peat.mesh/mesh";
 /// Value of the component label of the Secrets.
 const COMPONENT: &str = "authority";
 
@@ -66,13 +63,21 @@ impl<'a> PreviousAuthority<'a> {
 #[derive(Clone)]
 struct CachedAuthority {
     authority: Arc<CertificateAuthority>,
-    resource_version: Option<String>,
+    stored: Arc<Secret>,
+}
+
+impl CachedAuthority {
+    fn version(&self) -> Option<&str> {
+        self.stored.metadata.resource_version.as_deref()
+    }
 }
 
 /// The certificate authorities of all meshes, cached in memory.
 pub struct MeshAuthorities {
     secrets: Api<Secret>,
     cached: Mutex<BTreeMap<MeshUid, CachedAuthority>>,
+    /// Held while a Secret is read or changed, so that all streams of a mesh share one request.
+    requesting: tokio::sync::Mutex<()>,
 }
 
 impl std::fmt::Debug for MeshAuthorities {
@@ -84,7 +89,7 @@ impl std::fmt::Debug for MeshAuthorities {
 impl MeshAuthorities {
     /// `secrets`: of the operator's namespace.
     pub fn new(secrets: Api<Secret>) -> Self {
-        Self { secrets, cached: Mutex::default() }
+        Self { secrets, cached: Mutex::default(), requesting: tokio::sync::Mutex::default() }
     }
 
     /// Returns the authority of `mesh` from memory, or from its Secret if that has changed. Creates none: see
@@ -94,16 +99,62 @@ impl MeshAuthorities {
         mesh: &ValidatedMesh,
         watched_version: Option<&str>,
     ) -> Result<Arc<CertificateAuthority>, SecretError> {
-        if let Some(cached) = self.lock().get(&mesh.uid)
-            && (watched_version.is_none() || cached.resource_version.as_deref() == watched_version)
-        {
-            return Ok(Arc::clone(&cached.authority));
+        let current = || {
+            let cached = self.lock().get(&mesh.uid).cloned();
+            cached.filter(|cached| watched_version.is_none() || cached.version() == watched_version)
+        };
+        if let Some(cached) = current() {
+            return Ok(cached.authority);
         }
+        let _requesting = self.requesting.lock().await;
+        match current() {
+            Some(cached) => Ok(cached.authority),
+            None => Ok(self.read(mesh).await?.authority),
+        }
+    }
+
+    async fn read(&self, mesh: &ValidatedMesh) -> Result<CachedAuthority, SecretError> {
         let secret = secret_of(mesh);
-        match secret.read(&self.secrets).await? {
-            Some(stored) => Ok(self.cache(mesh, Arc::new(secret.parse(&stored)?), &stored)),
-            None => Err(SecretError::Missing { name: secret.name }),
+        let Some(stored) = secret.read(&self.secrets).await? else {
+            return Err(SecretError::Missing { name: secret.name });
+        };
+        let authority = self.cache(mesh, Arc::new(secret.parse(&stored)?), &stored);
+        Ok(CachedAuthority { authority, stored: Arc::new(stored) })
+    }
+
+    /// Applies `change` to the authority of `mesh`, and stores the result before it returns. If another replica has
+    /// changed the Secret meanwhile, `change` runs again on that.
+    pub async fn update<T>(
+        &self,
+        mesh: &ValidatedMesh,
+        watched_version: Option<&str>,
+        change: impl Fn(&mut CertificateAuthority) -> Result<T, AuthorityError>,
+    ) -> Result<T, SecretError> {
+        let _requesting = self.requesting.lock().await;
+        let secret = secret_of(mesh);
+        let mut cached = self.lock().get(&mesh.uid).cloned().filter(|cached| cached.version() == watched_version);
+        for _ in 0..ATTEMPTS {
+            let CachedAuthority { authority: before, stored } = match cached.take() {
+                Some(cached) => cached,
+                None => self.read(mesh).await?,
+            };
+            let mut authority = CertificateAuthority::clone(&before);
+            let result = change(&mut authority).map_err(|source| secret.invalid(source))?;
+            if authority.is_same(&before) {
+                return Ok(result);
+            }
+            if let Some(stored) = secret.replace(&self.secrets, &authority, Secret::clone(&stored)).await? {
+                self.cache(mesh, Arc::new(authority), &stored);
+                return Ok(result);
+            }
         }
+        Err(SecretError::Contended { name: secret.name })
+    }
+
+    /// The Secret of an invitation.
+    pub async fn invitation(&self, name: &str) -> Result<Option<Secret>, SecretError> {
+        let found = self.secrets.get_opt(name).await;
+        found.map_err(|source| SecretError::Api { verb: "get", name: name.to_owned(), source })
     }
 
     /// Returns the authority of `mesh`. Restores its Secret from memory if it was deleted, and creates an authority if
@@ -122,10 +173,11 @@ impl MeshAuthorities {
         let cached = self.lock().get(&mesh.uid).cloned();
         if let Some(cached) = &cached
             && watched_version.is_some()
-            && cached.resource_version.as_deref() == watched_version
+            && cached.version() == watched_version
         {
             return Ok(Arc::clone(&cached.authority));
         }
+        let _requesting = self.requesting.lock().await;
         let secret = secret_of(mesh);
         for _ in 0..ATTEMPTS {
             if let Some(stored) = secret.read(&self.secrets).await? {
@@ -154,16 +206,25 @@ impl MeshAuthorities {
         let found = self.secrets.get_metadata_opt(&name).await;
         let found = found.map_err(|source| SecretError::Api { verb: "get", name, source })?;
         Ok(found.and_then(|secret| {
-            let (namespace, name) = secret.annotations().get(MESH_ANNOTATION)?.split_once('/')?;
+            let (namespace, name) = secret.annotations().get(annotation::MESH)?.split_once('/')?;
             Some(NamespacedName::new(namespace, name))
         }))
     }
 
-    /// Deletes the authority of a deleted mesh. Succeeds if there is none.
+    /// Deletes the authority of a deleted mesh, unless sites or a hub know it. Succeeds if there is none.
     pub async fn delete(&self, uid: &MeshUid) -> Result<(), SecretError> {
         let name = secret_name(uid);
         // Before the Secret, so that it is not restored from memory.
         self.lock().remove(uid);
+        let found = self.secrets.get_metadata_opt(&name).await;
+        let found = found.map_err(|source| SecretError::Api { verb: "get", name: name.clone(), source })?;
+        if found.is_some_and(|secret| secret.annotations().contains_key(annotation::FEDERATED)) {
+            tracing::warn!(
+                secret = name,
+                "keeping the certificate authority of a deleted mesh, for its sites or its hub"
+            );
+            return Ok(());
+        }
         match self.secrets.delete(&name, &DeleteParams::default()).await {
             Ok(_) => Ok(()),
             Err(error) if is_not_found(&error) => Ok(()),
@@ -177,7 +238,7 @@ impl MeshAuthorities {
         authority: Arc<CertificateAuthority>,
         stored: &Secret,
     ) -> Arc<CertificateAuthority> {
-        let cached = CachedAuthority { authority: Arc::clone(&authority), resource_version: stored.resource_version() };
+        let cached = CachedAuthority { authority: Arc::clone(&authority), stored: Arc::new(stored.clone()) };
         self.lock().insert(mesh.uid.clone(), cached);
         authority
     }
@@ -197,7 +258,8 @@ fn secret_of(mesh: &ValidatedMesh) -> AuthoritySecret {
         kind: AuthorityKind::Mesh,
         subject: format!("mesh {}", mesh.uid),
         labels: labels::for_mesh_object(&mesh.uid, COMPONENT),
-        annotations: [(MESH_ANNOTATION.to_owned(), mesh.key.to_string())].into(),
+        // By it, a PeatMesh that is created again finds its authority, and the operator the ConfigMaps of a deleted one.
+        annotations: [(annotation::MESH.to_owned(), mesh.key.to_string())].into(),
     }
 }
 

@@ -3,6 +3,7 @@
 //! The private keys of authorities leave this module only towards a Secret.
 
 mod ca;
+mod federation;
 mod leaf;
 pub mod mesh;
 pub mod secret;
@@ -11,4 +12,5 @@ mod tests;
 mod x509;
 
 pub use ca::{AuthorityError, AuthorityKind, CertificateAuthority};
+pub use federation::Federation;
 pub use leaf::{LeafError, ServerCertificate, issue_server_certificate, issue_svid};

@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Api, ObjectMeta, PostParams};
-use peat_crds::names::{label, secret};
+use kube::ResourceExt as _;
+use kube::api::{Api, PostParams};
+use peat_crds::names::{annotation, label, secret};
 use peat_operator_core::labels;
 
+use super::federation::KEYS;
 use super::{AuthorityError, AuthorityKind, CertificateAuthority};
 use crate::error::{is_conflict, is_not_found};
 
@@ -122,11 +124,8 @@ impl AuthoritySecret {
             if !authority.rotate(&self.subject, now).map_err(|source| self.invalid(source))? {
                 return Ok(authority);
             }
-            let rotated = self.to_secret(&authority, stored.metadata.resource_version);
-            match api.replace(&self.name, &post_params(), &rotated).await {
-                Ok(_) => return Ok(authority),
-                Err(error) if is_conflict(&error) || is_not_found(&error) => {}
-                Err(source) => return Err(self.failed("replace", source)),
+            if self.replace(api, &authority, stored).await?.is_some() {
+                return Ok(authority);
             }
         }
         Err(SecretError::Contended { name: self.name.clone() })
@@ -142,10 +141,24 @@ impl AuthoritySecret {
         api: &Api<Secret>,
         authority: &CertificateAuthority,
     ) -> Result<Option<Secret>, SecretError> {
-        match api.create(&post_params(), &self.to_secret(authority, None)).await {
+        match api.create(&post_params(), &self.to_secret(authority, Secret::default())).await {
             Ok(stored) => Ok(Some(stored)),
             Err(error) if is_conflict(&error) => Ok(None),
             Err(source) => Err(self.failed("create", source)),
+        }
+    }
+
+    /// Returns `None` if the Secret is no longer `stored`.
+    pub(super) async fn replace(
+        &self,
+        api: &Api<Secret>,
+        authority: &CertificateAuthority,
+        stored: Secret,
+    ) -> Result<Option<Secret>, SecretError> {
+        match api.replace(&self.name, &post_params(), &self.to_secret(authority, stored)).await {
+            Ok(stored) => Ok(Some(stored)),
+            Err(error) if is_conflict(&error) || is_not_found(&error) => Ok(None),
+            Err(source) => Err(self.failed("replace", source)),
         }
     }
 
@@ -160,25 +173,26 @@ impl AuthoritySecret {
         CertificateAuthority::create(self.kind, &self.subject, now).map_err(|source| self.invalid(source))
     }
 
-    fn to_secret(&self, authority: &CertificateAuthority, resource_version: Option<String>) -> Secret {
-        Secret {
-            metadata: ObjectMeta {
-                name: Some(self.name.clone()),
-                labels: Some(self.labels.clone()),
-                annotations: Some(self.annotations.clone()).filter(|all| !all.is_empty()),
-                resource_version,
-                ..ObjectMeta::default()
-            },
-            data: Some(authority.to_data()),
-            ..Secret::default()
+    /// Keeps what others have added to `secret`.
+    fn to_secret(&self, authority: &CertificateAuthority, mut secret: Secret) -> Secret {
+        secret.metadata.name = Some(self.name.clone());
+        secret.labels_mut().extend(self.labels.clone());
+        secret.annotations_mut().extend(self.annotations.clone());
+        secret.annotations_mut().remove(annotation::FEDERATED);
+        if authority.federation.is_known_outside() {
+            secret.annotations_mut().insert(annotation::FEDERATED.to_owned(), "true".to_owned());
         }
+        let data = secret.data.get_or_insert_default();
+        data.retain(|key, _| !KEYS.contains(&key.as_str()));
+        data.extend(authority.to_data());
+        secret
     }
 
     pub(super) fn failed(&self, verb: &'static str, source: kube::Error) -> SecretError {
         SecretError::Api { verb, name: self.name.clone(), source }
     }
 
-    fn invalid(&self, source: AuthorityError) -> SecretError {
+    pub(super) fn invalid(&self, source: AuthorityError) -> SecretError {
         SecretError::Authority { name: self.name.clone(), source }
     }
 }

@@ -3,6 +3,7 @@
 //! Every replica has a directory. Only the leader writes the status.
 
 use peat_operator_core::discovery::Peer;
+use peat_operator_core::names::NamespacedName;
 use peat_operator_core::peer::{self, ExternalError, resolve_external, validate};
 
 use super::{Context, Reconciler};
@@ -42,6 +43,14 @@ impl ExternalPeerController {
         listed.map(|()| peer).map_err(|_| ExternalError::EndpointIdConflict)
     }
 
+    /// Whether the mesh of the node has a hub or sites.
+    fn is_federated(&self, record: &PeerRecord) -> bool {
+        let (caches, mesh) = (&self.context.caches, &record.object.spec.mesh_ref);
+        let key = NamespacedName::new(&mesh.namespace, &mesh.name);
+        matches!(caches.mesh_index().find(&key), Some(Ok(mesh)) if mesh.join.is_some())
+            || !caches.sites(&key).is_empty()
+    }
+
     /// The UID of the mesh, and the peer to announce there.
     fn resolve(&self, record: &PeerRecord) -> Result<(Uid, Peer), ExternalError> {
         let peer = validate(&record.object).map_err(ExternalError::Invalid)?;
@@ -69,7 +78,7 @@ impl Reconciler for ExternalPeerController {
         let conditions = old.map_or(&[][..], |status| status.conditions.as_slice());
         let generation = record.object.metadata.generation;
         let status = match self.update_directory(&record) {
-            Ok(peer) => peer::status::external(peer, generation, conditions, &now()),
+            Ok(peer) => peer::status::external(peer, self.is_federated(&record), generation, conditions, &now()),
             Err(error) => {
                 let endpoint_id = old.and_then(|status| status.endpoint_id.clone());
                 peer::status::rejected(&error, endpoint_id, generation, conditions, &now())

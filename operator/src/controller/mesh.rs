@@ -14,6 +14,7 @@ use kube::Resource as _;
 use kube::runtime::events::{Event, EventType, Recorder};
 use peat_crds::mesh::status::{AuthorityCertificate, PeatMeshStatus};
 use peat_crds::{PeatMesh, names};
+use peat_operator_core::federation::condition::{EXPOSED, HUB_CONNECTED, JOINED};
 use peat_operator_core::inject::Limits;
 use peat_operator_core::mesh::status::condition::DURABLE;
 use peat_operator_core::mesh::status::{AuthorityState, Observed, WebhookState, rejected};
@@ -200,9 +201,9 @@ impl MeshController {
         object: &PeatMesh,
         mesh: &ValidatedMesh,
     ) -> Result<(Arc<CertificateAuthority>, Resources<Applied>, Vec<ApplyError>), MeshError> {
-        let secrets = self.context.caches.secrets.by_index(&record.uid);
-        let version = secrets.first().map(|secret| secret.version.as_str());
-        let authority = self.authorities.ensure(mesh, version, PreviousAuthority::of(object), Timestamp::now()).await?;
+        let version = self.context.caches.authority_version(&record.uid);
+        let authority =
+            self.authorities.ensure(mesh, version.as_deref(), PreviousAuthority::of(object), Timestamp::now()).await?;
         let content = ConfigMapContent {
             membership_url: self.settings.membership_url.clone(),
             membership_ca: self.settings.membership_ca(),
@@ -277,7 +278,10 @@ impl MeshController {
     }
 
     async fn write_status(&self, object: &PeatMesh, status: PeatMeshStatus) -> Result<(), MeshError> {
-        if object.status.as_ref() == Some(&status) {
+        let mut own = object.status.clone().map(|status| PeatMeshStatus { hub: None, join: None, ..status });
+        own.iter_mut()
+            .for_each(|own| own.conditions.retain(|c| ![EXPOSED, JOINED, HUB_CONNECTED].contains(&&*c.type_)));
+        if own.as_ref() == Some(&status) {
             return Ok(());
         }
         let written = apply_status(&self.context.client, object, &status, STATUS_MANAGER).await;

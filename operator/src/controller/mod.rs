@@ -2,6 +2,8 @@
 
 mod config_maps;
 mod external_peer;
+mod federation;
+mod gateways;
 mod mesh;
 mod observation;
 mod peer;
@@ -20,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub use external_peer::ExternalPeerController;
+pub use federation::FederationController;
 pub use mesh::MeshController;
 pub(crate) use mesh::STATUS_MANAGER as MESH_STATUS_MANAGER;
 pub use peer::PeerController;
@@ -44,6 +47,8 @@ pub struct Queues {
     pub pods: WorkQueue<Uid>,
     /// UIDs of PeatPeers of type External, for [`ExternalPeerController`].
     pub external_peers: WorkQueue<Uid>,
+    /// `namespace/name` of meshes, which need not exist, for [`FederationController`].
+    pub federations: WorkQueue<Uid>,
     /// UIDs of pods that request a sidecar, for [`UninjectedPodController`]. It reports those outside their mesh.
     pub uninjected_pods: WorkQueue<Uid>,
 }
@@ -68,7 +73,7 @@ impl std::fmt::Debug for Context {
 impl Queues {
     /// Clears the queues that only the leader processes.
     pub(crate) fn clear_leader_queues(&self) {
-        for queue in [&self.meshes, &self.pods, &self.uninjected_pods] {
+        for queue in [&self.meshes, &self.federations, &self.pods, &self.uninjected_pods] {
             queue.clear();
         }
     }
@@ -89,9 +94,11 @@ impl Context {
         caches.secrets.all().iter().for_each(|secret| queues.meshes.add(secret.mesh_uid.clone()));
         caches.pods.all().iter().for_each(|pod| queues.pods.add(pod.uid.clone()));
         caches.uninjected_pods.all().iter().for_each(|pod| queues.uninjected_pods.add(pod.uid.clone()));
+        caches.all_meshes().iter().for_each(|mesh| queues.federations.add(mesh.key.to_string()));
         for peer in caches.peers.all() {
             match &peer.object.spec.pod_ref {
                 Some(pod) => queues.pods.add(pod.uid.clone()),
+                None if peer.is_site() => queues.federations.add(peer.index_key.clone()),
                 None => queues.external_peers.add(peer.uid.clone()),
             }
         }

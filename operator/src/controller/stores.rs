@@ -48,8 +48,9 @@ impl StoreApplier {
             return Ok(());
         }
         self.forget(&mesh.uid.0);
-        self.write::<StatefulSet>(mesh, objects.as_ref().map(|objects| &objects.stateful_set)).await?;
-        self.write::<PodDisruptionBudget>(mesh, objects.as_ref().map(|objects| &objects.budget)).await?;
+        let (client, name) = (&self.client, store_name(&mesh.key.name));
+        write::<StatefulSet>(client, mesh, &name, objects.as_ref().map(|objects| &objects.stateful_set)).await?;
+        write::<PodDisruptionBudget>(client, mesh, &name, objects.as_ref().map(|objects| &objects.budget)).await?;
         self.lock().insert(mesh.uid.0.clone(), (objects, Instant::now()));
         Ok(())
     }
@@ -59,45 +60,50 @@ impl StoreApplier {
         self.lock().remove(mesh_uid);
     }
 
-    /// Applies or deletes one object, unless somebody else has created one of that name.
-    async fn write<K>(&self, mesh: &ValidatedMesh, desired: Option<&Value>) -> Result<(), StoreError>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
-    {
-        let (namespace, name, kind) = (&mesh.key.namespace, store_name(&mesh.key.name), K::kind(&()));
-        let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
-        let failed = |error| ("StoresRefused", format!("cannot write {kind} {name}: {}", api_message(&error)));
-        let existing = match api.get_opt(&name).await {
-            Err(error) if is_forbidden(&error) && desired.is_none() => return Ok(()),
-            Err(error) if is_forbidden(&error) => {
-                let values = "persistence.enabled and persistence.namespaces of its chart";
-                return Err(("NotPermitted", format!("the operator may not run stores in {namespace}: see {values}")));
-            }
-            result => result.map_err(failed)?,
-        };
-        let params = PatchParams::apply(FIELD_MANAGER);
-        let written = match (existing, desired) {
-            (Some(own), Some(desired)) if is_own(own.labels()) => {
-                // With the UID, the API server rejects the patch for another object of the same name.
-                let mut desired = desired.clone();
-                desired["metadata"]["uid"] = json!(own.uid());
-                api.patch(&name, &params.force(), &Patch::Apply(desired)).await.map(drop)
-            }
-            (Some(own), None) if is_own(own.labels()) => {
-                let preconditions = Preconditions { uid: own.uid(), resource_version: None };
-                api.delete(&name, &DeleteParams::background().preconditions(preconditions)).await.map(drop)
-            }
-            (Some(_), Some(_)) => {
-                return Err(("NameTaken", format!("{kind} {name} is not the operator's: delete or rename it")));
-            }
-            // Without force, so that it conflicts with an object that somebody has created since.
-            (None, Some(desired)) => api.patch(&name, &params, &Patch::Apply(desired)).await.map(drop),
-            (_, None) => Ok(()),
-        };
-        written.map_err(failed)
-    }
-
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Uid, (Option<StoreObjects>, Instant)>> {
         self.applied.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Applies or deletes one object, unless somebody else has created one of that name. Returns what it applied.
+pub(super) async fn write<K>(
+    client: &Client,
+    mesh: &ValidatedMesh,
+    name: &str,
+    desired: Option<&Value>,
+) -> Result<Option<K>, StoreError>
+where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
+{
+    let (namespace, kind) = (&mesh.key.namespace, K::kind(&()));
+    let api: Api<K> = Api::namespaced(client.clone(), namespace);
+    let failed = |error| ("StoresRefused", format!("cannot write {kind} {name}: {}", api_message(&error)));
+    let existing = match api.get_opt(name).await {
+        Err(error) if is_forbidden(&error) && desired.is_none() => return Ok(None),
+        Err(error) if is_forbidden(&error) => {
+            let values = "persistence.enabled and persistence.namespaces of its chart";
+            return Err(("NotPermitted", format!("the operator may not run stores in {namespace}: see {values}")));
+        }
+        result => result.map_err(failed)?,
+    };
+    let params = PatchParams::apply(FIELD_MANAGER);
+    let written = match (existing, desired) {
+        (Some(own), Some(desired)) if is_own(own.labels()) => {
+            // With the UID, the API server rejects the patch for another object of the same name.
+            let mut desired = desired.clone();
+            desired["metadata"]["uid"] = json!(own.uid());
+            api.patch(name, &params.force(), &Patch::Apply(desired)).await.map(Some)
+        }
+        (Some(own), None) if is_own(own.labels()) => {
+            let preconditions = Preconditions { uid: own.uid(), resource_version: None };
+            api.delete(name, &DeleteParams::background().preconditions(preconditions)).await.map(|_| None)
+        }
+        (Some(_), Some(_)) => {
+            return Err(("NameTaken", format!("{kind} {name} is not the operator's: delete or rename it")));
+        }
+        // Without force, so that it conflicts with an object that somebody has created since.
+        (None, Some(desired)) => api.patch(name, &params, &Patch::Apply(desired)).await.map(Some),
+        (_, None) => Ok(None),
+    };
+    written.map_err(failed)
 }

@@ -42,6 +42,9 @@ pub const CACHE_NAMES: [&str; 10] = [
 /// replicas must then still know its authority, or they would inject pods with different UIDs.
 const DELETION_DELAY: Duration = Duration::from_secs(5);
 
+/// Delay before the sites of a mesh are reconciled, to combine the changes of many.
+const SITES_DELAY: Duration = Duration::from_millis(200);
+
 /// The watches of the API server.
 #[derive(Clone, Debug)]
 pub struct Watches {
@@ -127,6 +130,7 @@ fn mesh_changed(caches: &Caches, queues: &Queues, change: Change<MeshRecord>) {
         Change::Upserted(..) => Duration::ZERO,
         Change::Removed(_) => DELETION_DELAY,
     };
+    queues.federations.add(change.record().key.to_string());
     for uid in uids {
         caches.directory.wake_all(&uid);
         for pod in caches.pods.by_index(&uid) {
@@ -189,13 +193,34 @@ fn uninjected_pod_changed(caches: &Caches, queues: &Queues, change: Change<Uninj
 /// The mesh controller restores the Secret of an existing mesh, and deletes that of a deleted one.
 fn secret_changed(caches: &Caches, queues: &Queues, change: Change<SecretRecord>) {
     caches.rebuild_meshes();
-    queues.meshes.add(change.record().mesh_uid.clone());
+    let uid = &change.record().mesh_uid;
+    queues.meshes.add_after(
+        uid.clone(),
+        if matches!(change, Change::Upserted(_, Some(_))) { SITES_DELAY } else { Duration::ZERO },
+    );
+    caches.directory.wake_all(uid);
+    if let Some(mesh) = caches.mesh(uid) {
+        queues.federations.add_after(mesh.key.to_string(), SITES_DELAY);
+    }
 }
 
 fn peer_changed(caches: &Caches, queues: &Queues, change: Change<PeerRecord>) {
     let record = change.record();
     if record.is_external() {
         queues.external_peers.add(record.uid.clone());
+    }
+    let mesh = NamespacedName::new(&record.object.spec.mesh_ref.namespace, &record.object.spec.mesh_ref.name);
+    let is_update = matches!(change, Change::Upserted(_, Some(_)));
+    if record.is_site() && !is_update {
+        caches.external_peers(&mesh).iter().for_each(|peer| queues.external_peers.add(peer.uid.clone()));
+    }
+    // A site reports whether it has pods, and a hub which stores run.
+    let is_site = |uid: &String| caches.valid_mesh(uid).is_ok_and(|mesh| mesh.join.is_some());
+    if record.is_site()
+        || record.is_store()
+        || !is_update && record.object.spec.mesh_ref.uid.as_ref().is_some_and(is_site)
+    {
+        queues.federations.add_after(mesh.to_string(), SITES_DELAY);
     }
     if let Some(mesh) = &record.object.spec.mesh_ref.uid {
         queues.meshes.add_after(mesh.clone(), status_interval(caches));

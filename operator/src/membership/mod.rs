@@ -6,6 +6,7 @@
 mod addresses;
 mod context;
 mod error;
+mod federation;
 mod handshake;
 mod hello;
 mod service;

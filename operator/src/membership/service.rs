@@ -12,8 +12,8 @@ use super::handshake::join;
 use super::stream::{Outgoing, Stream};
 use crate::error::ErrorChain;
 
-/// Maximum size of a message from a node. A hello with the longest token has 17 KiB.
-const MAX_REQUEST_BYTES: usize = 32 * 1024;
+/// Maximum size of a message from a node. The longest are the notice of a hub, and the report of a gateway.
+const MAX_REQUEST_BYTES: usize = peat_federation::MAX_ANSWER_BYTES;
 
 /// The gRPC service `peat.membership.v1.Membership`.
 #[derive(Debug)]

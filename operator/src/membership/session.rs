@@ -8,6 +8,7 @@
 //! [`Reinstatement`](wire::Reinstatement), and accepts the next connection. This costs one report per dialled node
 //! instead of a message to the whole mesh. It also works after a restart of the operator, which forgets revocations.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -16,7 +17,7 @@ use jiff::Timestamp;
 use peat_operator_core::discovery::{Peer, Peers, diff};
 use peat_operator_core::identity::{CertificateRequest, renewal_delay};
 use peat_operator_core::mesh::ValidatedMesh;
-use peat_operator_core::names::EndpointId;
+use peat_operator_core::names::{EndpointId, is_store};
 use peat_proto::membership as wire;
 use peat_proto::membership::join_request::Message as Request;
 use peat_proto::membership::join_response::Message as Response;
@@ -25,10 +26,11 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::addresses::NodeAddresses;
 use super::context::Context;
 use super::error::JoinError;
+use super::federation;
 use super::hello::ProtocolError;
 use super::stream::{Outbound, Stream};
 use super::token::TokenSubject;
-use crate::authority::issue_svid;
+use crate::authority::{CertificateAuthority, issue_svid};
 use crate::error::ErrorChain;
 use crate::metrics::Metrics;
 use crate::peers::{CloseReason, RevocationCursor, SessionGuard, Subscription, peat_peer};
@@ -71,6 +73,9 @@ pub(super) struct Session {
     changes: Subscription,
     sent_peers: Peers,
     sent_expects_peers: bool,
+    /// Hashes of the last trust bundle, and of the place among hub and sites.
+    sent_bundle: u64,
+    sent_federation: u64,
     /// When the PeatPeer is to say that the node is not linked. `None` while it is, or has nobody to dial.
     link_deadline: Option<Instant>,
     sent_revocations: RevocationCursor,
@@ -90,10 +95,12 @@ impl Session {
         member: Member,
         mesh: &ValidatedMesh,
     ) -> Result<Self, JoinError> {
-        let NewCertificate { certificate, trust_bundle, renew_at } = issue(&context, &member, mesh).await?;
-        let directory = &context.caches.directory;
-        // Before the directory is read, so that a later change is not missed.
-        let changes = directory.subscribe(&member.mesh_uid, member.endpoint_id);
+        // Before authority and directory are read, so that a later change is not missed.
+        let changes = context.caches.directory.subscribe(&member.mesh_uid, member.endpoint_id);
+        let authority = authority(&context, mesh).await?;
+        let NewCertificate { certificate, trust_bundle, renew_at } = issue(&context, &authority, &member, mesh)?;
+        let federation = federation::state(mesh, &authority);
+        let (sent_bundle, sent_federation) = (hash(&trust_bundle), hash(&federation));
         let (peers, expects_peers) = select_peers(&context, &member, mesh);
         let joined = wire::Joined {
             certificate,
@@ -101,6 +108,7 @@ impl Session {
             peers: peers.values().map(to_wire).collect(),
             expiry_grace_seconds: mesh.expiry_grace.as_secs(),
             expects_peers,
+            federation,
         };
         stream.outbound.send(Response::Joined(joined)).await?;
         tracing::debug!(endpoint = ?member.endpoint_id, pod = member.subject.pod_uid, "a node joined");
@@ -113,6 +121,8 @@ impl Session {
             changes,
             sent_peers: peers,
             sent_expects_peers: expects_peers,
+            sent_bundle,
+            sent_federation,
             link_deadline: None,
             sent_revocations: RevocationCursor::default(),
             revoke_at: None,
@@ -159,6 +169,7 @@ impl Session {
                     self.changes.peers.notified().now_or_never();
                     self.send_revocations(&stream.outbound).await?;
                     self.send_changes(&stream.outbound).await?;
+                    Box::pin(self.follow_authority(&stream.outbound)).await?;
                 }
                 () = sleep_until(self.renew_at) => self.renew_certificate(&stream.outbound).await?,
             }
@@ -213,14 +224,39 @@ impl Session {
         Ok(())
     }
 
+    /// Sends a new trust bundle, and changes of hub and sites.
+    async fn follow_authority(&mut self, outbound: &Outbound) -> Result<(), JoinError> {
+        let mesh = self.mesh()?;
+        let authority = authority(&self.context, &mesh).await?;
+        if hash(&authority.bundle_der()) != self.sent_bundle {
+            self.renew_certificate(outbound).await?;
+        }
+        let federation = federation::state(&mesh, &authority);
+        if std::mem::replace(&mut self.sent_federation, hash(&federation)) != self.sent_federation {
+            outbound.send(Response::Federation(federation.unwrap_or_default())).await?;
+        }
+        Ok(())
+    }
+
     async fn renew_certificate(&mut self, outbound: &Outbound) -> Result<(), JoinError> {
-        let issued = Box::pin(issue(&self.context, &self.member, &*self.mesh()?)).await?;
-        let NewCertificate { certificate, trust_bundle, renew_at } = issued;
-        self.renew_at = renew_at;
+        let mesh = self.mesh()?;
+        let authority = Box::pin(authority(&self.context, &mesh)).await?;
+        let NewCertificate { certificate, trust_bundle, renew_at } =
+            issue(&self.context, &authority, &self.member, &mesh)?;
+        (self.renew_at, self.sent_bundle) = (renew_at, hash(&trust_bundle));
         outbound.send(Response::Renewal(wire::Renewal { certificate, trust_bundle })).await
     }
 
     async fn receive(&mut self, outbound: &Outbound, request: Option<Request>) -> Result<(), JoinError> {
+        let pod = &self.member.subject.pod;
+        let as_store = || self.mesh().ok().filter(|mesh| is_store(&mesh.key, &pod.namespace, &pod.name));
+        // A gateway sends one at a time, and must not lose its stream because many sites ask.
+        if let Some(Request::SiteRequest(site)) = &request
+            && let Some(mesh) = as_store()
+        {
+            let answer = Box::pin(federation::answer(&self.context, &mesh, &site.request)).await;
+            return outbound.send(Response::SiteAnswer(answer)).await;
+        }
         if !self.rate_limit.allows(Instant::now()) {
             return Err(JoinError::TooManyMessages(MAX_BURST));
         }
@@ -231,6 +267,22 @@ impl Session {
                 Ok(())
             }
             Some(Request::TurnedAway(refused)) => self.answer_turned_away(outbound, refused).await,
+            Some(Request::HubNews(news)) => {
+                Ok(Box::pin(federation::store_news(&self.context, &*self.mesh()?, &news.answer)).await?)
+            }
+            Some(Request::HubLink(link)) => {
+                Box::pin(federation::write_hub_link(&self.context, &*self.mesh()?, &pod.name, link)).await;
+                Ok(())
+            }
+            Some(Request::SiteLinks(links)) => {
+                let mesh = self.mesh()?;
+                if is_store(&mesh.key, &pod.namespace, &pod.name) {
+                    Box::pin(federation::write_site_links(&self.context, &mesh, &pod.name, links)).await;
+                }
+                Ok(())
+            }
+            // Only stores are gateways.
+            Some(Request::SiteRequest(_)) => Ok(()),
             Some(Request::Hello(_) | Request::Proof(_)) => Err(ProtocolError::Repeated.into()),
             // A message that only a newer version of the protocol has.
             None => Ok(()),
@@ -264,15 +316,27 @@ impl Session {
     }
 }
 
-async fn issue(context: &Context, member: &Member, mesh: &ValidatedMesh) -> Result<NewCertificate, JoinError> {
+async fn authority(context: &Context, mesh: &ValidatedMesh) -> Result<Arc<CertificateAuthority>, JoinError> {
+    Ok(context.authorities.get(mesh, context.caches.authority_version(&mesh.uid.0).as_deref()).await?)
+}
+
+/// A session keeps this instead of what it has sent.
+fn hash(value: &impl std::hash::Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
+
+fn issue(
+    context: &Context,
+    authority: &CertificateAuthority,
+    member: &Member,
+    mesh: &ValidatedMesh,
+) -> Result<NewCertificate, JoinError> {
     let now = Timestamp::now();
-    let secrets = context.caches.secrets.by_index(&mesh.uid.0);
-    let authority = context.authorities.get(mesh, secrets.first().map(|secret| secret.version.as_str())).await?;
     let issued_at = SystemTime::from(now);
     let ca_not_after = SystemTime::from(authority.signer_not_after(now));
     let request = CertificateRequest::new(mesh, &member.subject.pod, member.endpoint_id, issued_at, ca_not_after)?;
     let lifetime = request.not_after.duration_since(issued_at).unwrap_or_default();
-    let certificate = issue_svid(&authority, &request, now)?;
+    let certificate = issue_svid(authority, &request, now)?;
     context.metrics.certificate();
     Ok(NewCertificate {
         certificate,

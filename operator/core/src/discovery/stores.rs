@@ -1,7 +1,7 @@
 //! Selects the nodes that dial the stores of a mesh.
 //!
 //! A node that stops hands its documents to a neighbour that stays, so it needs a store among its neighbours when all
-//! pods stop. But a node accepts only 256 connections. So the members that follow a store in the order of endpoint IDs
+//! pods stop. But a store has only 256 connections for pods. So the members that follow a store in the order of endpoint IDs
 //! dial it, and the stopping ones have places of their own. The rest is left for ordinary neighbours.
 
 use std::collections::BTreeSet;

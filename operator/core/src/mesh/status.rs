@@ -129,6 +129,7 @@ pub fn status(
         },
         sidecar_image: Some(sidecar_image),
         summary: Some(summary),
+        ..PeatMeshStatus::default()
     }
 }
 

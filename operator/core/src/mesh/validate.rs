@@ -18,9 +18,10 @@ use peat_crds::{
     mesh::{
         self, AllowedNamespaces, IdentitySpec, ImagePullPolicy, NamespacesFrom, PeatMeshSpec, PersistenceSpec,
         Resources, SidecarSpec,
+        federation::{ExchangeSpec, ExposeSpec, JoinSpec},
         sidecar::{KeyRef, PodOverrides, SidecarVolume, ValueSource},
     },
-    names::{port, sidecar},
+    names::{annotation, port, sidecar},
 };
 
 use crate::{
@@ -125,6 +126,16 @@ pub struct ValidatedMesh {
     pub sidecar_error: Option<ValidateError>,
     /// The stores, if the mesh has any.
     pub persistence: Option<PersistenceSpec>,
+    /// How sites reach the stores.
+    pub expose: Option<ExposeSpec>,
+    /// The hub of which the mesh is a site.
+    pub join: Option<JoinSpec>,
+    /// The collections that leave and enter the cluster.
+    pub exchange: ExchangeSpec,
+    /// Lifetime of the certificates of sites.
+    pub site_certificate_ttl: Duration,
+    /// The key of the authority that is to get a successor.
+    pub rotate_authority: Option<String>,
     /// Namespaces whose pods may join.
     pub namespaces: AdmittedNamespaces,
     /// `spec.discovery.bootstrapPeers`: how many members the operator tells each node to dial, 1 to 16. The bootstrap
@@ -218,9 +229,20 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
     let namespace = metadata.namespace.clone().ok_or(ValidateError::Metadata("namespace"))?;
     let uid = metadata.uid.clone().ok_or(ValidateError::Metadata("uid"))?;
     // Destructured without `..`, so that a new field cannot be forgotten.
-    let PeatMeshSpec { mesh_id, sidecar: sidecar_spec, persistence, injection, discovery, identity, paused } =
-        &mesh.spec;
-    let IdentitySpec { certificate_ttl, expiry_grace } = identity;
+    let PeatMeshSpec {
+        mesh_id,
+        sidecar: sidecar_spec,
+        persistence,
+        expose,
+        join,
+        exchange,
+        injection,
+        discovery,
+        identity,
+        paused,
+    } = &mesh.spec;
+    let IdentitySpec { certificate_ttl, expiry_grace, site_certificate_ttl } = identity;
+    let site_ttl = site_certificate_ttl.as_deref().unwrap_or("8760h");
     let peers_per_node = usize::try_from(discovery.peers_per_node)
         .ok()
         .filter(|k| (1..=16).contains(k))
@@ -234,6 +256,11 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
         sidecar_error: check_sidecar(sidecar_spec, &sidecar).err(),
         sidecar,
         persistence: persistence.clone(),
+        expose: expose.clone(),
+        join: join.clone(),
+        exchange: exchange.clone().unwrap_or_default(),
+        site_certificate_ttl: duration("spec.identity.siteCertificateTTL", site_ttl, Duration::from_secs(10), "10s")?,
+        rotate_authority: metadata.annotations.as_ref().and_then(|all| all.get(annotation::ROTATE_AUTHORITY)).cloned(),
         namespaces: parse_namespaces(&injection.allowed_namespaces)?,
         peers_per_node,
         certificate_ttl: duration("spec.identity.certificateTTL", certificate_ttl, Duration::from_secs(60), "1m")?,

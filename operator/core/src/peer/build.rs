@@ -33,6 +33,7 @@ pub fn build(mesh: &ValidatedMesh, pod: &PodRef, revision: u32) -> PeatPeer {
         },
         pod_ref: Some(peer::PodRef { name: pod.name.clone(), uid: pod.uid.clone() }),
         external: None,
+        site: None,
     };
     let owner = OwnerReference {
         api_version: "v1".into(),

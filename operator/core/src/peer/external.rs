@@ -61,8 +61,8 @@ pub fn resolve_external(peer: ValidatedPeer, mesh: &ValidatedMesh, admitted: boo
     }
     match (peer.kind, peer.announced) {
         (PeerKind::External, Some(peer)) if !peer.addresses.is_empty() || peer.relay_url.is_some() => Ok(peer),
-        // The caller passes no PeatPeers of pods.
-        (PeerKind::External | PeerKind::Pod { .. }, _) => Err(ExternalError::NoAddress),
+        // The caller passes no PeatPeers of pods or sites.
+        (PeerKind::External | PeerKind::Site | PeerKind::Pod { .. }, _) => Err(ExternalError::NoAddress),
     }
 }
 

@@ -60,12 +60,23 @@ pub fn unlinked(now: &Time) -> Vec<Condition> {
 }
 
 /// The status of an external node that the operator announces. Nobody has proved possession of its key.
-pub fn external(peer: Peer, generation: Option<i64>, old: &[Condition], now: &Time) -> PeatPeerStatus {
+///
+/// `is_federated`: whether the mesh has a hub or sites. Otherwise no node outside has a certificate that pods accept.
+pub fn external(
+    peer: Peer,
+    is_federated: bool,
+    generation: Option<i64>,
+    old: &[Condition],
+    now: &Time,
+) -> PeatPeerStatus {
     let message = "a user declared the key; peers verify it when they connect";
-    let conditions = vec![
-        NewCondition::unknown(condition::REGISTERED, "External", message),
-        NewCondition::met(condition::READY, "External", "the operator tells pods of the mesh to dial it"),
-    ];
+    let ready = if is_federated {
+        NewCondition::met(condition::READY, "External", "the operator tells pods of the mesh to dial it")
+    } else {
+        let advice = "pods dial it, and refuse it for lack of a certificate: admit it with kubectl peat invite";
+        NewCondition::unmet(condition::READY, "NoCertificate", advice)
+    };
+    let conditions = vec![NewCondition::unknown(condition::REGISTERED, "External", message), ready];
     PeatPeerStatus {
         observed_generation: generation,
         conditions: conditions::merge(old, conditions, generation, now),

@@ -76,6 +76,8 @@ pub enum PeerKind {
     },
     /// Outside the cluster.
     External,
+    /// In a cluster or on a machine that the mesh admits.
+    Site,
 }
 
 impl ValidatedPeer {
@@ -91,7 +93,7 @@ impl ValidatedPeer {
 pub fn validate(object: &PeatPeer) -> Result<ValidatedPeer, ValidateError> {
     let namespace = object.metadata.namespace.clone().ok_or(ValidateError::Metadata("namespace"))?;
     let name = object.metadata.name.clone().ok_or(ValidateError::Metadata("name"))?;
-    let PeatPeerSpec { kind: peer_type, mesh_ref, pod_ref, external } = &object.spec;
+    let PeatPeerSpec { kind: peer_type, mesh_ref, pod_ref, external, site: _ } = &object.spec;
     let missing = |field| ValidateError::Missing { kind: *peer_type, field };
     let (kind, announced) = match peer_type {
         PeerType::Pod => {
@@ -103,6 +105,7 @@ pub fn validate(object: &PeatPeer) -> Result<ValidatedPeer, ValidateError> {
             };
             (kind, registered)
         }
+        PeerType::Site => (PeerKind::Site, None),
         PeerType::External => {
             let external = external.as_ref().ok_or_else(|| missing("external"))?;
             (PeerKind::External, Some(external_peer(external)?))

@@ -76,6 +76,84 @@ spec:
                     minimum: 1.0
                     type: integer
                 type: object
+              exchange:
+                description: Restricts which collections leave and enter the cluster. Changing it needs the verb `federate`.
+                properties:
+                  receive:
+                    description: 'Those that enter, at most 32. Without the field: all.'
+                    items:
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[^:*\x00-\x1f\x7f-\x9f]+$
+                      type: string
+                    maxItems: 32
+                    type: array
+                  send:
+                    description: 'Those that leave, at most 32. Without the field: all.'
+                    items:
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[^:*\x00-\x1f\x7f-\x9f]+$
+                      type: string
+                    maxItems: 32
+                    type: array
+                type: object
+              expose:
+                description: Makes the stores reachable from outside, as gateways for sites. Setting or changing it needs the verb `federate`.
+                properties:
+                  addresses:
+                    description: |-
+                      The public `host:port` of the first store, of the second, and so on. By default the operator reads them from the
+                      Services. Write DNS names here if addresses may change while sites are away.
+                    items:
+                      maxLength: 262
+                      minLength: 3
+                      pattern: ^(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+):[1-9][0-9]{0,4}$
+                      type: string
+                    maxItems: 7
+                    type: array
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Annotations of the Services, such as those that choose a load balancer for UDP.
+                    type: object
+                  loadBalancerClass:
+                    description: '`spec.loadBalancerClass` of the Services.'
+                    maxLength: 317
+                    minLength: 1
+                    type: string
+                  port:
+                    description: |-
+                      LoadBalancer: the port of each Service, by default 11204. NodePort: that of the first store, and the next ones
+                      for the others; by default Kubernetes chooses.
+                    format: int32
+                    maximum: 65528.0
+                    minimum: 1.0
+                    type: integer
+                  relay:
+                    description: A relay for sites whose networks block UDP. Invitations name it.
+                    properties:
+                      ca:
+                        description: Certificate authorities of the relay, PEM. Defaults to those that browsers trust.
+                        maxLength: 4096
+                        pattern: ^-----BEGIN CERTIFICATE-----
+                        type: string
+                      url:
+                        description: '`https://host[:port]`, or `http://` in a trusted network.'
+                        maxLength: 300
+                        pattern: ^https?://(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?/?$
+                        type: string
+                    required:
+                    - url
+                    type: object
+                  type:
+                    default: LoadBalancer
+                    description: Type of the Services.
+                    enum:
+                    - LoadBalancer
+                    - NodePort
+                    type: string
+                type: object
               identity:
                 default:
                   certificateTTL: 24h
@@ -102,6 +180,14 @@ spec:
                     x-kubernetes-validations:
                     - message: write a duration from 0s to 2160h in hours, minutes and seconds, such as 168h
                       rule: duration(self) >= duration('0s') && duration(self) <= duration('2160h')
+                  siteCertificateTTL:
+                    description: 'Lifetime of the certificates of sites: how long they accept each other without the hub. Defaults to `8760h`.'
+                    maxLength: 32
+                    pattern: ^([0-9]+(h|m|s))+$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: write a duration from 10s to 87600h in hours, minutes and seconds, such as 8760h
+                      rule: duration(self) >= duration('10s') && duration(self) <= duration('87600h')
                 type: object
               injection:
                 default:
@@ -156,6 +242,36 @@ spec:
                     x-kubernetes-validations:
                     - message: 'selector and from: Selector go together; write both, or remove selector'
                       rule: (self.from == 'Selector') == has(self.selector)
+                type: object
+              join:
+                description: Makes the mesh a site of a hub; `kubectl peat join` sets it. Setting or changing it needs the verb `federate`.
+                properties:
+                  invitationSecretName:
+                    description: |-
+                      A Secret in the operator's namespace with the text of `kubectl peat invite` under the key `invitation`, and the
+                      annotation `peat.mesh/mesh: <namespace>/<name>` of this mesh. It may be deleted once the mesh has joined.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                    type: string
+                  relay:
+                    description: The relay of the hub. It needs `spec.persistence`.
+                    properties:
+                      ca:
+                        description: Certificate authorities of the relay, PEM. Defaults to those that browsers trust.
+                        maxLength: 4096
+                        pattern: ^-----BEGIN CERTIFICATE-----
+                        type: string
+                      url:
+                        description: '`https://host[:port]`, or `http://` in a trusted network.'
+                        maxLength: 300
+                        pattern: ^https?://(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?/?$
+                        type: string
+                    required:
+                    - url
+                    type: object
+                required:
+                - invitationSecretName
                 type: object
               meshID:
                 description: |-
@@ -532,6 +648,10 @@ spec:
             x-kubernetes-validations:
             - message: meshID is part of every node certificate and cannot be added, changed or removed; create another PeatMesh with the meshID you want
               rule: has(self.meshID) == has(oldSelf.meshID) && (!has(self.meshID) || self.meshID == oldSelf.meshID)
+            - message: 'expose needs persistence, because the stores are the gateways; write persistence: {}'
+              rule: '!has(self.expose) || has(self.persistence)'
+            - message: 'join.relay needs persistence, because only stores use the relay; write persistence: {}'
+              rule: '!has(self.join) || !has(self.join.relay) || has(self.persistence)'
           status:
             description: The observed state of a mesh.
             properties:
@@ -564,7 +684,8 @@ spec:
               conditions:
                 description: |-
                   Conditions of the types Accepted, AuthorityReady, InjectionReady, PodsInjected, PodsJoined, Durable and Ready.
-                  ConfigMapsApplied and PodsLinked are there only while they are false.
+                  ConfigMapsApplied and PodsLinked are there only while they are false. Exposed goes with `spec.expose`, Joined and
+                  HubConnected with `spec.join`.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -599,6 +720,38 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              hub:
+                description: Set if the mesh admits sites.
+                properties:
+                  addresses:
+                    description: The addresses that sites dial.
+                    items:
+                      type: string
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  descriptor:
+                    description: 'The public part of every invitation: keys of the authority, gateways and relay. In hexadecimal digits.'
+                    type: string
+                required:
+                - descriptor
+                type: object
+              join:
+                description: Set if the mesh is a site.
+                properties:
+                  certificateNotAfter:
+                    description: The end of its certificate (RFC 3339). It renews that by itself, also afterwards.
+                    type: string
+                  mayOrder:
+                    description: Whether it may write orders and collection policies.
+                    type: boolean
+                  site:
+                    description: Its name at the hub.
+                    type: string
+                required:
+                - certificateNotAfter
+                - mayOrder
+                - site
+                type: object
               meshID:
                 description: 'Identity of the mesh: `spec.meshID` if set, else the UID of this object or of an earlier one that it continues.'
                 type: string

@@ -53,7 +53,7 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A node of a mesh. The operator creates one for each pod; create one of type External for a node outside the cluster.
+        description: A node of a mesh. The operator creates one for each pod; `kubectl peat invite` creates one of type Site for a cluster or machine outside.
         properties:
           spec:
             description: The identity of a peer.
@@ -103,7 +103,7 @@ spec:
                     type: string
                   uid:
                     description: |-
-                      `metadata.uid` of the PeatMesh. Without it (type External only), the peer belongs to whichever PeatMesh has this
+                      `metadata.uid` of the PeatMesh. Without it (not for type Pod), the peer belongs to whichever PeatMesh has this
                       name.
                     maxLength: 63
                     minLength: 1
@@ -135,13 +135,63 @@ spec:
                 x-kubernetes-validations:
                 - message: podRef cannot change; the operator creates a new PeatPeer for a new pod
                   rule: self == oldSelf
+              site:
+                description: |-
+                  Whom the mesh admits under the name of this PeatPeer. Required with `type: Site`, which needs the verb `federate`
+                  for the mesh.
+                properties:
+                  invitation:
+                    description: 'Instead of `key`: the first key that this invitation signs becomes that of the site.'
+                    properties:
+                      notAfter:
+                        description: When it expires, unless it was used.
+                        format: date-time
+                        type: string
+                      publicKey:
+                        description: Its Ed25519 public key, 64 lower-case hexadecimal digits.
+                        maxLength: 64
+                        minLength: 64
+                        pattern: ^[0-9a-f]{64}$
+                        type: string
+                    required:
+                    - notAfter
+                    - publicKey
+                    type: object
+                  key:
+                    description: |-
+                      The public key of the site, 64 lower-case hexadecimal digits. `peat-node id` prints that of a machine,
+                      `kubectl peat sites` that of a cluster.
+                    maxLength: 64
+                    minLength: 64
+                    pattern: ^[0-9a-f]{64}$
+                    type: string
+                  mayOrder:
+                    default: false
+                    description: Whether the site may write orders (`commands`, `desired`) and collection policies, and pass those of the hub on.
+                    type: boolean
+                  renewal:
+                    description: 'With `key`: the operator issues a new certificate whenever this number changes, for a site without a link.'
+                    format: int64
+                    type: integer
+                  type:
+                    default: Machine
+                    description: 'Machine: one node. Cluster: all pods of a PeatMesh.'
+                    enum:
+                    - Machine
+                    - Cluster
+                    type: string
+                type: object
+                x-kubernetes-validations:
+                - message: write either key or invitation, not both
+                  rule: has(self.key) != has(self.invitation)
               type:
                 description: |-
-                  Pod: a pod of this cluster, created by the operator. External: a node outside the cluster, created by a user.
-                  Immutable.
+                  Pod: a pod of this cluster, created by the operator. Site: a cluster or machine that the mesh admits. External:
+                  the address of a node outside that pods dial. Immutable.
                 enum:
                 - Pod
                 - External
+                - Site
                 type: string
             required:
             - meshRef
@@ -154,6 +204,8 @@ spec:
               rule: has(self.podRef) == (self.type == 'Pod')
             - message: 'external goes with type: External, and only with it; write external.endpointID and external.addresses'
               rule: has(self.external) == (self.type == 'External')
+            - message: 'site goes with type: Site, and only with it; kubectl peat invite --manifest writes such a PeatPeer'
+              rule: has(self.site) == (self.type == 'Site')
             - message: a peer of type Pod names its mesh by UID too; write meshRef.uid, as in metadata.uid of the PeatMesh
               rule: self.type != 'Pod' || has(self.meshRef.uid)
           status:
@@ -171,7 +223,7 @@ spec:
               conditions:
                 description: |-
                   Conditions of the types Registered (the node proved possession of its key) and Ready (the operator announces the
-                  peer to other nodes).
+                  peer to other nodes, or the site has a certificate). Sites also have Connected.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -206,6 +258,34 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              connection:
+                description: The last connection of a site.
+                properties:
+                  backlog:
+                    description: Documents that waited to be sent to the site at `lastSeen`.
+                    format: int64
+                    type: integer
+                  gateway:
+                    description: The store that the site is or was connected to.
+                    type: string
+                  lastSeen:
+                    description: When it was last seen connected.
+                    format: date-time
+                    type: string
+                  lastSync:
+                    description: When site and gateway were last seen to have the same documents.
+                    format: date-time
+                    type: string
+                  roundTripMilliseconds:
+                    description: Round-trip time at `lastSeen`.
+                    format: int64
+                    type: integer
+                required:
+                - backlog
+                - gateway
+                - lastSeen
+                - roundTripMilliseconds
+                type: object
               endpointID:
                 description: Ed25519 public key of the node, 64 lower-case hexadecimal digits. Never changes once set.
                 maxLength: 64
@@ -235,6 +315,23 @@ spec:
               sidecarVersion:
                 description: Version of `peat-node` that registered.
                 type: string
+              site:
+                description: Key and certificate of a site.
+                properties:
+                  certificate:
+                    description: 'With `spec.site.key`: that certificate, in hexadecimal digits. It is no secret.'
+                    type: string
+                  certificateNotAfter:
+                    description: The end of the last certificate that the hub issued. The site renews that by itself, also afterwards.
+                    format: date-time
+                    type: string
+                  key:
+                    description: Its certified public key.
+                    type: string
+                required:
+                - certificateNotAfter
+                - key
+                type: object
               summary:
                 description: Values of the columns of `kubectl get`.
                 properties:

@@ -1,0 +1,118 @@
+//! `spec.expose`, `spec.join` and `spec.exchange`: a mesh as a hub of sites, or as one of them.
+
+use std::collections::BTreeMap;
+
+use kube::KubeSchema;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A UDP Service for each store, at which sites reach the mesh.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct ExposeSpec {
+    /// Type of the Services.
+    #[serde(rename = "type", default)]
+    pub kind: ServiceType,
+
+    /// LoadBalancer: the port of each Service, by default 11204. NodePort: that of the first store, and the next ones
+    /// for the others; by default Kubernetes chooses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65528))]
+    pub port: Option<i32>,
+
+    /// The public `host:port` of the first store, of the second, and so on. By default the operator reads them from the
+    /// Services. Write DNS names here if addresses may change while sites are away.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 7),
+        inner(length(min = 3, max = 262), regex(pattern = r"^(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+):[1-9][0-9]{0,4}$"))
+    )]
+    pub addresses: Vec<String>,
+
+    /// Annotations of the Services, such as those that choose a load balancer for UDP.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
+
+    /// `spec.loadBalancerClass` of the Services.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 317))]
+    pub load_balancer_class: Option<String>,
+
+    /// A relay for sites whose networks block UDP. Invitations name it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relay: Option<RelaySpec>,
+}
+
+/// The type of a Service.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ServiceType {
+    /// An address for each store.
+    #[default]
+    LoadBalancer,
+    /// A port on the Kubernetes nodes for each store.
+    NodePort,
+}
+
+/// The relay that the stores use. A change restarts them.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct RelaySpec {
+    /// `https://host[:port]`, or `http://` in a trusted network.
+    #[schemars(length(max = 300), regex(pattern = r"^https?://(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?/?$"))]
+    pub url: String,
+    /// Certificate authorities of the relay, PEM. Defaults to those that browsers trust.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 4096), regex(pattern = r"^-----BEGIN CERTIFICATE-----"))]
+    pub ca: Option<String>,
+}
+
+/// The hub of which this mesh is a site.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct JoinSpec {
+    /// A Secret in the operator's namespace with the text of `kubectl peat invite` under the key `invitation`, and the
+    /// annotation `peat.mesh/mesh: <namespace>/<name>` of this mesh. It may be deleted once the mesh has joined.
+    #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$"))]
+    pub invitation_secret_name: String,
+
+    /// The relay of the hub. It needs `spec.persistence`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relay: Option<RelaySpec>,
+}
+
+/// The collections that pass between this cluster and its hub or sites.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExchangeSpec {
+    /// Those that leave, at most 32. Without the field: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32), inner(length(min = 1, max = 63), regex(pattern = r"^[^:*\x00-\x1f\x7f-\x9f]+$")))]
+    pub send: Option<Vec<String>>,
+    /// Those that enter, at most 32. Without the field: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32), inner(length(min = 1, max = 63), regex(pattern = r"^[^:*\x00-\x1f\x7f-\x9f]+$")))]
+    pub receive: Option<Vec<String>>,
+}
+
+/// A mesh that admits sites.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct HubStatus {
+    /// The addresses that sites dial.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub addresses: Vec<String>,
+    /// The public part of every invitation: keys of the authority, gateways and relay. In hexadecimal digits.
+    pub descriptor: String,
+}
+
+/// A mesh that a hub has certified.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct JoinStatus {
+    /// The first key of the hub's authority, in hexadecimal digits.
+    pub hub: String,
+    /// Its name at the hub.
+    pub site: String,
+    /// The end of its certificate (RFC 3339). It renews that by itself, also afterwards.
+    pub certificate_not_after: String,
+    /// Whether it may write orders and collection policies.
+    pub may_order: bool,
+}

@@ -1,0 +1,87 @@
+//! A PeatPeer of type Site: a cluster or machine that the mesh admits as its hub.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::KubeSchema;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::schema;
+
+/// A site. Another type, key, invitation or `mayOrder` withdraws its certificates.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[x_kube(validation = schema::either("key", "invitation"))]
+#[serde(rename_all = "camelCase")]
+pub struct SiteSpec {
+    /// Machine: one node. Cluster: all pods of a PeatMesh.
+    #[serde(rename = "type", default)]
+    pub kind: SiteType,
+
+    /// The public key of the site, 64 lower-case hexadecimal digits. `peat-node id` prints that of a machine,
+    /// `kubectl peat sites` that of a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 64, max = 64), regex(pattern = r"^[0-9a-f]{64}$"))]
+    pub key: Option<String>,
+
+    /// With `key`: the operator issues a new certificate whenever this number changes, for a site without a link.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renewal: Option<i64>,
+
+    /// Instead of `key`: the first key that this invitation signs becomes that of the site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub invitation: Option<InvitationSpec>,
+
+    /// Whether the site may write orders (`commands`, `desired`) and collection policies, and pass those of the hub on.
+    #[serde(default)]
+    pub may_order: bool,
+}
+
+/// What a site is.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SiteType {
+    /// One node.
+    #[default]
+    Machine,
+    /// All pods of a PeatMesh.
+    Cluster,
+}
+
+/// The public half of an invitation.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct InvitationSpec {
+    /// Its Ed25519 public key, 64 lower-case hexadecimal digits.
+    #[schemars(length(min = 64, max = 64), regex(pattern = r"^[0-9a-f]{64}$"))]
+    pub public_key: String,
+    /// When it expires, unless it was used.
+    pub not_after: Time,
+}
+
+/// A site that has a certificate.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct SiteStatus {
+    /// Its certified public key.
+    pub key: String,
+    /// The end of the last certificate that the hub issued. The site renews that by itself, also afterwards.
+    pub certificate_not_after: Time,
+    /// With `spec.site.key`: that certificate, in hexadecimal digits. It is no secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<String>,
+}
+
+/// The last connection of a site. Written when it begins and ends, and every ten minutes.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct SiteConnection {
+    /// The store that the site is or was connected to.
+    pub gateway: String,
+    /// When it was last seen connected.
+    pub last_seen: Time,
+    /// When site and gateway were last seen to have the same documents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_sync: Option<Time>,
+    /// Round-trip time at `lastSeen`.
+    pub round_trip_milliseconds: i64,
+    /// Documents that waited to be sent to the site at `lastSeen`.
+    pub backlog: i64,
+}

@@ -1,0 +1,163 @@
+//! The Services of `spec.expose`, and the gateways that result.
+//!
+//! Each store has a Service of its own: a site dials a key, so a balancer over several stores would reach the wrong one.
+
+use std::net::{IpAddr, SocketAddr};
+
+use k8s_openapi::api::core::v1::{NodeAddress, Service};
+use peat_crds::mesh::federation::{ExposeSpec, ServiceType};
+use peat_crds::names::port;
+use peat_federation::Gateway;
+use serde_json::{Value, json};
+
+use super::condition::EXPOSED;
+use crate::conditions::NewCondition;
+use crate::mesh::ValidatedMesh;
+use crate::names::{EndpointId, store_name};
+use crate::store::metadata;
+
+/// Most stores of a mesh.
+pub const MAX_STORES: usize = 7;
+/// Most addresses of one gateway. A site asks at all of them in each dial.
+const MAX_ADDRESSES: usize = 4;
+
+/// The name of a store's pod, and of its Service.
+pub fn name(mesh: &ValidatedMesh, index: usize) -> String {
+    format!("{}-{index}", store_name(&mesh.key.name))
+}
+
+/// The Service of a store, for server-side apply. The PeatMesh with the UID `owner` owns it.
+pub fn service(mesh: &ValidatedMesh, spec: &ExposeSpec, index: usize, owner: &str) -> Value {
+    let name = name(mesh, index);
+    let mut port = json!({"name": "mesh", "protocol": "UDP", "port": port::MESH, "targetPort": port::MESH});
+    match (spec.kind, spec.port) {
+        (ServiceType::LoadBalancer, Some(public)) => port["port"] = json!(public),
+        (ServiceType::NodePort, Some(first)) => port["nodePort"] = json!(i64::from(first) + index as i64),
+        (_, None) => {}
+    }
+    let mut service = json!({
+        "apiVersion": "v1",
+        "kind": "Service",
+        "metadata": metadata(mesh, &name, owner),
+        "spec": {
+            "type": spec.kind,
+            "selector": {"statefulset.kubernetes.io/pod-name": name},
+            "ports": [port],
+            // A store answers sites before the kubelet has probed it.
+            "publishNotReadyAddresses": true,
+        },
+    });
+    service["metadata"]["annotations"] = json!(spec.annotations);
+    if let Some(class) = spec.load_balancer_class.as_ref().filter(|_| spec.kind == ServiceType::LoadBalancer) {
+        service["spec"]["loadBalancerClass"] = json!(class);
+    }
+    service
+}
+
+/// Where sites reach a store. `node`: the addresses of the Kubernetes node that it runs on.
+pub fn addresses(spec: &ExposeSpec, index: usize, service: &Service, node: &[NodeAddress]) -> Vec<String> {
+    if let Some(named) = spec.addresses.get(index) {
+        return vec![named.clone()];
+    }
+    let port = service.spec.as_ref().and_then(|spec| spec.ports.as_ref()?.first());
+    let (hosts, port): (Vec<&String>, _) = match spec.kind {
+        ServiceType::LoadBalancer => {
+            let ingress = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+            let hosts = ingress.into_iter().flatten().filter_map(|found| found.hostname.as_ref().or(found.ip.as_ref()));
+            (hosts.collect(), port.map(|port| port.port))
+        }
+        ServiceType::NodePort => {
+            let of_type = |kind| node.iter().filter(move |found| found.type_ == kind).map(|found| &found.address);
+            (of_type("ExternalIP").chain(of_type("InternalIP")).collect(), port.and_then(|port| port.node_port))
+        }
+    };
+    let Some(port) = port.and_then(|port| u16::try_from(port).ok()) else { return Vec::new() };
+    let with_port = |host: &String| match host.parse::<IpAddr>() {
+        Ok(ip) => SocketAddr::new(ip, port).to_string(),
+        Err(_) => format!("{host}:{port}"),
+    };
+    hosts.into_iter().take(MAX_ADDRESSES).map(with_port).collect()
+}
+
+/// A store as the operator sees it now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Store {
+    /// Name of its pod.
+    pub name: String,
+    /// None unless it runs and has joined.
+    pub id: Option<EndpointId>,
+    /// Empty while its Service has none.
+    pub addresses: Vec<String>,
+}
+
+/// The gateways to announce. A store that restarts keeps its entry of `before`, so that no site needs a new notice.
+/// Sites know the hub by these alone, so the last ones stay when there are no stores.
+pub fn gateways(stores: &[Store], before: &[Gateway]) -> Vec<Gateway> {
+    let current = |store: &Store| Some(Gateway { id: store.id?.0.to_vec(), addresses: store.addresses.clone() });
+    let is_same = |store: &Store, old: &Gateway| {
+        store.id.is_some_and(|id| old.id == id.0) || old.addresses.iter().any(|old| store.addresses.contains(old))
+    };
+    let entry = |store: &Store| {
+        let current = current(store).filter(|gateway| !gateway.addresses.is_empty());
+        current.or_else(|| before.iter().find(|old| is_same(store, old)).cloned())
+    };
+    let gateways: Vec<Gateway> = stores.iter().filter_map(entry).collect();
+    if gateways.is_empty() { before.to_vec() } else { gateways }
+}
+
+/// The condition `Exposed`. `stores`: or the reason and message of a Service that cannot be written.
+pub fn condition(spec: &ExposeSpec, stores: Result<&[Store], &(&'static str, String)>) -> NewCondition {
+    let stores = match stores {
+        Ok(stores) => stores,
+        Err((reason, message)) => return NewCondition::unmet(EXPOSED, reason, message.clone()),
+    };
+    let is_unassigned = |store: &&Store| store.addresses.is_empty() && spec.kind == ServiceType::LoadBalancer;
+    if let Some(Store { name, .. }) = stores.iter().find(is_unassigned) {
+        let advice = "if the cluster has no load balancer for UDP, write spec.expose.type: NodePort, or name \
+                      spec.expose.addresses";
+        return NewCondition::unmet(EXPOSED, "NoAddress", format!("Service {name} has no external address: {advice}"));
+    }
+    if let Some(Store { name, .. }) = stores.iter().find(|store| store.id.is_none() || store.addresses.is_empty()) {
+        return NewCondition::unmet(
+            EXPOSED,
+            "StoreNotRunning",
+            format!("{name} has not joined: see the condition Durable"),
+        );
+    }
+    let addresses: Vec<&str> = stores.iter().flat_map(|store| &store.addresses).map(String::as_str).collect();
+    NewCondition::met(EXPOSED, "Announced", format!("sites dial {} by UDP", addresses.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn store(id: Option<u8>, address: &str) -> Store {
+        let addresses = address.split_terminator(',').map(str::to_owned).collect();
+        Store { name: "store".into(), id: id.map(|id| EndpointId([id; 32])), addresses }
+    }
+
+    #[test]
+    fn addresses_come_from_spec_balancer_or_node() {
+        let service: Service = serde_yaml::from_str(
+            "{spec: {ports: [{port: 443, nodePort: 30001}]}, \
+             status: {loadBalancer: {ingress: [{ip: '2001:db8::1'}, {hostname: lb.example}]}}}",
+        )
+        .unwrap();
+        let node = "[{type: Hostname, address: n}, {type: InternalIP, address: 10.0.0.1}, {type: ExternalIP, address: 192.0.2.1}]";
+        let node: Vec<NodeAddress> = serde_yaml::from_str(node).unwrap();
+        let of = |spec: &str, index| addresses(&serde_yaml::from_str(spec).unwrap(), index, &service, &node);
+        assert_eq!(of("{}", 0), ["[2001:db8::1]:443", "lb.example:443"]);
+        assert_eq!(of("{type: NodePort, addresses: ['hub.example:7']}", 0), ["hub.example:7"]);
+        assert_eq!(of("{type: NodePort, addresses: ['hub.example:7']}", 1), ["192.0.2.1:30001", "10.0.0.1:30001"]);
+    }
+
+    #[test]
+    fn gateways_change_only_for_a_new_key_or_address() {
+        let before = gateways(&[store(Some(1), "a:1"), store(Some(2), "b:1")], &[]);
+        assert_eq!(gateways(&[store(None, "a:1"), store(Some(2), "")], &before), before);
+        assert_eq!(gateways(&[], &before), before);
+        let after = gateways(&[store(Some(3), "a:1")], &before);
+        assert_eq!(after, [Gateway { id: vec![3; 32], addresses: vec!["a:1".into()] }]);
+    }
+}

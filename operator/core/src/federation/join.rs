@@ -1,0 +1,43 @@
+//! The status of a mesh that is a site.
+
+use peat_crds::mesh::federation::JoinStatus;
+use peat_federation::{Standing, TrustError};
+
+use super::condition::{HUB_CONNECTED, JOINED};
+use super::time;
+use crate::conditions::NewCondition;
+
+/// The condition `Joined`, and `status.join`.
+pub fn status(standing: &Standing, now: u64) -> (NewCondition, Option<JoinStatus>) {
+    let Some(site) = standing.site() else {
+        let message =
+            "a pod of the mesh asks the hub for its certificate: the condition HubConnected says how that goes";
+        return (NewCondition::unmet(JOINED, "Waiting", message), None);
+    };
+    let condition = match standing.check(&site, now) {
+        Ok(()) => NewCondition::met(JOINED, "Certified", format!("the mesh is site {} of its hub", site.name)),
+        Err(error) => {
+            let reason = if matches!(error, TrustError::Expired(_)) { "CertificateExpired" } else { "ShutOut" };
+            NewCondition::unmet(JOINED, reason, format!("{error}; the mesh asks the hub for another"))
+        }
+    };
+    let certificate_not_after = time(site.not_after).0.to_string();
+    let hub = hex::encode(&standing.hub.lineage.first);
+    (condition, Some(JoinStatus { hub, site: site.name, certificate_not_after, may_order: site.may_order }))
+}
+
+/// The condition `HubConnected`, as the pod that dials the hub reports it.
+pub fn hub_connected(pod: &str, is_connected: bool, is_refused: bool, reason: &str) -> NewCondition {
+    let reason: String = reason.chars().take(1000).collect();
+    match (is_connected, is_refused, reason.is_empty()) {
+        (true, ..) => NewCondition::met(HUB_CONNECTED, "Connected", format!("through pod {pod}")),
+        (false, true, _) => NewCondition::unmet(HUB_CONNECTED, "Refused", reason),
+        (false, false, true) => NewCondition::unmet(HUB_CONNECTED, "Dialling", format!("pod {pod} dials the hub")),
+        (false, false, false) => NewCondition::unmet(HUB_CONNECTED, "Unreachable", format!("pod {pod}: {reason}")),
+    }
+}
+
+/// The condition `HubConnected` of a mesh without pods.
+pub fn without_pods() -> NewCondition {
+    NewCondition::unmet(HUB_CONNECTED, "NoPods", "the mesh has no pod that could dial the hub: set spec.persistence")
+}

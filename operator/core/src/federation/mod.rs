@@ -1,0 +1,29 @@
+//! A mesh as a hub of sites, or as one of them. `peat-federation` has what they sign.
+
+pub mod expose;
+pub mod join;
+pub mod site;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
+
+/// Condition types of a PeatMesh and of the PeatPeer of a site.
+pub mod condition {
+    /// Sites can dial every store.
+    pub const EXPOSED: &str = "Exposed";
+    /// The hub has certified the mesh as a site.
+    pub const JOINED: &str = "Joined";
+    /// A node of the mesh is connected to its hub.
+    pub const HUB_CONNECTED: &str = "HubConnected";
+    /// The site is connected to a gateway.
+    pub const CONNECTED: &str = "Connected";
+}
+
+/// Seconds since the Unix epoch.
+pub fn seconds(time: &Time) -> u64 {
+    time.0.as_second().try_into().unwrap_or(0)
+}
+
+fn time(seconds: u64) -> Time {
+    Time(seconds.try_into().ok().and_then(|seconds| Timestamp::from_second(seconds).ok()).unwrap_or(Timestamp::MAX))
+}

@@ -1,0 +1,216 @@
+//! The PeatPeer of a site: its terms for the ledger, and its status.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use peat_crds::PeatPeer;
+use peat_crds::peer::site::{SiteConnection, SiteStatus, SiteType};
+use peat_crds::peer::{PeatPeerStatus, PeerPhase, PeerSummary};
+use peat_federation::{Message as _, Signed, Site, SiteError, Terms};
+
+use super::condition::CONNECTED;
+use super::{seconds, time};
+use crate::conditions::{self, NewCondition};
+use crate::mesh::ValidatedMesh;
+use crate::names::{EndpointId, EndpointIdError, NamespacedName};
+use crate::peer::status::condition::READY;
+
+/// Longest name of a site.
+pub const MAX_NAME: usize = 63;
+/// Seconds after which the status of a connected site is written again.
+const REFRESH: u64 = 9 * 60;
+/// Seconds without such a write after which the site counts as disconnected.
+const STALE: u64 = 25 * 60;
+
+/// Why the PeatPeer of a site is not used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Rejection {
+    /// The mesh does not exist, has another UID, or is invalid.
+    #[error("spec.meshRef names PeatMesh {0}, which does not exist, is invalid or has another UID")]
+    NoMesh(NamespacedName),
+    /// Otherwise sites of two namespaces could have one name.
+    #[error("a site must be in the namespace of its mesh, {0}")]
+    Namespace(String),
+    /// The name is too long.
+    #[error("the name of a site has at most {MAX_NAME} characters")]
+    Name,
+    /// An older CustomResourceDefinition has accepted it.
+    #[error("spec.site needs either key or invitation")]
+    Incomplete,
+    /// A key is invalid.
+    #[error(transparent)]
+    Key(#[from] EndpointIdError),
+    /// The mesh is a site itself.
+    #[error("the mesh is a site itself, and only a hub admits others: invite them there")]
+    NoHub,
+    /// The ledger refuses it.
+    #[error(transparent)]
+    Ledger(SiteError),
+}
+
+impl Rejection {
+    const fn category(&self) -> &'static str {
+        match self {
+            Self::NoMesh(_) => "NoMesh",
+            Self::Namespace(_) => "NamespaceNotAdmitted",
+            Self::Name | Self::Incomplete | Self::Key(_) => "InvalidSite",
+            Self::NoHub => "NoHub",
+            Self::Ledger(_) => "SiteConflict",
+        }
+    }
+}
+
+/// The terms on which `mesh` is to admit the site.
+pub fn terms(peer: &PeatPeer, mesh: &ValidatedMesh) -> Result<Terms, Rejection> {
+    if peer.spec.mesh_ref.uid.as_ref().is_some_and(|uid| *uid != mesh.uid.0) {
+        return Err(Rejection::NoMesh(mesh.key.clone()));
+    }
+    if peer.metadata.namespace.as_ref() != Some(&mesh.key.namespace) {
+        return Err(Rejection::Namespace(mesh.key.namespace.clone()));
+    }
+    if peer.metadata.name.as_ref().is_none_or(|name| name.len() > MAX_NAME) {
+        return Err(Rejection::Name);
+    }
+    let site = peer.spec.site.as_ref().ok_or(Rejection::Incomplete)?;
+    let (key, invited_until) = match (&site.key, &site.invitation) {
+        (Some(key), None) => (key, None),
+        (None, Some(invitation)) => (&invitation.public_key, Some(seconds(&invitation.not_after))),
+        (Some(_), Some(_)) | (None, None) => return Err(Rejection::Incomplete),
+    };
+    let (admits, is_cluster) = (key.parse::<EndpointId>()?.0.to_vec(), site.kind == SiteType::Cluster);
+    Ok(Terms { admits, invited_until, is_cluster, may_order: site.may_order, renewal: site.renewal.unwrap_or(0) })
+}
+
+/// The status of a site, without its connection. `record`: its entry in the ledger, and the certificate to show.
+pub fn status(peer: &PeatPeer, record: Result<(&Site, Option<Signed>), &Rejection>, now: &Time) -> PeatPeerStatus {
+    let unmet = |reason, message: String| NewCondition::unmet(READY, reason, message);
+    let (phase, ready) = match record {
+        Err(rejection) => (PeerPhase::Rejected, unmet(rejection.category(), rejection.to_string())),
+        Ok((site, _)) if site.key.is_empty() => {
+            let end = time(site.terms.invited_until.unwrap_or(0));
+            let ready = if end < *now {
+                unmet("InvitationExpired", "its invitation was not used in time: run kubectl peat invite again".into())
+            } else {
+                unmet("Invited", format!("it has not used its invitation yet, which ends at {}", end.0))
+            };
+            (PeerPhase::Pending, ready)
+        }
+        Ok((site, _)) if site.not_after < seconds(now) => {
+            let message = "other sites refuse it until it reaches a gateway, which renews its certificate";
+            (PeerPhase::Registered, unmet("CertificateExpired", message.into()))
+        }
+        Ok(_) => (PeerPhase::Registered, NewCondition::met(READY, "Certified", "")),
+    };
+    let site = record.ok().filter(|(site, _)| !site.key.is_empty()).map(|(site, certificate)| SiteStatus {
+        key: hex::encode(&site.key),
+        certificate_not_after: time(site.not_after),
+        certificate: certificate.map(|certificate| hex::encode(certificate.encode_to_vec())),
+    });
+    let summary =
+        |site: &SiteStatus| PeerSummary { endpoint: site.key.chars().take(10).collect(), addresses: String::new() };
+    let generation = peer.metadata.generation;
+    PeatPeerStatus {
+        observed_generation: generation,
+        phase: Some(phase),
+        conditions: conditions::merge(old_conditions(peer), vec![ready], generation, now),
+        summary: site.as_ref().map(summary),
+        site,
+        ..PeatPeerStatus::default()
+    }
+}
+
+/// The part of the current status that [`status`] builds.
+pub fn current_status(peer: &PeatPeer) -> PeatPeerStatus {
+    let mut status = PeatPeerStatus { connection: None, ..peer.status.clone().unwrap_or_default() };
+    status.conditions.retain(|condition| condition.type_ != CONNECTED);
+    status
+}
+
+fn old_conditions(peer: &PeatPeer) -> &[Condition] {
+    peer.status.as_ref().map_or(&[], |status| status.conditions.as_slice())
+}
+
+/// The connection of the site, unless it has ended.
+pub fn live_connection(peer: &PeatPeer) -> Option<&SiteConnection> {
+    let is_connected = old_conditions(peer).iter().any(|found| found.type_ == CONNECTED && found.status == "True");
+    peer.status.as_ref()?.connection.as_ref().filter(|_| is_connected)
+}
+
+/// What a gateway reports about a connected site.
+#[derive(Debug, Clone, Copy)]
+pub struct Link {
+    /// Whether both have had the same documents since the last report.
+    pub is_up_to_date: bool,
+    /// In milliseconds.
+    pub round_trip: u32,
+    /// Documents that wait for the site.
+    pub backlog: u64,
+}
+
+/// The connection's part of the status after a report of `gateway`. None if it is not worth a write.
+pub fn reported(peer: &PeatPeer, gateway: &str, link: Option<Link>, now: &Time) -> Option<PeatPeerStatus> {
+    let live = live_connection(peer).filter(|live| live.gateway == gateway);
+    let Some(link) = link else {
+        return live
+            .map(|live| with_connection(peer, SiteConnection { last_seen: now.clone(), ..live.clone() }, false, now));
+    };
+    let is_old = |time: &Time| seconds(now).abs_diff(seconds(time)) >= REFRESH;
+    let is_current = |live: &SiteConnection| {
+        !is_old(&live.last_seen) && !(link.is_up_to_date && live.last_sync.as_ref() != Some(&live.last_seen))
+    };
+    if live.is_some_and(is_current) {
+        return None;
+    }
+    let last_sync = peer.status.as_ref().and_then(|status| status.connection.as_ref()?.last_sync.clone());
+    let connection = SiteConnection {
+        gateway: gateway.to_owned(),
+        last_seen: now.clone(),
+        last_sync: link.is_up_to_date.then(|| now.clone()).or(last_sync),
+        round_trip_milliseconds: link.round_trip.into(),
+        backlog: link.backlog.try_into().unwrap_or(i64::MAX),
+    };
+    Some(with_connection(peer, connection, true, now))
+}
+
+/// The connection's part of the status if its gateway has ended or fallen silent.
+pub fn abandoned(peer: &PeatPeer, is_running: impl Fn(&str) -> bool, now: &Time) -> Option<PeatPeerStatus> {
+    let live = live_connection(peer)?;
+    let is_stale = seconds(now) > seconds(&live.last_seen) + STALE;
+    (is_stale || !is_running(&live.gateway)).then(|| with_connection(peer, live.clone(), false, now))
+}
+
+fn with_connection(peer: &PeatPeer, connection: SiteConnection, is_connected: bool, now: &Time) -> PeatPeerStatus {
+    let condition = if is_connected {
+        NewCondition::met(CONNECTED, "Connected", "")
+    } else {
+        NewCondition::unmet(CONNECTED, "Disconnected", "")
+    };
+    let conditions = conditions::merge(old_conditions(peer), vec![condition], None, now);
+    PeatPeerStatus { conditions, connection: Some(connection), ..PeatPeerStatus::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connection_is_written_when_it_begins_syncs_and_ends_and_rarely_between() {
+        let mut peer: PeatPeer =
+            serde_yaml::from_str("{metadata: {}, spec: {type: Site, meshRef: {namespace: a, name: b}}}").unwrap();
+        let mut report = |second, gateway, is_up_to_date: Option<bool>| {
+            let link = is_up_to_date.map(|is_up_to_date| Link { is_up_to_date, round_trip: 600, backlog: 1 });
+            let status = reported(&peer, gateway, link, &time(second));
+            let is_written = status.is_some();
+            peer.status = status.or_else(|| peer.status.take());
+            (is_written, live_connection(&peer).is_some())
+        };
+        assert_eq!(report(0, "one", None), (false, false));
+        assert_eq!(report(1, "one", Some(false)), (true, true));
+        assert_eq!(report(2, "one", Some(false)), (false, true));
+        assert_eq!(report(3, "one", Some(true)), (true, true));
+        assert_eq!(report(300, "one", Some(true)), (false, true));
+        assert_eq!(report(600, "one", Some(true)), (true, true));
+        assert_eq!(report(601, "two", Some(true)), (true, true));
+        assert_eq!(report(602, "one", None), (false, true), "it has moved to another gateway");
+        let lost = |is_running, second| abandoned(&peer, |_| is_running, &time(second)).is_some();
+        assert_eq!([lost(true, 700), lost(false, 700), lost(true, 700 + STALE)], [false, true, true]);
+    }
+}

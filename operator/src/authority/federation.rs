@@ -1,0 +1,65 @@
+//! What the Secret of a mesh's authority has besides its keys. One object, so that a backup of it is consistent.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::ByteString;
+use peat_federation::{Ledger, Lineage, Message, Standing};
+
+const LINEAGE: &str = "lineage";
+const LEDGER: &str = "sites";
+const JOINED: &str = "hub";
+const INVITATION_NAME: &str = "invitation-name";
+/// The keys of the Secret that [`Federation`] owns.
+pub(super) const KEYS: [&str; 4] = [LINEAGE, LEDGER, JOINED, INVITATION_NAME];
+
+/// The sites of a mesh, or its hub.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Federation {
+    /// All keys that the authority has had.
+    pub lineage: Lineage,
+    /// The sites, if the mesh is a hub.
+    pub ledger: Option<Ledger>,
+    /// The hub, if the mesh is a site.
+    pub joined: Option<Standing>,
+    /// The Secret whose invitation `joined` began with.
+    pub invitation_name: String,
+}
+
+impl Federation {
+    /// The error is the key with an invalid value.
+    pub(super) fn from_data(data: &BTreeMap<String, ByteString>) -> Result<Self, &'static str> {
+        fn read<T: Message + Default>(
+            data: &BTreeMap<String, ByteString>,
+            key: &'static str,
+        ) -> Result<Option<T>, &'static str> {
+            data.get(key).map(|bytes| T::decode(&bytes.0[..]).map_err(|_| key)).transpose()
+        }
+        let name = data.get(INVITATION_NAME).map(|bytes| String::from_utf8_lossy(&bytes.0).into_owned());
+        Ok(Self {
+            lineage: read(data, LINEAGE)?.unwrap_or_default(),
+            ledger: read(data, LEDGER)?,
+            joined: read(data, JOINED)?,
+            invitation_name: name.unwrap_or_default(),
+        })
+    }
+
+    pub(super) fn to_data(&self) -> impl Iterator<Item = (String, ByteString)> {
+        let values = [
+            (!self.lineage.links.is_empty()).then(|| self.lineage.encode_to_vec()),
+            self.ledger.as_ref().map(Message::encode_to_vec),
+            self.joined.as_ref().map(Message::encode_to_vec),
+            self.joined.as_ref().map(|_| self.invitation_name.clone().into_bytes()),
+        ];
+        KEYS.into_iter().zip(values).filter_map(|(key, value)| Some((key.to_owned(), ByteString(value?))))
+    }
+
+    /// What the nodes of the mesh get.
+    pub fn standing(&self) -> Option<Standing> {
+        self.joined.clone().or_else(|| self.ledger.as_ref()?.standing())
+    }
+
+    /// Whether sites or a hub know the key of the authority.
+    pub(super) fn is_known_outside(&self) -> bool {
+        self.joined.is_some() || self.ledger.as_ref().is_some_and(|ledger| !ledger.sites.is_empty())
+    }
+}

@@ -1,0 +1,317 @@
+//! The federation controller: keeps the ledger of a hub, the invitation of a site, and the rotation of an authority.
+//!
+//! Only it admits and shuts out sites, because the leader's caches are complete. Any replica answers their requests.
+//! `spec.paused` stops only its Services: a site must be shut out at once.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+use peat_crds::mesh::federation::HubStatus;
+use peat_crds::names::{annotation, secret};
+use peat_crds::{PeatMesh, PeatMeshStatus};
+use peat_federation::{Invitation, Ledger, Message as _, Signed, Site, Standing, Terms};
+use peat_operator_core::conditions::{self, NewCondition};
+use peat_operator_core::federation::condition::{EXPOSED, HUB_CONNECTED, JOINED};
+use peat_operator_core::federation::expose::{self, Store};
+use peat_operator_core::federation::site::{self, Rejection};
+use peat_operator_core::federation::{join, seconds};
+use peat_operator_core::mesh::ValidatedMesh;
+use peat_operator_core::names::NamespacedName;
+
+use super::gateways::{Gateways, PENDING_INTERVAL, POLL_INTERVAL};
+use super::{Context, Reconciler};
+use crate::authority::CertificateAuthority;
+use crate::authority::mesh::MeshAuthorities;
+use crate::authority::secret::SecretError;
+use crate::records::{MeshState, PeerRecord};
+use crate::reflector::Uid;
+use crate::status::{CONNECTION_MANAGER, apply_status, now};
+use crate::workqueue::{Action, WorkQueue};
+
+/// Field manager of its part of the status of PeatMeshes and PeatPeers.
+const STATUS_MANAGER: &str = "peat-operator-federation";
+/// Interval for a mesh without sites or hub, whose authority may still be due for rotation.
+const IDLE_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// A hub or site could not be reconciled.
+#[derive(Debug, thiserror::Error)]
+pub enum FederationError {
+    /// The Secret of the authority or of the invitation cannot be read or written.
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    /// A status could not be written.
+    #[error("cannot write a status")]
+    Status(#[from] kube::Error),
+}
+
+/// Reason and message of the condition `Joined`.
+type JoinError = (&'static str, String);
+
+/// A site's entry in the ledger and the certificate to show, by name.
+type Records = BTreeMap<String, Result<(Site, Option<Signed>), Rejection>>;
+
+/// The federation controller.
+pub struct FederationController {
+    context: Context,
+    authorities: Arc<MeshAuthorities>,
+    gateways: Gateways,
+}
+
+impl std::fmt::Debug for FederationController {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("FederationController").finish_non_exhaustive()
+    }
+}
+
+impl Reconciler for FederationController {
+    type Error = FederationError;
+    const NAME: &'static str = "federation";
+
+    fn queue(&self) -> &WorkQueue<Uid> {
+        &self.context.queues.federations
+    }
+
+    async fn reconcile(&self, key: &str) -> Result<Action, FederationError> {
+        let (namespace, name) = key.split_once('/').unwrap_or_default();
+        let (key, caches) = (NamespacedName::new(namespace, name), &self.context.caches);
+        let record = caches.all_meshes().into_iter().find(|mesh| mesh.key == key);
+        let Some(MeshState::Valid(object, mesh)) = record.as_ref().map(|record| &record.state) else {
+            for peer in caches.sites(&key) {
+                self.write_site(&peer, Err(&Rejection::NoMesh(key.clone())), &[]).await?;
+            }
+            return Ok(Action::AwaitChange);
+        };
+        // The mesh controller creates it, and the watch then requeues this key.
+        let Some(version) = caches.authority_version(&mesh.uid.0) else { return Ok(Action::AwaitChange) };
+        self.reconcile_valid(object, mesh, &version).await
+    }
+}
+
+impl FederationController {
+    /// Creates the controller.
+    pub fn new(context: Context, authorities: Arc<MeshAuthorities>) -> Self {
+        Self { context, authorities, gateways: Gateways::default() }
+    }
+
+    async fn reconcile_valid(
+        &self,
+        object: &PeatMesh,
+        mesh: &ValidatedMesh,
+        version: &str,
+    ) -> Result<Action, FederationError> {
+        let (caches, now) = (&self.context.caches, now());
+        let is_deleted =
+            object.metadata.deletion_timestamp.is_some() || caches.namespace(&mesh.key.namespace).is_terminating;
+        let has_services = mesh.expose.is_some() || object.condition(EXPOSED).is_some();
+        let stores = if has_services && !mesh.paused && !is_deleted {
+            Some(self.gateways.apply(&self.context, mesh, &object.uid().unwrap_or_default()).await)
+        } else {
+            None
+        };
+        let exposed = stores.as_ref().and_then(|stores| stores.as_deref().ok()).unwrap_or_default();
+        let peers = caches.sites(&mesh.key);
+        let terms: Vec<_> = peers.iter().map(|peer| site::terms(&peer.object, mesh)).collect();
+        let wanted =
+            peers.iter().zip(&terms).filter_map(|(peer, terms)| Some((peer.name.clone(), terms.clone().ok()?)));
+        let wanted: BTreeMap<String, Terms> = wanted.collect();
+        let invitation = self.read_invitation(mesh).await?;
+        let update = self.authorities.update(mesh, Some(version), |authority| {
+            authority.rotate_for(mesh, now.0)?;
+            let joined = apply_join(authority, mesh, invitation.as_ref(), &wanted);
+            let records = apply_sites(authority, mesh, exposed, &wanted, &now);
+            let is_hub = authority.federation.joined.is_none();
+            Ok((joined, records, authority.federation.ledger.as_ref().filter(|_| is_hub).map(hub_status)))
+        });
+        let (joined, records, hub) = update.await?;
+
+        let mut status = PeatMeshStatus { hub, ..PeatMeshStatus::default() };
+        let mut new = Vec::new();
+        match (&mesh.expose, &stores) {
+            (Some(spec), Some(stores)) => new.push(expose::condition(spec, stores.as_deref())),
+            (None, Some(Ok(_))) => {}
+            // Also while Services are left to delete.
+            (_, _) if has_services => {
+                new.push(NewCondition::unknown(EXPOSED, "NotApplied", "the Services are left as they are"))
+            }
+            (_, _) => {}
+        }
+        match &joined {
+            Some(Ok(standing)) => {
+                let (condition, join) = join::status(standing, seconds(&now));
+                status.join = join;
+                new.push(condition);
+            }
+            Some(Err((reason, message))) => new.push(NewCondition::unmet(JOINED, reason, message.clone())),
+            None => {}
+        }
+        self.write_mesh(object, mesh, status, new, &now).await?;
+        let running: Vec<String> =
+            caches.pod_peers(&mesh.uid.0).iter().filter_map(|peer| running_store(peer)).collect();
+        for (peer, terms) in peers.iter().zip(&terms) {
+            let record =
+                terms.as_ref().and_then(|_| records.get(&peer.name).unwrap_or(&Err(Rejection::NoHub)).as_ref());
+            self.write_site(peer, record.map(|(site, certificate)| (site, certificate.clone())), &running).await?;
+        }
+        let is_pending = matches!(joined, Some(Err(_))) || exposed.iter().any(|store| store.addresses.is_empty());
+        let is_idle = !has_services && peers.is_empty() && joined.is_none();
+        Ok(Action::RequeueAfter(if is_pending {
+            PENDING_INTERVAL
+        } else if is_idle {
+            IDLE_INTERVAL
+        } else {
+            POLL_INTERVAL
+        }))
+    }
+
+    /// None if the mesh names none, or its Secret does not exist.
+    async fn read_invitation(&self, mesh: &ValidatedMesh) -> Result<Option<Result<Invitation, String>>, SecretError> {
+        let Some(name) = mesh.join.as_ref().map(|join| &join.invitation_secret_name) else { return Ok(None) };
+        let Some(found) = self.authorities.invitation(name).await? else { return Ok(None) };
+        // Otherwise the owner of one mesh could use the invitation of another.
+        if found.annotations().get(annotation::MESH) != Some(&mesh.key.to_string()) {
+            return Ok(Some(Err(format!("Secret {name} lacks the annotation {}: {}", annotation::MESH, mesh.key))));
+        }
+        let bytes = found.data.as_ref().and_then(|data| data.get(secret::INVITATION)).map_or(&[][..], |text| &text.0);
+        let text = peat_files::text::read_bytes(bytes).unwrap_or_default();
+        Ok(Some(match Invitation::parse(&String::from_utf8_lossy(&text)) {
+            Ok(invitation) if invitation.is_cluster => Ok(invitation),
+            Ok(_) => Err(format!("Secret {name} invites a machine: run kubectl peat invite with --type cluster")),
+            Err(error) => Err(format!("the key {} of Secret {name} {error}", secret::INVITATION)),
+        }))
+    }
+
+    async fn write_mesh(
+        &self,
+        object: &PeatMesh,
+        mesh: &ValidatedMesh,
+        mut status: PeatMeshStatus,
+        new: Vec<NewCondition>,
+        now: &Time,
+    ) -> Result<(), kube::Error> {
+        let Context { client, caches, .. } = &self.context;
+        let old = object.status.clone().unwrap_or_default();
+        status.conditions = conditions::merge(&old.conditions, new, mesh.generation, now);
+        let old_conditions = [EXPOSED, JOINED].into_iter().filter_map(|kind| object.condition(kind));
+        if (&old.hub, &old.join) != (&status.hub, &status.join) || !old_conditions.eq(&status.conditions) {
+            apply_status(client, object, &status, STATUS_MANAGER).await?;
+        }
+        // Otherwise the pod that dials the hub reports it.
+        let has_pods = caches.pods.by_index(&mesh.uid.0).iter().any(|pod| pod.is_live());
+        if mesh.join.is_none() || !has_pods {
+            let new = mesh.join.iter().map(|_| join::without_pods()).collect();
+            let conditions = conditions::merge(&old.conditions, new, None, now);
+            if object.condition(HUB_CONNECTED) != conditions.first() {
+                let status = PeatMeshStatus { conditions, ..PeatMeshStatus::default() };
+                apply_status(client, object, &status, CONNECTION_MANAGER).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `running`: names of the stores that have joined.
+    async fn write_site(
+        &self,
+        PeerRecord { object, .. }: &PeerRecord,
+        record: Result<(&Site, Option<Signed>), &Rejection>,
+        running: &[String],
+    ) -> Result<(), kube::Error> {
+        let (client, now) = (&self.context.client, now());
+        let status = site::status(object, record, &now);
+        if status != site::current_status(object) {
+            apply_status(client, object, &status, STATUS_MANAGER).await?;
+        }
+        if let Some(status) = site::abandoned(object, |gateway| running.iter().any(|name| name == gateway), &now) {
+            apply_status(client, object, &status, CONNECTION_MANAGER).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Makes the authority that of a site, or no longer. None without `spec.join`.
+fn apply_join(
+    authority: &mut CertificateAuthority,
+    mesh: &ValidatedMesh,
+    invitation: Option<&Result<Invitation, String>>,
+    sites: &BTreeMap<String, Terms>,
+) -> Option<Result<Standing, JoinError>> {
+    let Some(name) = mesh.join.as_ref().map(|join| &join.invitation_secret_name) else {
+        (authority.federation.joined, authority.federation.invitation_name) = (None, String::new());
+        return None;
+    };
+    let (before, own) = (authority.federation.joined.clone(), authority.federation.lineage.clone());
+    let refuse = |reason, message: &str| Some(Err((reason, message.to_owned())));
+    let invitation = match (invitation, &before) {
+        (_, None) if !sites.is_empty() => return refuse("IsHub", "the mesh has sites, and a hub cannot join another"),
+        (Some(Ok(invitation)), _) if invitation.hub.lineage.first == own.first => {
+            return refuse("InvalidInvitation", "the invitation is that of this mesh: use it in the other cluster");
+        }
+        (Some(Ok(invitation)), _) => invitation.clone(),
+        (Some(Err(message)), _) => return refuse("InvalidInvitation", message),
+        (None, Some(before)) if authority.federation.invitation_name == *name => match before.certificate {
+            Some(_) => Invitation { hub: before.hub.clone(), is_cluster: true, ..Invitation::default() },
+            // Its request has the signature of the invitation.
+            None => return Some(Ok(before.clone())),
+        },
+        (None, _) => return refuse("InvitationMissing", &format!("the operator's namespace has no Secret {name}")),
+    };
+    match Standing::invited(before, &invitation, own, authority.oldest_key()) {
+        Ok(standing) => {
+            (authority.federation.joined, authority.federation.invitation_name) =
+                (Some(standing.clone()), name.clone());
+            Some(Ok(standing))
+        }
+        Err(error) => {
+            refuse("InvalidInvitation", &format!("{error}: `kubectl peat sites` prints the key of this mesh"))
+        }
+    }
+}
+
+/// Brings the ledger up to date. A site has none of its own.
+fn apply_sites(
+    authority: &mut CertificateAuthority,
+    mesh: &ValidatedMesh,
+    stores: &[Store],
+    wanted: &BTreeMap<String, Terms>,
+    now: &Time,
+) -> Records {
+    let none = BTreeMap::new();
+    let wanted = if authority.federation.joined.is_some() { &none } else { wanted };
+    if !wanted.is_empty() || mesh.expose.is_some() && mesh.join.is_none() {
+        authority.federation.ledger.get_or_insert_default();
+    }
+    let records = authority.with_ledger(mesh, now.0, |ledger, issuer| {
+        let (relay, ca) = match &mesh.expose {
+            Some(expose) => {
+                expose.relay.clone().map(|relay| (relay.url, relay.ca.unwrap_or_default())).unwrap_or_default()
+            }
+            None => (ledger.hub.relay.clone(), ledger.hub.relay_ca.clone()),
+        };
+        let mut refused = ledger.set_sites(wanted, issuer);
+        ledger.set_gateways(expose::gateways(stores, &ledger.hub.gateways), relay, ca, issuer);
+        let record = |(name, terms): (&String, &Terms)| {
+            let certificate = terms.invited_until.is_none().then(|| ledger.certificate(name, issuer)).flatten();
+            let record = match refused.remove(name) {
+                Some(error) => Err(Rejection::Ledger(error)),
+                None => Ok((ledger.sites.get(name).cloned().unwrap_or_default(), certificate)),
+            };
+            (name.clone(), record)
+        };
+        wanted.iter().map(record).collect()
+    });
+    records.unwrap_or_default()
+}
+
+fn hub_status(Ledger { hub, .. }: &Ledger) -> HubStatus {
+    let addresses = hub.gateways.iter().flat_map(|gateway| gateway.addresses.clone()).collect();
+    HubStatus { addresses, descriptor: hex::encode(hub.encode_to_vec()) }
+}
+
+fn running_store(peer: &PeerRecord) -> Option<String> {
+    peer.registered_node()
+        .filter(|_| peer.is_store())
+        .and(peer.object.spec.pod_ref.as_ref())
+        .map(|pod| pod.name.clone())
+}

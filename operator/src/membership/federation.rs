@@ -1,0 +1,91 @@
+//! What nodes send about hub and sites: requests that gateways pass on, news of the hub, and their connections.
+
+use std::collections::BTreeMap;
+
+use peat_crds::PeatMeshStatus;
+use peat_federation::{Answer, Message as _, Request};
+use peat_operator_core::conditions;
+use peat_operator_core::federation::{join, site};
+use peat_operator_core::mesh::ValidatedMesh;
+use peat_proto::membership as wire;
+
+use super::context::Context;
+use crate::authority::CertificateAuthority;
+use crate::authority::secret::SecretError;
+use crate::error::ErrorChain;
+use crate::records::MeshState;
+use crate::status::{CONNECTION_MANAGER, apply_status, now};
+
+/// The place of a mesh, for its nodes.
+pub(super) fn state(mesh: &ValidatedMesh, authority: &CertificateAuthority) -> Option<wire::Federation> {
+    let list = |names: &Option<Vec<String>>| names.clone().map(|names| wire::Collections { names });
+    let standing = authority.federation.standing()?.encode_to_vec();
+    Some(wire::Federation { standing, send: list(&mesh.exchange.send), receive: list(&mesh.exchange.receive) })
+}
+
+async fn update<T>(
+    context: &Context,
+    mesh: &ValidatedMesh,
+    change: impl Fn(&mut CertificateAuthority) -> T,
+) -> Result<T, SecretError> {
+    let version = context.caches.authority_version(&mesh.uid.0);
+    context.authorities.update(mesh, version.as_deref(), |authority| Ok(change(authority))).await
+}
+
+/// Answers a site. Its key is stored first, so that of two keys with one invitation only one gets a certificate.
+pub(super) async fn answer(context: &Context, mesh: &ValidatedMesh, request: &[u8]) -> wire::SiteAnswer {
+    let request = Request::decode(request).unwrap_or_default();
+    let answer =
+        |ca: &mut CertificateAuthority| ca.with_ledger(mesh, now().0, |ledger, by| ledger.answer(&request, by));
+    let answer = match update(context, mesh, answer).await {
+        Ok(Some(answer)) => answer,
+        Ok(None) => Answer::later("the mesh at that address is no hub"),
+        Err(error) => {
+            tracing::warn!(mesh = %mesh.key, error = %ErrorChain(&error), "cannot answer a site");
+            Answer::later("the hub's operator cannot store the certificate")
+        }
+    };
+    context.metrics.site_request(if answer.certificate.is_some() { "certified" } else { "refused" });
+    wire::SiteAnswer { answer: answer.encode_to_vec() }
+}
+
+/// Stores a newer certificate or notice. The node is not trusted: they are verified again.
+pub(super) async fn store_news(context: &Context, mesh: &ValidatedMesh, news: &[u8]) -> Result<(), SecretError> {
+    let news = Answer::decode(news).unwrap_or_default();
+    let learn = |authority: &mut CertificateAuthority| match &mut authority.federation.joined {
+        Some(joined) => drop(joined.learn(&news)),
+        None => drop(authority.with_ledger(mesh, now().0, |ledger, issuer| ledger.recover(&news, issuer))),
+    };
+    update(context, mesh, learn).await
+}
+
+/// Writes the connections of the store `gateway` into the PeatPeers of the sites.
+pub(super) async fn write_site_links(context: &Context, mesh: &ValidatedMesh, gateway: &str, links: wire::SiteLinks) {
+    let links: BTreeMap<&str, &wire::SiteLink> = links.sites.iter().map(|link| (link.name.as_str(), link)).collect();
+    for peer in context.caches.sites(&mesh.key).iter().filter(|peer| peer.namespace == mesh.key.namespace) {
+        let link = links.get(peer.name.as_str());
+        let link = link.map(|link| site::Link {
+            is_up_to_date: link.up_to_date,
+            round_trip: link.round_trip_ms,
+            backlog: link.backlog,
+        });
+        if let Some(status) = site::reported(&peer.object, gateway, link, &now())
+            && let Err(error) = apply_status(&context.client, &peer.object, &status, CONNECTION_MANAGER).await
+        {
+            tracing::warn!(site = peer.name, error = %ErrorChain(&error), "cannot write the connection of a site");
+        }
+    }
+}
+
+/// Writes the condition `HubConnected` as `pod` reports it.
+pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod: &str, link: wire::HubLink) {
+    let record = context.caches.mesh(&mesh.uid.0).filter(|_| mesh.join.is_some());
+    let Some(MeshState::Valid(object, _)) = record.as_ref().map(|record| &record.state) else { return };
+    let old = object.status.as_ref().map_or(&[][..], |status| &status.conditions);
+    let new = join::hub_connected(pod, link.connected, link.refused, &link.reason);
+    let status =
+        PeatMeshStatus { conditions: conditions::merge(old, vec![new], None, &now()), ..PeatMeshStatus::default() };
+    if let Err(error) = apply_status(&context.client, object.as_ref(), &status, CONNECTION_MANAGER).await {
+        tracing::warn!(mesh = %mesh.key, error = %ErrorChain(&error), "cannot write the condition HubConnected");
+    }
+}
