@@ -17,11 +17,16 @@ Examples:
   Read and write documents:
     kubectl peat doc get ferries aurora -n harbour
     kubectl peat doc merge ferries aurora '{\"lat\":59.9}' --mesh harbour/coast
+  Share the documents with another cluster, and see whether it is connected:
+    kubectl peat invite aurora --type cluster -n harbour > aurora.invite
+    kubectl peat join aurora.invite --context aurora -n ship
+    kubectl peat sites -n harbour
 
 Exit codes: 0 success, 1 findings, or the answer is no (no such document, not ready in time), 2 other failures,
 64 unusable arguments, 69 no answer from the API server or a node.";
 
-/// Looks after Peat in a cluster: finds faults, shows meshes and peers, reads and writes documents.
+/// Looks after Peat in a cluster: finds faults, shows meshes and peers, reads and writes documents, and joins
+/// clusters and machines.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl-peat", bin_name = "kubectl peat", version, after_long_help = EXAMPLES, max_term_width = 120)]
 pub struct Cli {
@@ -157,6 +162,33 @@ pub enum Command {
     /// Read and write documents, through a port-forward to a sidecar
     #[command(subcommand)]
     Doc(DocCommand),
+    /// Admit a cluster or a machine as a site of a mesh, and print the text that it joins with
+    ///
+    /// The text is a secret for one use, unless --key is given. `kubectl delete peatpeer NAME` shuts the site out again.
+    /// You need the verb `federate` for the mesh.
+    #[command(
+        after_help = "Examples:\n  kubectl peat invite tablet-7 > tablet.invite    # there: peat-node --join-file tablet.invite\n  \
+                            kubectl peat invite aurora --type cluster > aurora.invite    # there: kubectl peat join aurora.invite"
+    )]
+    Invite(InviteArgs),
+    /// Make a mesh a site of a hub, with the text of `kubectl peat invite`. Exit code 1 if it is not connected in time
+    ///
+    /// Both then share their documents. You need the verb `federate` for the mesh, and the right to create Secrets in the
+    /// operator's namespace.
+    #[command(after_help = "Example:\n  kubectl peat join aurora.invite -n ship")]
+    Join(JoinArgs),
+    /// Show the sites of a hub with connection and certificate, or the hub of a site
+    #[command(after_help = "Examples:\n  kubectl peat sites -n harbour\n  kubectl peat sites coast -o json")]
+    Sites {
+        /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
+        mesh: Option<String>,
+    },
+    /// Give the certificate authority of a mesh a new key. Pods and sites follow without an outage
+    #[command(after_help = "Example:\n  kubectl peat rotate-authority coast -n harbour")]
+    RotateAuthority {
+        /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
+        mesh: Option<String>,
+    },
     /// Write a support bundle: custom resources, Events, logs, metrics and findings, without secrets
     ///
     /// It has no Secrets, no tokens, and of your containers only names and images. Look through it before you share it.
@@ -166,6 +198,63 @@ pub enum Command {
         #[arg(long, value_name = "FILE", default_value = "peat-gather.tar.gz")]
         file: PathBuf,
     },
+}
+
+/// `kubectl peat invite`.
+#[derive(Debug, Clone, Args)]
+pub struct InviteArgs {
+    /// Name of the site and of its PeatPeer
+    pub name: String,
+    /// What the site is
+    #[arg(long = "type", value_name = "TYPE", default_value = "machine")]
+    pub kind: SiteKind,
+    /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
+    #[arg(long, value_name = "MESH")]
+    pub mesh: Option<String>,
+    /// How long the invitation can be used. A site that has joined no longer needs it
+    #[arg(long, value_name = "TIME", default_value = "168h", value_parser = peat_cli::value::duration)]
+    pub valid_for: Duration,
+    /// The public key of the site, from `peat-node id` or `kubectl peat sites` there. The text then has its certificate
+    /// and no secret, so the site need never reach the hub. Repeat the command for a new certificate
+    #[arg(long, value_name = "KEY", conflicts_with = "valid_for")]
+    pub key: Option<String>,
+    /// Let the site write orders and collection policies. It is then root on every machine with a workload agent
+    #[arg(long)]
+    pub may_order: bool,
+    /// Shut out a site that has joined under this name
+    #[arg(long)]
+    pub replace: bool,
+    /// Write the PeatPeer to this file, for Git, instead of creating it. It has no secret
+    #[arg(long, value_name = "FILE")]
+    pub manifest: Option<PathBuf>,
+}
+
+/// What a site is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum SiteKind {
+    /// One node
+    Machine,
+    /// All pods of a PeatMesh
+    Cluster,
+}
+
+/// `kubectl peat join`.
+#[derive(Debug, Clone, Args)]
+pub struct JoinArgs {
+    /// The invitation; `-` reads standard input
+    pub file: String,
+    /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
+    #[arg(long, value_name = "MESH")]
+    pub mesh: Option<String>,
+    /// How long to wait for the hub. The mesh goes on trying afterwards
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = peat_cli::value::duration)]
+    pub timeout: Duration,
+    /// Move a mesh that has joined to another hub, or give it another name. It takes all its documents along
+    #[arg(long)]
+    pub replace: bool,
+    /// Write the Secret and the PeatMesh to this file, for Git, instead of applying them. Encrypt the Secret
+    #[arg(long, value_name = "FILE", conflicts_with = "timeout")]
+    pub manifest: Option<PathBuf>,
 }
 
 /// Which node to talk to.

@@ -5,7 +5,11 @@ mod doc;
 mod explain;
 mod gather;
 mod inject;
+mod invite;
+mod join;
 mod peers;
+mod rotate;
+mod sites;
 mod status;
 
 use crate::cli::{Cli, Command};
@@ -30,6 +34,10 @@ pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
         Command::Peers { mesh } => peers::run(&cluster, format, mesh.as_deref()).await,
         Command::Explain { object } => explain::run(&cluster, format, &object).await,
         Command::Doc(command) => doc::run(&cluster, format, command).await,
+        Command::Invite(args) => invite::run(&cluster, args).await,
+        Command::Join(args) => join::run(&cluster, args).await,
+        Command::Sites { mesh } => sites::run(&cluster, format, mesh.as_deref()).await,
+        Command::RotateAuthority { mesh } => rotate::run(&cluster, mesh.as_deref()).await,
         Command::Gather { file } => gather::run(&cluster, &file).await,
         Command::Inject { .. } => Ok(()),
     }

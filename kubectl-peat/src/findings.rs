@@ -7,6 +7,7 @@ mod meshes;
 mod network;
 mod pods;
 mod policies;
+mod sites;
 #[cfg(test)]
 mod tests;
 
@@ -84,6 +85,7 @@ pub fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
     let all = installation::find(objects)
         .into_iter()
         .chain(meshes::find(objects, now))
+        .chain(sites::find(objects, now))
         .chain(controllers::find(objects, now))
         .chain(pods::find(objects, now))
         .chain(members::find(objects, now));

@@ -13,6 +13,7 @@ pub mod commands;
 pub mod completion;
 mod connection;
 pub mod error;
+mod federation;
 pub mod findings;
 pub mod forward;
 pub mod manifests;

@@ -15,7 +15,7 @@ use crate::objects::Workload;
 const REMOVED: &str = "(removed)";
 
 /// Annotations whose values are names, numbers or messages of the operator.
-const HARMLESS_ANNOTATIONS: [&str; 13] = [
+const HARMLESS_ANNOTATIONS: [&str; 14] = [
     annotation::INJECT,
     annotation::FIRST_SYNC_TIMEOUT,
     annotation::IMAGE,
@@ -29,6 +29,7 @@ const HARMLESS_ANNOTATIONS: [&str; 13] = [
     annotation::INJECTED,
     annotation::STATUS,
     annotation::REPLACE_AUTHORITY,
+    annotation::ROTATE_AUTHORITY,
 ];
 /// Beginnings of the labels of Peat and Kubernetes.
 const HARMLESS_LABELS: [&str; 5] =
@@ -110,6 +111,8 @@ pub(crate) fn refusal(event: &mut Event) {
 pub(crate) fn mesh(mesh: &PeatMesh) -> Value {
     let mut spec = mesh.spec.clone();
     spec.sidecar.env.iter_mut().for_each(|variable| variable.value = REMOVED.to_owned());
+    let annotations = spec.expose.iter_mut().flat_map(|expose| expose.annotations.values_mut());
+    annotations.for_each(|value| *value = REMOVED.to_owned());
     json!({"metadata": meta(&mesh.metadata), "spec": spec, "status": mesh.status})
 }
 

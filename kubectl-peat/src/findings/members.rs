@@ -9,7 +9,7 @@ use peat_crds::PeatMesh;
 use peat_crds::names::{mesh_config_map, sidecar};
 use peat_crds::peer::PeerType;
 
-use super::meshes::{DURABLE, find_condition, not_durable};
+use super::meshes::{DURABLE, not_durable};
 use super::{Finding, ObjectName, is_overdue, network};
 use crate::objects::{Objects, is_live, mesh_key, mesh_uid, sidecar_of};
 
@@ -45,7 +45,7 @@ fn without_lasting_store(objects: &Objects, mesh: &PeatMesh, pods: &[&Pod]) -> O
     let mut external = objects.peers.iter().map(|peer| &peer.spec).filter(|peer| peer.kind == PeerType::External);
     let is_kept = pods.iter().any(|pod| store(pod) == Store::Lasting)
         || external.any(|peer| peer.mesh_ref.namespace == key.namespace && peer.mesh_ref.name == key.name);
-    (!is_kept && find_condition(mesh, DURABLE).is_none())
+    (!is_kept && mesh.condition(DURABLE).is_none())
         .then(|| not_durable(mesh, "no node of the mesh keeps its store, so the documents end with the last pod"))
 }
 

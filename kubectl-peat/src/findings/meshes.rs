@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use peat_crds::peer::PeerType;
 use peat_crds::{PeatMesh, PeatPeer};
+use peat_operator_core::federation::condition::HUB_CONNECTED;
 use peat_operator_core::mesh::status::condition;
 
 use super::{Finding, ObjectName, is_overdue, is_past_grace};
@@ -17,7 +18,8 @@ pub(super) const DURABLE: &str = "Durable";
 /// Reason of the finding that they would not.
 pub(super) const NOT_DURABLE: &str = "NotDurable";
 /// Conditions that have findings of their own.
-const EXPLAINED: [&str; 4] = [condition::ACCEPTED, condition::AUTHORITY_READY, condition::INJECTION_READY, DURABLE];
+const EXPLAINED: [&str; 5] =
+    [condition::ACCEPTED, condition::AUTHORITY_READY, condition::INJECTION_READY, DURABLE, HUB_CONNECTED];
 /// Conditions that are false for a moment in every rollout.
 const SUMMARIES: [&str; 3] = [condition::PODS_INJECTED, condition::PODS_JOINED, condition::READY];
 
@@ -30,7 +32,7 @@ pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
 fn mesh_faults(objects: &Objects, mesh: &PeatMesh, now: Timestamp) -> Vec<Finding> {
     let object = || ObjectName::of("PeatMesh", &mesh.metadata);
     let conditions = conditions(mesh);
-    let unmet = |kind: &str| find_condition(mesh, kind).filter(|condition| condition.status != "True");
+    let unmet = |kind: &str| mesh.condition(kind).filter(|condition| condition.status != "True");
     if let Some(ready) = unmet(condition::READY).filter(|ready| ready.reason == "NoOperator") {
         let hint = "install the operator again, or delete the mesh";
         let docs = "docs/kubernetes/install.md#uninstall";
@@ -66,7 +68,7 @@ fn mesh_faults(objects: &Objects, mesh: &PeatMesh, now: Timestamp) -> Vec<Findin
     if let Some(durable) = unmet(DURABLE) {
         findings.push(not_durable(mesh, &durable.message));
     }
-    if let Some(durable) = find_condition(mesh, DURABLE).filter(|durable| durable.reason == "Degraded") {
+    if let Some(durable) = mesh.condition(DURABLE).filter(|durable| durable.reason == "Degraded") {
         let docs = "docs/kubernetes/persistence.md#the-condition-durable";
         findings.push(Finding::new("StoreDegraded", object(), durable.message.clone(), "do what it says", docs));
     }
@@ -81,7 +83,7 @@ fn mesh_faults(objects: &Objects, mesh: &PeatMesh, now: Timestamp) -> Vec<Findin
 pub(super) fn not_ready(objects: &Objects, now: Timestamp) -> Vec<Finding> {
     let meshes = objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata));
     let faults = meshes.filter_map(|mesh| {
-        let mut summaries = SUMMARIES.iter().filter_map(|kind| find_condition(mesh, kind));
+        let mut summaries = SUMMARIES.iter().filter_map(|kind| mesh.condition(kind));
         summaries.find(|found| is_long_unmet(found, now)).map(|found| unmet_condition(mesh, found))
     });
     faults.collect()
@@ -124,11 +126,6 @@ fn external_peer(peer: &PeatPeer, now: Timestamp) -> Option<Finding> {
         hint,
         "docs/kubernetes/sidecars.md#nodes-outside-the-cluster",
     ))
-}
-
-/// The mesh's condition of this type.
-pub(super) fn find_condition<'a>(mesh: &'a PeatMesh, kind: &str) -> Option<&'a Condition> {
-    conditions(mesh).iter().find(|condition| condition.type_ == kind)
 }
 
 fn conditions(mesh: &PeatMesh) -> &[Condition] {

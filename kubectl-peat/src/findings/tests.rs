@@ -302,6 +302,30 @@ fn mesh_reports_a_webhook_that_the_user_may_not_read() {
     assert_eq!(find(&objects, NOW.parse().unwrap())[0].reason, "InjectionNotReady");
 }
 
+#[test]
+fn site_is_reported_when_it_is_long_silent_or_its_certificate_ends() {
+    let reasons = |connected: &str, now: &str| {
+        let mut cluster = healthy();
+        let condition = |kind, status| json!({"type": kind, "status": status, "reason": "Any", "message": "", "lastTransitionTime": BEFORE});
+        let site = json!({
+            "metadata": {"name": "aurora", "namespace": "harbour"},
+            "spec": {"type": "Site", "meshRef": {"namespace": "harbour", "name": "coast"}, "site": {"key": "ab"}},
+            "status": {
+                "conditions": [condition("Ready", "True"), condition("Connected", connected)],
+                "site": {"key": "ab", "certificateNotAfter": "2026-06-01T00:00:00Z"},
+                "connection": {"gateway": "store", "lastSeen": BEFORE, "roundTripMilliseconds": 1, "backlog": 0},
+            },
+        });
+        set(&mut cluster, "/peers/-", site);
+        let found = sites::find(&parse(&cluster), now.parse().unwrap());
+        found.into_iter().map(|finding| finding.reason).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(reasons("False", NOW), "");
+    assert_eq!(reasons("False", "2026-01-03T00:00:00Z"), "SiteSilent");
+    assert_eq!(reasons("False", "2026-05-10T00:00:00Z"), "SiteCertificateEnding");
+    assert_eq!(reasons("True", "2026-05-10T00:00:00Z"), "");
+}
+
 fn read(page: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page)).unwrap()
 }

@@ -1,0 +1,168 @@
+//! `kubectl peat invite`.
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
+use kube::api::PostParams;
+use peat_crds::mesh::federation::{ExposeSpec, ServiceType};
+use peat_crds::peer::site::{InvitationSpec, SiteSpec, SiteType};
+use peat_crds::peer::{MeshRef, PeerPhase, PeerType};
+use peat_crds::{PeatMesh, PeatPeer, PeatPeerSpec};
+use peat_federation::{Invitation, Message as _, SecretKey, Signed, Signer as _};
+use peat_operator_core::federation::condition::EXPOSED;
+use peat_operator_core::federation::site::MAX_NAME;
+use peat_operator_core::names::{EndpointId, is_dns_subdomain};
+use peat_operator_core::peer::status::condition::READY;
+use serde_json::json;
+
+use crate::cli::{InviteArgs, SiteKind};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::federation::{OPERATOR_TIMEOUT, hub, wait, write_manifests};
+use crate::objects::mesh_key;
+use crate::output::{self, note};
+
+pub(super) async fn run(cluster: &Cluster, args: InviteArgs) -> Result<(), Error> {
+    let name = &args.name;
+    if name.len() > MAX_NAME || !is_dns_subdomain(name) {
+        return Err(Error::Usage(format!(
+            "{name:?} is no name of a site: use up to {MAX_NAME} lower-case letters, digits and dashes"
+        )));
+    }
+    let (site, secret) = site_spec(&args)?;
+    let mut mesh = cluster.mesh(args.mesh.as_deref()).await?;
+    let key = mesh_key(&mesh);
+    if mesh.spec.join.is_some() {
+        return Err(Error::No(format!("PeatMesh {key} is a site itself: invite others at its hub")));
+    }
+    if args.key.is_none() {
+        mesh = with_gateways(cluster, mesh).await?;
+    }
+    let mesh_ref = MeshRef { namespace: key.namespace.clone(), name: key.name.clone(), uid: None };
+    let spec = PeatPeerSpec { kind: PeerType::Site, mesh_ref, pod_ref: None, external: None, site: Some(site.clone()) };
+    let mut peer = PeatPeer::new(name, spec);
+    peer.metadata.namespace = Some(key.namespace.clone());
+    let earlier = earlier(cluster, &mut peer, &args).await?;
+    let certificate = match &args.manifest {
+        Some(path) => write_manifests(path, &[json!(peer)]).map(|()| None)?,
+        None => {
+            let certificate = admit(cluster, peer, earlier).await?;
+            mesh = wait(cluster, &mesh, OPERATOR_TIMEOUT, |mesh| mesh.status.as_ref().is_some_and(|s| s.hub.is_some()))
+                .await?;
+            certificate
+        }
+    };
+    let hub = hub(&mesh).ok_or_else(|| Error::No(format!("PeatMesh {key} is not ready: see kubectl peat check")))?;
+    let is_cluster = args.kind == SiteKind::Cluster;
+    output::line(&Invitation { hub, name: name.clone(), is_cluster, secret, certificate }.to_text())?;
+    let command = if is_cluster { "kubectl peat join FILE" } else { "peat-node --join-file FILE" };
+    note(&match site.invitation {
+        Some(invitation) => format!(
+            "{name} is invited until {}. Keep the text secret, and run there: {command}",
+            invitation.not_after.0
+        ),
+        None => format!("The text for {name} has no secret. Run there: {command}"),
+    });
+    args.manifest.iter().for_each(|path| note(&format!("The hub admits it once {} is applied.", path.display())));
+    Ok(())
+}
+
+/// Also returns the secret of the invitation.
+fn site_spec(args: &InviteArgs) -> Result<(SiteSpec, Vec<u8>), Error> {
+    let kind = if args.kind == SiteKind::Cluster { SiteType::Cluster } else { SiteType::Machine };
+    let site = SiteSpec { kind, may_order: args.may_order, ..SiteSpec::default() };
+    if let Some(key) = &args.key {
+        let key = peat_files::text::trim(key).to_lowercase().parse::<EndpointId>();
+        let key = key.map_err(|error| Error::Usage(format!("--key: {error}")))?;
+        return Ok((SiteSpec { key: Some(key.to_string()), ..site }, Vec::new()));
+    }
+    let end = Timestamp::now().checked_add(args.valid_for).and_then(|end| Timestamp::from_second(end.as_second()));
+    let end = end.ok().filter(|_| !args.valid_for.is_zero());
+    let not_after = Time(end.ok_or_else(|| Error::Usage("--valid-for: write a time such as 168h".to_owned()))?);
+    let seed = SecretKey::random_seed().unwrap_or_default();
+    let secret =
+        SecretKey::from_seed(&seed).ok_or_else(|| Error::No("the system gives no random numbers".to_owned()))?;
+    Ok((
+        SiteSpec { invitation: Some(InvitationSpec { public_key: hex::encode(secret.key()), not_after }), ..site },
+        seed,
+    ))
+}
+
+/// Waits until the hub has gateways. An invitation without them would lead nowhere.
+async fn with_gateways(cluster: &Cluster, mesh: PeatMesh) -> Result<PeatMesh, Error> {
+    let key = mesh_key(&mesh);
+    if mesh.spec.expose.is_none() {
+        let patch = r#"{"spec":{"persistence":{},"expose":{}}}"#;
+        let command = format!("kubectl patch peatmesh {} -n {} --type merge -p '{patch}'", key.name, key.namespace);
+        return Err(Error::No(format!("sites cannot reach PeatMesh {key}: set spec.expose, as by {command}")));
+    }
+    let is_exposed = |mesh: &PeatMesh| {
+        mesh.condition(EXPOSED).is_some_and(|c| c.status == "True" && c.observed_generation == mesh.metadata.generation)
+    };
+    if !is_exposed(&mesh) {
+        note(&format!("waiting for the gateways of PeatMesh {key}"));
+    }
+    let mesh = wait(cluster, &mesh, OPERATOR_TIMEOUT, is_exposed).await?;
+    let problem = mesh.condition(EXPOSED).map_or("the operator has not looked at it", |found| &found.message);
+    if hub(&mesh).is_none_or(|hub| hub.gateways.is_empty()) {
+        return Err(Error::No(format!("PeatMesh {key} has no gateway yet: {problem}")));
+    }
+    if !is_exposed(&mesh) {
+        note(&format!("not all gateways are known: {problem}"));
+    }
+    let may_move = |expose: &ExposeSpec| expose.kind == ServiceType::NodePort && expose.port.is_none();
+    if mesh.spec.expose.as_ref().is_some_and(may_move) {
+        note(
+            "Kubernetes chose the node ports. Set spec.expose.port, or sites lose the hub when its Services are made again",
+        );
+    }
+    Ok(mesh)
+}
+
+/// The PeatPeer that `peer` replaces, if it may. For the same key, `peer` asks for a new certificate.
+async fn earlier(cluster: &Cluster, peer: &mut PeatPeer, args: &InviteArgs) -> Result<Option<PeatPeer>, Error> {
+    let (api, name) = (cluster.within::<PeatPeer>(&peer.namespace().unwrap_or_default()), peer.name_any());
+    let Some(old) = api.get_opt(&name).await.map_err(Error::api(format!("read PeatPeer {name}")))? else {
+        return Ok(None);
+    };
+    let Some(before) = old.spec.site.as_ref().filter(|_| old.spec.mesh_ref.name == peer.spec.mesh_ref.name) else {
+        return Err(Error::No(format!("PeatPeer {name} exists, and is no site of this mesh: choose another name")));
+    };
+    let new = peer.spec.site.get_or_insert_default();
+    let has_joined = old.status.as_ref().is_some_and(|status| status.site.is_some());
+    if new.key.is_some() && *new == (SiteSpec { renewal: None, ..before.clone() }) {
+        new.renewal = Some(before.renewal.unwrap_or(0) + 1);
+    } else if has_joined && !args.replace {
+        let advice =
+            "it renews its certificate by itself. To shut it out and admit another under its name, add --replace";
+        return Err(Error::No(format!("site {name} has joined already: {advice}")));
+    } else {
+        note(&format!("this replaces the earlier invitation or key of {name}"));
+    }
+    Ok(Some(old))
+}
+
+/// Creates or changes the PeatPeer, and waits until the hub admits the site. Returns the certificate of a known key.
+async fn admit(cluster: &Cluster, peer: PeatPeer, earlier: Option<PeatPeer>) -> Result<Option<Signed>, Error> {
+    let (api, name) = (cluster.within::<PeatPeer>(&peer.namespace().unwrap_or_default()), peer.name_any());
+    let stored = match earlier {
+        None => api.create(&PostParams::default(), &peer).await,
+        Some(old) => {
+            let spec = PeatPeerSpec { site: peer.spec.site, ..old.spec.clone() };
+            api.replace(&name, &PostParams::default(), &PeatPeer { spec, ..old }).await
+        }
+    };
+    let stored = stored.map_err(Error::api(format!("write PeatPeer {name}")))?;
+    let is_seen =
+        |peer: &PeatPeer| peer.status.as_ref().is_some_and(|s| s.observed_generation == peer.metadata.generation);
+    let status =
+        Some(wait(cluster, &stored, OPERATOR_TIMEOUT, is_seen).await?).filter(is_seen).and_then(|peer| peer.status);
+    let Some(status) = status else {
+        return Err(Error::No(format!("the operator has not looked at PeatPeer {name}: see kubectl peat check")));
+    };
+    if status.phase == Some(PeerPhase::Rejected) {
+        let reason = status.conditions.iter().find(|found| found.type_ == READY).map_or("", |ready| &ready.message);
+        return Err(Error::No(format!("PeatPeer {name} is rejected: {reason}")));
+    }
+    Ok(status.site.and_then(|site| Signed::decode(&hex::decode(site.certificate?).ok()?[..]).ok()))
+}

@@ -1,0 +1,73 @@
+//! What the commands for hubs and sites share.
+
+use std::fs::OpenOptions;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use k8s_openapi::NamespaceResourceScope;
+use kube::{Resource, ResourceExt as _};
+use peat_crds::PeatMesh;
+use peat_crds::mesh::status::AuthorityCertificate;
+use peat_federation::{Hub, Lineage, Message as _};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::Cluster;
+use crate::error::Error;
+
+/// How long the operator may take to act on a change.
+pub(crate) const OPERATOR_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Reads `object` again until `is_done`, at most for `limit`. Returns its last state.
+pub(crate) async fn wait<K>(
+    cluster: &Cluster,
+    object: &K,
+    limit: Duration,
+    is_done: impl Fn(&K) -> bool,
+) -> Result<K, Error>
+where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + std::fmt::Debug + DeserializeOwned,
+{
+    let (api, name) = (cluster.within::<K>(&object.namespace().unwrap_or_default()), object.name_any());
+    let end = Instant::now() + limit.min(Duration::from_secs(u32::MAX.into()));
+    loop {
+        let current = api.get(&name).await.map_err(Error::api(format!("read {} {name}", K::kind(&()))))?;
+        if is_done(&current) || Instant::now() >= end {
+            return Ok(current);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The generations of the mesh's authority, oldest first.
+pub(crate) fn generations(mesh: &PeatMesh) -> Vec<AuthorityCertificate> {
+    let authority = mesh.status.as_ref().and_then(|status| status.authority.clone());
+    let mut certificates = authority.unwrap_or_default().certificates;
+    // The signing one is first, and the others are in order.
+    certificates.sort_by(|one, other| one.not_after.cmp(&other.not_after));
+    certificates
+}
+
+/// The public part of an invitation. None while the mesh has no authority.
+pub(crate) fn hub(mesh: &PeatMesh) -> Option<Hub> {
+    match (&mesh.status.as_ref()?.hub, &generations(mesh)[..]) {
+        (Some(hub), _) => Hub::decode(&hex::decode(&hub.descriptor).ok()?[..]).ok(),
+        // Before its first site.
+        (None, [only]) => Some(Hub { lineage: Lineage::new(hex::decode(&only.public_key).ok()?), ..Hub::default() }),
+        (None, _) => None,
+    }
+}
+
+/// Writes `objects` as YAML that only the user can read.
+pub(crate) fn write_manifests(path: &Path, objects: &[Value]) -> Result<(), Error> {
+    let write = || {
+        let documents: Result<Vec<String>, _> = objects.iter().map(serde_yaml::to_string).collect();
+        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+        file.write_all(documents.map_err(std::io::Error::other)?.join("---\n").as_bytes())
+    };
+    write().map_err(|source| Error::Write { path: path.to_owned(), source })
+}

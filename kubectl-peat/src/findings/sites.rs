@@ -1,0 +1,61 @@
+//! Faults of the sites of a hub, and of a site's connection to its hub.
+//!
+//! Sites are often away, so that alone is a finding only after a day.
+
+use jiff::{SignedDuration, Timestamp};
+use peat_crds::{PeatMesh, PeatPeer};
+use peat_operator_core::federation::condition::HUB_CONNECTED;
+use peat_operator_core::federation::site::live_connection;
+use peat_operator_core::peer::status::condition::READY;
+
+use super::{Finding, ObjectName, is_overdue};
+use crate::objects::Objects;
+
+const DOCS: &str = "docs/kubernetes/sites.md#when-a-site-does-not-connect";
+const SILENT_AFTER: SignedDuration = SignedDuration::from_hours(24);
+const ENDS_SOON: SignedDuration = SignedDuration::from_hours(30 * 24);
+
+pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
+    let meshes = objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata));
+    let sites = objects.peers.iter().filter(|peer| peer.spec.site.is_some());
+    meshes.filter_map(|mesh| hub(mesh, now)).chain(sites.filter_map(|peer| site(peer, now))).collect()
+}
+
+fn hub(mesh: &PeatMesh, now: Timestamp) -> Option<Finding> {
+    let link = mesh.condition(HUB_CONNECTED).filter(|link| link.status != "True")?;
+    let has_joined = mesh.status.as_ref().is_some_and(|status| status.join.is_some());
+    let is_away =
+        link.reason != "Refused" && has_joined && now.duration_since(link.last_transition_time.0) < SILENT_AFTER;
+    let problem = format!("it is not connected to its hub ({}): {}", link.reason, link.message);
+    let hint = "a pod of the mesh must reach a gateway of the hub by UDP, or its relay";
+    (!is_away).then(|| Finding::new("HubNotConnected", ObjectName::of("PeatMesh", &mesh.metadata), problem, hint, DOCS))
+}
+
+fn site(peer: &PeatPeer, now: Timestamp) -> Option<Finding> {
+    let finding = |reason, problem: &str, hint| {
+        Some(Finding::new(reason, ObjectName::of("PeatPeer", &peer.metadata), problem, hint, DOCS))
+    };
+    let status = peer.status.clone().unwrap_or_default();
+    let Some(ready) = status.conditions.iter().find(|found| found.type_ == READY) else {
+        let hint = "see whether the operator is ready, and of this release";
+        return finding("SiteNotReady", "the operator has not looked at it", hint)
+            .filter(|_| is_overdue(&peer.metadata, now));
+    };
+    if ready.status != "True" && ready.reason != "Invited" {
+        return finding("SiteNotReady", &format!("{}: {}", ready.reason, ready.message), "do what the message says");
+    }
+    if live_connection(peer).is_some() {
+        return None;
+    }
+    if now.duration_until(status.site?.certificate_not_after.0) < ENDS_SOON {
+        let hint = "it renews it at a gateway. Without a link, carry a new text of kubectl peat invite --key to it";
+        return finding(
+            "SiteCertificateEnding",
+            "its certificate ends within 30 days, and other sites then refuse it",
+            hint,
+        );
+    }
+    let hint = "look at its link; kubectl peat sites says since when. It catches up by itself";
+    let is_silent = now.duration_since(status.connection?.last_seen.0) > SILENT_AFTER;
+    finding("SiteSilent", "it has not been connected for more than a day", hint).filter(|_| is_silent)
+}
