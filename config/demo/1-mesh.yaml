@@ -24,6 +24,9 @@ spec:
   # One store keeps the documents when all pods end. The default is two.
   persistence:
     replicas: 1
+  # Sites reach the store at a port of the Kubernetes node. The default is a LoadBalancer.
+  expose:
+    type: NodePort
   injection:
     allowedNamespaces:
       from: Selector

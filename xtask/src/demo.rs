@@ -1,8 +1,9 @@
-//! `cargo xtask demo`: a local cluster with the chart, a mesh and pods that exchange documents.
+//! `cargo xtask demo`: two local clusters and a machine outside, which share documents through an outage.
 //!
 //! A second run updates what is there and shows the steps again. Every printed figure is read from the cluster.
 
 mod pods;
+mod sites;
 mod story;
 
 use std::{
@@ -23,6 +24,8 @@ const RELEASE: &str = "peat-operator";
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
 /// [`READY_TIMEOUT`] for kubectl.
 const READY_TIMEOUT_FLAG: &str = "--timeout=180s";
+/// The second cluster.
+const SHIP: &str = "aurora";
 /// Deployments of the demo: namespace and name.
 const DEPLOYMENTS: [(&str, &str); 2] = [("harbour", "lighthouse"), ("fleet", "ferry")];
 
@@ -33,26 +36,32 @@ pub(crate) async fn run() -> Result<()> {
         result = show() => result?,
         interrupted = tokio::signal::ctrl_c() => {
             interrupted.context("listen for interrupts")?;
-            bail!("interrupted; `make demo` continues, `make demo-down` removes the cluster");
+            bail!("interrupted; `make demo` continues, `make demo-down` removes the clusters");
         }
     }
     print(&format!("\nThe demo took {:.0} s.", start.elapsed().as_secs_f64()))
 }
 
-/// Removes the cluster of the demo.
+/// Removes the clusters of the demo.
 pub(crate) async fn down() -> Result<()> {
-    ClusterId::new(DEFAULT_NAME)?.down().await?;
-    print("The cluster of the demo is removed.")
+    for name in [SHIP, DEFAULT_NAME] {
+        ClusterId::new(name)?.down().await?;
+    }
+    print("The clusters of the demo are removed.")
 }
 
 async fn show() -> Result<()> {
     crate::test::require_local_cluster()?;
     headline(
-        "1 of 2: compile Kubernetes, operator and node (some 20 minutes on two cores; seconds if nothing changed)",
+        "1 of 3: compile Kubernetes, operator, node and plugin (some 20 minutes on two cores; seconds if nothing changed)",
     )?;
     // Together, because each has long steps that use one core only.
-    let ((), archives) = tokio::try_join!(local::prepare(), image::build())?;
-    headline("2 of 2: start a cluster on this machine, and use it (a minute or two)")?;
+    let build = async {
+        crate::cargo::build(&["--bin", "peat-operator", "--bin", "peat-node", "--bin", "kubectl-peat"]).await?;
+        image::write().await
+    };
+    let ((), archives) = tokio::try_join!(local::prepare(), build)?;
+    headline("2 of 3: start a cluster on this machine, the harbour, and use it (a minute)")?;
     let id = ClusterId::new(DEFAULT_NAME)?;
     let cluster = id.up(Flavor::Local).await.context("start the cluster")?;
     let kubeconfig = publish_kubeconfig(&id)?;
@@ -66,7 +75,20 @@ async fn show() -> Result<()> {
         print_state(&cluster).await;
         return Err(error);
     }
-    print_next_steps(&kubeconfig)
+    headline("3 of 3: a second cluster behind address translation, the ship, and a machine outside (a minute or two)")?;
+    let ship = ClusterId::new(SHIP)?.up(Flavor::Local).await.context("start the second cluster")?;
+    let steps = async {
+        image::load(&ship, &archives).await?;
+        ship.set_site_link(true).await?;
+        install(&ship).await?;
+        apply_to_ship(&ship).await?;
+        sites::run(&cluster, &ship).await
+    };
+    if let Err(error) = steps.await {
+        print_state(&ship).await;
+        return Err(error);
+    }
+    print_next_steps(&kubeconfig, ship.kubeconfig())
 }
 
 /// Installs or upgrades the chart with the images that were just built.
@@ -115,6 +137,18 @@ async fn apply(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+async fn apply_to_ship(ship: &Cluster) -> Result<()> {
+    headline("kubectl apply -f config/demo/ship: a PeatMesh and a Deployment")?;
+    apply_file(ship, "ship/1-mesh.yaml").await?;
+    ship.kubectl(["wait", "--for=condition=Ready", "peatmesh/aurora", "-n", "ship", READY_TIMEOUT_FLAG]).await?;
+    let is_upgrade = exists(ship, "ship", "bridge").await;
+    apply_file(ship, "ship/2-bridge.yaml").await?;
+    if is_upgrade {
+        restart(ship, "ship", "bridge").await?;
+    }
+    wait_for_rollout(ship, "ship", "bridge").await
+}
+
 async fn apply_file(cluster: &Cluster, name: &str) -> Result<()> {
     let file = crate::root()?.join("config/demo").join(name).display().to_string();
     // An earlier run scaled a Deployment and so owns its number of replicas.
@@ -152,18 +186,20 @@ async fn print_state(cluster: &Cluster) {
     }
 }
 
-fn print_next_steps(kubeconfig: &Path) -> Result<()> {
+fn print_next_steps(kubeconfig: &Path, ship: &Path) -> Result<()> {
     let root = crate::root()?;
     print(&format!(
-        "\nThe cluster keeps running. To continue by hand:\n\n  \
+        "\nThe clusters keep running. To continue by hand:\n\n  \
          export KUBECONFIG=$PWD/{}\n  \
          kubectl get peatmeshes,peatpeers -A -o wide\n  \
          kubectl -n fleet exec deploy/ferry -c app -- peat-node doc put sightings mine '{{\"hello\":\"harbour\"}}'\n  \
          kubectl -n harbour logs -l app=lighthouse -c app --tail=3\n  \
          kubectl -n harbour exec deploy/lighthouse -c app -- peat-node peers\n  \
-         kubectl -n fleet get pod gull -o jsonpath='{{.spec.containers[*].name}}'     # no annotation, no sidecar\n\n\
-         To remove it: make demo-down",
-        kubeconfig.strip_prefix(&root).unwrap_or(kubeconfig).display()
+         kubectl --kubeconfig {} -n ship logs deploy/bridge -c app --tail=3\n  \
+         target/debug/kubectl-peat sites -n harbour\n\n\
+         To remove them: make demo-down",
+        kubeconfig.strip_prefix(&root).unwrap_or(kubeconfig).display(),
+        ship.strip_prefix(&root).unwrap_or(ship).display(),
     ))
 }
 

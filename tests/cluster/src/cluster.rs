@@ -76,6 +76,12 @@ impl Cluster {
         &self.server
     }
 
+    /// Puts a local cluster behind address translation, apart from the pods of others. Unless `is_up`, no UDP passes.
+    pub async fn set_site_link(&self, is_up: bool) -> Result<()> {
+        let Origin::Named(Flavor::Local, state) = &self.origin else { bail!("only a local cluster has such a link") };
+        local::set_site_link(state, is_up).await
+    }
+
     /// Runs kubectl and returns its standard output.
     pub async fn kubectl<S: AsRef<str>>(&self, args: impl IntoIterator<Item = S>) -> Result<String> {
         self.run_tool(Binary::Kubectl, args, "").await

@@ -20,6 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 use tonic::{Status, Streaming};
 
+use super::token::request_token;
 use super::{Harness, TIMEOUT, uid};
 
 /// A client that joins like the node in a pod.
@@ -100,9 +101,40 @@ fn key_from(seed: &[u8; 32]) -> Result<Ed25519KeyPair> {
 /// The operator's CA, from the ConfigMap of the mesh.
 pub async fn membership_ca(client: &kube::Client, mesh: &PeatMesh) -> Result<String> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), &mesh.namespace().context("no namespace")?);
-    let name = names::mesh_config_map(&mesh.name_any(), &uid(mesh));
+    let name = {
+        // A mesh that was created again goes on under its first UID.
+        let first =
+            mesh.status.as_ref().and_then(|status| status.mesh_id.clone()).filter(|_| mesh.spec.mesh_id.is_none());
+        names::mesh_config_map(&mesh.name_any(), &first.unwrap_or_else(|| uid(mesh)))
+    };
     let found = wait_for(TIMEOUT, "the ConfigMap of the mesh", async || maps.get(&name).await).await?;
     found.data.and_then(|data| data.get(names::config_map::CA).cloned()).context("the ConfigMap has no ca.crt")
+}
+
+/// The flags that the webhook gives the node of `pod`, which has the address `ip`. Writes its token into `folder`.
+pub async fn sidecar_flags(
+    client: &kube::Client,
+    membership_url: &str,
+    (mesh, pod, ip): (&PeatMesh, &Pod, std::net::IpAddr),
+    folder: &std::path::Path,
+) -> Result<Vec<String>> {
+    let (namespace, token) = (pod.namespace().context("no namespace")?, folder.join("token"));
+    let accounts = Api::namespaced(client.clone(), &namespace);
+    std::fs::write(&token, request_token(&accounts, Some(pod), names::TOKEN_AUDIENCE).await?)?;
+    let flags = [
+        ("token-file", token.display().to_string()),
+        ("mesh-listen", ip.to_string()),
+        ("pod-ip", ip.to_string()),
+        ("pod-name", pod.name_any()),
+        ("pod-namespace", namespace),
+        ("pod-uid", uid(pod)),
+        ("mesh-uid", mesh.status.as_ref().and_then(|status| status.mesh_id.clone()).context("no mesh ID")?),
+        ("mesh-name", format!("{}/{}", mesh.namespace().context("no namespace")?, mesh.name_any())),
+        ("membership-url", membership_url.to_owned()),
+        ("membership-ca", membership_ca(client, mesh).await?),
+    ];
+    // As `--flag=value`, because certificates begin with dashes.
+    Ok(flags.map(|(flag, value)| format!("--{flag}={value}")).into())
 }
 
 /// The membership server at `url`. Connections send a PING as often as those of nodes.

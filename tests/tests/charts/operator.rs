@@ -26,6 +26,7 @@ const NAME: &str = "harbour-peat-operator";
 const EVERYTHING: &[&str] = &[
     "--set=replicas=3,networkPolicy.enabled=true,priorityClassName=system-cluster-critical,logFormat=text",
     "--set=membership.url=https://peat.example.org:8443,membership.extraNames={peat.example.org}",
+    "--set=relay.enabled=true,relay.tlsSecretName=relay,relay.service.annotations.a=b",
     "--set=serviceAccount.name=pilot,test.namespace=kube-public",
     "--set=imagePullSecrets[0].name=registry,webhook.excludedNamespaces={quiet},nodeSelector.disk=fast",
     "--set=hostNetwork=true,ports.webhook=10443,grafanaDashboard.enabled=true",

@@ -49,7 +49,7 @@ async fn pods_follow_changes_of_external_peer() -> Result<()> {
     harness.create::<PeatPeer>(&external_peer("buoy", &home, &id, "192.0.2.9:4433")).await?;
     wait_for_reason(&harness, "buoy", "NoMesh").await?;
     let mesh = harness.create_ready_mesh("harbour", json!({})).await?;
-    let status = wait_for_reason(&harness, "buoy", "External").await?.status.context("no status")?;
+    let status = wait_for_reason(&harness, "buoy", "NoCertificate").await?.status.context("no status")?;
     assert_eq!((status.phase, status.endpoint_id), (Some(PeerPhase::Registered), Some(id.clone())));
 
     let (_, _, mut membership) = harness.join_new_pod("ferry", &mesh).await?;
@@ -113,7 +113,7 @@ async fn external_peer_needs_an_allowed_namespace() -> Result<()> {
     assert_eq!(membership.joined.peers, []);
     let open = json!({ "spec": { "injection": { "allowedNamespaces": { "from": "All" } } } });
     home.api::<PeatMesh>().patch("harbour", &PatchParams::default(), &Patch::Merge(open)).await?;
-    wait_for_reason(&away, "buoy", "External").await?;
+    wait_for_reason(&away, "buoy", "NoCertificate").await?;
     let added = |message: &Response| match message {
         Response::Peers(delta) => delta.upserted.iter().find(|peer| peer.endpoint_id == key).map(drop),
         _ => None,
@@ -138,7 +138,7 @@ async fn external_peer_cannot_claim_the_key_of_a_pod() -> Result<()> {
     harness.create::<PeatPeer>(&external_peer("heir", &home, &node.endpoint_id(), "192.0.2.67:1")).await?;
     wait_for_reason(&harness, "heir", "EndpointIDConflict").await?;
     harness.delete_pod(&pod).await?;
-    wait_for_reason(&harness, "heir", "External").await?;
+    wait_for_reason(&harness, "heir", "NoCertificate").await?;
     let first = |message: &Response| match message {
         Response::Peers(delta) if delta.upserted.iter().any(|peer| peer.addresses == ["192.0.2.66:1"]) => Some(false),
         Response::Revocation(revocation) => Some(revocation.endpoint_ids == [node.public_key()]),

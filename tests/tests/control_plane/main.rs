@@ -12,4 +12,5 @@ mod operator;
 mod rejected_members;
 mod restore;
 mod samples;
+mod sites;
 mod stores;

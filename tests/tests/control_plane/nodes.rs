@@ -11,8 +11,9 @@ use peat_crds::PeatMesh;
 use peat_node::config::Config;
 use peat_node::run::Node;
 use peat_node_core::ids::PeerId;
+use peat_tests::envtest::node::sidecar_flags;
 use peat_tests::envtest::pods::{Created, annotated_pod, is_injected};
-use peat_tests::envtest::{Harness, TIMEOUT, uid};
+use peat_tests::envtest::{Harness, TIMEOUT};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -32,29 +33,11 @@ impl Sidecar {
         ensure!(is_injected(&pod), "not injected: {warnings:?}");
         harness.set_pod_ip(name, LOOPBACK).await?;
         let folder = tempfile::tempdir()?;
-        let token = folder.path().join("token");
-        std::fs::write(&token, harness.token(&pod).await?)?;
-        let flags = [
-            ("data-dir", folder.path().join("data").into_os_string()),
-            ("token-file", token.into_os_string()),
-            ("listen", "tcp://127.0.0.1:0".into()),
-            ("mesh-listen", LOOPBACK.to_string().into()),
-            ("pod-ip", LOOPBACK.to_string().into()),
-            ("pod-name", name.into()),
-            ("pod-namespace", harness.namespace.name().into()),
-            ("pod-uid", uid(&pod).into()),
-            ("mesh-uid", uid(mesh).into()),
-            ("mesh-name", mesh_name.into()),
-            ("membership-url", harness.operator.membership_url.clone().into()),
-            ("membership-ca", harness.membership_ca(mesh).await?.into()),
-        ];
-        let flags = flags.into_iter().map(|(flag, value)| {
-            // As `--flag=value`, because certificates begin with dashes.
-            let mut word = OsString::from(format!("--{flag}="));
-            word.push(value);
-            word
-        });
-        let parsed = peat_node::cli::parse([OsString::from("peat-node")].into_iter().chain(flags).collect(), |_| None)?;
+        let url = &harness.operator.membership_url;
+        let flags = sidecar_flags(&harness.client, url, (mesh, &pod, LOOPBACK), folder.path()).await?;
+        let data = format!("--data-dir={}", folder.path().join("data").display());
+        let words = ["peat-node".to_owned(), data, "--listen=tcp://127.0.0.1:0".to_owned()].into_iter().chain(flags);
+        let parsed = peat_node::cli::parse(words.map(OsString::from).collect(), |_| None)?;
         Ok(Self { node: Node::start(&Config::read(parsed)?).await?, _folder: folder })
     }
 

@@ -1,4 +1,7 @@
-//! Two clusters with a UDS Remote Agent each see each other's packages. `fleet/agent.go` stands in for the agents.
+//! Two clusters with a UDS Remote Agent each see each other's packages: by nodes with a shared key, and as a hub and its
+//! site. `fleet/agent.go` stands in for the agents.
+
+mod sites;
 
 use std::{io::Write as _, path::Path};
 
@@ -27,8 +30,12 @@ async fn agents_of_two_clusters_see_each_other() -> Result<()> {
     let ship = ClusterId::new("ship")?;
     // A crashed run may have left it.
     ship.down().await?;
-    let result = async { exchange(&cluster_for_pods().await?, &ship.up(Flavor::Local).await?).await }.await;
-    result.and(ship.down().await)
+    let result = async {
+        let aboard = ship.up(Flavor::Local).await?;
+        exchange(&cluster_for_pods().await?, &aboard).await?;
+        sites::join(aboard).await
+    };
+    result.await.and(ship.down().await)
 }
 
 async fn exchange(harbour: &Cluster, ship: &Cluster) -> Result<()> {
@@ -113,7 +120,7 @@ async fn run_with_sidecar(cluster: &Cluster, namespace: &str, peer: &str) -> Res
 
 /// Runs `peat-node` in a pod until it succeeds.
 async fn peat_node(cluster: &Cluster, namespace: &str, pod: &str, args: &[&str]) -> Result<String> {
-    let exec = [&["exec", "-n", namespace, pod, "--", "peat-node"], args].concat();
+    let exec = [&["exec", "-n", namespace, pod, "--container=peat-node", "--", "peat-node"], args].concat();
     wait_for(TIMEOUT, &exec.join(" "), async || cluster.kubectl(&exec).await.map_err(|error| format!("{error:#}")))
         .await
 }

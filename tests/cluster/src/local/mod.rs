@@ -44,6 +44,11 @@ pub async fn prepare() -> Result<()> {
     BinaryCache::from_env()?.ensure(Binary::NODE).await.map(drop)
 }
 
+/// See [`Cluster::set_site_link`](crate::Cluster::set_site_link).
+pub(crate) async fn set_site_link(state: &StateDir, is_up: bool) -> Result<()> {
+    network::set_site_link(Slot::find(state.path())?.context("the cluster is not up")?, is_up).await
+}
+
 /// Brings up a new cluster in `state` and returns the API server's URL. Removes an earlier cluster there first.
 pub(crate) async fn up(cache: &BinaryCache, state: &StateDir) -> Result<String> {
     let tools = host_tools::ensure().await?;

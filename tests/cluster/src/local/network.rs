@@ -29,6 +29,25 @@ pub(crate) async fn create(slot: Slot) -> Result<()> {
     accept_rule("--insert", &link).await
 }
 
+/// Gives the cluster the link of a site: its pods leave under the node's address, nothing reaches them from outside, and
+/// they reach no pod of another cluster. Unless `is_up`, no UDP passes at all.
+pub(crate) async fn set_site_link(slot: Slot, is_up: bool) -> Result<()> {
+    let pods = slot.pod_range();
+    let cut = if is_up {
+        ""
+    } else {
+        "-A PREROUTING -i eth0 -p udp -j DROP\n-A PREROUTING -p udp -d 10.211.0.0/16 -j DROP\n"
+    };
+    let foreign =
+        format!("-A PREROUTING -s {pods} -d {pods} -j ACCEPT\n-A PREROUTING -s {pods} -d 10.244.0.0/16 -j DROP\n");
+    // Kubernetes does not use the table `raw`, so it can be replaced.
+    let rules = format!("*raw\n-A PREROUTING -i eth0 -d {pods} -j DROP\n{foreign}{cut}COMMIT\n");
+    let translation = format!("POSTROUTING -t nat -s {pods} -o eth0 -j MASQUERADE --random");
+    let script =
+        format!("printf %s \"$0\" | iptables-restore && {{ iptables -C {translation} || iptables -A {translation}; }}");
+    ip(&["netns", "exec", &slot.netns(), "sh", "-c", &script, &rules]).await
+}
+
 /// Removes the link and the namespace, if they exist. No process may be left in the namespace.
 pub(crate) async fn remove(slot: Slot) -> Result<()> {
     // The link first: the kernel may remove the namespace late, and the next cluster of this slot needs the link's name.

@@ -110,3 +110,22 @@ tests:
                 coast/alone knows peers, but has not been connected to any for 10 minutes. Its documents are not
                 replicated.
               runbook: docs/operate/alerts.md#peatnodewithoutpeers
+
+  - name: sites
+    interval: 1m
+    input_series:
+      - { series: 'peat_operator_build_info{version="1"}', values: 1x180 }
+      - { series: 'peat_operator_site_last_seen_seconds{mesh="a/b", site="silent"}', values: -80000x180 }
+      - { series: 'peat_operator_site_last_seen_seconds{mesh="a/b", site="away"}', values: 0x180 }
+      - { series: 'peat_operator_site_connected{mesh="a/b", site="silent"}', values: 0x180 }
+      - { series: 'peat_operator_site_connected{mesh="a/b", site="away"}', values: 0x180 }
+      - { series: 'peat_operator_site_connected{mesh="a/b", site="renewing"}', values: 1x180 }
+      - { series: 'peat_operator_site_certificate_not_after_seconds{mesh="a/b", site="silent"}', values: 9000000x180 }
+      - { series: 'peat_operator_site_certificate_not_after_seconds{mesh="a/b", site="away"}', values: 90000x180 }
+      - { series: 'peat_operator_site_certificate_not_after_seconds{mesh="a/b", site="renewing"}', values: 90000x180 }
+    promql_expr_test:
+      - expr: count by (alertname, site) (ALERTS{alertstate="firing"})
+        eval_time: 3h
+        exp_samples:
+          - { labels: '{alertname="PeatSiteSilent", site="silent"}', value: 1 }
+          - { labels: '{alertname="PeatSiteCertificateEnding", site="away"}', value: 1 }

@@ -1,0 +1,11 @@
+# The mesh of the second cluster. `kubectl peat join` makes it a site of the first.
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: ship
+---
+apiVersion: peat.mesh/v1alpha1
+kind: PeatMesh
+metadata:
+  name: aurora
+  namespace: ship

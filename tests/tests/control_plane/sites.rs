@@ -1,0 +1,9 @@
+//! Hubs and sites: a real API server and operator, the plugin, and node processes on loopback. Each mesh stands for a
+//! cluster; `pods` has two real ones.
+
+mod gateways;
+mod hub_outage;
+mod joining;
+mod place;
+mod returning;
+mod rights;

@@ -1,0 +1,94 @@
+//! Gateways fail, lose their keys and move, and many sites notice at once.
+
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use futures::future::try_join_all;
+use k8s_openapi::api::core::v1::Service;
+use kube::api::{Patch, PatchParams};
+use peat_cluster::{wait_for, wait_for_object};
+use peat_test_kit::node::Node;
+use serde_json::json;
+
+use super::place::{LOOPBACK, Place, TIMEOUT, crosses, wait_for_document};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn site_follows_a_gateway_with_another_key_and_one_with_another_address() -> Result<()> {
+    let (hub, [mut first]) = Place::hub(json!({})).await?;
+    let tablet = hub.machine("tablet", &[]).await?;
+    crosses(&tablet, &first, "before").await?;
+    first.shut_down().await;
+    std::fs::remove_dir_all(first.data())?;
+    hub.run_store(0, &mut first, LOOPBACK).await?;
+    wait_for_document(&first, "logs", "before").await?;
+
+    let mut gateways = [first, Node::prepare(&[])];
+    hub.expose(&gateways).await?;
+    hub.run_store(1, &mut gateways[1], LOOPBACK).await?;
+    let address = format!(":{}", gateways[1].port);
+    let knows = async || {
+        std::fs::read(tablet.data().join("site")).is_ok_and(|file| String::from_utf8_lossy(&file).contains(&address))
+    };
+    wait_for(TIMEOUT, "the notice", async || knows().await.then_some(()).ok_or("not there")).await?;
+    gateways[0].kill();
+    crosses(&gateways[1], &tablet, "after").await?;
+    hub.namespace.delete().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn address_of_a_load_balancer_is_announced_once_it_has_one() -> Result<()> {
+    let hub =
+        Place::new(json!({ "persistence": { "replicas": 1 }, "expose": { "port": 443, "annotations": { "a": "b" } } }))
+            .await?;
+    assert!(hub.wait_for_reason("Exposed", "NoAddress").await?.contains("NodePort"));
+    let (services, name) = (hub.api::<Service>(), "peat-store-coast-0");
+    let service = json!(wait_for_object(TIMEOUT, "the Service", &services, name, |_| true).await?);
+    assert_eq!(
+        (&service["spec"]["ports"][0]["protocol"], &service["metadata"]["annotations"]["a"]),
+        (&json!("UDP"), &json!("b"))
+    );
+    let assigned =
+        Patch::Merge(json!({ "status": { "loadBalancer": { "ingress": [{ "hostname": "hub.localhost" }] } } }));
+    services.patch_status(name, &PatchParams::default(), &assigned).await?;
+    hub.wait_for_reason("Exposed", "StoreNotRunning").await?;
+    let mut store = Node::prepare(&[]);
+    hub.run_store(0, &mut store, LOOPBACK).await?;
+    assert_eq!(hub.wait_for_reason("Exposed", "Announced").await?, "sites dial hub.localhost:443 by UDP");
+    hub.namespace.delete().await
+}
+
+/// `PEAT_SITES` sets their number. With `--nocapture` it prints the figures of docs/internals/benchmarks.md.
+#[tokio::test(flavor = "multi_thread")]
+async fn all_sites_are_back_after_a_gateway_dies() -> Result<()> {
+    let count = std::env::var("PEAT_SITES").map_or(Ok(6), |count| count.parse())?;
+    let (hub, mut gateways) = Place::hub::<4>(json!({})).await?;
+    let idle = gateways.each_ref().map(|gateway| gateway.memory("VmRSS:") / 1024);
+    let mut sites = Vec::new();
+    for batch in (0..count).collect::<Vec<usize>>().chunks(4) {
+        let names: Vec<String> = batch.iter().map(|number| format!("site-{number}")).collect();
+        sites.extend(try_join_all(names.iter().map(|name| hub.machine(name, &[]))).await?);
+    }
+    let reach_all = async |gateway: &Node, id: &str| -> Result<()> {
+        gateway.put("logs", id, "{}").await;
+        for site in &sites {
+            wait_for_document(site, "logs", id).await?;
+        }
+        Ok(())
+    };
+    reach_all(&gateways[0], "before").await?;
+    let mut peers = Vec::new();
+    for gateway in &gateways {
+        peers.push(gateway.peers().await);
+    }
+    let memory = gateways.each_ref().map(|gateway| gateway.memory("VmRSS:") / 1024);
+    let busiest = (0..4).max_by_key(|index| peers[*index]).unwrap_or(0);
+    ensure!(peers[busiest] > 3, "no site is at the gateway that dies: {peers:?}");
+    let start = Instant::now();
+    gateways[busiest].kill();
+    reach_all(&gateways[(busiest + 1) % 4], "after").await?;
+    eprintln!(
+        "{count} sites: peers {peers:?}, MiB {idle:?} before and {memory:?} with them; all back after {:.1?}",
+        start.elapsed()
+    );
+    hub.namespace.delete().await
+}
