@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{Api, ListParams};
 use kube::{Client, Resource, ResourceExt as _};
-use peat_crds::PeatMesh;
 use peat_crds::names::label;
+use peat_crds::{PeatMesh, PeatPeer};
 use serde::de::DeserializeOwned;
 
 use crate::cli::ClusterArgs;
@@ -223,7 +223,14 @@ impl Cluster {
     /// # Errors
     /// The API server refuses or does not answer.
     pub async fn pods_of(&self, mesh: &PeatMesh) -> Result<Vec<Pod>, Error> {
-        let selector = format!("{}={}", label::MESH_UID, mesh.uid().unwrap_or_default());
+        // A PeatMesh that was created again keeps the UID of the earlier one, which its peers tell.
+        let of_name = ListParams::default().fields(&format!("spec.meshRef.name={}", mesh.name_any()));
+        let peers = self.visible::<PeatPeer>(&mesh.namespace().unwrap_or_default(), &of_name).await?;
+        let references =
+            peers.into_iter().flatten().filter(|peer| peer.spec.pod_ref.is_some()).map(|peer| peer.spec.mesh_ref);
+        let of_mesh = references.filter(|found| Some(&found.namespace) == mesh.metadata.namespace.as_ref());
+        let uids: BTreeSet<String> = of_mesh.filter_map(|found| found.uid).chain(mesh.uid()).collect();
+        let selector = format!("{} in ({})", label::MESH_UID, Vec::from_iter(uids).join(","));
         let params = ListParams::default().labels(&selector);
         let pods = self.visible(&mesh.namespace().unwrap_or_default(), &params).await?;
         pods.ok_or_else(|| Error::Forbidden { kinds: "pods".to_owned(), namespace: mesh.namespace() })

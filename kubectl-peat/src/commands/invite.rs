@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
-use kube::api::PostParams;
+use kube::api::{DeleteParams, PostParams};
 use peat_crds::mesh::federation::{ExposeSpec, ServiceType};
 use peat_crds::peer::site::{InvitationSpec, SiteSpec, SiteType};
 use peat_crds::peer::{MeshRef, PeerPhase, PeerType};
@@ -26,7 +26,7 @@ pub(super) async fn run(cluster: &Cluster, args: InviteArgs) -> Result<(), Error
     let name = &args.name;
     if name.len() > MAX_NAME || !is_dns_subdomain(name) {
         return Err(Error::Usage(format!(
-            "{name:?} is no name of a site: use up to {MAX_NAME} lower-case letters, digits and dashes"
+            "{name:?} is no name of a site: use up to {MAX_NAME} lower-case letters, digits, dashes and dots"
         )));
     }
     let (site, secret) = site_spec(&args)?;
@@ -64,6 +64,11 @@ pub(super) async fn run(cluster: &Cluster, args: InviteArgs) -> Result<(), Error
         None => format!("The text for {name} has no secret. Run there: {command}"),
     });
     args.manifest.iter().for_each(|path| note(&format!("The hub admits it once {} is applied.", path.display())));
+    if args.manifest.is_some() && args.key.is_some() {
+        note(
+            "The text has no certificate yet. For a site without a link, apply the file, and repeat this without --manifest.",
+        );
+    }
     Ok(())
 }
 
@@ -132,6 +137,10 @@ async fn earlier(cluster: &Cluster, peer: &mut PeatPeer, args: &InviteArgs) -> R
     let has_joined = old.status.as_ref().is_some_and(|status| status.site.is_some());
     if new.key.is_some() && *new == (SiteSpec { renewal: None, ..before.clone() }) {
         new.renewal = Some(before.renewal.unwrap_or(0) + 1);
+    } else if new.key.is_some() && new.key == before.key && !args.replace {
+        let orders = if before.may_order { "with" } else { "without" };
+        let flags = format!("--type {:?}, {orders} --may-order", before.kind).to_lowercase();
+        return Err(Error::No(format!("site {name} was invited with {flags}: repeat that, or add --replace")));
     } else if has_joined && !args.replace {
         let advice =
             "it renews its certificate by itself. To shut it out and admit another under its name, add --replace";
@@ -145,6 +154,7 @@ async fn earlier(cluster: &Cluster, peer: &mut PeatPeer, args: &InviteArgs) -> R
 /// Creates or changes the PeatPeer, and waits until the hub admits the site. Returns the certificate of a known key.
 async fn admit(cluster: &Cluster, peer: PeatPeer, earlier: Option<PeatPeer>) -> Result<Option<Signed>, Error> {
     let (api, name) = (cluster.within::<PeatPeer>(&peer.namespace().unwrap_or_default()), peer.name_any());
+    let is_new = earlier.is_none();
     let stored = match earlier {
         None => api.create(&PostParams::default(), &peer).await,
         Some(old) => {
@@ -162,6 +172,9 @@ async fn admit(cluster: &Cluster, peer: PeatPeer, earlier: Option<PeatPeer>) -> 
     };
     if status.phase == Some(PeerPhase::Rejected) {
         let reason = status.conditions.iter().find(|found| found.type_ == READY).map_or("", |ready| &ready.message);
+        if is_new {
+            api.delete(&name, &DeleteParams::default()).await.map_err(Error::api(format!("delete PeatPeer {name}")))?;
+        }
         return Err(Error::No(format!("PeatPeer {name} is rejected: {reason}")));
     }
     Ok(status.site.and_then(|site| Signed::decode(&hex::decode(site.certificate?).ok()?[..]).ok()))

@@ -14,6 +14,7 @@ use peat_operator_core::federation::condition::{HUB_CONNECTED, JOINED};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
+use super::status::peers_of;
 use crate::cli::JoinArgs;
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -34,6 +35,9 @@ pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> 
         return Err(Error::No(format!(
             "PeatMesh {key} has issued this invitation: name the other cluster with --context"
         )));
+    }
+    if joined(&mesh).is_none() && peers_of(cluster, &mesh).await?.iter().any(|peer| peer.spec.site.is_some()) {
+        return Err(Error::No(format!("PeatMesh {key} has sites, and a hub cannot join another: see --context")));
     }
     if let Some(JoinStatus { hub: joined, site, .. }) = joined(&mesh).filter(|_| !args.replace) {
         if *joined != hex::encode(&hub.lineage.first) {

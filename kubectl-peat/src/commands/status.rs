@@ -87,10 +87,7 @@ pub(super) async fn peers_of(cluster: &Cluster, mesh: &PeatMesh) -> Result<Vec<P
         found => found,
     };
     let mut peers = found.map_err(Error::api("list peatpeers"))?.items;
-    peers.retain(|peer| {
-        let mesh_ref = &peer.spec.mesh_ref;
-        Some(&mesh_ref.namespace) == mesh.namespace().as_ref() && (mesh_ref.uid.is_none() || mesh_ref.uid == mesh.uid())
-    });
+    peers.retain(|peer| Some(&peer.spec.mesh_ref.namespace) == mesh.metadata.namespace.as_ref());
     Ok(peers)
 }
 

@@ -24,7 +24,7 @@ pub enum RunError {
         source: IdentityError,
     },
     /// The certificate in the invitation or in the key folder is not this node's.
-    #[error("--join-file: {0}: invite the key that `peat-node id` prints for this folder")]
+    #[error("{0}: invite the key that `peat-node id` prints for this folder, and name that text by --join-file")]
     Join(peat_federation::TrustError),
     /// A file in the data folder.
     #[error("--data-dir: read or write {}", path.display())]

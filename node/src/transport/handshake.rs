@@ -298,7 +298,7 @@ mod tests {
         };
         let later = [&[0, 1, 0, 9, 1][..], &offer.encode(), &[0xff, 0xff]].concat();
         assert_eq!(negotiate(&later, Mode::SharedKey), Ok((4, offer)));
-        assert_eq!(negotiate(&later[..later.len() - 3], Mode::SharedKey), Err(Refusal::Malformed));
+        assert_eq!(negotiate(&later[..20], Mode::SharedKey), Err(Refusal::Malformed));
         let unknown_capability = negotiate(&[&[0, 1, 0, 9, 1, 1, 200][..], &[0; 10]].concat(), Mode::SharedKey);
         assert_eq!(unknown_capability, Ok((4, Offer::default())));
         assert_eq!(negotiate(&[0, 1, 0, 1, 1], Mode::SharedKey), Ok((1, Offer::default())), "an earlier release");

@@ -90,7 +90,12 @@ fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<String>) {
         elements(&schema["x-kubernetes-validations"]).iter().map(|validation| validation["rule"].clone()).collect()
     };
     let old_rules = rules(old);
-    let added = rules(new).into_iter().filter(|rule| !old_rules.contains(rule));
+    // A rule that begins so holds for every object without that field.
+    let is_about_new_field = |rule: &Value| {
+        let field = rule.as_str().and_then(|rule| rule.strip_prefix("!has(self.")?.split_once(") || "));
+        field.is_some_and(|(name, _)| old["properties"].get(name).is_none() && new["properties"].get(name).is_some())
+    };
+    let added = rules(new).into_iter().filter(|rule| !old_rules.contains(rule) && !is_about_new_field(rule));
     changes.extend(added.map(|rule| format!("{path}: new validation rule {rule}")));
 
     for (name, old) in old["properties"].as_object().into_iter().flatten() {
@@ -125,7 +130,7 @@ fn spec_changes(old: &Value, new: &Value) -> Vec<String> {
 #[test]
 fn wider_schema_is_no_breaking_change() {
     let old = json!({ "type": "object", "required": ["a"], "properties": { "a": { "type": "string", "maxLength": 5, "enum": ["x"] } } });
-    let new = json!({ "type": "object", "properties": {
+    let new = json!({ "type": "object", "x-kubernetes-validations": [{ "rule": "!has(self.b) || has(self.a)" }], "properties": {
         "a": { "type": "string", "maxLength": 6, "enum": ["x", "y"], "description": "new" }, "b": { "type": "string" },
     } });
     assert!(spec_changes(&old, &new).is_empty());
@@ -148,13 +153,13 @@ fn lost_field_value_and_version_are_named() {
 fn tighter_schema_is_named() {
     let old = json!({ "type": "array", "items": { "type": "object", "properties": { "a": { "type": "integer", "minimum": 1 } } } });
     let new = json!({ "type": "array", "maxItems": 2, "items": { "type": "object", "required": ["a"],
-        "x-kubernetes-validations": [{ "rule": "has(self.a)" }],
+        "x-kubernetes-validations": [{ "rule": "!has(self.a) || self.a < 9" }],
         "properties": { "a": { "type": "integer", "minimum": 2 } },
     } });
     let expected = [
         "v1.spec: maxItems was null and is 2",
         "v1.spec[]: the field \"a\" is now required",
-        "v1.spec[]: new validation rule \"has(self.a)\"",
+        "v1.spec[]: new validation rule \"!has(self.a) || self.a < 9\"",
         "v1.spec[].a: minimum was 1 and is 2",
     ];
     assert_eq!(spec_changes(&old, &new), expected);

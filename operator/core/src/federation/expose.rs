@@ -111,6 +111,11 @@ pub fn condition(spec: &ExposeSpec, stores: Result<&[Store], &(&'static str, Str
         Ok(stores) => stores,
         Err((reason, message)) => return NewCondition::unmet(EXPOSED, reason, message.clone()),
     };
+    let has_port = |address: &&String| address.rsplit(':').next().is_some_and(|port| port.parse::<u16>().is_ok());
+    if let Some(address) = spec.addresses.iter().find(|address| !has_port(address)) {
+        let message = format!("spec.expose.addresses has {address}, but the highest port is 65535");
+        return NewCondition::unmet(EXPOSED, "InvalidAddress", message);
+    }
     let is_unassigned = |store: &&Store| store.addresses.is_empty() && spec.kind == ServiceType::LoadBalancer;
     if let Some(Store { name, .. }) = stores.iter().find(is_unassigned) {
         let advice = "if the cluster has no load balancer for UDP, write spec.expose.type: NodePort, or name \
@@ -150,6 +155,15 @@ mod tests {
         assert_eq!(of("{}", 0), ["[2001:db8::1]:443", "lb.example:443"]);
         assert_eq!(of("{type: NodePort, addresses: ['hub.example:7']}", 0), ["hub.example:7"]);
         assert_eq!(of("{type: NodePort, addresses: ['hub.example:7']}", 1), ["192.0.2.1:30001", "10.0.0.1:30001"]);
+    }
+
+    #[test]
+    fn port_that_cannot_be_dialled_is_not_announced() {
+        let reason = |address: &str| {
+            let spec = ExposeSpec { addresses: vec![address.to_owned()], ..ExposeSpec::default() };
+            condition(&spec, Ok(&[store(Some(1), address)])).reason
+        };
+        assert_eq!([reason("[::1]:65535"), reason("hub:65536")], ["Announced", "InvalidAddress"]);
     }
 
     #[test]

@@ -77,7 +77,9 @@ async fn hub_outlasts_its_operator_and_its_peat_mesh() -> Result<()> {
     hub.run_store(0, gateway, LOOPBACK).await?;
     wait_for_log(&tablet, "has shut out site tablet").await?;
     hub.api().create(&PostParams::default(), &peer).await?;
-    crosses(gateway, &tablet, "after the restore").await
+    crosses(gateway, &tablet, "after the restore").await?;
+    assert!(hub.peat(&["peers"]).await?.contains("peat-store-coast-0"));
+    Ok(())
 }
 
 async fn one_invitation_admits_one_key_at_two_replicas(cluster: &Cluster, operator: &RunningOperator) -> Result<()> {

@@ -92,6 +92,9 @@ async fn sites_with_carried_certificates_meet_without_any_gateway() -> Result<()
     let mut buoy = invited(buoy, &text);
     buoy.start(&["--peer", &bridge.address()]).await;
     crosses(&buoy, &bridge, "sighting").await?;
+    assert!(refusal(hub.peat(&["invite", "aurora", "--key", key]).await).contains("invited with --type cluster"));
+    assert!(refusal(hub.peat(&["invite", "twin", "--key", &buoy.id]).await).contains("is rejected"));
+    assert!(!hub.peat(&["sites"]).await?.contains("twin"));
     assert_ne!(hub.peat(&["invite", "buoy", "--key", &buoy.id]).await?, text, "a new certificate");
     tokio::try_join!(hub.namespace.delete(), ship.namespace.delete()).map(drop)
 }
@@ -111,6 +114,8 @@ async fn site_takes_another_name_or_hub_only_on_request() -> Result<()> {
     assert!(ship.join(&renamed, &["--replace", "--timeout=180s"]).await?.contains("is site borealis of its hub"));
 
     let moved = other.peat(&["invite", "borealis", "--type=cluster"]).await?;
+    assert!(refusal(hub.join(&moved, &[]).await).contains("a hub cannot join another"));
+    assert_eq!(hub.kubectl(&["get", "peatmesh", "-o=jsonpath={.items[*].spec.join}"]).await?, "");
     assert!(refusal(ship.join(&moved, &[]).await).contains("is site borealis of another hub"));
     tablet.kill();
     std::fs::write(tablet.dir().join("invitation"), other.peat(&["invite", "tablet"]).await?)?;
