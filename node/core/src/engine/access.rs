@@ -30,6 +30,7 @@ impl MeshEngine {
     pub(super) fn on_permissions(&mut self, peer: PeerId, permissions: Permissions, uptime: Duration) {
         let Some(neighbour) = self.neighbours.get_mut(&peer) else { return };
         if neighbour.set_own_permissions(permissions) {
+            self.unsent.restrict(peer, |key| neighbour.flow.sends(key));
             compare_soon(neighbour, self.me < peer, uptime);
             self.build_partial_trees();
         }

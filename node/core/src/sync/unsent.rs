@@ -85,6 +85,16 @@ impl Unsent {
         }
     }
 
+    /// `peer` accepts only the documents for which `accepts` holds. Others may have left before that was known.
+    pub(crate) fn restrict(&mut self, peer: PeerId, accepts: impl Fn(&Key) -> bool) {
+        let all = std::mem::take(&mut self.in_flight).into_iter();
+        let (others, refused): (VecDeque<_>, _) = all.partition(|flight| flight.peer != peer || accepts(&flight.key));
+        self.in_flight = others;
+        for flight in &refused {
+            self.add(&flight.key, flight.written);
+        }
+    }
+
     /// A peer has all documents for which `has` holds.
     pub(crate) fn confirm(&mut self, has: impl Fn(&Key) -> bool) {
         self.in_flight.retain(|flight| !has(&flight.key));

@@ -66,6 +66,16 @@ fn sensor_receives_commands_but_no_reports_of_other_sensors() {
 }
 
 #[test]
+fn document_that_left_before_the_permissions_came_is_withheld() {
+    let (mut leader, mut sensor) = pair();
+    sensor.put("commands/mine", r#"{"n":1}"#);
+    sensor.put("reports/one", r#"{"n":1}"#);
+    sync_permitted(&mut sensor, &mut leader);
+    sensor.await_peers(true);
+    assert_eq!((sensor.stats().unsent.documents, sensor.stats().withholds), (1, true));
+}
+
+#[test]
 fn changes_flow_at_once_and_readers_acknowledge_them() {
     let (mut leader, mut sensor) = pair();
     sync_permitted(&mut leader, &mut sensor);
