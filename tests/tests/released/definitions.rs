@@ -95,7 +95,19 @@ fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<String>) {
         let field = rule.as_str().and_then(|rule| rule.strip_prefix("!has(self.")?.split_once(") || "));
         field.is_some_and(|(name, _)| old["properties"].get(name).is_none() && new["properties"].get(name).is_some())
     };
-    let added = rules(new).into_iter().filter(|rule| !old_rules.contains(rule) && !is_about_new_field(rule));
+    // The same for a rule that a new field goes with a new value of another.
+    let is_about_new_value = |rule: &Value| {
+        let parts = rule.as_str().and_then(|rule| {
+            let (name, rest) = rule.strip_prefix("has(self.")?.split_once(") == (self.")?;
+            Some((name, rest.strip_suffix("')")?.split_once(" == '")?))
+        });
+        parts.is_some_and(|(name, (other, value))| {
+            let values = elements(&old["properties"][other]["enum"]);
+            old["properties"].get(name).is_none() && !values.is_empty() && !values.contains(&json!(value))
+        })
+    };
+    let is_harmless = |rule: &Value| old_rules.contains(rule) || is_about_new_field(rule) || is_about_new_value(rule);
+    let added = rules(new).into_iter().filter(|rule| !is_harmless(rule));
     changes.extend(added.map(|rule| format!("{path}: new validation rule {rule}")));
 
     for (name, old) in old["properties"].as_object().into_iter().flatten() {

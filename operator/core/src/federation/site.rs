@@ -154,7 +154,8 @@ pub fn reported(peer: &PeatPeer, gateway: &str, link: Option<Link>, now: &Time) 
     };
     let is_old = |time: &Time| seconds(now).abs_diff(seconds(time)) >= REFRESH;
     let is_current = |live: &SiteConnection| {
-        !is_old(&live.last_seen) && !(link.is_up_to_date && live.last_sync.as_ref() != Some(&live.last_seen))
+        let has_caught_up = link.is_up_to_date && live.last_sync.as_ref() != Some(&live.last_seen);
+        !is_old(&live.last_seen) && !has_caught_up
     };
     if live.is_some_and(is_current) {
         return None;

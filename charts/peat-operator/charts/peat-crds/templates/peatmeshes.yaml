@@ -741,6 +741,9 @@ spec:
                   certificateNotAfter:
                     description: The end of its certificate (RFC 3339). It renews that by itself, also afterwards.
                     type: string
+                  hub:
+                    description: The first key of the hub's authority, in hexadecimal digits.
+                    type: string
                   mayOrder:
                     description: Whether it may write orders and collection policies.
                     type: boolean
@@ -749,6 +752,7 @@ spec:
                     type: string
                 required:
                 - certificateNotAfter
+                - hub
                 - mayOrder
                 - site
                 type: object
