@@ -18,6 +18,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     )?;
     #[cfg(feature = "agent")]
     connect("agent", &["persys/agent/v1/agent.proto", "peat/agent/v1/agent.proto"], &[])?;
+    #[cfg(feature = "agent")]
+    connect("control", &["persys/control/v1/control.proto"], &[])?;
     #[cfg(feature = "membership")]
     tonic_prost_build::configure()
         .build_transport(false)

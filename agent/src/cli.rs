@@ -5,6 +5,7 @@
 mod args;
 mod certs;
 mod client;
+mod docker_run;
 mod files;
 mod logs;
 mod machine;
@@ -109,6 +110,7 @@ async fn run(command: Command, program: clap::Command) -> Result<(), CommandErro
             let workloads = manifest::read(&filename)?;
             if dry_run { workloads::show(&workloads, &api) } else { workloads::order(workloads, wait, &api).await }
         }
+        Command::Manifest { words } => docker_run::print(&words),
         Command::Delete { ids, wait, api } => workloads::delete(ids, wait, &api).await,
         Command::Start(args) => workloads::switch(args, DesiredState::Running).await,
         Command::Stop(args) => workloads::switch(args, DesiredState::Stopped).await,

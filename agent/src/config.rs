@@ -126,6 +126,10 @@ pub struct RuntimesConfig {
     /// Folder of the file `config.json` in which `docker login` keeps credentials for registries
     #[arg(long, value_name = "DIR", default_value = "/root/.docker")]
     pub docker_config: PathBuf,
+    /// Folder whose files containers may use as secrets. Everybody who may order a container can read them [default:
+    /// no secrets]
+    #[arg(long, value_name = "DIR")]
+    pub secrets_dir: Option<PathBuf>,
     /// Whether to run compose projects
     #[arg(long, value_name = "BOOL", default_value = "true", action = ArgAction::Set, value_parser = value::boolean)]
     pub compose_enabled: bool,

@@ -11,7 +11,7 @@ use peat_agent::metrics::{Metrics, Monitoring};
 use peat_agent::runtime::Runtime;
 use peat_agent::runtime::collector::Collector;
 use peat_agent::runtime::compose::{self, Compose};
-use peat_agent::runtime::docker::{self, Docker, Nfs};
+use peat_agent::runtime::docker::{self, Docker, Files, Nfs};
 use peat_agent::runtime::vm::{self, Vm};
 use peat_agent::store::Store;
 use peat_agent_core::spec::Kind;
@@ -119,6 +119,7 @@ fn runtimes(config: RuntimesConfig, node_id: &str, folder: &Path, metrics: &Metr
             host: config.docker_host.clone(),
             node_id: node_id(),
             credentials: config.docker_config.join("config.json"),
+            files: Files { dir: folder.join("files"), secrets: config.secrets_dir },
             trial: config.trial_time,
             collector: Arc::clone(&collector),
             nfs: config.storage_nfs_server.map(|server| Nfs {

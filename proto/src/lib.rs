@@ -30,6 +30,12 @@ pub mod agent {
     pub const DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/agent/descriptors.bin"));
 }
 
+/// `persys.control.v1`: the workload agent to a scheduler of Persys Cloud.
+#[cfg(feature = "agent")]
+pub mod control {
+    include!(concat!(env!("OUT_DIR"), "/control/_connectrpc.rs"));
+}
+
 /// `peat.membership.v1`: nodes to the operator, over gRPC.
 #[cfg(feature = "membership")]
 pub mod membership {

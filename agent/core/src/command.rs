@@ -8,7 +8,7 @@ mod tests;
 use crate::id::{IdError, WorkloadId};
 use crate::order::{Action, Order};
 use crate::record::{CommandState, Desired, Time};
-use crate::spec::{Kind, Spec, SpecError, check_revision};
+use crate::spec::{Kind, Spec, SpecError, check_fields, check_revision};
 use crate::status::{generation_of, spec_generation_of};
 pub use peat_names::command::{COMMANDS, DESIRED};
 use peat_names::command::{desired_target, desired_type};
@@ -20,6 +20,9 @@ use std::collections::BTreeMap;
 
 /// Prefixes of the agent's command types. Other types are for other programs.
 const TYPE_PREFIXES: [&str; 3] = ["workload.", "node.", "image."];
+
+/// The field of a payload for a spec whose every field must be known. The first release finds no spec in such an order.
+pub const STRICT_SPEC: &str = "strict_spec";
 
 /// Milliseconds for which an expired command is still executed, to allow for clock skew.
 const CLOCK_ALLOWANCE: u64 = 5 * 60 * 1000;
@@ -311,16 +314,26 @@ impl Command {
             "workload.pull" => action(id()?, Action::Pull),
             "workload.rollback" => action(id()?, Action::Rollback),
             "workload.apply" => {
-                let request = serde_json::from_str(&self.payload)?;
+                let request = self.request()?;
                 apply(order(id()?, Desired::Running), request, spec_ref)?
             }
             "image.prefetch" => {
                 let id = id()?;
-                let spec = SpecSource::new(&id, spec_ref, &serde_json::from_str(&self.payload)?)?;
+                let spec = SpecSource::new(&id, spec_ref, &self.request()?)?;
                 Operation::Prefetch(id, spec)
             }
             other => return Err(CommandError::Type(other.to_owned())),
         })
+    }
+
+    /// The fields of the payload that the API has too.
+    fn request(&self) -> Result<proto::ApplyWorkloadRequest, CommandError> {
+        let mut request: proto::ApplyWorkloadRequest = serde_json::from_str(&self.payload)?;
+        if let Some(spec) = serde_json::from_str::<Value>(&self.payload)?.get(STRICT_SPEC) {
+            check_fields(spec)?;
+            request.spec = proto::WorkloadSpec::deserialize(spec)?.into();
+        }
+        Ok(request)
     }
 
     /// The workload that the command names, if any.

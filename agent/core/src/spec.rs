@@ -5,10 +5,12 @@
 
 mod compose;
 mod compose_memory;
+mod options;
 mod parse;
 
 pub use compose::{Compose, MAX_PROJECT_BYTES, ProjectFile, compose_documents};
-pub use parse::{SpecError, check_revision};
+pub use options::{Content, Device, File, Gpus, HealthCheck, Options, Ulimit};
+pub use parse::{SpecError, check_fields, check_revision};
 
 use crate::id::WorkloadId;
 use peat_proto::agent::persys::agent::v1::WorkloadType;
@@ -117,6 +119,19 @@ impl Spec {
         }
     }
 
+    /// Whether it has fields that the first release does not know. That release would ignore them, and run the rest.
+    pub fn has_new_fields(&self) -> bool {
+        match self {
+            Self::Container(Container { options, ports, mounts, .. }) => {
+                !is_default(options)
+                    || ports.iter().any(|port| port.further > 0)
+                    || mounts.iter().any(|mount| !mount.options.is_empty())
+            }
+            Self::Compose(compose) => !compose.files.is_empty() || compose.take_over,
+            Self::Vm(vm) => vm.uefi,
+        }
+    }
+
     /// Whether two specs are equal apart from their labels.
     pub fn differs_only_in_labels(&self, other: &Self) -> bool {
         let without_labels = |spec: &Self| match spec {
@@ -170,6 +185,9 @@ pub struct Container {
     pub networks: Vec<String>,
     /// Seconds from SIGTERM to SIGKILL.
     pub stop_seconds: u32,
+    /// The settings that most containers do not have.
+    #[serde(skip_serializing_if = "is_default", serialize_with = "options::without_defaults")]
+    pub options: Box<Options>,
 }
 
 impl Container {
@@ -188,6 +206,9 @@ pub struct Mount {
     pub container_path: String,
     /// Whether the container may not write.
     pub read_only: bool,
+    /// Docker's words for an SELinux label and a propagation.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub options: Vec<String>,
 }
 
 /// A volume that the runtime creates and keeps.
@@ -219,6 +240,21 @@ pub struct Port {
     /// None: all addresses.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub address: Option<IpAddr>,
+    /// For a range: how many ports follow this one.
+    #[serde(skip_serializing_if = "is_default", default)]
+    pub further: u16,
+}
+
+impl Port {
+    /// The single ports of a range.
+    pub fn each(&self) -> impl Iterator<Item = Self> {
+        (0..=self.further).map(|offset| Self {
+            host: if self.host == 0 { 0 } else { self.host.saturating_add(offset) },
+            container: self.container.saturating_add(offset),
+            further: 0,
+            ..*self
+        })
+    }
 }
 
 /// A transport protocol.
@@ -288,6 +324,9 @@ pub struct Vm {
     /// The user's metadata.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
+    /// Whether it boots by UEFI although there is a BIOS.
+    #[serde(skip_serializing_if = "is_default")]
+    pub uefi: bool,
 }
 
 impl Vm {

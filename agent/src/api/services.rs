@@ -12,9 +12,10 @@ use futures::stream::{self, StreamExt as _};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::{IdError, WorkloadId};
 use peat_agent_core::record::Desired;
-use peat_agent_core::spec::{Kind, Spec, SpecError, check_revision};
+use peat_agent_core::spec::{Kind, Spec, SpecError, check_fields, check_revision};
 use peat_proto::agent::peat::agent::v1::{
-    Agent, DrainRequest, DrainResponse, LogsRequest, LogsResponse, RedeployAction, RedeployRequest, RedeployResponse,
+    Agent, CheckFieldsRequest, CheckFieldsResponse, DrainRequest, DrainResponse, LogsRequest, LogsResponse,
+    RedeployAction, RedeployRequest, RedeployResponse,
 };
 use peat_proto::agent::persys::agent::v1::{
     ActualState, AgentService, ApplyWorkloadRequest, ApplyWorkloadResponse, DeleteWorkloadRequest,
@@ -228,6 +229,17 @@ impl Agent for Services {
             Err(Refusal::Store(reason)) => Err(ConnectError::unavailable(reason)),
             Err(refusal) => Err(ConnectError::failed_precondition(refusal.to_string())),
         }
+    }
+
+    async fn check_fields(
+        &self,
+        _: RequestContext,
+        request: ServiceRequest<'_, CheckFieldsRequest>,
+    ) -> ServiceResult<CheckFieldsResponse> {
+        let spec = serde_json::from_str(request.spec_json);
+        let spec = spec.map_err(|error| ConnectError::invalid_argument(format!("spec_json: {error}")))?;
+        check_fields(&spec).map_err(|error| ConnectError::invalid_argument(error.to_string()))?;
+        Response::ok(CheckFieldsResponse::default())
     }
 
     async fn drain(

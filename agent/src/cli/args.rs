@@ -59,6 +59,15 @@ pub enum Command {
         #[command(flatten)]
         api: ApiArgs,
     },
+    /// Print the manifest for a `docker run` command. Options that a manifest cannot have are refused
+    #[command(
+        after_help = "Example:\n  peat-agent manifest -- docker run --restart always -p 8080:80 nginx > web.yaml"
+    )]
+    Manifest {
+        /// `docker run` and its arguments
+        #[arg(last = true, required = true, value_name = "COMMAND")]
+        words: Vec<String>,
+    },
     /// Stop and remove workloads. Volumes and disks stay, unless their manifest says `retain_policy: Delete`
     #[command(after_help = "Example:\n  peat-agent delete web db --wait")]
     Delete {
@@ -226,13 +235,13 @@ pub struct OrderArgs {
     /// Key that signs the order, from `peat-agent issuer-key`
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
-    /// Public keys of agents: the line of each one's `seal.pub`. The spec of a project with files is sealed to them
+    /// Public keys of agents: the line of each one's `seal.pub`. The spec of a workload with files is sealed to them
     #[arg(long, value_name = "FILE")]
     pub agent_keys: Option<PathBuf>,
     /// Also seal specs without files, so that other nodes cannot read their `env`
     #[arg(long, requires = "agent_keys")]
     pub seal: bool,
-    /// If the files of a project cannot be sealed, send them although every node of the mesh can then read them
+    /// If the files of a workload cannot be sealed, send them although every node of the mesh can then read them
     #[arg(long, conflicts_with = "seal")]
     pub allow_unsealed_files: bool,
     /// Agents that get the order later than this ignore it, such as 30m or 2d [default: no limit]

@@ -133,6 +133,11 @@ pub fn read(path: &str) -> Result<Vec<ApplyWorkloadRequest>, ManifestError> {
     if workloads.is_empty() { Err(ManifestError::Empty(path.to_owned())) } else { Ok(workloads) }
 }
 
+/// Checks the text of a manifest that names no files.
+pub(super) fn check(from: &str, text: &str) -> Result<(), ManifestError> {
+    parse(from, Path::new("."), text, &mut BTreeSet::new()).map(drop)
+}
+
 /// The file itself, or the manifests in a folder by name.
 fn files(path: &str) -> Result<Vec<PathBuf>, ManifestError> {
     let read = |source| ManifestError::Read { from: path.to_owned(), source };
@@ -201,6 +206,9 @@ fn complete(
         return Err(WorkloadError::Specs);
     }
     let file = specs.get_mut(Kind::Compose.name()).and_then(|compose| compose.as_object_mut()?.remove(FILE));
+    let sent = specs.get(Kind::Container.name()).and_then(|container| container["files"].as_array());
+    project_files
+        .extend(sent.into_iter().flatten().filter_map(|it| folder.join(it[FILE].as_str()?).canonicalize().ok()));
     fields.insert("spec".to_owned(), specs.into());
     let mut request: ApplyWorkloadRequest = serde_json::from_value(fields.into())?;
     let id = WorkloadId::parse(&request.id)?;

@@ -79,11 +79,14 @@ fn keys_for(
     survey: &Survey,
 ) -> Result<Option<AgentKeys>, CommandError> {
     let file = match &workload.spec.spec {
-        Some(OneSpec::Compose(compose)) => compose.files.iter().find(|file| !file.is_folder),
+        Some(OneSpec::Compose(compose)) => compose.files.iter().find(|file| !file.is_folder).map(|file| &file.path),
+        Some(OneSpec::Container(container)) => {
+            container.files.iter().find(|file| file.secret.is_empty()).map(|file| &file.container_path)
+        }
         _ => None,
     };
     let secret = match file {
-        Some(file) => format!("its files, such as {}", file.path),
+        Some(path) => format!("its files, such as {path}"),
         None if args.seal && workload.spec.is_set() => "its spec".to_owned(),
         None => return Ok(None),
     };

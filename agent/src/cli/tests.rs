@@ -126,6 +126,15 @@ impl persys::AgentService for FakeAgent {
 
 #[allow(refining_impl_trait)] // Concrete response types are easier to read.
 impl peat::Agent for FakeAgent {
+    /// As the first release.
+    async fn check_fields(
+        &self,
+        _: RequestContext,
+        _: ServiceRequest<'_, peat::CheckFieldsRequest>,
+    ) -> ServiceResult<peat::CheckFieldsResponse> {
+        Err(ConnectError::unimplemented("no such method"))
+    }
+
     async fn logs(
         &self,
         _: RequestContext,
@@ -231,6 +240,14 @@ async fn workload_is_applied_stopped_started_and_deleted() {
     command(Command::Status { id: "web".to_owned(), api: fixture.api() }).await.unwrap();
     let ids = vec!["web".to_owned()];
     command(Command::Delete { ids, wait: WAIT, api: fixture.api() }).await.unwrap();
+    assert_eq!(fixture.agent.state("web"), None);
+}
+
+#[tokio::test]
+async fn an_older_agent_gets_no_manifest_with_fields_that_it_would_ignore() {
+    let fixture = Fixture::start();
+    let error = fixture.apply("{id: web, container: {image: nginx, user: nobody}}").await.unwrap_err().to_string();
+    assert!(error.starts_with("web: the agent is too old"), "{error}");
     assert_eq!(fixture.agent.state("web"), None);
 }
 

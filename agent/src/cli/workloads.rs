@@ -3,10 +3,11 @@
 use super::client::Agent;
 use super::output::{age, enum_name, fields, one_line, print, size, table, warn};
 use super::{ApiArgs, CommandError, SwitchArgs, WaitArgs};
+use crate::mesh::issue::has_new_fields;
 use connectrpc::ErrorCode;
 use peat_agent_core::instance::{KEPT_FILES, describe_kept};
 use peat_agent_core::status::has_given_up;
-use peat_proto::agent::peat::agent::v1::{RedeployAction, RedeployRequest};
+use peat_proto::agent::peat::agent::v1::{CheckFieldsRequest, RedeployAction, RedeployRequest};
 use peat_proto::agent::persys::agent::v1::{
     ActualState, ApplyWorkloadRequest, DeleteWorkloadRequest, DesiredState, GetWorkloadStatusRequest,
     ListWorkloadsRequest, WorkloadStatus,
@@ -110,6 +111,9 @@ pub(super) async fn order(
     args: &ApiArgs,
 ) -> Result<(), CommandError> {
     let agent = Agent::new(args)?;
+    for request in requests.iter().filter(|request| has_new_fields(request)) {
+        agent.check_fields(request).await?;
+    }
     let (mut stored, mut failures) = (Vec::new(), Vec::new());
     for request in requests {
         let answer = agent.call(agent.workloads.apply_workload(request.clone())).await?.into_owned();
@@ -170,6 +174,21 @@ pub(super) async fn delete(ids: Vec<String>, wait: WaitArgs, args: &ApiArgs) -> 
 }
 
 impl Agent {
+    /// Fails if the agent is too old for a field of the spec, which it would ignore.
+    async fn check_fields(&self, request: &ApplyWorkloadRequest) -> Result<(), CommandError> {
+        let spec_json = serde_json::json!(request.spec.as_option()).to_string();
+        let reason =
+            match self.call(self.machine.check_fields(CheckFieldsRequest { spec_json, ..Default::default() })).await {
+                Err(CommandError::Refused { code: ErrorCode::Unimplemented, .. }) => {
+                    "the agent is too old for some fields of this manifest, and would ignore them: upgrade it"
+                        .to_owned()
+                }
+                Err(CommandError::Refused { code: ErrorCode::InvalidArgument, message }) => message,
+                checked => return checked.map(drop),
+            };
+        Err(CommandError::Failed(format!("{}: {reason}", request.id)))
+    }
+
     /// The state of a workload. None: the agent has no such workload.
     async fn status(&self, id: &str) -> Result<Option<WorkloadStatus>, CommandError> {
         let request = GetWorkloadStatusRequest { id: id.to_owned(), ..Default::default() };

@@ -3,7 +3,9 @@
 use crate::clock::now;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use peat_agent_core::command::{COMMANDS, Command};
+use peat_agent_core::command::{COMMANDS, Command, STRICT_SPEC};
+use peat_agent_core::id::WorkloadId;
+use peat_agent_core::spec::Spec;
 use peat_issuers::{CommandFields, FormatError};
 use peat_proto::agent::persys::agent::v1::ApplyWorkloadRequest;
 use rcgen::{KeyPair, PKCS_ED25519, SigningKey as _};
@@ -104,7 +106,7 @@ pub fn command(
         payload["type"] = json!(workload.r#type);
         payload["revision_id"] = workload.revision_id.as_str().into();
         payload["desired_state"] = json!(workload.desired_state);
-        payload["spec"] = json!(spec);
+        payload[if has_new_fields(workload) { STRICT_SPEC } else { "spec" }] = json!(spec);
     }
     Command {
         collection: COMMANDS,
@@ -116,6 +118,12 @@ pub fn command(
         status: 1,
         payload: payload.to_string(),
     }
+}
+
+/// See [`Spec::has_new_fields`].
+pub(crate) fn has_new_fields(workload: &ApplyWorkloadRequest) -> bool {
+    let spec = WorkloadId::parse(&workload.id).ok().and_then(|id| Spec::parse(&id, None, &workload.spec).ok());
+    spec.is_some_and(|spec| spec.has_new_fields())
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use orion::aead;
 use orion::errors::UnknownCryptoError;
 use orion::hazardous::hpke::{DHKEM_X25519_SHA256_CHACHA20, ModeBase};
 use orion::hazardous::kem::x25519_hkdf_sha256::{DhKem, PrivateKey, PublicKey};
-use peat_agent_core::command::Command;
+use peat_agent_core::command::{Command, STRICT_SPEC};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -95,7 +95,7 @@ impl AgentKeys {
     /// The payload is no JSON object, or a key is no valid point.
     pub fn seal(&self, command: &mut Command) -> Result<(), SealError> {
         let mut payload: Map<String, Value> = serde_json::from_str(&command.payload).map_err(|_| SealError::Format)?;
-        let Some(spec) = payload.remove("spec") else { return Ok(()) };
+        let Some(spec) = payload.remove("spec").or_else(|| payload.remove(STRICT_SPEC)) else { return Ok(()) };
         let key = aead::SecretKey::generate(KEY_BYTES)?;
         let mut keys = BTreeMap::new();
         for (agent, public) in &self.0 {
@@ -165,7 +165,7 @@ pub(super) fn open(command: &Command, agent: &str, key: Option<&SealKey>) -> Res
         &mut content_key,
     )?;
     let spec = aead::open(&aead::SecretKey::from_slice(&content_key)?, &decode(&sealed.content)?)?;
-    payload.insert("spec".to_owned(), serde_json::from_slice(&spec).map_err(|_| SealError::Format)?);
+    payload.insert(STRICT_SPEC.to_owned(), serde_json::from_slice(&spec).map_err(|_| SealError::Format)?);
     Ok(Some(Command { payload: Value::from(payload).to_string(), ..command.clone() }))
 }
 
@@ -180,8 +180,7 @@ mod tests {
         let keys = [0, 1, 2].map(key);
         let line = |index: usize| std::fs::read_to_string(folders[index].path().join(PUBLIC_FILE)).unwrap();
         let pinned = AgentKeys::parse(&format!("# ships\n\n{}{}", line(0), line(1))).unwrap();
-        let document =
-            json!({ "target_id": "*", "command_type": "workload.apply", "payload_json": r#"{"spec":"s3cret"}"# });
+        let document = json!({ "target_id": "*", "command_type": "workload.apply", "payload_json": r#"{"strict_spec":"s3cret"}"# });
         let plain = Command::read("commands", "one", &document.to_string()).unwrap();
         let mut sealed = plain.clone();
         pinned.seal(&mut sealed).unwrap();

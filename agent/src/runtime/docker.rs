@@ -5,13 +5,18 @@ mod containers;
 mod credentials;
 mod deploy;
 mod failure;
+mod files;
 mod images;
 mod instance;
 mod labels;
 mod lifecycle;
+mod networks;
+mod podman;
 mod settings;
 pub(crate) mod usage;
 mod volumes;
+
+pub use files::Files;
 
 use super::collector::Collector;
 use super::{LogOptions, LogPart, LogStream, OnProgress, Runtime, Usage};
@@ -22,6 +27,7 @@ use containers::Containers;
 use deploy::Deployment;
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use images::Images;
+use networks::Networks;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::{Instance, InstanceState};
@@ -51,6 +57,8 @@ pub struct Config {
     pub credentials: PathBuf,
     /// Where volumes with the driver `nfs` are.
     pub nfs: Option<Nfs>,
+    /// Where the files and secrets of containers are.
+    pub files: Files,
     /// How long a new revision must stay up before the old one is removed.
     pub trial: Duration,
     /// Removes images that are no longer needed.
@@ -87,6 +95,8 @@ pub struct Docker {
     client: Client,
     images: Images,
     nfs: Option<Nfs>,
+    files: Files,
+    networks: Networks,
     trial: Duration,
     collector: Arc<Collector>,
     meter: Arc<Meter>,
@@ -106,6 +116,8 @@ impl Docker {
             client: Client { socket, node_id: config.node_id },
             images: Images::new(config.credentials),
             nfs: config.nfs,
+            files: config.files,
+            networks: Networks::default(),
             trial: config.trial,
             collector: config.collector,
             meter: Arc::default(),
@@ -137,7 +149,27 @@ impl Docker {
             }
             instance.details.insert("container.stderr".to_owned(), output);
         }
+        // A container that runs keeps its secrets until its next start.
+        if let Some(Spec::Container(spec)) = instance.record.as_ref().map(|record| &record.intent.spec)
+            && inspected.state.as_ref().is_some_and(|state| state.running != Some(true))
+            && let Some(reason) = self.files.outdated(&spec.options, &inspected).await
+        {
+            instance.drift = reason.to_owned();
+        }
         Ok(Some(instance))
+    }
+
+    /// Removes the files of a workload, and the networks, that no container has any more.
+    async fn prune(&self, id: &WorkloadId) -> Result<(), Failure> {
+        if self.files.exist(id) {
+            let mut inspected = Vec::new();
+            for container in self.client.containers(Some(id)).await? {
+                inspected.extend(self.client.inspect(&container.id).await?);
+            }
+            self.files.prune(id, &inspected).await;
+        }
+        self.networks.prune(&self.client).await;
+        Ok(())
     }
 }
 
@@ -179,8 +211,15 @@ impl Runtime for Docker {
     }
 
     async fn deploy(&self, record: &Record) -> Result<(), Failure> {
-        let (client, nfs) = (&self.client, self.nfs.as_ref());
-        Deployment { client, nfs, trial: self.trial, record, spec: spec(record)? }.run().await?;
+        let Self { client, nfs, files, networks, trial, .. } = self;
+        let deployment =
+            Deployment { client, nfs: nfs.as_ref(), files, networks, trial: *trial, record, spec: spec(record)? };
+        let deployed = deployment.run().await;
+        if !matches!(deployed, Err(Failure { cause: Cause::Timeout | Cause::Unreachable, .. })) {
+            // The next deployment or delete removes what stays.
+            let _ = self.prune(&record.id).await;
+        }
+        deployed?;
         self.collector.deployed(&record.id, [spec(record)?.image.clone()]).await;
         Ok(())
     }
@@ -205,11 +244,14 @@ impl Runtime for Docker {
     }
 
     async fn remove(&self, id: &WorkloadId) -> Result<(), Failure> {
-        lifecycle::remove(&self.client, id).await
+        lifecycle::remove(&self.client, id).await?;
+        self.files.prune(id, &[]).await;
+        Ok(())
     }
 
     async fn remove_leftovers(&self, record: &Record) -> Result<(), Failure> {
         self.collector.deleted(&record.id).await;
+        self.prune(&record.id).await?;
         let volumes = &spec(record)?.volumes;
         let may_remove =
             |name: &String| volumes.iter().any(|volume| volume.delete_with_workload && volume.name == *name);
@@ -308,6 +350,7 @@ mod tests {
                 node_id: String::new(),
                 credentials: PathBuf::new(),
                 nfs: None,
+                files: Files::default(),
                 trial: Duration::ZERO,
                 collector: Arc::new(Collector::new(host.to_owned(), PathBuf::new())),
             };

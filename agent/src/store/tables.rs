@@ -13,7 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 type Result<T> = std::result::Result<T, Error>;
 
 /// The version of the file format. It increases when older agents cannot read the file.
-pub(super) const FORMAT: u64 = 1;
+pub(super) const FORMAT: u64 = 2;
+
+/// The format until a spec has fields that the first release would drop.
+const FIRST_FORMAT: u64 = 1;
 
 /// Most actions that are kept.
 pub(crate) const MAX_ACTIONS: usize = 10_000;
@@ -105,7 +108,7 @@ impl<'t> Tables<'t> {
 
     fn load(&mut self, is_new: bool) -> Result<State> {
         if is_new {
-            self.flags.insert(FORMAT_FLAG, FORMAT)?;
+            self.flags.insert(FORMAT_FLAG, FIRST_FORMAT)?;
             for kind in Kind::ALL {
                 self.flags.insert(lost_flag(kind).as_str(), 1)?;
             }
@@ -148,6 +151,9 @@ impl<'t> Tables<'t> {
             Desired::Running => record.intent.spec.memory_bytes(),
             Desired::Stopped | Desired::Deleted => 0,
         };
+        if record.intent.spec.has_new_fields() {
+            self.flags.insert(FORMAT_FLAG, FORMAT)?;
+        }
         self.records.insert(record.id.as_str(), (memory, encode(record)?.as_slice()))?;
         self.tombstones.remove(record.id.as_str())?;
         Ok(())

@@ -105,3 +105,20 @@ async fn sealed_orders_show_nothing_of_their_spec_and_run() {
     let refused = send(&edge, &["-f", &manifest, "--to=*", "--agent-keys", &keys]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("no key for \"unpinned\""), "{refused:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_spec_with_new_fields_runs_whole_or_not_at_all() {
+    let (_, edge) = pair();
+    let machine = Machine::start(edge.options());
+    edge.wait_for("platforms", AGENT, json!({ "agent_id": AGENT })).await;
+    let manifest = machine.path("web.yaml");
+    std::fs::write(&manifest, "{id: web, container: {image: web, read_only: true}}").unwrap();
+    let sent = id(&send(&edge, &["-f", manifest.to_str().unwrap(), "--to", AGENT]));
+    result(&edge, &sent, "COMPLETED").await;
+    let document = edge.get("commands", &sent).await;
+    let mut payload: Value = serde_json::from_str(document["payload_json"].as_str().unwrap()).unwrap();
+    assert_eq!(payload["spec"], Value::Null, "the first release would run it without `read_only`");
+    payload["strict_spec"]["container"]["later"] = true.into();
+    edge.put("commands", "later", &order("workload.apply", &payload)).await;
+    assert!(result(&edge, "later", "FAILED").await.starts_with("container.later: "));
+}

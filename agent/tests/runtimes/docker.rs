@@ -7,7 +7,7 @@ use bollard::query_parameters::{CommitContainerOptions, ListContainersOptions, R
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
 use peat_agent::runtime::collector::Collector;
-use peat_agent::runtime::docker::{Config, Docker};
+use peat_agent::runtime::docker::{Config, Docker, Files};
 use peat_agent::runtime::{LogOptions, Runtime};
 use peat_agent_core::failure::Cause;
 use peat_agent_core::id::WorkloadId;
@@ -35,6 +35,7 @@ fn config(daemon: &daemons::Docker) -> Config {
         credentials,
         collector,
         nfs: None,
+        files: Files { dir: daemon.sandbox.folder().join("files"), secrets: None },
         trial: Duration::from_secs(2),
     }
 }
@@ -68,7 +69,7 @@ fn running(id: &str, revision: &str, spec: Container) -> Record {
 }
 
 fn tcp(host: u16, container: u16) -> Port {
-    Port { host, container, protocol: Protocol::Tcp, address: None }
+    Port { host, container, protocol: Protocol::Tcp, address: None, further: 0 }
 }
 
 /// The names of all containers of a workload.
@@ -150,6 +151,7 @@ async fn container_has_every_setting_of_its_spec() {
         command: vec![SERVICE.to_owned()],
         env: BTreeMap::from([("TEXT".to_owned(), "a b\n$c=".to_owned())]),
         mounts: vec![Mount {
+            options: Vec::new(),
             host_path: daemon.sandbox.folder().display().to_string(),
             container_path: "/host".to_owned(),
             read_only: true,
@@ -615,6 +617,7 @@ async fn docker_that_hangs_or_has_not_started_is_an_error_and_no_absence() {
         trial: Duration::ZERO,
         collector: Collector::new(String::new(), "/there/is/no/file".into()).into(),
         nfs: None,
+        files: Files::default(),
     };
     let failure = Docker::new(config).unwrap().ping().await.unwrap_err();
     assert_eq!(failure.cause, Cause::Unreachable, "{failure}");

@@ -4,6 +4,7 @@
 mod compose;
 mod disks;
 mod docker;
+mod edge;
 mod fleet;
 mod kills;
 mod projects;

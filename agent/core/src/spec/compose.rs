@@ -32,6 +32,9 @@ pub struct Compose {
     /// Whether the caller chose the default name although the files have another one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignores_name_in_files: bool,
+    /// Whether it may replace the containers of a project of its name that belongs to no agent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub take_over: bool,
 }
 
 /// A file or folder of a project.
@@ -60,7 +63,7 @@ impl ProjectFile {
 
 impl Compose {
     /// The name of a project that has no other.
-    pub(super) fn default_name(id: &WorkloadId) -> String {
+    pub fn default_name(id: &WorkloadId) -> String {
         // The only character of ids that names of projects cannot have.
         id.as_str().replace('.', "-")
     }

@@ -3,6 +3,7 @@
 mod compose;
 mod container;
 mod field;
+mod options;
 #[cfg(test)]
 mod tests;
 mod vm;
@@ -13,6 +14,8 @@ use crate::id::WorkloadId;
 use field::At as _;
 use peat_proto::agent::persys::agent::v1 as proto;
 use peat_proto::agent::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
+use serde::Deserialize as _;
+use serde_json::Value;
 
 /// A field that cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -34,6 +37,38 @@ const MAX_REVISION: usize = 1024;
 pub fn check_revision(revision: &str) -> Result<(), SpecError> {
     let too_long = || field::error(format!("it has {} bytes: write at most {MAX_REVISION}", revision.len()));
     if revision.len() > MAX_REVISION { Err(too_long()).at("revision_id") } else { Ok(()) }
+}
+
+/// Checks that this release knows every field that is set in the proto JSON of a spec. Protobuf ignores the others.
+///
+/// # Errors
+/// The first unknown field.
+pub fn check_fields(spec: &Value) -> Result<(), SpecError> {
+    let known = proto::WorkloadSpec::deserialize(spec).and_then(serde_json::to_value);
+    // Without the cause, which may quote a secret.
+    compare(spec, &known.map_err(|_| field::error("a field has a value of another type")).at("spec")?)
+}
+
+/// `known` is `sent` after protobuf has read and written it: without unknown fields, and without default values.
+fn compare(sent: &Value, known: &Value) -> Result<(), SpecError> {
+    match sent {
+        Value::Object(fields) => fields.iter().try_for_each(|(name, value)| {
+            let is_same = |(other, _): &(&String, _)| other.eq_ignore_ascii_case(&name.replace('_', ""));
+            let found = known.get(name).or_else(|| Some(known.as_object()?.iter().find(is_same)?.1));
+            let is_default = matches!(&*value.to_string(), "null" | "false" | "0" | r#""0""# | r#""""# | "[]" | "{}");
+            match found {
+                Some(known) => compare(value, known),
+                None if is_default => Ok(()),
+                None => Err(field::error("this agent does not know the field: correct it, or upgrade the agent")),
+            }
+            .at(name)
+        }),
+        Value::Array(items) => items
+            .iter()
+            .enumerate()
+            .try_for_each(|(index, item)| compare(item, &known[index]).at(format_args!("[{index}]"))),
+        _ => Ok(()),
+    }
 }
 
 impl Spec {

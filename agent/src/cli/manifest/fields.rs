@@ -23,16 +23,20 @@ const ALIASES: [(&str, &str, &str); 3] = [
     ("ContainerSpec", "restart", "restart_policy"),
 ];
 
-/// The key that names a compose file. The JSON of its spec has that name under this key too.
+/// The key that names a compose file, or a file for a container. The JSON of its message has that name under this key too.
 pub(super) const FILE: &str = "file";
 
 /// Reads a text of at most [`MAX_BYTES`].
 pub(super) fn read_text(input: impl io::Read) -> io::Result<String> {
+    text::read(read_bytes(input)?.as_slice())
+}
+
+fn read_bytes(input: impl io::Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if input.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes)? > MAX_BYTES {
         return Err(io::Error::other(format!("it has more than {} MiB", MAX_BYTES >> 20)));
     }
-    text::read(bytes.as_slice())
+    Ok(bytes)
 }
 
 /// Reads a message into its JSON form.
@@ -66,8 +70,10 @@ impl<'a> Message<'a> {
         let alias = |name, field, is_file| Some(Key { name, field: self.descriptor.field_by_name(field)?, is_file });
         let aliases = ALIASES.iter().filter(|(message, ..)| *message == self.name());
         keys.extend(aliases.filter_map(|(_, name, field)| alias(name, field, false)));
-        if self.name() == "ComposeSpec" {
-            keys.extend(alias(FILE, "compose_yaml", true));
+        match self.name() {
+            "ComposeSpec" => keys.extend(alias(FILE, "compose_yaml", true)),
+            "ContainerFile" => keys.extend(alias(FILE, "content", true)),
+            _ => {}
         }
         keys
     }
@@ -96,7 +102,9 @@ impl<'a> Message<'a> {
     /// The content of a file, in base64, so that no byte of it changes on the way.
     fn read(&self, name: &str) -> Result<Value, String> {
         let path = self.folder.join(name);
-        let content = File::open(&path).and_then(read_text);
+        let is_text = self.name() == "ComposeSpec";
+        let read = |file| if is_text { read_text(file).map(String::into_bytes) } else { read_bytes(file) };
+        let content = File::open(&path).and_then(read);
         let content = content.map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
         Ok(BASE64_STANDARD.encode(content).into())
     }

@@ -5,7 +5,9 @@ use serde_json::{Value, json};
 /// The short form of a message, if it has one, for errors.
 pub(super) fn form(message: &str) -> Option<&'static str> {
     match message {
-        "PortMapping" => Some("`\"HOST:CONTAINER\"`, `\"IP:HOST:CONTAINER/udp\"`, or keys such as `host_port`"),
+        "PortMapping" => Some(
+            "`\"HOST:CONTAINER\"`, `\"IP:HOST:CONTAINER/udp\"`, ranges of equal length, or keys such as `host_port`",
+        ),
         "VolumeMount" => Some("`/HOST:/CONTAINER`, `/HOST:/CONTAINER:ro`, or keys such as `host_path`"),
         "RestartPolicy" => Some("`no`, `always`, `unless-stopped`, `on-failure` or `on-failure:COUNT`"),
         _ => None,
@@ -26,20 +28,30 @@ fn port(text: &str) -> Option<Value> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let (host, container) = ports.rsplit_once(':')?;
     let (ip, host) = host.rsplit_once(':').unwrap_or(("", host));
-    let [host, container] = [host, container].map(|port| port.parse::<u16>().ok());
+    let ((host, count), (container, container_count)) = (range(host)?, range(container)?);
     let ip = ip.trim_start_matches('[').trim_end_matches(']');
-    Some(json!({ "hostIp": ip, "hostPort": host?, "containerPort": container?, "protocol": protocol }))
+    let mut port = json!({ "hostIp": ip, "hostPort": host, "containerPort": container, "protocol": protocol });
+    if container_count > 1 {
+        port["count"] = container_count.into();
+    }
+    (count == container_count || (host, count) == (0, 1)).then_some(port)
+}
+
+/// The first port of `PORT` or `FIRST-LAST`, and the number of ports.
+fn range(text: &str) -> Option<(u16, u32)> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let (first, last) = (first.parse::<u16>().ok()?, last.parse::<u16>().ok()?);
+    Some((first, u32::from(last.checked_sub(first)?) + 1))
 }
 
 fn mount(text: &str) -> Option<Value> {
-    let (paths, read_only) = match text.rsplit_once(':')? {
-        (paths, "ro") => (paths, true),
-        (paths, "rw") => (paths, false),
-        _ => (text, false),
-    };
-    let (host, container) = paths.split_once(':')?;
-    let are_paths = host.starts_with('/') && container.starts_with('/') && !container.contains(':');
-    are_paths.then(|| json!({ "hostPath": host, "containerPath": container, "readOnly": read_only }))
+    let mut parts = text.splitn(3, ':');
+    let (host, container) = (parts.next()?, parts.next()?);
+    let (modes, options): (Vec<_>, Vec<_>) =
+        parts.flat_map(|options| options.split(',')).partition(|option| matches!(*option, "ro" | "rw"));
+    let mount =
+        json!({ "hostPath": host, "containerPath": container, "readOnly": modes == ["ro"], "options": options });
+    (host.starts_with('/') && container.starts_with('/') && modes.len() < 2).then_some(mount)
 }
 
 fn restart(text: &str) -> Option<Value> {

@@ -1,17 +1,17 @@
 //! Requests to the API of Docker, each with a deadline.
 
 use super::failure::{ApiError, Request};
-use super::{labels, settings};
+use super::{labels, podman, settings};
 use crate::runtime::trial;
 use bollard::container::LogOutput;
 use bollard::errors::Error;
 use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, ContainerSummary, ContainerSummaryStateEnum, ContainerUpdateBody,
-    CreateImageInfo, EventMessage, NetworkConnectRequest, Volume, VolumeCreateRequest,
+    CreateImageInfo, EventMessage, NetworkConnectRequest, NetworkCreateRequest, Volume, VolumeCreateRequest,
 };
 use bollard::query_parameters::{
-    CreateContainerOptions, CreateImageOptions, EventsOptions, ListContainersOptions, ListVolumesOptions, LogsOptions,
-    RemoveContainerOptions, RemoveVolumeOptions, RenameContainerOptions,
+    CreateContainerOptions, CreateImageOptions, EventsOptions, ListContainersOptions, ListNetworksOptions,
+    ListVolumesOptions, LogsOptions, RemoveContainerOptions, RemoveVolumeOptions, RenameContainerOptions,
 };
 use bollard::{API_DEFAULT_VERSION, Docker};
 use futures::future::ready;
@@ -72,6 +72,12 @@ impl Client {
         answer.map(drop).map_err(|error| error.during(Request::Other, "ping"))
     }
 
+    pub(super) async fn is_podman(&self) -> Result<bool, Failure> {
+        let answer = self.send(DEADLINE, async |docker| docker.version().await).await;
+        let parts = answer.map_err(|error| error.during(Request::Other, "ask for the version"))?.components;
+        Ok(parts.into_iter().flatten().any(|part| part.name.starts_with("Podman")))
+    }
+
     /// The containers of one workload or of all, also those that do not run.
     pub(super) async fn containers(&self, workload: Option<&WorkloadId>) -> Result<Vec<Container>, Failure> {
         let listed = self.list(HashMap::from([("label".to_owned(), self.labels(workload))])).await?;
@@ -86,13 +92,16 @@ impl Client {
 
     async fn list(&self, filters: HashMap<String, Vec<String>>) -> Result<Vec<ContainerSummary>, Failure> {
         let options = ListContainersOptions { all: true, filters: Some(filters), ..Default::default() };
-        let answer = self.send(DEADLINE, async |docker| docker.list_containers(Some(options)).await).await;
+        let answer = self
+            .send(DEADLINE, async |docker| docker.list_containers(Some(options)).await.or_else(podman::reread))
+            .await;
         answer.map_err(|error| error.during(Request::Other, "list containers"))
     }
 
     /// Returns `None` if there is no such container.
     pub(super) async fn inspect(&self, id: &str) -> Result<Option<ContainerInspectResponse>, Failure> {
-        let answer = self.send(DEADLINE, async |docker| docker.inspect_container(id, None).await).await;
+        let answer =
+            self.send(DEADLINE, async |docker| docker.inspect_container(id, None).await.or_else(podman::reread)).await;
         unless_missing(answer).map_err(|error| error.during(Request::Other, "inspect the container"))
     }
 
@@ -112,6 +121,34 @@ impl Client {
     async fn create_once(&self, name: &str, body: ContainerCreateBody) -> Result<String, ApiError> {
         let options = CreateContainerOptions { name: Some(name.to_owned()), ..Default::default() };
         Ok(self.send(DEADLINE, async |docker| docker.create_container(Some(options), body).await).await?.id)
+    }
+
+    /// The names of all networks, or of those that this agent created.
+    pub(super) async fn networks(&self, only_own: bool) -> Result<Vec<String>, Failure> {
+        let filters = only_own.then(|| [("label".to_owned(), self.labels(None))].into());
+        let answer =
+            self.send(DEADLINE, async |docker| docker.list_networks(Some(ListNetworksOptions { filters })).await);
+        let networks = answer.await.map_err(|error| error.during(Request::Other, "list networks"))?;
+        Ok(networks.into_iter().filter_map(|network| network.name).collect())
+    }
+
+    pub(super) async fn create_network(&self, name: &str, workload: &WorkloadId) -> Result<(), Failure> {
+        let labels = [(labels::NODE, self.node_id.clone()), (labels::WORKLOAD, workload.to_string())];
+        let labels = Some(labels.map(|(name, value)| (name.to_owned(), value)).into());
+        let request = NetworkCreateRequest { name: name.to_owned(), labels, ..Default::default() };
+        let answer = self.send(DEADLINE, async |docker| docker.create_network(request).await).await;
+        answer.map(drop).map_err(|error| error.during(Request::Other, &format!("create the network {name}")))
+    }
+
+    /// Removes a network unless a container has it. Docker itself counts only those that run.
+    pub(super) async fn remove_unused_network(&self, name: &str) -> Result<(), Failure> {
+        if !self.list([("network".to_owned(), vec![name.to_owned()])].into()).await?.is_empty() {
+            return Ok(());
+        }
+        let answer = self.send(DEADLINE, async |docker| docker.remove_network(name).await).await;
+        unless_gone(answer)
+            .map(drop)
+            .map_err(|error| error.during(Request::Other, &format!("remove the network {name}")))
     }
 
     pub(super) async fn connect_to_network(&self, id: &str, network: &str) -> Result<(), Failure> {

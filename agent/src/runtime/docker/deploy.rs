@@ -11,7 +11,9 @@
 
 use super::client::{Client, Container, Volumes};
 use super::containers::{Containers, next_name, previous_name};
+use super::files::Files;
 use super::lifecycle::{anonymous_volumes, start, stop};
+use super::networks::Networks;
 use super::{Nfs, instance, labels, settings, volumes};
 use crate::runtime::trial::{self, Verdict};
 use bollard::models::{ContainerCreateBody, ContainerSummaryStateEnum as State};
@@ -30,6 +32,8 @@ const LATE_CREATION: Duration = Duration::from_secs(10);
 pub(super) struct Deployment<'a> {
     pub(super) client: &'a Client,
     pub(super) nfs: Option<&'a Nfs>,
+    pub(super) files: &'a Files,
+    pub(super) networks: &'a Networks,
     pub(super) trial: Duration,
     pub(super) record: &'a Record,
     /// The spec in the record.
@@ -79,12 +83,13 @@ impl Deployment<'_> {
     /// Whether a container was created from the spec, and has not drifted.
     async fn matches_spec(&self, container: &Container) -> Result<bool, Failure> {
         let Some(inspected) = self.client.inspect(&container.id).await? else { return Ok(false) };
-        let labels = inspected.config.as_ref().and_then(|config| config.labels.as_ref());
-        let has_hash = labels.and_then(|labels| labels.get(labels::SPEC_HASH)) == Some(&self.record.hash.0);
+        let has_hash = labels::get(&inspected, labels::SPEC_HASH) == Some(&self.record.hash.0);
+        let is_outdated =
+            !container.is_running() && self.files.outdated(&self.spec.options, &inspected).await.is_some();
         let is_removed = matches!(container.state, State::DEAD | State::REMOVING);
         let has_image =
             self.record.refresh.is_none() || self.client.image_id(&self.spec.image).await? == inspected.image;
-        Ok(has_hash && has_image && !is_removed && settings::edited(self.spec, &inspected).is_none())
+        Ok(has_hash && has_image && !is_removed && !is_outdated && settings::edited(self.spec, &inspected).is_none())
     }
 
     /// The container to replace. There are two if an update was interrupted:
@@ -114,14 +119,19 @@ impl Deployment<'_> {
         };
         // The new container inherits the anonymous volumes of the old one.
         let mounts = self.spec.mounts.iter().map(|mount| mount.container_path.as_str());
-        let used: Vec<&str> = mounts.chain(self.spec.volumes.iter().map(|volume| volume.path.as_str())).collect();
+        let volumes = self.spec.volumes.iter().map(|volume| volume.path.as_str());
+        let used: Vec<&str> = mounts.chain(volumes).chain(self.spec.options.tmpfs.keys().map(String::as_str)).collect();
         let kept = old.iter().flat_map(anonymous_volumes).filter(|(_, path)| !used.contains(path));
         let kept = kept.map(|(name, path)| format!("{name}:{path}")).collect();
         let mut body = settings::create_body(self.record, self.spec, &self.client.node_id, kept);
-        if old.is_some() || !self.should_run() {
+        self.files.add(&self.record.id, &self.spec.options, &mut body).await?;
+        if self.client.is_podman().await? {
+            body.labels.get_or_insert_default().insert(labels::FIXED_RESTART.to_owned(), true.to_string());
+        } else if old.is_some() || !self.should_run() {
             // Docker must not start the container on its own, as it would after a restart of the daemon.
             body.host_config.get_or_insert_default().restart_policy = Some(settings::restart_policy(Restart::No));
         }
+        let _networks = self.networks.ensure(self.client, &self.record.id, &self.spec.networks).await?;
         let new = self.create_next(body).await?;
         for network in self.spec.networks.iter().skip(1) {
             self.client.connect_to_network(&new, network).await?;
@@ -199,7 +209,7 @@ impl Deployment<'_> {
         };
         let output = match instance::state(&inspected) {
             InstanceState::Unhealthy(output) => output,
-            _ => secrets::with_output("", &secrets::redact(&self.client.last_errors(id).await, &self.spec.env)),
+            _ => secrets::with_output("", &instance::redact(&self.client.last_errors(id).await, &inspected)),
         };
         Err(Failure::new(Cause::Crashed, format!("the new container {reason}{output}")))
     }

@@ -12,7 +12,7 @@ use time::format_description::well_known::Rfc3339;
 
 /// The instance of a workload.
 pub(super) fn instance(container: &ContainerInspectResponse) -> Instance {
-    let label = |name| container.config.as_ref()?.labels.as_ref()?.get(name).cloned();
+    let label = |name| labels::get(container, name).map(str::to_owned);
     let mut record = record(container);
     let drift = record.as_ref().and_then(|record| edited(record, container));
     if let Some(record) = record.as_mut().filter(|_| drift.is_none() && was_stopped(container)) {
@@ -31,13 +31,19 @@ pub(super) fn instance(container: &ContainerInspectResponse) -> Instance {
 
 /// The record that a container was made from. None: its label cannot be read.
 pub(super) fn record(container: &ContainerInspectResponse) -> Option<Record> {
-    Record::from_label(container.config.as_ref()?.labels.as_ref()?.get(labels::RECORD)?)
+    Record::from_label(labels::get(container, labels::RECORD)?)
 }
 
 /// The output of a container without the values of the variables in its spec.
 pub(super) fn redact(output: &str, container: &ContainerInspectResponse) -> String {
     match record(container).map(|record| record.intent.spec) {
-        Some(Spec::Container(spec)) => secrets::redact(output, &spec.env),
+        Some(Spec::Container(mut spec)) => {
+            let all = container.config.iter().flat_map(|config| config.env.iter().flatten());
+            let secret =
+                all.filter_map(|it| it.split_once('=')).filter(|it| spec.options.secret_env.contains_key(it.0));
+            spec.env.extend(secret.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            secrets::redact(output, &spec.env)
+        }
         _ => output.to_owned(),
     }
 }
@@ -73,14 +79,22 @@ pub(super) fn state(container: &ContainerInspectResponse) -> InstanceState {
 fn edited(record: &Record, container: &ContainerInspectResponse) -> Option<&'static str> {
     let Spec::Container(spec) = &record.intent.spec else { return None };
     let policy = container.host_config.as_ref()?.restart_policy.as_ref()?;
-    let is_restart_policy_edited = *policy != settings::restart_policy(spec.restart) && !was_stopped(container);
+    let is_restart_policy_edited =
+        *policy != settings::restart_policy(spec.restart) && !was_stopped(container) && !keeps_policy(container);
     settings::edited(spec, container).or_else(|| is_restart_policy_edited.then_some("restart policy"))
 }
 
+/// Whether the agent leaves the restart policy of a container alone.
+pub(super) fn keeps_policy(container: &ContainerInspectResponse) -> bool {
+    labels::get(container, labels::FIXED_RESTART).is_some()
+}
+
 /// Whether the container was stopped on purpose. The agent sets the restart policy to `no` before it stops one.
+/// Podman restarts a container without a pause, so one that has ended stays so.
 fn was_stopped(container: &ContainerInspectResponse) -> bool {
     let policy = container.host_config.as_ref().and_then(|host| host.restart_policy.as_ref()?.name);
-    policy == Some(RestartPolicyNameEnum::NO) && matches!(state(container), InstanceState::Exited { .. })
+    let stays = policy == Some(RestartPolicyNameEnum::NO) || keeps_policy(container);
+    stays && matches!(state(container), InstanceState::Exited { .. })
 }
 
 /// The metadata that dashboards of the Persys agent read.

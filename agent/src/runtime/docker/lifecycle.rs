@@ -18,7 +18,8 @@ pub(super) async fn start(client: &Client, id: &str) -> Result<(), Failure> {
     let inspected = client.inspect(id).await?.unwrap_or_default();
     let spec = spec(&inspected).unwrap_or_default();
     let has_anonymous_volumes = anonymous_volumes(&inspected).next().is_some();
-    if inspected.host_config.and_then(|host| host.restart_policy) != Some(settings::restart_policy(spec.restart)) {
+    let policy = inspected.host_config.as_ref().and_then(|host| host.restart_policy.as_ref());
+    if policy != Some(&settings::restart_policy(spec.restart)) && !instance::keeps_policy(&inspected) {
         client.set_restart_policy(id, spec.restart).await?;
     }
     let mut started = client.start(id).await;
@@ -47,9 +48,10 @@ pub(super) async fn start(client: &Client, id: &str) -> Result<(), Failure> {
 
 /// Stops a container, so that it stays stopped when Docker restarts.
 pub(super) async fn stop(client: &Client, id: &str) -> Result<(), Failure> {
-    let policy = client.set_restart_policy(id, Restart::No).await;
-    let inspected = client.inspect(id).await?;
-    let grace = inspected.and_then(|container| container.config?.stop_timeout).unwrap_or(DEFAULT_GRACE);
+    let inspected = client.inspect(id).await?.unwrap_or_default();
+    let policy =
+        if instance::keeps_policy(&inspected) { Ok(()) } else { client.set_restart_policy(id, Restart::No).await };
+    let grace = inspected.config.and_then(|config| config.stop_timeout).unwrap_or(DEFAULT_GRACE);
     client.stop(id, Duration::from_secs(grace.try_into().unwrap_or_default())).await.and(policy)
 }
 

@@ -65,7 +65,7 @@ impl Meter {
     }
 }
 
-/// Finds the groups of containers. Docker calls them `ID`, or `docker-ID.scope` with systemd.
+/// Finds the groups of containers. Docker calls them `ID`, or `docker-ID.scope` with systemd; Podman has `libpod-`.
 fn find_groups(
     folder: &Path,
     depth: usize,
@@ -77,7 +77,7 @@ fn find_groups(
             continue;
         }
         let name = entry.file_name().to_string_lossy().into_owned();
-        let id = name.strip_prefix("docker-").and_then(|name| name.strip_suffix(".scope")).unwrap_or(&name);
+        let id = name.trim_start_matches("docker-").trim_start_matches("libpod-").trim_end_matches(".scope");
         if containers.contains_key(id) {
             found.push((id.to_owned(), entry.path()));
         } else if depth > 0 {

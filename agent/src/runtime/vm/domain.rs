@@ -250,6 +250,7 @@ mod tests {
             kernel: Some(Kernel { image: "/kernel".to_owned(), initrd: String::new(), cmdline: HOSTILE.to_owned() }),
             volumes: vec![volume],
             metadata: BTreeMap::new(),
+            uefi: false,
         };
         let (desired, revision) = (Desired::Running, HOSTILE.to_owned());
         let intent = Intent { desired, revision, generation: 1, spec: Spec::Vm(vm) };

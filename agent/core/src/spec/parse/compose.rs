@@ -26,6 +26,7 @@ pub(super) fn parse(id: &WorkloadId, spec: &proto::ComposeSpec) -> Result<Compos
         project: project(id, &spec.project_name).at("project_name")?,
         yaml: yaml(base64_or_text(&spec.compose_yaml)).at("compose_yaml")?,
         env: variables(&spec.env).at("env")?,
+        take_over: spec.take_over,
         ..Compose::default()
     };
     compose.files = files(&spec.files, compose.yaml.len()).at("files")?;

@@ -1,8 +1,10 @@
 //! Parses the spec of a container.
 
 use super::SpecError;
-use super::field::{At as _, MAX_SIZE, distinct, each, error, name, number, path, texts, variables, word, wrong};
-use super::volume;
+use super::field::{
+    At as _, MAX_SIZE, distinct, each, error, mount_path, name, number, path, texts, variables, word, wrong,
+};
+use super::{options, volume};
 use crate::spec::{Container, Limits, Mount, Port, Protocol, Restart, Volume};
 use peat_proto::agent::persys::agent::v1 as proto;
 use std::collections::BTreeMap;
@@ -11,6 +13,9 @@ use std::collections::BTreeMap;
 const STOP_SECONDS: u32 = 10;
 const MAX_STOP_SECONDS: i64 = 24 * 60 * 60;
 
+/// Most ports of all ranges. Docker starts a process for each.
+const MAX_PORTS: usize = 10_000;
+
 /// Labels by which the agent finds its instances.
 const OWN_LABELS: &str = "peat.";
 
@@ -18,9 +23,14 @@ pub(super) fn parse(spec: &proto::ContainerSpec) -> Result<Container, SpecError>
     let mounts = each(&spec.volumes, mount).at("volumes")?;
     let volumes = each(&spec.managed_volumes, managed_volume).at("managed_volumes")?;
     let mounted = mounts.iter().map(|mount| &mount.container_path).chain(volumes.iter().map(|volume| &volume.path));
+    let options = Box::new(options::parse(spec)?);
+    let mounted = mounted.chain(options.tmpfs.keys()).chain(options.files.iter().map(|file| &file.path));
     distinct(mounted.map(String::as_str)).at("volumes")?;
     let networks = each(&spec.networks, |network| name(network)).at("networks")?;
     distinct(networks.iter().map(String::as_str)).at("networks")?;
+    if let Some(alone) = networks.iter().find(|name| networks.len() > 1 && matches!(name.as_str(), "host" | "none")) {
+        return Err(error(format!("`{alone}` excludes other networks: write it alone"))).at("networks");
+    }
     let mut command = texts(&spec.command).at("command")?;
     command.extend(texts(&spec.args).at("args")?);
     Ok(Container {
@@ -39,6 +49,7 @@ pub(super) fn parse(spec: &proto::ContainerSpec) -> Result<Container, SpecError>
             0 => STOP_SECONDS,
             seconds => seconds,
         },
+        options,
     })
 }
 
@@ -47,16 +58,16 @@ fn image(image: &str) -> Result<String, SpecError> {
     if is_valid { Ok(image.to_owned()) } else { Err(wrong(image, "a reference such as `registry.example/web:1.2`")) }
 }
 
-/// Docker cannot mount over the root of a container.
-fn mount_path(text: &str) -> Result<String, SpecError> {
-    path(text).and_then(|path| if path == "/" { Err(wrong(text, "a path below '/'")) } else { Ok(path) })
-}
-
 fn mount(spec: &proto::VolumeMount) -> Result<Mount, SpecError> {
     Ok(Mount {
         host_path: path(&spec.host_path).at("host_path")?,
         container_path: mount_path(&spec.container_path).at("container_path")?,
         read_only: spec.read_only,
+        options: each(&spec.options, |option| match option.as_str() {
+            "z" | "Z" | "shared" | "slave" | "private" | "rshared" | "rslave" | "rprivate" => Ok(option.clone()),
+            _ => Err(wrong(option, "`z`, `Z`, or a propagation such as `rslave`")),
+        })
+        .at("options")?,
     })
 }
 
@@ -66,6 +77,9 @@ fn managed_volume(spec: &proto::ManagedVolumeSpec) -> Result<Volume, SpecError> 
 
 fn ports(specs: &[proto::PortMapping]) -> Result<Vec<Port>, SpecError> {
     let ports = each(specs, port)?;
+    if ports.iter().map(|port| usize::from(port.further) + 1).sum::<usize>() > MAX_PORTS {
+        return Err(error(format!("publish at most {MAX_PORTS} ports, or use the network `host`")));
+    }
     for (index, port) in ports.iter().enumerate() {
         if port.host != 0 && ports[..index].iter().any(|earlier| clash(earlier, port)) {
             let reason = format!("{} is published twice: use another port or `host_ip`", port.host);
@@ -76,9 +90,13 @@ fn ports(specs: &[proto::PortMapping]) -> Result<Vec<Port>, SpecError> {
 }
 
 fn port(spec: &proto::PortMapping) -> Result<Port, SpecError> {
+    let host: u16 = number(spec.host_port, 0..=65535).at("host_port")?;
+    let container: u16 = number(spec.container_port, 1..=65535).at("container_port")?;
+    let count: u16 = number(spec.count, 0..=65536 - i64::from(host.max(container))).at("count")?;
     Ok(Port {
-        host: number(spec.host_port, 0..=65535).at("host_port")?,
-        container: number(spec.container_port, 1..=65535).at("container_port")?,
+        host,
+        container,
+        further: count.saturating_sub(1),
         protocol: match word(&spec.protocol).as_str() {
             "" | "tcp" => Protocol::Tcp,
             "udp" => Protocol::Udp,
@@ -97,7 +115,8 @@ fn clash(a: &Port, b: &Port) -> bool {
         (Some(a), Some(b)) => a == b || (a.is_ipv4() == b.is_ipv4() && (a.is_unspecified() || b.is_unspecified())),
         _ => true,
     };
-    a.host == b.host && a.protocol == b.protocol && share_address
+    let overlap = a.host != 0 && a.host <= b.host + b.further && b.host <= a.host + a.further;
+    overlap && a.protocol == b.protocol && share_address
 }
 
 fn limits(spec: &proto::ResourceLimits) -> Result<Limits, SpecError> {

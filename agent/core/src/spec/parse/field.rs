@@ -102,6 +102,11 @@ pub(super) fn path(text: &str) -> Result<String, SpecError> {
     }
 }
 
+/// Docker cannot mount over the root of a container.
+pub(super) fn mount_path(text: &str) -> Result<String, SpecError> {
+    path(text).and_then(|path| if path == "/" { Err(wrong(text, "a path below '/'")) } else { Ok(path) })
+}
+
 /// Text that may have secrets, so that errors do not show it.
 pub(super) fn text(text: &str) -> Result<String, SpecError> {
     if text.contains('\0') { Err(error("it has a NUL character: remove it")) } else { Ok(text.to_owned()) }

@@ -91,6 +91,7 @@ fn full_vm() -> Value {
 fn every_field_of_a_container_is_parsed() {
     let Spec::Container(container) = parse(full_container()).unwrap() else { panic!() };
     let port = |host, protocol, address: Option<&str>| Port {
+        further: 0,
         host,
         container: 80,
         protocol,
@@ -104,6 +105,7 @@ fn every_field_of_a_container_is_parsed() {
             command: ["serve", "--port", "80"].map(str::to_owned).to_vec(),
             env: [("A", "1"), ("B", "x=y")].map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
             mounts: vec![Mount {
+                options: Vec::new(),
                 host_path: "/srv/web".to_owned(),
                 container_path: "/data".to_owned(),
                 read_only: true
@@ -122,6 +124,7 @@ fn every_field_of_a_container_is_parsed() {
             labels: [("app".to_owned(), "web".to_owned())].into(),
             networks: vec!["front".to_owned(), "back".to_owned()],
             stop_seconds: 30,
+            options: Box::default(),
         }
     );
 }
@@ -185,7 +188,7 @@ fn absent_fields_have_the_documented_defaults() {
     let container = container.unwrap();
     assert_eq!(container.restart, Restart::UnlessStopped);
     assert_eq!(container.stop_seconds, 10);
-    assert_eq!(container.ports[0], Port { host: 0, container: 80, protocol: Protocol::Tcp, address: None });
+    assert_eq!(container.ports[0], Port { host: 0, container: 80, protocol: Protocol::Tcp, address: None, further: 0 });
     assert_eq!((&*container.volumes[0].driver, container.volumes[0].delete_with_workload), ("local", false));
     assert_eq!(compose(json!({ "compose_yaml": "services: {}" })).unwrap().project, "web-eu");
     let vm = vm(json!({ "disks": [{ "path": "/a" }] })).unwrap();

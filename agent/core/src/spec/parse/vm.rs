@@ -28,6 +28,7 @@ pub(super) fn parse(id: &WorkloadId, spec: &proto::VMSpec) -> Result<Vm, SpecErr
         kernel,
         volumes,
         metadata,
+        uefi: spec.uefi,
     })
 }
 
