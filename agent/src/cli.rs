@@ -7,14 +7,21 @@ mod certs;
 mod client;
 mod docker_run;
 mod files;
+mod fleet;
 mod logs;
 mod machine;
 pub mod manifest;
+mod node;
 mod order;
 mod output;
+mod results;
+mod rollout;
 mod workloads;
 
-pub use args::{ApiArgs, Command, Format, HELP, LogsArgs, OrderAction, OrderArgs, SwitchArgs, WaitArgs};
+pub use args::{
+    ApiArgs, Command, FleetArgs, Format, HELP, LogsArgs, MeshArgs, OrderAction, OrderArgs, StageSize, SwitchArgs,
+    Targets, WaitArgs,
+};
 
 use crate::mesh::issue::IssueError;
 use connectrpc::ErrorCode;
@@ -125,6 +132,7 @@ async fn run(command: Command, program: clap::Command) -> Result<(), CommandErro
             certs::create(&folder, peat_cli::value::list(&host).map(str::to_owned).collect())
         }
         Command::Order(args) => order::send(args).await,
+        Command::Fleet(args) => fleet::show(args).await,
         Command::IssuerKey { file } => order::create_key(&file),
         Command::Completions { shell } => {
             let mut script = Vec::new();

@@ -188,8 +188,8 @@ pub struct MeshConfig {
     /// documents of the mesh]
     #[arg(long, value_name = "FILE")]
     pub mesh_issuers: Option<PathBuf>,
-    /// Time between two reports without a change
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = interval)]
+    /// Time between two reports without a change. Each is sent to every node of the mesh
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = interval)]
     pub mesh_heartbeat: Duration,
     /// Region of this machine, a label by which orders can select it
     #[arg(long, value_name = "TEXT")]

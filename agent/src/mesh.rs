@@ -2,14 +2,17 @@
 //!
 //! Workloads do not depend on the connection. While the node is unreachable they keep running, and reports are queued.
 
+pub(crate) mod fleet;
 pub mod issue;
 mod node;
 mod orders;
 mod outbox;
-mod prefetch;
 mod report;
 pub mod seal;
 pub(crate) mod survey;
+mod task;
+
+pub(crate) use outbox::RESULTS;
 
 use crate::clock::jitter;
 use crate::manager::Manager;
@@ -35,6 +38,9 @@ use tracing::{info, warn};
 
 /// Each heartbeat is a document that every node of the mesh stores.
 const MIN_HEARTBEAT: Duration = Duration::from_secs(1);
+
+/// How often the agent asks its node whether it has peers. Only a change is reported.
+const PEER_CHECK: Duration = Duration::from_secs(10);
 
 const RECONNECT: Backoff = Backoff { min: 250, max: 10_000, failures: 0 };
 
@@ -182,9 +188,12 @@ impl Mesh {
         let watch = AbortOnDropHandle::new(tokio::spawn(watch));
         info!("connected to the mesh");
         let mut changes = self.manager.changes();
-        let [mut beats, mut retries] = [self.heartbeat.interval, RETRY_INTERVAL].map(interval);
-        beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let [mut beats, mut peer_checks, mut retries] =
+            [self.heartbeat.interval, PEER_CHECK, RETRY_INTERVAL].map(|time| {
+                let mut ticks = interval(time);
+                ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+                ticks
+            });
         let mut received = Vec::new();
         loop {
             tokio::select! {
@@ -198,6 +207,7 @@ impl Mesh {
                     }
                 }
                 _ = beats.tick() => self.heartbeat.beat(&node, &self.manager).await?,
+                _ = peer_checks.tick() => self.heartbeat.check_peers(&node).await?,
                 _ = retries.tick(), if self.executor.needs_polling() => self.executor.retry_pending(&node).await,
                 _ = changes.changed() => tokio::time::sleep(DEBOUNCE).await,
                 // Check all commands against the new issuers.

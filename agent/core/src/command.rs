@@ -70,6 +70,15 @@ struct Payload {
     spec_ref: Option<Reference>,
 }
 
+/// The fields of a `workload.logs` besides its workload.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct LogRequest {
+    /// The number of last lines.
+    pub tail: u32,
+    /// The public key that the answer is sealed to, in base64.
+    pub reply_key: String,
+}
+
 /// Names the document that has the spec of a workload.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 struct Reference {
@@ -87,6 +96,8 @@ pub enum Operation {
     Prefetch(WorkloadId, SpecSource),
     /// Start or end maintenance of the machine.
     Drain(bool),
+    /// Answer with the end of a workload's output.
+    Logs(WorkloadId, LogRequest),
 }
 
 impl Operation {
@@ -94,7 +105,7 @@ impl Operation {
     pub fn order(&self) -> Option<&Order> {
         match self {
             Self::Order(order, _) => Some(order),
-            Self::Prefetch(..) | Self::Drain(_) => None,
+            Self::Prefetch(..) | Self::Drain(_) | Self::Logs(..) => None,
         }
     }
 }
@@ -149,6 +160,9 @@ pub enum CommandError {
     /// There is nothing to run.
     #[error("spec: missing; write `spec` with container, compose or vm, or `spec_ref`")]
     NoSpec,
+    /// A request for output lacks a field.
+    #[error("tail, reply_key: write the number of lines, and the public key for the answer")]
+    Logs,
     /// The command arrived after its `expires_at`.
     #[error("expired before the agent received it")]
     Expired,
@@ -313,6 +327,7 @@ impl Command {
             "workload.restart" => action(id()?, Action::Restart),
             "workload.pull" => action(id()?, Action::Pull),
             "workload.rollback" => action(id()?, Action::Rollback),
+            "workload.logs" => Operation::Logs(id()?, serde_json::from_str(&self.payload).or(Err(CommandError::Logs))?),
             "workload.apply" => {
                 let request = self.request()?;
                 apply(order(id()?, Desired::Running), request, spec_ref)?

@@ -138,10 +138,16 @@ pub enum Command {
     },
     /// Send an order to agents through a mesh of Peat nodes. They follow it when they are in reach
     ///
-    /// Prints the id of the order. Its result is the document AGENT:ORDER in the collection `command_results`.
+    /// Prints the id of the order. Its result is the document AGENT:ORDER in the collection `command_results`. With
+    /// --wait, prints a line for each machine instead.
     #[command(after_help = "Examples:\n  peat-agent order -f web.yaml --to edge-7 --key hub.key\n  \
-                            peat-agent order stop web --to '*' --valid-for 1h")]
+                            peat-agent order stop web --to '*' --valid-for 1h\n  \
+                            peat-agent order -f web.yaml --to edge-7,label:region=north --stages 1,25%\n  \
+                            peat-agent order logs web --to edge-7 --tail 20")]
     Order(OrderArgs),
+    /// List the machines of a mesh with their workloads, as they last reported
+    #[command(after_help = "Example:\n  peat-agent fleet label:region=north")]
+    Fleet(FleetArgs),
     /// Create a key that signs orders, and print the line for the agents' `--mesh-issuers`
     #[command(after_help = "Example:\n  peat-agent issuer-key hub.key")]
     IssuerKey {
@@ -225,13 +231,23 @@ pub struct OrderArgs {
     /// Only pull the images of the manifests, so that a later order needs no registry
     #[arg(long, requires = "filename", conflicts_with = "action")]
     pub prefetch: bool,
-    /// Name of an agent, `*` for all, or `label:NAME=VALUE` for those with a label
-    #[arg(long, value_name = "AGENT", value_parser = target)]
-    pub to: String,
-    /// API of any node of the mesh. For `https://` and tokens, set the variables of `peat-node status`, such as
-    /// PEAT_NODE_API_CA [default: http://127.0.0.1:50051]
-    #[arg(long, value_name = "URL", env = "PEAT_NODE_API", hide_env_values = true)]
-    pub node: Option<String>,
+    /// Name of an agent, `*` for all, or `label:NAME=VALUE` for those with a label. Separate several by commas, or
+    /// repeat the flag
+    #[arg(long, value_name = "AGENT", required = true, value_parser = targets)]
+    pub to: Vec<Targets>,
+    /// Wait for the result of each machine. Exit code 1 unless all have completed the order
+    #[arg(long)]
+    pub wait: bool,
+    /// Roll out in stages of so many machines, such as 1,25%. The rest is the last stage. Each stage waits until all of
+    /// the one before have completed the order
+    #[arg(long, value_name = "SIZES", value_delimiter = ',', value_parser = stage_size)]
+    pub stages: Vec<StageSize>,
+    /// How long to wait for results, in each stage. An order that was sent stays in force
+    #[arg(long, value_name = "TIME", default_value = "15m", value_parser = duration)]
+    pub timeout: Duration,
+    /// For `logs`: the number of last lines [default: 100]
+    #[arg(long, value_name = "LINES", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub tail: Option<u32>,
     /// Key that signs the order, from `peat-agent issuer-key`
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
@@ -247,6 +263,40 @@ pub struct OrderArgs {
     /// Agents that get the order later than this ignore it, such as 30m or 2d [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub valid_for: Option<Duration>,
+    /// How to reach the mesh.
+    #[command(flatten)]
+    pub mesh: MeshArgs,
+}
+
+/// The targets in one value of `--to`.
+pub type Targets = Vec<String>;
+
+/// The size of a stage of a rollout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StageSize {
+    Machines(usize),
+    /// Of all machines of the order, rounded up.
+    Percent(usize),
+}
+
+/// Arguments of `peat-agent fleet`.
+#[derive(Debug, Clone, Args)]
+pub struct FleetArgs {
+    /// Only these machines: names, or `label:NAME=VALUE`
+    #[arg(value_name = "AGENT")]
+    pub targets: Vec<String>,
+    /// How to reach the mesh.
+    #[command(flatten)]
+    pub mesh: MeshArgs,
+}
+
+/// How to reach the mesh.
+#[derive(Debug, Clone, Args)]
+pub struct MeshArgs {
+    /// API of any node of the mesh. For `https://` and tokens, set the variables of `peat-node status`, such as
+    /// PEAT_NODE_API_CA [default: http://127.0.0.1:50051]
+    #[arg(long, value_name = "URL", env = "PEAT_NODE_API", hide_env_values = true)]
+    pub node: Option<String>,
     /// Format of results: `text` for people, `json` for scripts
     #[arg(short, long, value_name = "FORMAT", default_value = "text")]
     pub output: Format,
@@ -267,6 +317,8 @@ pub enum OrderAction {
     Rollback,
     /// Stop and remove a workload
     Delete,
+    /// Print the last lines of a workload's output. Only this command can read the answer
+    Logs,
     /// Stop all workloads for maintenance of the machine
     Drain,
     /// End the maintenance
@@ -293,14 +345,25 @@ pub enum Format {
     Json,
 }
 
-/// Refuses a list: an order has one target, so no agent would follow it.
-fn target(text: &str) -> Result<String, &'static str> {
-    // The value of a label may have commas.
-    let is_list = text.split_once(',').is_some_and(|(first, rest)| !first.starts_with("label:") || rest.contains('='));
-    if is_list {
-        Err("an order has one target: send one order to each, or give the agents a label")
-    } else {
-        Ok(text.into())
+/// Splits a list of targets. After a label, a comma could be a part of its value, so only another label may follow.
+fn targets(text: &str) -> Result<Targets, &'static str> {
+    let mut targets: Targets = Vec::new();
+    for part in text.split(',') {
+        match targets.last_mut().filter(|last| last.starts_with("label:") && !part.trim().starts_with("label:")) {
+            Some(_) if part.contains('=') => return Err("a target has one label: write `label:` before each"),
+            Some(label) => *label += &format!(",{part}"),
+            None if part.trim().is_empty() => return Err("a target is empty"),
+            None => targets.push(part.trim().to_owned()),
+        }
+    }
+    Ok(targets)
+}
+
+fn stage_size(text: &str) -> Result<StageSize, &'static str> {
+    match (text.trim().trim_end_matches('%').parse(), text.trim().ends_with('%')) {
+        (Ok(percent @ 1..=100), true) => Ok(StageSize::Percent(percent)),
+        (Ok(count @ 1..), false) => Ok(StageSize::Machines(count)),
+        _ => Err("write a number of machines, or a share such as 25%"),
     }
 }
 
@@ -327,8 +390,9 @@ mod tests {
         assert!(parse("peat-agent ps --api https://edge:1 --ca a --cert b").is_err());
         assert!(parse("peat-agent ps --api https://edge:1 --ca a --cert b --key c").is_ok());
         assert!(parse("peat-agent delete").is_err(), "an id is needed");
-        for (to, is_one) in [("a", true), ("label:site=a,b", true), ("a,b", false), ("label:a=1,b=2", false)] {
-            assert_eq!(parse(&format!("peat-agent order stop web --to {to}")).is_ok(), is_one, "{to}");
+        assert_eq!(targets("a, b,label:site=c,d,label:e=f").unwrap(), ["a", "b", "label:site=c,d", "label:e=f"]);
+        for flags in ["--to label:a=1,b=2", "--to a,", "--to a --stages 0", "--to a --stages 1,101%"] {
+            assert!(parse(&format!("peat-agent order stop web {flags}")).is_err(), "{flags}");
         }
         assert!(parse("peat-agent order stop web --to a -f b").is_err(), "either an action or manifests");
     }

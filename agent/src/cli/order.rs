@@ -3,66 +3,124 @@
 use super::args::{OrderAction, OrderArgs};
 use super::files::create;
 use super::output::{print, warn};
-use super::{CommandError, manifest};
+use super::results::{self, Awaited};
+use super::rollout::{self, Target};
+use super::{CommandError, manifest, node};
 use crate::mesh::issue::{Issuer, command};
-use crate::mesh::seal::AgentKeys;
+use crate::mesh::seal::{AgentKeys, ReplyKey};
 use crate::mesh::survey::Survey;
 use connectrpc::ErrorCode;
-use peat_agent_core::command::COMMANDS;
+use peat_agent_core::command::{COMMANDS, Command};
 use peat_agent_core::id::WorkloadId;
-use peat_client::{Client, Options};
+use peat_client::Client;
 use peat_proto::agent::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
 use peat_proto::agent::persys::agent::v1::ApplyWorkloadRequest;
-use peat_proto::sidecar::peat::sidecar::v1::PutDocumentRequest;
+use peat_proto::sidecar::peat::sidecar::v1::{DeleteDocumentRequest, PutDocumentRequest};
+use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// Variables of `peat-node`, so that its commands and this one reach the node alike.
-const NODE_VARIABLES: [&str; 4] =
-    ["PEAT_NODE_API_CA", "PEAT_NODE_API_CERT", "PEAT_NODE_API_KEY", "PEAT_NODE_API_TOKEN_FILE"];
-
-/// Writes an order for each workload into the mesh.
+/// Writes an order for each workload and target into the mesh, stage by stage.
 pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
     let (command_type, workloads) = parse(&args)?;
     let pinned = args.agent_keys.as_deref().map(read_agent_keys).transpose()?.unwrap_or_default();
     let issuer = args.key.as_deref().map(|path| Ok::<_, CommandError>(Issuer::read(issuer_name(path)?, path)?));
     let issuer = issuer.transpose()?;
-    let [ca, certificate, key, token_file] = NODE_VARIABLES.map(|name| std::env::var(name).ok());
-    let options = Options {
-        api: args.node.clone(),
-        api_source: "--node".to_owned(),
-        ca,
-        certificate,
-        key,
-        token_file,
-        ..Default::default()
-    };
-    let client = Client::new(&options).map_err(|error| {
-        CommandError::Usage(format!("PEAT_NODE_{}: {}", error.flag.to_uppercase().replace('-', "_"), error.reason))
-    })?;
-    let survey = survey(&client, &args.to).await?;
+    let reply_key = (args.action == Some(OrderAction::Logs)).then(ReplyKey::generate).transpose();
+    let reply_key = reply_key.map_err(|_| CommandError::Failed("the system gives no random numbers".to_owned()))?;
+    let waits = args.wait || !args.stages.is_empty() || reply_key.is_some();
+    let client = node::client(args.mesh.node.clone())?;
+    let targets = args.to.concat();
+    let survey = survey(&client, &targets).await?;
+    let stages = rollout::stages(&targets, &args.stages, |target| survey.agents(target));
+    if stages.is_empty() || waits && stages.iter().flatten().all(|target| target.agents.is_empty()) {
+        return Err(CommandError::Failed("nothing was sent: the node knows no agent for --to".to_owned()));
+    }
     // Nothing is sent if one workload cannot be.
-    let sealing = workloads.iter().map(|workload| keys_for(workload, &args, &pinned, &survey));
-    for (workload, keys) in workloads.iter().zip(sealing.collect::<Result<Vec<_>, _>>()?) {
-        let mut order = command(&args.to, command_type, workload, args.valid_for, survey.generation(&workload.id));
-        if let Some(keys) = keys {
-            keys.seal(&mut order).map_err(|_| CommandError::Usage("--agent-keys: a key cannot be used".to_owned()))?;
+    for (target, workload) in stages.iter().flatten().flat_map(|target| workloads.iter().map(move |it| (target, it))) {
+        keys_for(workload, target, &args, &pinned)?;
+    }
+    // All stages have one generation, so that a late stage does not undo an order that somebody has sent meanwhile.
+    let valid_for = args.valid_for.or_else(|| reply_key.as_ref().map(|_| args.timeout));
+    let template = |workload: &ApplyWorkloadRequest| {
+        let mut order = command("", command_type, workload, valid_for, survey.generation(&workload.id));
+        if let (Some(key), Ok(mut payload)) = (&reply_key, serde_json::from_str::<Value>(&order.payload)) {
+            (payload["tail"], payload["reply_key"]) = (args.tail.unwrap_or(100).into(), key.public.as_str().into());
+            order.payload = payload.to_string();
         }
-        if let Some(issuer) = &issuer {
-            issuer.sign(&mut order)?;
+        order
+    };
+    let templates: Vec<_> = workloads.iter().map(template).collect();
+    for (number, stage) in stages.iter().enumerate() {
+        let mut awaited = Vec::new();
+        for (target, index) in stage.iter().flat_map(|target| (0..workloads.len()).map(move |index| (target, index))) {
+            let (id, workload) = (uuid::Uuid::new_v4().to_string(), &workloads[index]);
+            let mut order = Command { id, target: target.name.clone(), ..templates[index].clone() };
+            if let Some(keys) = keys_for(workload, target, &args, &pinned)? {
+                keys.seal(&mut order)
+                    .map_err(|_| CommandError::Usage("--agent-keys: a key cannot be used".to_owned()))?;
+            }
+            if let Some(issuer) = &issuer {
+                issuer.sign(&mut order)?;
+            }
+            let document = put(&client, &order).await?;
+            if !waits {
+                let to = if targets.len() > 1 { format!(" to {}", target.name) } else { String::new() };
+                print(args.mesh.output, &document, |_| {
+                    format!("order {}: {command_type} {}{to}", order.id, workload.id)
+                })?;
+            }
+            awaited.extend(target.agents.iter().filter(|_| waits).map(|agent| Awaited {
+                agent: agent.clone(),
+                order: order.id.clone(),
+                workload: workload.id.clone(),
+                result: Value::Null,
+            }));
         }
-        let document = order.document();
-        let request = PutDocumentRequest {
-            collection: COMMANDS.to_owned(),
-            doc_id: order.id.clone(),
-            json_data: document.to_string(),
-            ..Default::default()
-        };
-        client.call(client.sidecar.put_document_with_options(request, client.deadline())).await?;
-        print(args.output, &document, |_| format!("order {}: {command_type} {}", order.id, workload.id))?;
+        let requests: BTreeSet<_> = awaited.iter().filter(|_| reply_key.is_some()).map(|it| it.order.clone()).collect();
+        let failed = results::wait(&client, awaited, args.timeout, args.mesh.output, reply_key.as_ref()).await;
+        withdraw(&client, requests).await;
+        check(&failed?, &stages[number + 1..])?;
     }
     Ok(())
+}
+
+/// Returns the document.
+async fn put(client: &Client, order: &Command) -> Result<Value, CommandError> {
+    let document = order.document();
+    let request = PutDocumentRequest {
+        collection: COMMANDS.to_owned(),
+        doc_id: order.id.clone(),
+        json_data: document.to_string(),
+        ..Default::default()
+    };
+    client.call(client.sidecar.put_document_with_options(request, client.deadline())).await?;
+    Ok(document)
+}
+
+/// Deletes requests for output, so that the agents delete their answers. Nobody can open those any more.
+async fn withdraw(client: &Client, orders: BTreeSet<String>) {
+    for doc_id in orders {
+        let request = DeleteDocumentRequest { collection: COMMANDS.to_owned(), doc_id, ..Default::default() };
+        if let Err(error) = client.call(client.sidecar.delete_document_with_options(request, client.deadline())).await {
+            warn(format_args!("the request and its sealed answer stay in the mesh: {error}"));
+        }
+    }
+}
+
+/// Ends the rollout unless every agent of a stage has completed its orders.
+fn check(failed: &BTreeSet<String>, later: &[Vec<Target>]) -> Result<(), CommandError> {
+    if failed.is_empty() {
+        return Ok(());
+    }
+    let mut message = format!("not completed on {}", Vec::from_iter(failed.iter().map(String::as_str)).join(", "));
+    if !later.is_empty() {
+        let spared: Vec<_> = later.iter().flatten().map(|target| target.name.as_str()).collect();
+        message += &format!("; the rollout has stopped, and nothing was sent to {}", spared.join(", "));
+    }
+    Err(CommandError::Failed(message))
 }
 
 fn read_agent_keys(path: &Path) -> Result<AgentKeys, CommandError> {
@@ -74,9 +132,9 @@ fn read_agent_keys(path: &Path) -> Result<AgentKeys, CommandError> {
 /// The keys to seal the spec of a workload to. None if it travels unsealed.
 fn keys_for(
     workload: &ApplyWorkloadRequest,
+    target: &Target,
     args: &OrderArgs,
     pinned: &AgentKeys,
-    survey: &Survey,
 ) -> Result<Option<AgentKeys>, CommandError> {
     let file = match &workload.spec.spec {
         Some(OneSpec::Compose(compose)) => compose.files.iter().find(|file| !file.is_folder).map(|file| &file.path),
@@ -91,10 +149,10 @@ fn keys_for(
         None => return Ok(None),
     };
     // The mesh only chooses among the pinned keys, so a forged report reveals nothing to a stranger.
-    let mut keys = pinned.clone();
-    keys.0.retain(|agent, _| args.to == "*" || args.to == *agent || survey.agents.contains(agent));
-    let unpinned = survey.agents.iter().find(|agent| !keys.0.contains_key(*agent));
-    match unpinned.or_else(|| keys.0.is_empty().then_some(&args.to)) {
+    let selected = pinned.0.iter().filter(|(agent, _)| target.name == "*" || target.agents.contains(agent));
+    let keys = AgentKeys(selected.map(|(agent, key)| (agent.clone(), *key)).collect());
+    let unpinned = target.agents.iter().find(|agent| !keys.0.contains_key(*agent));
+    match unpinned.or_else(|| keys.0.is_empty().then_some(&target.name)) {
         None => Ok(Some(keys)),
         Some(_) if args.allow_unsealed_files => Ok(None),
         Some(agent) => Err(CommandError::Usage(format!(
@@ -105,17 +163,14 @@ fn keys_for(
     }
 }
 
-/// Reads what the mesh knows about a target, and warns if that is nothing.
-async fn survey(client: &Client, target: &str) -> Result<Survey, CommandError> {
-    match Survey::read(client, target).await {
+/// Reads what the mesh knows about the targets, and warns of those that select no agent.
+async fn survey(client: &Client, targets: &[String]) -> Result<Survey, CommandError> {
+    match Survey::read(client, targets).await {
         Ok(survey) => {
-            if survey.agents.is_empty() {
-                let hint = if target.contains('=') && !target.starts_with("label:") {
-                    "write `label:NAME=VALUE`"
-                } else {
-                    "`peat-node doc list platforms` lists them"
-                };
-                warn(format_args!("the node knows no agent for {target:?}, so the order waits for one; {hint}"));
+            for target in targets.iter().filter(|target| survey.agents(target).is_empty()) {
+                let is_label = target.contains('=') && !target.starts_with("label:");
+                let hint = if is_label { "write `label:NAME=VALUE`" } else { "`peat-agent fleet` lists them" };
+                warn(format_args!("the node knows no agent for {target:?}; {hint}"));
             }
             Ok(survey)
         }
@@ -132,6 +187,9 @@ async fn survey(client: &Client, target: &str) -> Result<Survey, CommandError> {
 
 /// The type of the order, and its workloads. One without an id is the machine.
 pub(super) fn parse(args: &OrderArgs) -> Result<(&'static str, Vec<ApplyWorkloadRequest>), CommandError> {
+    if args.tail.is_some() && args.action != Some(OrderAction::Logs) {
+        return Err(CommandError::Usage("--tail is for `order logs`".to_owned()));
+    }
     let command_type = match (args.action, &args.filename) {
         (None, Some(filename)) if args.prefetch => return Ok(("image.prefetch", manifest::read(filename)?)),
         (None, Some(filename)) => return Ok(("workload.apply", manifest::read(filename)?)),
@@ -142,6 +200,7 @@ pub(super) fn parse(args: &OrderArgs) -> Result<(&'static str, Vec<ApplyWorkload
         (Some(OrderAction::Pull), _) => "workload.pull",
         (Some(OrderAction::Rollback), _) => "workload.rollback",
         (Some(OrderAction::Delete), _) => "workload.delete",
+        (Some(OrderAction::Logs), _) => "workload.logs",
         (Some(OrderAction::Drain), _) => "node.drain",
         (Some(OrderAction::Undrain), _) => "node.undrain",
     };

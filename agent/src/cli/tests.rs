@@ -1,6 +1,6 @@
 //! Commands against an agent that has only its API.
 
-use super::args::{ApiArgs, Command, Format, LogsArgs, OrderAction, OrderArgs, SwitchArgs, WaitArgs};
+use super::args::{ApiArgs, Command, Format, LogsArgs, MeshArgs, OrderAction, OrderArgs, SwitchArgs, WaitArgs};
 use super::{CommandError, certs, order, run};
 use crate::api::{accept_tls, serve};
 use crate::mesh::issue::Issuer;
@@ -339,11 +339,14 @@ fn order_names_a_workload_or_the_machine() {
         action,
         id: id.map(str::to_owned),
         filename: None,
-        to: "edge-7".to_owned(),
-        node: None,
+        to: vec![vec!["edge-7".to_owned()]],
+        wait: false,
+        stages: Vec::new(),
+        timeout: Duration::ZERO,
+        tail: None,
         key: None,
         valid_for: None,
-        output: Format::Text,
+        mesh: MeshArgs { node: None, output: Format::Text },
     };
     let parse = |action, id| order::parse(&args(Some(action), id));
     let (command_type, workloads) = parse(OrderAction::Stop, Some("web")).unwrap();

@@ -3,8 +3,8 @@
 use super::Agent;
 use super::node::{Change, Node};
 use super::outbox::{CommandStatus, DEPLOYMENTS, Outbox, RESULTS};
-use super::prefetch::Prefetch;
 use super::seal;
+use super::task::{Report, Task};
 use crate::clock::now;
 use crate::manager::Manager;
 use peat_agent_core::admission::NO_DISK_SPACE;
@@ -20,7 +20,7 @@ use peat_agent_core::status::generation_of;
 use peat_client::CallError;
 use peat_issuers::Issuers;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -42,13 +42,16 @@ struct CommandResult {
     at: i64,
     /// See [`Command::digest`].
     digest: String,
+    /// The answer to a request for output.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sealed_output: Option<Value>,
 }
 
 /// A command that has been accepted and has no final result yet.
 #[derive(Debug)]
 struct Executing {
     parsed: Parsed,
-    prefetch: Option<Prefetch>,
+    task: Option<Task>,
 }
 
 /// The commands for this agent. The keys of all maps are those of [`Agent::key`].
@@ -129,9 +132,9 @@ impl Executor {
         self.process(commands, node).await;
     }
 
-    /// Whether a command is pending or prefetching. No event announces the end of either.
+    /// Whether a command is pending or has a task. No event announces the end of either.
     pub(super) fn needs_polling(&self) -> bool {
-        !self.pending.is_empty() || self.executing.values().any(|executing| executing.prefetch.is_some())
+        !self.pending.is_empty() || self.executing.values().any(|executing| executing.task.is_some())
     }
 
     pub(super) async fn retry_pending(&mut self, node: &Node) {
@@ -191,7 +194,7 @@ impl Executor {
             return None;
         }
         let operation = self.validate(&command, final_state.is_some());
-        let operation = operation.map_err(|failed| self.set_result(&key, &command, failed)).ok()?;
+        let operation = operation.map_err(|failed| self.set_result(&key, &command, (failed, None))).ok()?;
         let parsed = Parsed { key, command, operation };
         // A stop needs no capacity, so it is in force at once: an apply of the same batch must not start the workload.
         let is_stop =
@@ -227,13 +230,17 @@ impl Executor {
     }
 
     /// Begins a command. The error is the progress of one that cannot begin.
-    async fn execute(&self, parsed: &Parsed, node: &Node) -> Result<Option<Prefetch>, CommandProgress> {
+    async fn execute(&self, parsed: &Parsed, node: &Node) -> Result<Option<Task>, CommandProgress> {
         match &parsed.operation {
             _ if self.newest.supersedes(parsed) => Err(CommandProgress::superseded()),
             Operation::Order(order, document) => {
                 self.submit(&parsed.command, order, document, node).await.map(|()| None)
             }
             Operation::Prefetch(id, source) => self.prefetch(id, source, node).await.map(Some),
+            Operation::Logs(id, request) => {
+                let (manager, command) = (Arc::clone(&self.manager), parsed.command.id.clone());
+                Ok(Some(Task::logs(manager, command, id.clone(), request.clone())))
+            }
             Operation::Drain(is_drained) => match self.manager.set_drained(*is_drained).await {
                 Ok(_) => Ok(None),
                 Err(error) => Err(CommandProgress(CommandState::Pending, error.to_string())),
@@ -242,14 +249,15 @@ impl Executor {
     }
 
     /// Reports the outcome of [`Self::execute`], and keeps the command if it may still have an effect.
-    fn track(&mut self, parsed: Parsed, started: Result<Option<Prefetch>, CommandProgress>) {
+    fn track(&mut self, parsed: Parsed, started: Result<Option<Task>, CommandProgress>) {
         let key = parsed.key.clone();
-        self.set_result(&key, &parsed.command, started.as_ref().err().cloned().unwrap_or(CommandProgress::EXECUTING));
+        let progress = started.as_ref().err().cloned().unwrap_or(CommandProgress::EXECUTING);
+        self.set_result(&key, &parsed.command, (progress, None));
         match started {
-            Ok(prefetch) => {
+            Ok(task) => {
                 info!(order = key, target = parsed.command.target, "executing an order of the mesh");
                 self.newest.add(&parsed);
-                self.executing.insert(key, Executing { parsed, prefetch });
+                self.executing.insert(key, Executing { parsed, task });
             }
             Err(CommandProgress(CommandState::Pending, _)) => _ = self.pending.insert(key, parsed.command),
             Err(CommandProgress(_, reason)) if reason.starts_with(NOT_FOUND) => {
@@ -289,12 +297,12 @@ impl Executor {
             .map_err(|refusal| CommandProgress::of_refusal(&refusal, command))
     }
 
-    async fn prefetch(&self, id: &WorkloadId, source: &SpecSource, node: &Node) -> Result<Prefetch, CommandProgress> {
+    async fn prefetch(&self, id: &WorkloadId, source: &SpecSource, node: &Node) -> Result<Task, CommandProgress> {
         let spec = match source {
             SpecSource::Inline(spec) => Spec::clone(spec),
             SpecSource::Document(document) => fetch_spec(id, document, node).await?,
         };
-        Ok(Prefetch::start(Arc::clone(&self.manager), id.clone(), spec))
+        Ok(Task::prefetch(Arc::clone(&self.manager), id.clone(), spec))
     }
 
     /// Updates the results of all executing commands.
@@ -306,23 +314,23 @@ impl Executor {
         };
         for (key, parsed) in self.unmatched.extract_if(.., has_taken_effect) {
             self.results.remove(&key);
-            self.executing.insert(key, Executing { parsed, prefetch: None });
+            self.executing.insert(key, Executing { parsed, task: None });
         }
         for (key, executing) in std::mem::take(&mut self.executing) {
-            let Executing { parsed, prefetch } = &executing;
-            let progress = match (&parsed.operation, prefetch) {
-                _ if self.newest.supersedes(parsed) => CommandProgress::superseded(),
+            let Executing { parsed, task } = &executing;
+            let report = match (&parsed.operation, task) {
+                _ if self.newest.supersedes(parsed) => (CommandProgress::superseded(), None),
                 (Operation::Order(order, _), _) => {
-                    CommandProgress::of_order(order, self.manager.status(&order.id).as_ref())
+                    (CommandProgress::of_order(order, self.manager.status(&order.id).as_ref()), None)
                 }
-                (_, Some(prefetch)) => prefetch.progress.borrow().clone(),
+                (_, Some(task)) => task.report.borrow().clone(),
                 (operation, None) => {
                     let drains = *operation == Operation::Drain(true);
-                    CommandProgress::of_drain(drains, self.manager.is_drained(), &self.manager.statuses(None))
+                    (CommandProgress::of_drain(drains, self.manager.is_drained(), &self.manager.statuses(None)), None)
                 }
             };
-            let is_final = progress.0.is_final();
-            self.set_result(&key, &parsed.command, progress);
+            let is_final = report.0.0.is_final();
+            self.set_result(&key, &parsed.command, report);
             if !is_final {
                 self.executing.insert(key, executing);
             }
@@ -330,7 +338,8 @@ impl Executor {
     }
 
     /// Queues a result for the mesh. A final result is replaced only if the content of the command changes.
-    fn set_result(&mut self, key: &str, command: &Command, CommandProgress(state, mut reason): CommandProgress) {
+    fn set_result(&mut self, key: &str, command: &Command, report: Report) {
+        let (CommandProgress(state, mut reason), sealed_output) = report;
         reason.truncate(without_output(&reason).floor_char_boundary(MAX_REASON));
         let digest = command.digest();
         // The free space in a reason changes all the time, and each new result is sent to every node.
@@ -350,6 +359,7 @@ impl Executor {
             generation: command.generation(),
             at: now().seconds(),
             digest,
+            sealed_output,
         };
         self.outbox.put(RESULTS, self.agent.prefix() + key, json!(result));
         self.results.insert(key.to_owned(), result);

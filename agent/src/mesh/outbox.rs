@@ -15,7 +15,10 @@ pub(super) const PLATFORMS: &str = "platforms";
 /// The collection with the state of each workload.
 pub(super) const DEPLOYMENTS: &str = "deployments";
 /// The collection with the result of each command.
-pub(super) const RESULTS: &str = "command_results";
+pub(crate) const RESULTS: &str = "command_results";
+
+/// The `platform_type` of a workload agent.
+pub(super) const AGENT_TYPE: &str = "peat-agent";
 
 /// The time of writing, in seconds since the Unix epoch.
 pub(super) const LAST_SEEN: &str = "last_seen";

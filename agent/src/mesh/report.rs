@@ -2,7 +2,7 @@
 
 use super::Agent;
 use super::node::Node;
-use super::outbox::{DELETED, DEPLOYMENTS, LAST_SEEN, Outbox, PLATFORMS, STATUS};
+use super::outbox::{AGENT_TYPE, DELETED, DEPLOYMENTS, LAST_SEEN, Outbox, PLATFORMS, STATUS};
 use crate::clock::now;
 use crate::machine::Memory;
 use crate::manager::Manager;
@@ -57,9 +57,14 @@ impl Heartbeat {
         }
     }
 
+    pub(super) async fn check_peers(&mut self, node: &Node) -> Result<(), CallError> {
+        self.has_peers = node.has_peers().await?;
+        Ok(())
+    }
+
     /// Increments `seq` and samples the usage, so that the next report is written even if nothing else has changed.
     pub(super) async fn beat(&mut self, node: &Node, manager: &Manager) -> Result<(), CallError> {
-        self.has_peers = node.has_peers().await?;
+        self.check_peers(node).await?;
         self.seq += 1;
         let statuses = manager.statuses(None);
         let usages = || statuses.iter().filter_map(|status| status.usage.as_option());
@@ -82,7 +87,7 @@ impl Heartbeat {
             runtimes.map(|(kind, state)| (kind.name(), if state.is_ok() { "healthy" } else { "unhealthy" })).collect();
         let document = json!({
             "agent_id": self.agent.id,
-            "platform_type": "peat-agent",
+            "platform_type": AGENT_TYPE,
             "version": env!("CARGO_PKG_VERSION"),
             "architecture": match std::env::consts::ARCH {
                 "x86_64" => "amd64",

@@ -1,6 +1,7 @@
 //! Seals the spec of an order to the public keys of its agents, so that other nodes of the mesh cannot read it.
 //!
-//! The spec is encrypted once, with a random key. HPKE (RFC 9180, base mode) seals that key to each agent.
+//! The spec is encrypted once, with a random key. HPKE (RFC 9180, base mode) seals that key to each agent. The output of a
+//! workload is sealed in the same way, to a key of the person who asked for it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -19,6 +20,8 @@ type Hpke = ModeBase<DHKEM_X25519_SHA256_CHACHA20>;
 
 /// The field of a payload that replaces `spec`.
 const SEALED_SPEC: &str = "sealed_spec";
+/// The name of the only key that an answer is sealed to.
+const REPLY: &str = "reply";
 const FORMAT: u32 = 1;
 const INFO: &[u8] = b"peat-agent sealed spec 1";
 const KEY_BYTES: usize = 32;
@@ -43,6 +46,9 @@ pub enum SealError {
     /// The field has another form than this release writes.
     #[error("{SEALED_SPEC}: it is not of format {FORMAT}")]
     Format,
+    /// A request for output has no usable key.
+    #[error("reply_key: write a public key of X25519 in base64")]
+    ReplyKey,
     /// A key is wrong, or the content was changed.
     #[error(
         "{SEALED_SPEC}: it is damaged, or the sender's --agent-keys has another key than the agent's {PUBLIC_FILE}"
@@ -96,20 +102,51 @@ impl AgentKeys {
     pub fn seal(&self, command: &mut Command) -> Result<(), SealError> {
         let mut payload: Map<String, Value> = serde_json::from_str(&command.payload).map_err(|_| SealError::Format)?;
         let Some(spec) = payload.remove("spec").or_else(|| payload.remove(STRICT_SPEC)) else { return Ok(()) };
+        payload.insert(SEALED_SPEC.to_owned(), self.seal_bytes(&command.id, spec.to_string().as_bytes())?);
+        command.payload = Value::from(payload).to_string();
+        Ok(())
+    }
+
+    /// With the id of the command, the content opens in no other command.
+    fn seal_bytes(&self, command: &str, content: &[u8]) -> Result<Value, SealError> {
         let key = aead::SecretKey::generate(KEY_BYTES)?;
         let mut keys = BTreeMap::new();
         for (agent, public) in &self.0 {
             let mut sealed = [0; KEY_BYTES + TAG_BYTES];
             let public = PublicKey::from_slice(public)?;
-            // With the id, the sealed spec opens in no other command.
             let encapsulated =
-                Hpke::base_seal(&public, INFO, key.unprotected_as_bytes(), command.id.as_bytes(), &mut sealed)?;
+                Hpke::base_seal(&public, INFO, key.unprotected_as_bytes(), command.as_bytes(), &mut sealed)?;
             keys.insert(agent.clone(), BASE64.encode([&encapsulated.to_bytes()[..], &sealed].concat()));
         }
-        let content = BASE64.encode(aead::seal(&key, spec.to_string().as_bytes())?);
-        payload.insert(SEALED_SPEC.to_owned(), json!(Sealed { format: FORMAT, keys, content }));
-        command.payload = Value::from(payload).to_string();
-        Ok(())
+        // The library refuses to seal nothing.
+        let content = if content.is_empty() { String::new() } else { BASE64.encode(aead::seal(&key, content)?) };
+        Ok(json!(Sealed { format: FORMAT, keys, content }))
+    }
+}
+
+/// Seals the answer to a command to the key that the command has.
+pub(super) fn seal_reply(reply_key: &str, command: &str, content: &[u8]) -> Result<Value, SealError> {
+    let key = peat_files::key_file::key(reply_key).ok_or(SealError::ReplyKey)?;
+    AgentKeys([(REPLY.to_owned(), key)].into()).seal_bytes(command, content).map_err(|_| SealError::ReplyKey)
+}
+
+/// The key for the answers to one request. It is never stored.
+#[derive(Debug)]
+pub(crate) struct ReplyKey {
+    private: SealKey,
+    /// In base64.
+    pub(crate) public: String,
+}
+
+impl ReplyKey {
+    pub(crate) fn generate() -> Result<Self, SealError> {
+        let (private, public) = DhKem::generate_keypair()?;
+        Ok(Self { private: SealKey(private), public: BASE64.encode(public.to_bytes()) })
+    }
+
+    /// Opens the answer to a command.
+    pub(crate) fn open(&self, command: &str, sealed: Value) -> Result<Vec<u8>, SealError> {
+        open_bytes(sealed, command, REPLY, Some(&self.private))
     }
 }
 
@@ -147,6 +184,12 @@ impl SealKey {
 pub(super) fn open(command: &Command, agent: &str, key: Option<&SealKey>) -> Result<Option<Command>, SealError> {
     let mut payload: Map<String, Value> = serde_json::from_str(&command.payload).unwrap_or_default();
     let Some(sealed) = payload.remove(SEALED_SPEC) else { return Ok(None) };
+    let spec = open_bytes(sealed, &command.id, agent, key)?;
+    payload.insert(STRICT_SPEC.to_owned(), serde_json::from_slice(&spec).map_err(|_| SealError::Format)?);
+    Ok(Some(Command { payload: Value::from(payload).to_string(), ..command.clone() }))
+}
+
+fn open_bytes(sealed: Value, command: &str, agent: &str, key: Option<&SealKey>) -> Result<Vec<u8>, SealError> {
     let sealed: Sealed =
         serde_json::from_value(sealed).ok().filter(|it: &Sealed| it.format == FORMAT).ok_or(SealError::Format)?;
     let decode = |text| BASE64.decode(text).map_err(|_| SealError::Format);
@@ -156,17 +199,11 @@ pub(super) fn open(command: &Command, agent: &str, key: Option<&SealKey>) -> Res
         .filter(|(_, own)| own.len() == KEY_BYTES + TAG_BYTES)
         .ok_or(SealError::Format)?;
     let (SealKey(private), mut content_key) = (key.ok_or(SealError::Crypto)?, [0; KEY_BYTES]);
-    Hpke::base_open(
-        &PublicKey::from_slice(encapsulated)?,
-        private,
-        INFO,
-        own,
-        command.id.as_bytes(),
-        &mut content_key,
-    )?;
-    let spec = aead::open(&aead::SecretKey::from_slice(&content_key)?, &decode(&sealed.content)?)?;
-    payload.insert(STRICT_SPEC.to_owned(), serde_json::from_slice(&spec).map_err(|_| SealError::Format)?);
-    Ok(Some(Command { payload: Value::from(payload).to_string(), ..command.clone() }))
+    Hpke::base_open(&PublicKey::from_slice(encapsulated)?, private, INFO, own, command.as_bytes(), &mut content_key)?;
+    if sealed.content.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(aead::open(&aead::SecretKey::from_slice(&content_key)?, &decode(&sealed.content)?)?)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ mod disks;
 mod docker;
 mod edge;
 mod fleet;
+mod headquarters;
 mod kills;
 mod projects;
 mod repairs;

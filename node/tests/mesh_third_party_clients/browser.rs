@@ -134,6 +134,29 @@ async fn page_shows_documents_and_peers_live_and_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn overview_shows_the_machines_of_workload_agents_live() {
+    let node = Node::started(&["--listen", "tcp://127.0.0.1:0"]).await;
+    let Some(mut page) = Browser::open(&node.api_address().to_string()).await else { return };
+    page.sees("No document yet");
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    for (collection, id, document) in [
+        ("platforms", "aurora", json!({"platform_type": "peat-agent", "last_seen": now, "heartbeat_s": 300})),
+        ("platforms", "boreas", json!({"platform_type": "peat-agent", "last_seen": now - 700, "heartbeat_s": 300})),
+        ("platforms", "ferry", json!({"platform_type": "ferry"})),
+        (
+            "deployments",
+            "aurora:web",
+            json!({"package": "web", "reason": "rolled_back", "version": "r1", "message": "<b>"}),
+        ),
+        ("command_results", "boreas:1", json!({"state": "FAILED", "reason": "no room", "generation": 1})),
+    ] {
+        node.put(collection, id, &document.to_string()).await;
+    }
+    let texts = ["2 machines", "ready", "away", "web\trolled_back\tr1\t<b>", "order_failed\t-\tno room"];
+    texts.into_iter().for_each(|text| page.sees(text));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn table_shows_fields_live_and_finds_texts_and_conditions() {
     let node = Node::started(&["--listen", "tcp://127.0.0.1:0"]).await;
     for n in 0..250 {

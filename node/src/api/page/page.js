@@ -1,6 +1,7 @@
 // Shows a node by calls of its own API, and only reads. Names and documents are always set as text, never as markup.
 
 import { ApiError, call, login, stream } from "./api.js";
+import { drawFleet, markFleetChanged, refreshFleet } from "./fleet.js";
 import { drawRow, keyOf, layout } from "./json.js";
 import { chooseCollection, drawTable, markChanged, refreshTable } from "./table.js";
 import {
@@ -65,6 +66,7 @@ async function follow(signal) {
       if (event.snapshotComplete) {
         [isLive, isComplete, collections, latest] = [true, true, all, newest];
         markChanged(place().collection);
+        markFleetChanged();
         refreshDocument();
         continue;
       }
@@ -72,6 +74,7 @@ async function follow(signal) {
       if (isLive) {
         latest = [change, ...latest.filter((other) => !isSame(other, change))].slice(0, LATEST);
         markChanged(change.collection);
+        markFleetChanged(change.collection);
         if (isSame(place(), change)) refreshDocument();
       } else if (newest.length < LATEST || change.written > newest.at(-1).written) {
         newest = [...newest, change].sort((a, b) => b.written - a.written).slice(0, LATEST);
@@ -235,6 +238,8 @@ function drawOverview() {
     setText($("unsent"), `${unsent} not sent to any peer yet, the oldest written ${ago(Date.parse(sync.oldestUnsent))}`);
   }
 
+  drawFleet(draw);
+
   const names = [...collections.keys()].sort();
   const link = (name) => linkRow(address(name), [name], element("span"));
   fillPart($("collections"), names, draw, String, link, (row, name) => {
@@ -391,3 +396,4 @@ go();
 repeat(refreshState, 1000);
 repeat(followOnce, 500);
 repeat(async () => (await refreshTable()) && draw(), 100);
+repeat(async () => (await refreshFleet()) && draw(), 250);
