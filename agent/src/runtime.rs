@@ -83,6 +83,11 @@ fn has_lost_network(message: &str) -> bool {
     words.windows(4).any(|words| matches!(words, ["network", _, "not", found] if found.starts_with("found")))
 }
 
+/// Whether Docker has chosen the name of a volume.
+fn is_anonymous(volume: &str) -> bool {
+    volume.len() == 64 && volume.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 /// Receives progress messages of a long call, such as an image pull.
 pub type OnProgress<'a> = &'a (dyn Fn(String) + Sync);
 

@@ -191,6 +191,13 @@ pub struct Container {
 }
 
 impl Container {
+    /// Whether it mounts anything at this path.
+    pub fn mounts_at(&self, path: &str) -> bool {
+        self.mounts.iter().any(|mount| mount.container_path == path)
+            || self.volumes.iter().any(|volume| volume.path == path)
+            || self.options.tmpfs.contains_key(path)
+    }
+
     /// Whether it runs to completion, and is not restarted after a successful exit.
     pub const fn is_job(&self) -> bool {
         matches!(self.restart, Restart::No | Restart::OnFailure { .. })

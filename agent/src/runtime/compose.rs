@@ -8,6 +8,7 @@ mod output;
 mod program;
 mod project;
 mod state;
+mod takeover;
 
 use super::collector::Collector;
 use super::docker::usage::Meter;
@@ -84,6 +85,7 @@ impl Compose {
             node: &self.config.node_id,
             trial: self.config.trial,
             folder,
+            taken_over: Vec::new(),
         }
     }
 }

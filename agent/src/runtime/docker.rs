@@ -13,6 +13,7 @@ mod lifecycle;
 mod networks;
 mod podman;
 mod settings;
+mod takeover;
 pub(crate) mod usage;
 mod volumes;
 
@@ -148,6 +149,11 @@ impl Docker {
                 *reason = with_output("", output.lines().last().unwrap_or_default());
             }
             instance.details.insert("container.stderr".to_owned(), output);
+        }
+        if let Some(old) = labels::get(&inspected, labels::REPLACES)
+            && self.client.inspect(old).await?.is_some()
+        {
+            instance.drift = "a takeover was interrupted".to_owned();
         }
         // A container that runs keeps its secrets until its next start.
         if let Some(Spec::Container(spec)) = instance.record.as_ref().map(|record| &record.intent.spec)

@@ -21,7 +21,9 @@ pub(super) fn open(path: &Path) -> Result<(Option<Database>, State), StoreError>
     let folder = folder(path);
     fs::create_dir_all(folder).map_err(|error| failed(&error))?;
     if is_bbolt(path).map_err(|error| failed(&error))? {
-        return Err(failed(&"the Persys compute agent wrote this file: move it away, and apply its workloads again"));
+        return Err(failed(
+            &"the Persys compute agent wrote this file: move it away once that agent has stopped, and apply its workloads again, which keeps their volumes",
+        ));
     }
     let mut opened = load(path);
     if let Err(error) = &opened

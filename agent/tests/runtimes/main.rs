@@ -12,4 +12,5 @@ mod projects;
 mod repairs;
 mod rollouts;
 mod secrets;
+mod takeover;
 mod vm;

@@ -30,6 +30,9 @@ const SERVICE: &str = "com.docker.compose.service";
 /// `True` for containers of `docker compose run`.
 const ONE_OFF: &str = "com.docker.compose.oneoff";
 
+/// The kind of hook that a container runs. Such a container has no [`FOLDER`], and is kept if it fails.
+const HOOK: &str = "com.docker.compose.hook";
+
 /// The timeouts of requests. That of a stop is longer, because it includes the container's grace period.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -50,7 +53,7 @@ pub(super) struct Container {
     /// Whether that one has started again or is gone, which leaves this one without a network. False until
     /// [`Engine::complete`].
     pub(super) is_cut_off: bool,
-    /// Whether somebody made it with `docker compose run`, beside those of the file.
+    /// Whether it is one of `docker compose run` or of a hook, beside those of the services.
     pub(super) is_one_off: bool,
 }
 
@@ -370,7 +373,7 @@ impl From<ContainerSummary> for Container {
                 .host_config
                 .and_then(|host| Some(host.network_mode?.strip_prefix("container:")?.to_owned())),
             is_cut_off: false,
-            is_one_off: label(ONE_OFF) == "True",
+            is_one_off: label(ONE_OFF) == "True" || !label(HOOK).is_empty(),
         }
     }
 }

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 const COMPOSE_FILE: &str = "compose.yaml";
 /// The override file of the agent.
 const ADDITIONS_FILE: &str = ".peat-override.json";
-const RECORD_FILE: &str = "record.json";
+pub(super) const RECORD_FILE: &str = "record.json";
 const ENDED_FILE: &str = "ended.json";
 
 /// A project as the agent left it. Only the workload's reconciler writes it.

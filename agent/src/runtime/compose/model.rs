@@ -23,6 +23,7 @@ pub(super) struct Model {
     pub(super) services: BTreeMap<String, Service>,
     configs: Value,
     secrets: Value,
+    volumes: Value,
 }
 
 #[derive(Default, Deserialize)]
@@ -48,6 +49,11 @@ impl Model {
         // Without the error, which may quote a secret.
         serde_yaml::from_str(&text)
             .map_err(|_| Failure::new(Cause::Internal, "compose config: its output is no project"))
+    }
+
+    /// Docker's name for a volume of the project.
+    pub(super) fn volume_name(&self, project: &str, key: &str) -> String {
+        self.volumes[key]["name"].as_str().map_or_else(|| format!("{project}_{key}"), str::to_owned)
     }
 
     /// The override file for a project in `folder`. `limits_logs`: whether Docker would keep all output.
@@ -91,6 +97,15 @@ impl Model {
 }
 
 impl Service {
+    /// The volume or the path of the host that it mounts at a path.
+    pub(super) fn source_at(&self, path: &str) -> Option<&str> {
+        let is_there = |entry: &&Value| {
+            let target = entry.as_str().map_or_else(|| entry["target"].as_str(), |short| short.split(':').nth(1));
+            target.is_some_and(|target| Path::new(target) == Path::new(path))
+        };
+        self.volumes.iter().find(is_there).and_then(source)
+    }
+
     /// Whether its policy asks to pull an image that the machine has.
     pub(super) fn pulls_again(&self) -> bool {
         ["always", "daily", "weekly", "every_", "refresh"].iter().any(|policy| self.pull_policy.starts_with(policy))

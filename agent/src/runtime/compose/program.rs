@@ -80,6 +80,8 @@ pub(super) const CREATE: Task = Task::new(&["up", "--no-start", "--remove-orphan
 pub(super) const REPAIR: Task = Task::new(&["up", "--detach", "--no-deps", "--no-recreate"], 15, Cause::Internal);
 /// Replaces the containers of some services.
 pub(super) const RECREATE: Task = Task::new(&["up", "--detach", "--no-deps", "--force-recreate"], 15, Cause::Internal);
+/// Replaces all containers with new ones that have their anonymous volumes, and starts nothing.
+pub(super) const REPLACE: Task = Task::new(&["up", "--no-start", "--force-recreate"], 15, Cause::Internal);
 /// Stops services in the opposite order.
 pub(super) const STOP: Task = Task::new(&["stop"], 15, Cause::Internal);
 /// Stops and removes containers and networks. Volumes stay.

@@ -3,9 +3,9 @@
 use super::engine::{Container, Engine, PROJECT, State};
 use super::folder::{Ended, Folder, Saved, Service};
 use super::model::Model;
-use super::program::{BUILD, CONFIG, CREATE, ComposeFile, DOWN, Program, RECREATE, REPAIR, STOP, Task, UP};
-use super::spec;
+use super::program::{BUILD, CONFIG, CREATE, ComposeFile, DOWN, Program, RECREATE, REPAIR, REPLACE, STOP, Task, UP};
 use super::state::{self, Known};
+use super::{spec, takeover};
 use crate::clock::now;
 use crate::runtime::collector::BUILT_FOR;
 use crate::runtime::has_lost_network;
@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The project of a workload.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Project<'a> {
     pub(super) engine: &'a Engine,
     pub(super) program: &'a Program,
@@ -30,6 +30,8 @@ pub(super) struct Project<'a> {
     pub(super) node: &'a str,
     pub(super) trial: Duration,
     pub(super) folder: Folder,
+    /// The containers in another folder that this deployment replaces.
+    pub(super) taken_over: Vec<Container>,
 }
 
 impl Project<'_> {
@@ -92,7 +94,12 @@ impl Project<'_> {
             let message = format!("{} belongs to the agent {:?}", self.folder.path().display(), before.node);
             return Err(Failure::new(Cause::Conflict, message));
         }
-        self.check_name(&self.name(record).await?).await?;
+        let (name, spec) = (self.name(record).await?, spec(record)?);
+        let foreign = self.foreign(&name).await?;
+        if !foreign.is_empty() && foreign.iter().all(|container| takeover::is_allowed(&record.id, spec, container)) {
+            return Self { taken_over: foreign, ..self.clone() }.bring_up(&before, record).await;
+        }
+        self.check_name(&name).await?;
         if self.is_repair(record).await? {
             return self.start().await;
         }
@@ -257,14 +264,22 @@ impl Project<'_> {
 
     /// Fails if somebody else has a project with this name: compose would take its containers for ours.
     async fn check_name(&self, name: &str) -> Result<(), Failure> {
-        let containers = self.engine.containers(&format!("{PROJECT}={name}")).await?;
-        match containers.iter().find(|container| Path::new(&container.folder) != self.folder.path()) {
+        match self.foreign(name).await?.first().filter(|_| self.taken_over.is_empty()) {
             Some(Container { folder, .. }) => {
-                let message = format!("compose.project_name: {name:?} is used by a project in {folder:?}");
+                let message = format!(
+                    "compose.project_name: {name:?} is used by a project in {folder:?}: choose another name, or write `take_over: true`"
+                );
                 Err(Failure::new(Cause::Conflict, message))
             }
             None => Ok(()),
         }
+    }
+
+    /// The containers of a project with this name in another folder. Those of `run` and of hooks belong to no service.
+    async fn foreign(&self, name: &str) -> Result<Vec<Container>, Failure> {
+        let mut containers = self.engine.containers(&format!("{PROJECT}={name}")).await?;
+        containers.retain(|container| Path::new(&container.folder) != self.folder.path() && !container.is_one_off);
+        Ok(containers)
     }
 
     /// Creates or replaces the containers to match the record. `before` is the current project.
@@ -279,6 +294,7 @@ impl Project<'_> {
 
         let (file, model, kept_files) = self.install(record).await?;
         saved.kept_files = kept_files;
+        takeover::check(self.engine, &self.taken_over, &model, &file).await?;
         let outdated = self.outdated_builds(before, record, &model).await?;
         if !outdated.is_empty() {
             self.run(&BUILD, &file, &outdated).await?;
@@ -292,6 +308,9 @@ impl Project<'_> {
         let mut names = names(&old);
         names.remove(&file.name);
         self.remove_containers(&names).await?;
+        if !self.taken_over.is_empty() {
+            self.run(&REPLACE, &file, &[]).await?;
+        }
         if let Err(failure) = self.up(if is_stopped { &CREATE } else { &UP }, &file, &[]).await {
             // Another attempt would repeat the job that others wait for.
             let runs_once = |job: &Container| model.services.get(&job.service).is_some_and(|it| it.runs_once());

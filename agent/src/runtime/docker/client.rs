@@ -232,8 +232,8 @@ impl Client {
     }
 
     /// Creates a volume unless it exists.
-    pub(super) async fn create_volume(&self, request: VolumeCreateRequest) -> Result<(), ApiError> {
-        self.send(DEADLINE, async |docker| docker.create_volume(request).await).await.map(drop)
+    pub(super) async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
+        self.send(DEADLINE, async |docker| docker.create_volume(request).await).await
     }
 
     /// The volumes that the agent created for a workload.

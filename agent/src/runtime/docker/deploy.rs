@@ -7,14 +7,15 @@
 //! 3. The new one is renamed to `ID` and starts.
 //! 4. If it passes its trial, the old one is removed. Else the new one is removed, and the old one starts again and gets its name.
 //!
-//! After an interruption the names show how far the update got, and the next call resumes there.
+//! After an interruption the names show how far the update got, and the next call resumes there. A container
+//! that is taken over is replaced in the same way.
 
 use super::client::{Client, Container, Volumes};
 use super::containers::{Containers, next_name, previous_name};
 use super::files::Files;
 use super::lifecycle::{anonymous_volumes, start, stop};
 use super::networks::Networks;
-use super::{Nfs, instance, labels, settings, volumes};
+use super::{Nfs, instance, labels, settings, takeover, volumes};
 use crate::runtime::trial::{self, Verdict};
 use bollard::models::{ContainerCreateBody, ContainerSummaryStateEnum as State};
 use peat_agent_core::failure::{Cause, Failure};
@@ -44,7 +45,12 @@ impl Deployment<'_> {
     /// Brings the containers of the workload to what its record says.
     pub(super) async fn run(&self) -> Result<(), Failure> {
         let id = self.record.id.as_str();
-        let Containers { current, previous, next } = Containers::find(self.client, &self.record.id).await?;
+        let Containers { mut current, mut previous, next } = Containers::find(self.client, &self.record.id).await?;
+        for (place, name) in [(&mut current, id), (&mut previous, &previous_name(&self.record.id))] {
+            if place.is_none() {
+                *place = takeover::find(self.client, &self.record.id, self.spec, name).await?;
+            }
+        }
         if let Some(next) = next {
             self.client.remove(&next.id, Volumes::Remove).await?;
         }
@@ -112,18 +118,20 @@ impl Deployment<'_> {
 
     /// Creates a container that is ready to start, and returns its id.
     async fn create(&self, old: Option<&Container>) -> Result<String, Failure> {
-        volumes::create(self.client, self.nfs, self.record, self.spec).await?;
         let old = match old {
             Some(old) => self.client.inspect(&old.id).await?,
             None => None,
         };
+        let foreign = old.as_ref().filter(|old| takeover::is_foreign(old));
+        let folders = foreign.map(|old| takeover::check(self.spec, old)).transpose()?.unwrap_or_default();
+        volumes::create(self.client, self.nfs, self.record, self.spec, &folders).await?;
         // The new container inherits the anonymous volumes of the old one.
-        let mounts = self.spec.mounts.iter().map(|mount| mount.container_path.as_str());
-        let volumes = self.spec.volumes.iter().map(|volume| volume.path.as_str());
-        let used: Vec<&str> = mounts.chain(volumes).chain(self.spec.options.tmpfs.keys().map(String::as_str)).collect();
-        let kept = old.iter().flat_map(anonymous_volumes).filter(|(_, path)| !used.contains(path));
+        let kept = old.iter().flat_map(anonymous_volumes).filter(|(_, path)| !self.spec.mounts_at(path));
         let kept = kept.map(|(name, path)| format!("{name}:{path}")).collect();
         let mut body = settings::create_body(self.record, self.spec, &self.client.node_id, kept);
+        body.labels
+            .get_or_insert_default()
+            .extend(foreign.and_then(|old| Some((labels::REPLACES.to_owned(), old.id.clone()?))));
         self.files.add(&self.record.id, &self.spec.options, &mut body).await?;
         if self.client.is_podman().await? {
             body.labels.get_or_insert_default().insert(labels::FIXED_RESTART.to_owned(), true.to_string());
@@ -168,7 +176,9 @@ impl Deployment<'_> {
         if !matches!(failure.cause, Cause::Timeout | Cause::Unreachable) {
             let rolled_back = self.roll_back(new, &previous.id).await;
             // Each further attempt would stop the revision that works.
-            failure.is_final = rolled_back.is_ok() && (self.record.is_update || self.record.refresh.is_some());
+            let is_takeover = self.client.inspect(&previous.id).await?.is_some_and(|old| takeover::is_foreign(&old));
+            let is_change = is_takeover || self.record.is_update || self.record.refresh.is_some();
+            failure.is_final = rolled_back.is_ok() && is_change;
             let outcome = match rolled_back {
                 Ok(()) => "; the previous revision runs again".to_owned(),
                 Err(other) => format!("; the previous revision does not run: {other}"),

@@ -84,9 +84,9 @@ fn edited(record: &Record, container: &ContainerInspectResponse) -> Option<&'sta
     settings::edited(spec, container).or_else(|| is_restart_policy_edited.then_some("restart policy"))
 }
 
-/// Whether the agent leaves the restart policy of a container alone.
+/// Whether the agent leaves the restart policy of a container alone. One that it takes over may have to run again.
 pub(super) fn keeps_policy(container: &ContainerInspectResponse) -> bool {
-    labels::get(container, labels::FIXED_RESTART).is_some()
+    labels::get(container, labels::FIXED_RESTART).is_some() || labels::get(container, labels::NODE).is_none()
 }
 
 /// Whether the container was stopped on purpose. The agent sets the restart policy to `no` before it stops one.

@@ -14,6 +14,11 @@ pub(super) const SECRETS: &str = "peat.secrets";
 /// Marks containers of Podman, which before version 5.1 cannot change a restart policy.
 pub(super) const FIXED_RESTART: &str = "peat.fixed-restart";
 
+/// The id of the container that this one has taken over.
+pub(super) const REPLACES: &str = "peat.replaces";
+
+pub(super) const PERSYS_WORKLOAD: &str = "persys.workload_id";
+
 /// The value of a label.
 pub(super) fn get<'a>(container: &'a ContainerInspectResponse, name: &str) -> Option<&'a str> {
     container.config.as_ref()?.labels.as_ref()?.get(name).map(String::as_str)
@@ -29,7 +34,7 @@ pub(super) fn of_container(record: &Record, node_id: &str) -> HashMap<String, St
         (SPEC_HASH, &record.hash.0),
         (RECORD, &record.to_label()),
         ("persys.managed", "true"),
-        ("persys.workload_id", id),
+        (PERSYS_WORKLOAD, id),
         ("persys.revision_id", revision),
     ]
     .map(|(name, value)| (name.to_owned(), value.to_owned()))

@@ -3,7 +3,7 @@
 use super::client::{Client, Volumes};
 use super::containers::Containers;
 use super::{instance, settings, volumes};
-use crate::runtime::has_lost_network;
+use crate::runtime::{has_lost_network, is_anonymous};
 use bollard::models::ContainerInspectResponse;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
@@ -76,10 +76,9 @@ pub(super) async fn remove(client: &Client, id: &WorkloadId) -> Result<(), Failu
 
 /// The volumes that Docker created because the image has them, each with its path. Their names are random.
 pub(super) fn anonymous_volumes(container: &ContainerInspectResponse) -> impl Iterator<Item = (&str, &str)> {
-    let is_random = |name: &str| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
     let volumes = container.mounts.iter().flatten().filter(|mount| mount.typ.as_deref() == Some("volume"));
     let volumes = volumes.filter_map(|mount| Some((mount.name.as_deref()?, mount.destination.as_deref()?)));
-    volumes.filter(move |(name, _)| is_random(name))
+    volumes.filter(|(name, _)| is_anonymous(name))
 }
 
 /// The spec that a container was made from.

@@ -2,23 +2,28 @@
 
 use super::client::Client;
 use super::failure::Request;
-use super::{Nfs, labels};
+use super::{Nfs, labels, takeover};
 use bollard::models::VolumeCreateRequest;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::record::Record;
 use peat_agent_core::spec::{Container, Volume};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
-/// Creates the volumes of a spec that do not exist.
+/// Creates the volumes of a spec that do not exist. `folders`: those that are a folder of the host, by name.
 pub(super) async fn create(
     client: &Client,
     nfs: Option<&Nfs>,
     record: &Record,
     spec: &Container,
+    folders: &BTreeMap<String, String>,
 ) -> Result<(), Failure> {
     for volume in &spec.volumes {
-        let mut options = driver_options(volume, nfs)?;
+        let folder = folders.get(&volume.name);
+        let bind = |folder| {
+            [("type", "none"), ("o", "bind"), ("device", folder)].map(|it: (&str, &str)| (it.0.into(), it.1.into()))
+        };
+        let mut options = folder.map_or_else(|| driver_options(volume, nfs), |folder| Ok(bind(folder).into()))?;
         let request = |options| VolumeCreateRequest {
             name: Some(volume.name.clone()),
             driver_opts: Some(options),
@@ -30,7 +35,14 @@ pub(super) async fn create(
         if answer.as_ref().is_err_and(|error| error.status() == Some(400)) && options.remove("size").is_some() {
             answer = client.create_volume(request(options)).await;
         }
-        answer.map_err(|error| error.during(Request::Other, &format!("create the volume {}", volume.name)))?;
+        let created =
+            answer.map_err(|error| error.during(Request::Other, &format!("create the volume {}", volume.name)))?;
+        if let Some(folder) = folder.filter(|folder| created.options.get("device") != Some(folder)) {
+            return Err(takeover::refusal(&format!(
+                "its data is in {folder}, and there is another volume {}",
+                volume.name
+            )));
+        }
     }
     Ok(())
 }

@@ -1,0 +1,99 @@
+//! The agent takes over containers and projects that already run, with their data.
+
+use crate::projects::Site;
+use peat_cluster::packages;
+use peat_test_kit::daemons::BUSYBOX;
+
+/// Applies `app.yaml`, which must fail, and returns why.
+async fn refusal(site: &Site) -> String {
+    let output = site.try_run("apply -f app.yaml --wait --timeout=90s").await;
+    assert!(!output.status.success(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[tokio::test]
+async fn a_container_is_taken_over_only_on_request_and_with_all_its_data() {
+    let Some(mut site) = Site::start(&["--compose-enabled=false", "--trial-time=4s"]).await else { return };
+    let host = site.0.path("host").display().to_string();
+    site.docker(&format!(
+        "run -d --init --name=app --restart=always -v db:/db -v /anonymous -v {host}:/host {BUSYBOX} sleep 1000"
+    ))
+    .await;
+    site.shell("app", "for folder in db anonymous host; do echo $folder > /$folder/data; done").await;
+    let state = "inspect --format={{.Id}},{{.State.Running}},{{.HostConfig.RestartPolicy.Name}} app";
+    let before = site.docker(state).await;
+    let write = |script: &str, more: &str| {
+        let fields = format!(r#"image: "IMAGE", command: [sh, -c, "{script}"], volumes: ["{host}:/host"]"#);
+        site.write("app.yaml", &format!("{{id: app, container: {{{fields}, {more}}}}}"));
+    };
+    write("SERVE", "");
+    site.try_run("apply -f app.yaml").await;
+    site.0.wait_until("app", |status| status.is_some_and(|it| it.message.contains("write `take_over: true`"))).await;
+    write("SERVE", "take_over: true");
+    assert!(refusal(&site).await.contains("it has db at /db"));
+    let whole = "take_over: true, managed_volumes: [{name: db, mount_path: /db}]";
+    write("exit 3", whole);
+    assert!(refusal(&site).await.contains("runs again"));
+    site.run("delete app").await;
+    assert_eq!(site.docker(state).await, before);
+
+    write("SERVE", whole);
+    site.try_run("apply -f app.yaml").await;
+    site.wait_for("ps --filter=label=peat.workload --format={{.Names}}", "app").await;
+    site.0.restart().await;
+    site.wait_for("ps --all --format={{.Names}}", "app").await;
+    assert_ne!(site.docker(state).await, before);
+    assert_eq!(site.shell("app", "cat /db/data /anonymous/data /host/data").await, "db anonymous host");
+}
+
+#[tokio::test]
+async fn a_container_of_the_persys_agent_keeps_the_folder_of_its_managed_volume() {
+    let Some(site) = Site::start(&["--compose-enabled=false"]).await else { return };
+    site.write("volumes/db/data", "kept");
+    let mount = format!("--mount=type=bind,source={},target=/db", site.0.path("project/volumes/db").display());
+    site.docker(&format!("run -d --init --name=app --label=persys.workload_id=app {mount} {BUSYBOX} sleep 1000")).await;
+    for revision in [1, 2] {
+        let fields = r#"image: "IMAGE", command: [sh, -c, "SERVE"], managed_volumes: [{name: db, mount_path: /db}]"#;
+        site.write("app.yaml", &format!("{{id: app, container: {{{fields}, env: {{R: {revision}}}}}}}"));
+        site.run("apply -f app.yaml").await;
+        assert_eq!(site.shell("app", "echo $R; cat /db/data").await, format!("{revision} kept"));
+    }
+}
+
+#[tokio::test]
+async fn a_project_is_taken_over_only_with_all_its_data() {
+    let Some(site) = Site::start(&[]).await else { return };
+    let write = |data: &str| {
+        let volumes = format!(r#"["db:/db", /anonymous, "./web.conf:/web.conf", "{data}:/data"]"#);
+        let service = format!(r#"{{image: "IMAGE", command: [sh, -c, "SERVE"], volumes: {volumes}}}"#);
+        site.write("compose.yaml", &format!("{{name: shop, services: {{web: {service}}}, volumes: {{db: }}}}"));
+    };
+    write("./data");
+    site.write("web.conf", "conf");
+    let compose = format!("{} -f project/compose.yaml up --detach", packages::compose().await.unwrap());
+    site.0.run("sh", &["-c", &compose]).await;
+    site.shell("shop-web-1", "echo db > /db/data; echo anonymous > /anonymous/data").await;
+    site.write("app.yaml", "{id: app, compose: {file: compose.yaml, take_over: true}}");
+    // The running service writes after the sender has read the folder.
+    let request = site.try_run("apply -f app.yaml --dry-run -o json").await.stdout;
+    site.shell("shop-web-1", "echo late > /data/data").await;
+    let before = site.docker("ps --quiet").await;
+    site.0.order(serde_json::from_slice(&request).unwrap()).await;
+    site.0.wait_until("app", |status| status.is_some_and(|it| it.message.contains("project/data at /data"))).await;
+    site.run("delete app").await;
+    assert_eq!(site.docker("ps --quiet").await, before);
+
+    site.docker(&format!(
+        "create --name=hook -l com.docker.compose.project=shop -l com.docker.compose.hook=pre_start {BUSYBOX} true"
+    ))
+    .await;
+    write(&site.0.path("project/data").display().to_string());
+    site.run("apply -f app.yaml").await;
+    assert_ne!(site.docker("ps --quiet").await, before);
+    assert_eq!(
+        site.shell("shop-web-1", "cat /db/data /anonymous/data /data/data /web.conf").await,
+        "db anonymous late conf"
+    );
+    site.run("delete app").await;
+    assert_eq!(site.docker("ps --quiet").await, "");
+}
