@@ -5,6 +5,7 @@
 mod access;
 mod http;
 mod load;
+mod registration;
 mod services;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ mod tls;
 
 pub(crate) use http::{accept_tls, serve};
 
+pub use registration::Identity;
 pub(crate) use services::STRICT_LABELS_HEADER;
 
 use crate::config::{ApiConfig, DEFAULT_SOCKET};
@@ -20,6 +22,7 @@ use crate::metrics::Metrics;
 use access::{Access, PeerCertificates};
 use connectrpc::{ConnectRpcService, PeerAddr, Router};
 use connectrpc_reflection::{ReflectionError, Reflector};
+use futures::FutureExt as _;
 use http::accept;
 
 use hyper::Request;
@@ -34,6 +37,7 @@ use peat_proto::sidecar::DESCRIPTOR_SET as HEALTH_DESCRIPTOR_SET;
 use peat_proto::sidecar::grpc::health::v1::HEALTH_SERVICE_NAME;
 use peat_serve::grpc_health;
 use peat_serve::socket::{self, SocketError, SocketFile};
+use registration::Registration;
 use rustls_pki_types::CertificateDer;
 use services::Services;
 use std::future::ready;
@@ -92,6 +96,7 @@ pub struct Listeners {
     address: SocketAddr,
     socket: Option<(UnixListener, SocketFile)>,
     tls: Option<(Arc<Tls>, TlsFiles)>,
+    registration: Option<Registration>,
 }
 
 impl Listeners {
@@ -110,7 +115,7 @@ impl Listeners {
         let port = TcpListener::bind(address).await.map_err(failed)?;
         let address = port.local_addr().map_err(failed)?;
         let socket = open_socket(config.socket.as_deref())?;
-        Ok(Self { config, port, address, socket, tls })
+        Ok(Self { config, port, address, socket, tls, registration: None })
     }
 
     /// The address for schedulers, with the port that the system chose for port 0.
@@ -118,12 +123,18 @@ impl Listeners {
         self.address
     }
 
+    /// Makes the agent register as this machine while it serves, if `--register-with` names a scheduler.
+    #[must_use]
+    pub fn registering(self, identity: Identity) -> Self {
+        Self { registration: Registration::new(&self.config, self.address, identity), ..self }
+    }
+
     /// Answers calls.
     ///
     /// # Errors
     /// [`ApiError::Reflection`], for bugs only.
     pub fn serve(self, manager: Arc<Manager>, metrics: Arc<Metrics>) -> Result<Api, ApiError> {
-        let Self { config, port, socket, tls, .. } = self;
+        let Self { config, port, socket, tls, registration, .. } = self;
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
         let (tls, files) = tls.unzip();
@@ -132,7 +143,12 @@ impl Listeners {
             tasks.spawn(follow(tls, files, Arc::clone(&metrics), stop.clone()));
         }
         let version = config.reported_version.unwrap_or_else(|| env!("CARGO_PKG_VERSION").to_owned());
-        let services = Services { manager, metrics, load: load::measure(), version, stop: stop.clone() };
+        let (load, is_registered) = (load::measure(), registration.is_some());
+        if let Some(registration) = registration {
+            let run = registration.run(Arc::clone(&manager), load.clone(), version.clone());
+            tasks.spawn(stop.clone().run_until_cancelled_owned(run).map(drop));
+        }
+        let services = Services { manager, metrics, load, version, is_registered, stop: stop.clone() };
         let service = ConnectRpcService::new(router(services)?);
         let (socket, socket_file) = socket.unzip();
         if let Some(socket) = socket {

@@ -14,6 +14,7 @@ use clap::{ArgAction, Args};
 use peat_cli::config::{Origin, Settings};
 use peat_cli::log::{self, Filter, Program};
 use peat_cli::value;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -74,7 +75,7 @@ pub struct AgentConfig {
     #[arg(long, value_name = "BOOL", default_value = "false", action = ArgAction::Set, value_parser = value::boolean)]
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     pub print_config: bool,
-    /// Of the older agent, which otherwise registers with a scheduler. This one never does.
+    /// Of the older agent, which otherwise registers with a scheduler. This one needs `--register-with`.
     #[arg(long, hide = true)]
     pub standalone: bool,
 }
@@ -112,6 +113,14 @@ pub struct ApiConfig {
     /// Version that `HealthCheck` reports [default: that of this program]
     #[arg(long, value_name = "TEXT")]
     pub reported_version: Option<String>,
+    /// Scheduler of Persys Cloud to register with, by the files of --tls-*. It sees only the workloads that it has
+    /// created [default: none]
+    #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
+    pub register_with: Option<String>,
+    /// Address at which that scheduler reaches this agent [default: the address of this machine towards it, and
+    /// --grpc-port]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub agent_grpc_endpoint: Option<String>,
 }
 
 /// What runs the workloads.
@@ -208,6 +217,11 @@ fn interval(text: &str) -> Result<Duration, &'static str> {
     time.ok_or("write a time from 1s on, such as `30s` or `5m`")
 }
 
+fn host_and_port(text: &str) -> Result<String, &'static str> {
+    let has_port = text.parse::<http::uri::Authority>().is_ok_and(|authority| authority.port().is_some());
+    if has_port { Ok(text.to_owned()) } else { Err("write a host and a port, such as `scheduler.example:8085`") }
+}
+
 /// None for the empty item beside a spare comma.
 fn label(text: &str) -> Result<Option<(String, String)>, &'static str> {
     let parts = peat_files::text::given(text).map(|text| text.split_once('=').ok_or("write NAME=VALUE")).transpose()?;
@@ -242,6 +256,15 @@ impl ApiConfig {
     pub fn address(&self) -> SocketAddr {
         let default = if self.tls_enabled { Ipv4Addr::UNSPECIFIED } else { Ipv4Addr::LOCALHOST };
         SocketAddr::new(self.grpc_addr.unwrap_or_else(|| default.into()), self.grpc_port)
+    }
+}
+
+impl MeshConfig {
+    /// The labels of this machine, with its region and environment.
+    pub fn labels(&self) -> BTreeMap<String, String> {
+        let named = [("region", &self.node_region), ("env", &self.node_env)];
+        let named = named.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)));
+        self.node_labels.iter().flatten().cloned().chain(named).collect()
     }
 }
 

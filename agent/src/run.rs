@@ -3,7 +3,7 @@
 mod systemd;
 
 use anyhow::Context as _;
-use peat_agent::api::{ApiError, Listeners};
+use peat_agent::api::{ApiError, Identity, Listeners};
 use peat_agent::config::{AgentConfig, Config, MeshConfig, RuntimesConfig};
 use peat_agent::manager::{Manager, Runtimes};
 use peat_agent::mesh;
@@ -17,7 +17,6 @@ use peat_agent::store::Store;
 use peat_agent_core::spec::Kind;
 use peat_serve::admin;
 use peat_serve::shutdown::{self, AbortOn};
-use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -61,6 +60,8 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
 
     let metrics = Arc::new(Metrics::default());
     let store = Store::open(&config.agent.state_path)?;
+    let has_nfs = config.runtimes.storage_nfs_server.is_some();
+    let listeners = listeners.registering(Identity { node_id: node_id.clone(), labels: config.mesh.labels(), has_nfs });
     let resync = config.runtimes.resync();
     let runtimes = runtimes(config.runtimes, &node_id, &folder, &metrics)?;
     let manager = Manager::start(store, runtimes, resync)?;
@@ -160,6 +161,7 @@ fn runtimes(config: RuntimesConfig, node_id: &str, folder: &Path, metrics: &Metr
 }
 
 fn mesh_config(config: MeshConfig, agent_id: String) -> Option<mesh::Config> {
+    let labels = config.labels();
     let options = peat_client::Options {
         api: Some(config.node_api?),
         api_source: "--node-api".to_owned(),
@@ -169,9 +171,6 @@ fn mesh_config(config: MeshConfig, agent_id: String) -> Option<mesh::Config> {
         token_file: config.node_api_token_file,
         ..Default::default()
     };
-    let mut labels: BTreeMap<String, String> = config.node_labels.into_iter().flatten().collect();
-    labels.extend(config.node_region.map(|region| ("region".to_owned(), region)));
-    labels.extend(config.node_env.map(|env| ("env".to_owned(), env)));
     Some(mesh::Config { options, agent_id, labels, heartbeat: config.mesh_heartbeat, issuers: config.mesh_issuers })
 }
 

@@ -30,6 +30,8 @@ pub struct Order {
     pub ignores_labels: bool,
     /// What to do with the stored spec, in an order that has none.
     pub action: Option<Action>,
+    /// Whether it comes from the scheduler that the agent has registered with. See [`Record::is_scheduled`].
+    pub is_scheduled: bool,
 }
 
 /// An order that is executed once.
@@ -55,6 +57,7 @@ impl Order {
             newer_state: None,
             ignores_labels: false,
             action: None,
+            is_scheduled: false,
         }
     }
 
@@ -95,6 +98,9 @@ pub enum Refusal {
     /// There is no such workload to start or stop.
     #[error("{NOT_FOUND}: {0}")]
     NotFound(WorkloadId),
+    /// The scheduler has ordered a workload that somebody else created.
+    #[error("id in use: the machine has a workload {0} that the scheduler did not create")]
+    NotScheduled(WorkloadId),
     /// There is nothing to roll back to.
     #[error("{0} has no previous revision")]
     NoPrevious(WorkloadId),
@@ -154,10 +160,13 @@ pub fn decide(order: Order, command: Option<CommandRecord>, current: &Current, n
     }
     let generation = generation(&order, current, now)?;
     let sets_spec = order.sets_spec();
-    let Order { id, desired, mut revision, mut spec, newer_state, ignores_labels, action, .. } = order;
+    let Order { id, desired, mut revision, mut spec, newer_state, ignores_labels, action, is_scheduled, .. } = order;
     let is_delete = desired == Desired::Deleted;
     // A workload that is being deleted cannot be started or stopped, and an apply recreates it.
     let previous = current.record.as_ref().filter(|_| is_delete || !current.is_deleted());
+    if is_scheduled && previous.is_some_and(|record| !record.is_scheduled) {
+        return Err(Refusal::NotScheduled(id));
+    }
     let spec_generation = previous.filter(|_| !sets_spec).map_or(generation, Record::spec_generation);
     if let (Some(Action::Rollback), Some(record)) = (action, previous) {
         let target = record.previous.clone().ok_or_else(|| Refusal::NoPrevious(id.clone()))?;
@@ -189,7 +198,7 @@ pub fn decide(order: Order, command: Option<CommandRecord>, current: &Current, n
     };
     // `updated_at` identifies an order, so it must increase even if the clock is set back.
     let updated_at = current.record.as_ref().map_or(now, |stored| stored.updated_at.plus(1).max(now));
-    let mut record = Record::new(id, intent, updated_at);
+    let mut record = Record { is_scheduled, ..Record::new(id, intent, updated_at) };
     let mut outcome = Outcome::Changed;
     if let Some(previous) = previous {
         let is_same_revision = previous.intent.revision == record.intent.revision;

@@ -92,6 +92,10 @@ pub struct Record {
     /// Whether a restart was ordered and the instance has not been stopped for it yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub must_restart: bool,
+    /// Whether the scheduler that the agent has registered with created it. That scheduler deletes every workload that it
+    /// sees and does not know, so it sees only these.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_scheduled: bool,
 }
 
 /// Which images a deployment compares with those of the instance. A tag may name another image by now.
@@ -149,6 +153,7 @@ impl Record {
             is_update: false,
             refresh: None,
             must_restart: false,
+            is_scheduled: false,
         }
     }
 
@@ -165,7 +170,8 @@ impl Record {
         let refresh = previous.refresh.filter(|_| !previous.attempts.is_permanent());
         let must_restart = previous.must_restart && self.intent.desired == Desired::Running;
         let is_update = previous.is_update || previous.hash != self.hash;
-        Self { created_at: previous.created_at, was_running, is_update, refresh, must_restart, ..self }
+        let (created_at, is_scheduled) = (previous.created_at, previous.is_scheduled);
+        Self { created_at, was_running, is_update, refresh, must_restart, is_scheduled, ..self }
     }
 
     /// The part that runtimes keep beside an instance: without the previous revision and one-time orders.
@@ -184,7 +190,7 @@ impl Record {
         let old = if self.is_update { self.previous.as_deref()? } else { self.refresh.map(|_| &self.intent)? };
         let intent = Intent { desired: Desired::Running, ..old.clone() };
         (old.spec.kind() == self.intent.spec.kind() && !old.spec.is_job())
-            .then(|| Self::new(self.id.clone(), intent, self.updated_at))
+            .then(|| Self { is_scheduled: self.is_scheduled, ..Self::new(self.id.clone(), intent, self.updated_at) })
     }
 
     /// The text that runtimes keep beside an instance, as the label `peat.record`.

@@ -77,6 +77,9 @@ pub fn status(record: &Record, observation: &Observation, activity: Option<&Step
     set("reason", summary.reason.to_owned());
     set("generation", record.intent.generation.to_string());
     set("spec_hash", record.hash.to_string());
+    if record.is_scheduled {
+        set("owner", "scheduler".to_owned());
+    }
     if let Some(generation) = record.applied_generation {
         set("spec_generation", generation.to_string());
     }
@@ -101,6 +104,11 @@ pub fn status(record: &Record, observation: &Observation, activity: Option<&Step
     }
     status.message = summary.message;
     status
+}
+
+/// See [`Record::is_scheduled`].
+pub fn is_scheduled(status: &proto::WorkloadStatus) -> bool {
+    status.metadata.contains_key("owner")
 }
 
 /// The generation of the latest order for a workload.

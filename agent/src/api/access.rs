@@ -64,6 +64,12 @@ fn role(certificate: &[u8]) -> Result<Option<Role>, String> {
     }
 }
 
+/// Whether a call came to the port, from a caller with the role `scheduler` or with none.
+pub(super) fn may_be_scheduler(context: &RequestContext) -> bool {
+    let is_lower = |leaf: &CertificateDer<'_>| matches!(role(leaf), Ok(Some(Role::Reader | Role::Operator)));
+    context.extensions().get().is_some_and(|PeerCertificates(chain)| !chain.first().is_some_and(is_lower))
+}
+
 /// Checks each call.
 #[derive(Debug)]
 pub(super) struct Access {

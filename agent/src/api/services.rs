@@ -3,6 +3,7 @@
 //! Schedulers of the older agent rely on some texts and on what is an error of gRPC: an order that is not accepted is a
 //! successful call with the reason in its message, and a workload that is gone is NOT_FOUND.
 
+use super::access::may_be_scheduler;
 use super::load::Load;
 use crate::manager::{Action, Manager, Order, Outcome, Refusal};
 use crate::metrics::Metrics;
@@ -12,17 +13,20 @@ use futures::stream::{self, StreamExt as _};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::{IdError, WorkloadId};
 use peat_agent_core::record::Desired;
-use peat_agent_core::spec::{Kind, Spec, SpecError, check_fields, check_revision};
+use peat_agent_core::spec::{Compose, Kind, Spec, SpecError, check_fields, check_revision};
+use peat_agent_core::status::is_scheduled;
 use peat_proto::agent::peat::agent::v1::{
     Agent, CheckFieldsRequest, CheckFieldsResponse, DrainRequest, DrainResponse, LogsRequest, LogsResponse,
     RedeployAction, RedeployRequest, RedeployResponse,
 };
+use peat_proto::agent::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
 use peat_proto::agent::persys::agent::v1::{
     ActualState, AgentService, ApplyWorkloadRequest, ApplyWorkloadResponse, DeleteWorkloadRequest,
     DeleteWorkloadResponse, DesiredState, GetWorkloadStatusRequest, GetWorkloadStatusResponse, HealthCheckRequest,
     HealthCheckResponse, ListActionsRequest, ListActionsResponse, ListWorkloadsRequest, ListWorkloadsResponse,
     WorkloadStatus, WorkloadType,
 };
+use std::collections::BTreeSet;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +50,8 @@ pub(super) struct Services {
     pub(super) load: watch::Receiver<Load>,
     /// For `HealthCheck`.
     pub(super) version: String,
+    /// Whether the agent registers with a scheduler of Persys Cloud.
+    pub(super) is_registered: bool,
     /// Ends waits and streams.
     pub(super) stop: CancellationToken,
 }
@@ -67,8 +73,11 @@ impl AgentService for Services {
         request: ServiceRequest<'_, ApplyWorkloadRequest>,
     ) -> ServiceResult<ApplyWorkloadResponse> {
         let refused = |message: String| Response::ok(ApplyWorkloadResponse { message, ..Default::default() });
-        let order = match parse_order(&request.to_owned_message()) {
-            Ok(order) => Order { ignores_labels: context.header(STRICT_LABELS_HEADER).is_none(), ..order },
+        let is_scheduled = self.is_scheduler(&context);
+        let order = match parse_order(request.to_owned_message(), is_scheduled) {
+            Ok(order) => {
+                Order { ignores_labels: context.header(STRICT_LABELS_HEADER).is_none(), is_scheduled, ..order }
+            }
             Err(error) => {
                 self.metrics.count_order("invalid");
                 return refused(error.to_string());
@@ -115,7 +124,11 @@ impl AgentService for Services {
             |success, message: String| Response::ok(DeleteWorkloadResponse { success, message, ..Default::default() });
         // A workload with an invalid id cannot exist, so that its caller is done with it too.
         let Ok(id) = WorkloadId::parse(request.id) else { return answer(true, not_found_text(request.id)) };
-        let order = Order::new(id, Desired::Deleted);
+        let is_scheduled = self.is_scheduler(&context);
+        if is_scheduled && self.status(&context, &id).is_none() {
+            return answer(true, not_found_text(request.id));
+        }
+        let order = Order { is_scheduled, ..Order::new(id, Desired::Deleted) };
         let id = order.id.clone();
         match self.order(order).await {
             Ok(outcome) => {
@@ -128,20 +141,23 @@ impl AgentService for Services {
 
     async fn get_workload_status(
         &self,
-        _: RequestContext,
+        context: RequestContext,
         request: ServiceRequest<'_, GetWorkloadStatusRequest>,
     ) -> ServiceResult<GetWorkloadStatusResponse> {
-        let status = WorkloadId::parse(request.id).ok().and_then(|id| self.manager.status(&id));
+        let status = WorkloadId::parse(request.id).ok().and_then(|id| self.status(&context, &id));
         let status = status.ok_or_else(|| ConnectError::not_found(not_found_text(request.id)))?;
         Response::ok(GetWorkloadStatusResponse { status: status.into(), ..Default::default() })
     }
 
     async fn list_workloads(
         &self,
-        _: RequestContext,
+        context: RequestContext,
         request: ServiceRequest<'_, ListWorkloadsRequest>,
     ) -> ServiceResult<ListWorkloadsResponse> {
-        let workloads = self.manager.statuses(request.r#type.as_known().and_then(kind));
+        let mut workloads = self.manager.statuses(request.r#type.as_known().and_then(kind));
+        if self.is_scheduler(&context) {
+            workloads.retain(is_scheduled);
+        }
         Response::ok(ListWorkloadsResponse { workloads, ..Default::default() })
     }
 
@@ -170,7 +186,7 @@ impl AgentService for Services {
 
     async fn list_actions(
         &self,
-        _: RequestContext,
+        context: RequestContext,
         request: ServiceRequest<'_, ListActionsRequest>,
     ) -> ServiceResult<ListActionsResponse> {
         let is_wanted = |filter: &str, value: &str| filter.is_empty() || filter == value;
@@ -180,6 +196,11 @@ impl AgentService for Services {
                 && is_wanted(request.action_type, &action.action_type)
                 && is_wanted(request.status, &action.status)
         });
+        if self.is_scheduler(&context) {
+            let own: BTreeSet<_> =
+                self.manager.statuses(None).into_iter().filter(is_scheduled).map(|it| it.id).collect();
+            actions.retain(|action| own.contains(&action.workload_id));
+        }
         if request.newest_first {
             actions.reverse();
         }
@@ -254,6 +275,16 @@ impl Agent for Services {
 }
 
 impl Services {
+    /// Whether a call is from the scheduler that the agent has registered with. Commands of `peat-agent` never are.
+    fn is_scheduler(&self, context: &RequestContext) -> bool {
+        self.is_registered && context.header(STRICT_LABELS_HEADER).is_none() && may_be_scheduler(context)
+    }
+
+    /// The status of a workload, if the caller may see it.
+    fn status(&self, context: &RequestContext, id: &WorkloadId) -> Option<WorkloadStatus> {
+        self.manager.status(id).filter(|status| is_scheduled(status) || !self.is_scheduler(context))
+    }
+
     async fn order(&self, order: Order) -> Result<Outcome, Refusal> {
         let result = self.manager.order(order, None).await;
         self.metrics.count_order(match &result {
@@ -275,8 +306,13 @@ impl Services {
     }
 }
 
-fn parse_order(request: &ApplyWorkloadRequest) -> Result<Order, InvalidRequest> {
+fn parse_order(mut request: ApplyWorkloadRequest, is_scheduled: bool) -> Result<Order, InvalidRequest> {
     let id = WorkloadId::parse(&request.id)?;
+    // That scheduler calls every project `workload`, and its own agent uses the id instead.
+    if let Some(OneSpec::Compose(compose)) = request.spec.get_or_insert_default().spec.as_mut().filter(|_| is_scheduled)
+    {
+        compose.project_name = Compose::default_name(&id);
+    }
     let desired = match request.desired_state.as_known() {
         Some(DesiredState::Stopped) => Desired::Stopped,
         _ => Desired::Running,

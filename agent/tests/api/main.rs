@@ -4,11 +4,12 @@
 mod access;
 mod contract;
 mod program;
+mod registration;
 mod released;
 mod scheduler;
 
 use clap::Parser;
-use peat_agent::api::{Api, Listeners};
+use peat_agent::api::{Api, Identity, Listeners};
 use peat_agent::config::Config;
 use peat_agent::manager::{self, Manager, Runtimes};
 use peat_agent::metrics::Metrics;
@@ -66,6 +67,7 @@ impl Agent {
         let limits = manager::Config { disk_reserve: 0, ..Duration::from_secs(3600).into() };
         let manager = Manager::start(store, runtimes, limits).unwrap();
         let listeners = Listeners::open(config.api).await.unwrap();
+        let listeners = listeners.registering(Identity { node_id: "edge".to_owned(), ..Identity::default() });
         let address = listeners.address();
         let api = listeners.serve(Arc::clone(&manager), Arc::clone(&metrics)).unwrap();
         Self { folder, authority, address, runtime, manager, metrics, api }

@@ -96,7 +96,7 @@ async fn first_source_of_a_value_wins_and_is_shown() {
     }
     for words in [
         &["PERSYS_VAULT_TOKEN", "Vault Agent"][..],
-        &["PERSYS_SCHEDULER_ADDR", "--node-api"],
+        &["PERSYS_SCHEDULER_ADDR", "--register-with"],
         &["LOGLEVEL", "--log-level"],
     ] {
         assert!(printed.lines().any(|line| words.iter().all(|word| line.contains(word))), "{words:?} in {printed}");

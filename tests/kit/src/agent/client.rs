@@ -43,6 +43,10 @@ impl Client {
         Self::new(Http2Connection::lazy_with_connector(connect, "http://localhost".parse().unwrap()))
     }
 
+    pub fn plain(address: SocketAddr) -> Self {
+        Self::new(Http2Connection::lazy_plaintext(format!("http://{address}").parse().unwrap()))
+    }
+
     pub fn unix(path: &Path) -> Self {
         Self::new(Http2Connection::lazy_unix(path.to_owned(), "http://localhost".parse().unwrap()))
     }
