@@ -17,8 +17,11 @@ use std::io::{self, ErrorKind};
 use std::iter::successors;
 use std::time::Duration;
 
-/// Time for one call, with the connection.
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for one call, with the connection. An order waits for a disk that a pull may keep busy.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time for a connection, and for the answer to a ping.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Largest answer in bytes: some ten thousand workloads.
 const MAX_ANSWER_BYTES: usize = 64 << 20;
@@ -35,7 +38,7 @@ impl Agent {
     pub(super) fn new(args: &ApiArgs) -> Result<Self, CommandError> {
         let builder = Http2Connection::builder().no_establishment_timeout();
         // Streams have no deadline, so pings have to detect that the agent is gone.
-        let builder = builder.keep_alive_interval(CALL_TIMEOUT).keep_alive_timeout(CALL_TIMEOUT);
+        let builder = builder.keep_alive_interval(PING_TIMEOUT).keep_alive_timeout(PING_TIMEOUT);
         let address = given(&args.api).unwrap_or(DEFAULT_API);
         let usage = |reason: &str| CommandError::Usage(format!("--api: `{address}` {reason}"));
         let (connection, uri) = if let Some(path) = address.strip_prefix("unix://") {
@@ -45,7 +48,7 @@ impl Agent {
             let uri = address.parse().ok().filter(|uri: &Uri| uri.port().is_some());
             let uri = uri.ok_or_else(|| usage("is none of unix:///PATH, https://HOST:PORT and http://HOST:PORT"))?;
             let connection = if uri.scheme_str() == Some("http") {
-                builder.tcp_connect_timeout(CALL_TIMEOUT).lazy_plaintext(uri.clone())
+                builder.tcp_connect_timeout(PING_TIMEOUT).lazy_plaintext(uri.clone())
             } else {
                 let connector = Connector::new(tls_config(args)?, &uri);
                 let connector = connector.map_err(|_| usage("has a host that cannot be in a certificate"))?;

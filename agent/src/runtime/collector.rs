@@ -19,7 +19,7 @@ use tracing::{info, warn};
 /// The label of images that compose has built for a project. Its value is the project's folder.
 pub(super) const BUILT_FOR: &str = "peat.built-for";
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The ledger of images, and its file.
 #[derive(Debug)]

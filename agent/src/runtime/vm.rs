@@ -45,6 +45,10 @@ use uuid::Uuid;
 /// The file in a workload's folder with the output of the serial console.
 const CONSOLE: &str = "console.log";
 
+/// Exists if the host has SELinux, under which `virtlogd` may write only into libvirt's own folder.
+const SELINUX: &str = "/sys/fs/selinux/enforce";
+const LIBVIRT_LOGS: &str = "/var/log/libvirt/qemu";
+
 /// A file in a workload's folder that is written at each start.
 const STARTED: &str = "started";
 
@@ -112,6 +116,15 @@ impl Vm {
         self.config.dir.join(id.as_str())
     }
 
+    /// The folder and the name of the file with the output of the serial console.
+    fn console(&self, id: &WorkloadId) -> (PathBuf, String) {
+        if Path::new(SELINUX).exists() {
+            (LIBVIRT_LOGS.into(), format!("peat-{}-{CONSOLE}", domain::uuid(&self.config.node_id, id)))
+        } else {
+            (self.folder(id), CONSOLE.to_owned())
+        }
+    }
+
     async fn find(&self, id: &WorkloadId) -> Result<Option<Domain>, Failure> {
         Ok(self.inventory.workloads("--state").await?.remove(id))
     }
@@ -164,6 +177,7 @@ impl Vm {
         let folder = self.folder(&record.id);
         let seed = Seed::new(vm, &folder)?;
         let seed_path = seed.as_ref().map(Seed::path);
+        let (logs, console) = self.console(&record.id);
         let machine = Machine {
             node_id: &self.config.node_id,
             record,
@@ -171,7 +185,7 @@ impl Vm {
             host: self.host().await?,
             drives: &disk::drives(vm, &folder, seed_path.as_deref())?,
             links: &network::links(&self.virsh, &vm.networks).await?,
-            console: &folder.join(CONSOLE),
+            console: &logs.join(console),
         };
         let is_current = old.is_some_and(|old| old.definition.labels.get(SPEC_HASH) == Some(&record.hash.0));
         let mut is_active = old.is_some_and(|old| old.statistics.is_active());
@@ -248,7 +262,8 @@ impl Vm {
     }
 
     async fn undefine(&self, uuid: Uuid) -> Result<(), Failure> {
-        let leftovers = ["--managed-save", "--snapshots-metadata", "--checkpoints-metadata", "--nvram"];
+        // The disks stay, and so must the entries by which UEFI boots from them.
+        let leftovers = ["--managed-save", "--snapshots-metadata", "--checkpoints-metadata", "--keep-nvram"];
         self.virsh.query(&[&["undefine", &uuid.to_string()], &leftovers[..]].concat()).await.map(drop)
     }
 
@@ -338,6 +353,8 @@ impl Runtime for Vm {
         let folder = self.folder(id);
         disk::remove_volumes(&folder).await?;
         files::remove_if(&folder, |path| begins_with(path, &[seed::PREFIX, CONSOLE, STARTED])).await?;
+        let (logs, console) = self.console(id);
+        files::remove_if(&logs, |path| begins_with(path, &[&console])).await?;
         // It stays if there are volumes to keep.
         let _ = fs::remove_dir(&folder).await;
         match domain {
@@ -352,7 +369,8 @@ impl Runtime for Vm {
     }
 
     async fn logs(&self, id: &WorkloadId, options: LogOptions) -> Result<LogStream, Failure> {
-        console::read(self.folder(id).join(CONSOLE), options).await
+        let (logs, console) = self.console(id);
+        console::read(logs.join(console), options).await
     }
 
     async fn usage(&self) -> Result<BTreeMap<WorkloadId, Usage>, Failure> {

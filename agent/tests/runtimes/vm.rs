@@ -339,6 +339,18 @@ async fn failed_update_and_leftovers_stop_nothing() {
 }
 
 #[tokio::test]
+async fn uefi_firmware_starts_and_its_variables_outlive_a_delete() {
+    let Some(_) = peat_cluster::or_skip(apt::tool("/usr/share/OVMF/OVMF_CODE_4M.fd").await) else { return };
+    let Some(libvirt) = Libvirt::start().await else { return };
+    let vm = libvirt.vm();
+    vm.deploy(&record(Desired::Running, spec::Vm { uefi: true, ..idle(256) })).await.unwrap();
+    let has_started = async || Some(console(&vm).await).filter(|text| !text.contains("BdsDxe")).map_or(Ok(()), Err);
+    wait_for(Duration::from_secs(300), "the firmware", has_started).await.unwrap();
+    vm.remove(&id()).await.unwrap();
+    assert!(libvirt.folder().join("lib/qemu/nvram/web_VARS.fd").exists());
+}
+
+#[tokio::test]
 async fn only_files_that_the_agent_made_are_removed() {
     let Some(libvirt) = Libvirt::start().await else { return };
     let vm = libvirt.vm();

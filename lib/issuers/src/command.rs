@@ -94,7 +94,7 @@ impl<'a> CommandFields<'a> {
         }
     }
 
-    /// A JSON array without white space and with sorted keys, as in RFC 8785.
+    /// A JSON array without white space and with sorted keys. Numbers are as serde_json prints them.
     pub(crate) fn signed_text(&self) -> String {
         let Self { collection, id, document, payload, .. } = self;
         let time = |name| document.get(name).and_then(Value::as_i64).unwrap_or_default();

@@ -18,7 +18,7 @@ pub const PROGRAM_DIRS: [&str; 6] = ["/usr/local/bin", "/usr/bin", "/bin", "/usr
 const LOCK_TIMEOUT: &str = "DPkg::Lock::Timeout=300";
 
 /// Each Debian package that tests need, with its programs or libraries.
-const PACKAGES: [(&str, &[&str]); 23] = [
+const PACKAGES: [(&str, &[&str]); 24] = [
     ("busybox-static", &["busybox"]),
     ("chromium", &["chromium"]),
     ("conntrack", &["conntrack"]),
@@ -35,6 +35,7 @@ const PACKAGES: [(&str, &[&str]); 23] = [
     ("libvirt-daemon-system", &["libvirtd"]),
     ("nftables", &["nft"]),
     ("openssl", &["openssl"]),
+    ("ovmf", &["/usr/share/OVMF/OVMF_CODE_4M.fd"]),
     ("prometheus", &["promtool"]),
     ("python3", &["python3"]),
     ("qemu-system-x86", &["qemu-system-x86_64"]),

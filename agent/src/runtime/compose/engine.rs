@@ -34,7 +34,7 @@ const ONE_OFF: &str = "com.docker.compose.oneoff";
 const HOOK: &str = "com.docker.compose.hook";
 
 /// The timeouts of requests. That of a stop is longer, because it includes the container's grace period.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A container of a compose project.

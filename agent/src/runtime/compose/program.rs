@@ -64,9 +64,9 @@ impl Task {
 // beside `--no-start`, and can only pull images that are missing if their services are named.
 
 /// Shows that the program works.
-const VERSION: Task = Task::new(&["version"], 1, Cause::Unreachable);
+const VERSION: Task = Task::new(&["version"], 5, Cause::Unreachable);
 /// Prints the file with its variables replaced.
-pub(super) const CONFIG: Task = Task::new(&["config"], 1, Cause::InvalidSpec);
+pub(super) const CONFIG: Task = Task::new(&["config"], 5, Cause::InvalidSpec);
 /// Pulls the images of services.
 pub(super) const PULL: Task = Task::new(&["pull", "--quiet"], 60, Cause::ImageMissing);
 /// Builds the images of services.

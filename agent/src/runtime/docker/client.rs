@@ -24,11 +24,11 @@ use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// For every request but those that wait for a container or a registry.
-const DEADLINE: Duration = Duration::from_secs(10);
+/// For requests that Docker answers from memory. They show whether it hangs.
+const QUICK_DEADLINE: Duration = Duration::from_secs(10);
 
-/// For the removal of a container and its files.
-const REMOVE_DEADLINE: Duration = Duration::from_secs(60);
+/// For all other requests. They write to a disk, or wait for the lock of a container: on an SD card, that takes minutes.
+const DEADLINE: Duration = Duration::from_secs(300);
 
 /// The delay before a request is repeated after a transient error.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
@@ -68,7 +68,7 @@ pub(super) enum Volumes {
 
 impl Client {
     pub(super) async fn ping(&self) -> Result<(), Failure> {
-        let answer = self.send(DEADLINE, async |docker| docker.ping().await).await;
+        let answer = self.send(QUICK_DEADLINE, async |docker| docker.ping().await).await;
         answer.map(drop).map_err(|error| error.during(Request::Other, "ping"))
     }
 
@@ -93,7 +93,7 @@ impl Client {
     async fn list(&self, filters: HashMap<String, Vec<String>>) -> Result<Vec<ContainerSummary>, Failure> {
         let options = ListContainersOptions { all: true, filters: Some(filters), ..Default::default() };
         let answer = self
-            .send(DEADLINE, async |docker| docker.list_containers(Some(options)).await.or_else(podman::reread))
+            .send(QUICK_DEADLINE, async |docker| docker.list_containers(Some(options)).await.or_else(podman::reread))
             .await;
         answer.map_err(|error| error.during(Request::Other, "list containers"))
     }
@@ -173,7 +173,7 @@ impl Client {
     /// Succeeds if the container runs already.
     pub(super) async fn start(&self, id: &str) -> Result<(), Failure> {
         // Docker answers when the volumes are mounted and the first process has started.
-        let answer = self.send(3 * DEADLINE, async |docker| docker.start_container(id, None).await).await;
+        let answer = self.send(DEADLINE, async |docker| docker.start_container(id, None).await).await;
         answer.map_err(|error| error.during(Request::Start, "start the container"))
     }
 
@@ -201,7 +201,7 @@ impl Client {
         // 409: Docker is removing it for an earlier request.
         let answer = repeat_on(409, || {
             let options = Some(options.clone());
-            self.send(REMOVE_DEADLINE, async |docker| docker.remove_container(id, options).await)
+            self.send(DEADLINE, async |docker| docker.remove_container(id, options).await)
         });
         unless_missing(answer.await).map(drop).map_err(|error| error.during(Request::Other, "remove the container"))
     }
@@ -281,7 +281,7 @@ impl Client {
     pub(super) async fn last_errors(&self, id: &str) -> String {
         let options = LogsOptions { stderr: true, tail: LAST_LINES.to_owned(), ..Default::default() };
         let lines = async { self.logs(id, options)?.try_collect::<Vec<_>>().await };
-        match timeout(DEADLINE, lines).await {
+        match timeout(QUICK_DEADLINE, lines).await {
             Ok(Ok(lines)) => lines.iter().map(ToString::to_string).collect::<String>().trim().to_owned(),
             _ => String::new(),
         }
@@ -345,7 +345,7 @@ async fn repeat_on<T, F>(status: u16, request: impl Fn() -> F) -> Result<T, ApiE
 where
     F: Future<Output = Result<T, ApiError>>,
 {
-    let end = Instant::now() + DEADLINE;
+    let end = Instant::now() + QUICK_DEADLINE;
     loop {
         match request().await {
             Err(error) if error.status() == Some(status) && Instant::now() < end => sleep(REPEAT_INTERVAL).await,

@@ -83,7 +83,7 @@ fn cause(request: Request, status: u16, message: &str) -> Cause {
 /// The cause of errors that have the status 500 or come after the status 200. Only their text tells them apart: errors of
 /// the kernel, of Docker's port allocator, and the codes of the registry protocol.
 fn cause_by_text(message: &str) -> Option<Cause> {
-    const TEXTS: [(&str, Cause); 7] = [
+    const TEXTS: [(&str, Cause); 9] = [
         ("port is already allocated", Cause::PortInUse),
         ("address already in use", Cause::PortInUse),
         ("no space left on device", Cause::NoSpace),
@@ -91,7 +91,11 @@ fn cause_by_text(message: &str) -> Option<Cause> {
         ("authentication required", Cause::ImageAccess),
         ("no basic auth credentials", Cause::ImageAccess),
         ("pull access denied", Cause::ImageAccess),
+        // The containerd image store has only the registry's message, without its code.
+        ("access to the resource is denied", Cause::ImageAccess),
+        ("error from registry: denied", Cause::ImageAccess),
     ];
+    let message = message.to_lowercase();
     TEXTS.into_iter().find(|(text, _)| message.contains(text)).map(|(_, cause)| cause)
 }
 
@@ -99,7 +103,7 @@ fn cause_by_text(message: &str) -> Option<Cause> {
 mod tests {
     use super::*;
 
-    /// Answers of Docker 20.10.
+    /// Answers of Docker 20.10, and two in the form of the containerd image store.
     #[test]
     fn causes_of_real_answers() {
         for (request, status, message, expected) in [
@@ -158,6 +162,8 @@ mod tests {
                 Cause::ImageAccess,
             ),
             (Request::Pull, 404, "repository 127.0.0.1:5000/web not found: name unknown", Cause::ImageMissing),
+            (Request::Pull, 500, "error from registry: Authentication required", Cause::ImageAccess),
+            (Request::Pull, 500, "error from registry: requested access to the resource is denied", Cause::ImageAccess),
             (Request::Pull, 500, "manifest unknown", Cause::ImageMissing),
             (Request::Pull, 500, "toomanyrequests: slow down", Cause::ImageMissing),
             (

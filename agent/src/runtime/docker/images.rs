@@ -16,8 +16,8 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout};
 
-/// How long a pull may go on without progress.
-const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a pull may go on without progress. Docker reports none while it writes the end of a layer to a slow disk.
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The interval between progress reports. Each is a line of `apply --wait`.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -189,7 +189,7 @@ mod tests {
         wait_for_end(Box::pin(slow)).await.unwrap();
         let stalled = stream::iter([Ok(())]).chain(stream::pending());
         assert!(matches!(wait_for_end(stalled).await, Err(ApiError::Timeout)));
-        let repeated = stream::iter(0..1000).then(async |_| {
+        let repeated = stream::iter(0..10_000).then(async |_| {
             tokio::time::sleep(Duration::from_millis(100)).await;
             Ok(CreateImageInfo { status: Some("Downloading".to_owned()), ..Default::default() })
         });

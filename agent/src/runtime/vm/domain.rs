@@ -136,10 +136,18 @@ impl Machine<'_> {
 
     fn write_os(&self, writer: &mut Writer<Vec<u8>>) -> io::Result<()> {
         let os = writer.create_element("os");
+        let is_x86_uefi = self.host.is_x86() && self.vm.uefi;
         // Elsewhere there is no BIOS.
-        let os = if self.host.is_x86() { os } else { os.with_attribute(("firmware", "efi")) };
+        let os = if is_x86_uefi || !self.host.is_x86() { os.with_attribute(("firmware", "efi")) } else { os };
         os.write_inner_content(|writer| {
+            if is_x86_uefi {
+                // Otherwise libvirt prefers firmware that boots only signed systems.
+                let feature = [("enabled", "no"), ("name", "enrolled-keys")];
+                writer.create_element("firmware").write_inner_content(|writer| empty(writer, "feature", &feature))?;
+            }
             let machine = writer.create_element("type").with_attribute(("arch", self.host.arch.as_str()));
+            // RHEL has UEFI firmware only for this chipset.
+            let machine = machine.with_attributes(is_x86_uefi.then_some(("machine", "q35")));
             machine.write_text_content(BytesText::new("hvm"))?;
             let Some(kernel) = &self.vm.kernel else { return Ok(()) };
             let values = [("kernel", &kernel.image), ("initrd", &kernel.initrd), ("cmdline", &kernel.cmdline)];

@@ -12,6 +12,9 @@ use uuid::Uuid;
 /// A kernel that boots takes a few.
 const PROBE_SECONDS: u32 = 30;
 
+/// As real domains have it. On arm64, QEMU's default is a 32-bit processor, which KVM does not run.
+const PROBE_CPU: &str = "<cpu mode='host-passthrough'/>";
+
 /// How processors of virtual machines are run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -76,7 +79,7 @@ async fn boots(virsh: &Virsh, domain_type: &str, dir: &Path) -> Result<bool, Fai
     let xml = format!(
         "<domain type='{domain_type}'><name>peat-probe-{uuid}</name><uuid>{uuid}</uuid><memory unit='MiB'>512</memory>\
          <os><type>hvm</type><kernel>{}</kernel><cmdline>panic=-1</cmdline></os>\
-         <on_reboot>destroy</on_reboot></domain>",
+         {PROBE_CPU}<on_reboot>destroy</on_reboot></domain>",
         escape(copy.to_string_lossy())
     );
     // The domain ends with virsh at the latest.
@@ -100,7 +103,7 @@ async fn boots(virsh: &Virsh, domain_type: &str, dir: &Path) -> Result<bool, Fai
 async fn starts(virsh: &Virsh, domain_type: &str) -> Result<bool, Failure> {
     let xml = format!(
         "<domain type='{domain_type}'><name>peat-probe-{}</name><memory unit='MiB'>64</memory>\
-         <os><type>hvm</type></os></domain>",
+         <os><type>hvm</type></os>{PROBE_CPU}</domain>",
         Uuid::new_v4()
     );
     match run(&mut virsh.command(&["create /dev/stdin --paused --autodestroy"]), &xml, LONG_DEADLINE).await?.checked() {

@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-/// A call takes about 40 ms.
-pub(super) const DEADLINE: Duration = Duration::from_secs(10);
+/// A call takes about 40 ms. But after its start, libvirt first probes QEMU, which keeps a slow computer busy.
+pub(super) const DEADLINE: Duration = Duration::from_secs(120);
 
 /// For calls that start a machine or write a disk.
-pub(super) const LONG_DEADLINE: Duration = Duration::from_secs(60);
+pub(super) const LONG_DEADLINE: Duration = Duration::from_secs(600);
 
 /// What a program has printed.
 #[derive(Debug, Default)]

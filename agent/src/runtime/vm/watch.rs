@@ -1,17 +1,15 @@
 //! Workloads whose domains change, as libvirt reports it.
 
 use super::inventory::Inventory;
+use super::tool::DEADLINE;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use std::collections::{BTreeSet, HashMap};
 use std::process::Stdio;
-use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
-
-const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Returns when libvirt reports events. The stream ends with the connection.
 pub(super) async fn watch(inventory: Inventory) -> Result<BoxStream<'static, WorkloadId>, Failure> {
@@ -22,7 +20,7 @@ pub(super) async fn watch(inventory: Inventory) -> Result<BoxStream<'static, Wor
     let mut virsh = command.spawn().map_err(|error| unreachable(&error.to_string()))?;
     let stdout = virsh.stdout.take().ok_or_else(|| unreachable("virsh has no output"))?;
     let mut lines = BufReader::new(stdout).lines();
-    match tokio::time::timeout(CONNECT_DEADLINE, lines.next_line()).await {
+    match tokio::time::timeout(DEADLINE, lines.next_line()).await {
         Ok(Ok(Some(_))) => {}
         _ => return Err(unreachable("there is no connection")),
     }

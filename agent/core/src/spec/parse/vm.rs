@@ -18,6 +18,10 @@ pub(super) fn parse(id: &WorkloadId, spec: &proto::VMSpec) -> Result<Vm, SpecErr
     let kernel = kernel(&mut metadata).at("metadata")?;
     let volumes = each(&spec.managed_volumes, volume::parse).at("managed_volumes")?;
     distinct(volumes.iter().map(|volume| volume.name.as_str())).at("managed_volumes")?;
+    if let Some(index) = spec.disks.iter().position(|disk| spec.uefi && disk.device.starts_with("hd")) {
+        return Err(error("a machine with `uefi` has no IDE: write `sda` or `vda`"))
+            .at(format_args!("disks[{index}].device"));
+    }
     Ok(Vm {
         name: if spec.name.is_empty() { id.to_string() } else { name(&spec.name).at("name")? },
         vcpus: number(spec.vcpus, 1..=4096).at("vcpus")?,
