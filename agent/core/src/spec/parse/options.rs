@@ -218,8 +218,9 @@ mod tests {
 
     fn parse(mut container: Value) -> Result<Spec, String> {
         container["image"] = "web".into();
-        let spec = serde_json::from_value(json!({ "container": container })).unwrap();
-        Spec::parse(&WorkloadId::parse("web").unwrap(), None, &spec).map_err(|error| error.to_string())
+        let spec = serde_json::from_value(json!({ "container": container })).map_err(|error| error.to_string())?;
+        let id = WorkloadId::parse("web").map_err(|error| error.to_string())?;
+        Spec::parse(&id, None, &spec).map_err(|error| error.to_string())
     }
 
     #[test]
