@@ -2,7 +2,7 @@
 
 use super::client::{Client, Container};
 use super::labels;
-use super::lifecycle::anonymous_volumes;
+use crate::runtime::is_anonymous;
 use bollard::models::{ContainerInspectResponse, ContainerSummaryStateEnum as State};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
@@ -57,7 +57,7 @@ pub(super) fn check(spec: &Spec, old: &ContainerInspectResponse) -> Result<BTree
         let volume = spec.volumes.iter().find(|volume| volume.path == path);
         let is_kept = match (mount.typ.as_deref(), volume) {
             (Some("volume"), _) => {
-                let is_inherited = anonymous_volumes(old).any(|(other, _)| other == name) && !spec.mounts_at(path);
+                let is_inherited = is_anonymous(name) && !spec.mounts_at(path);
                 is_inherited || spec.volumes.iter().any(|volume| volume.name == name)
             }
             (Some("bind"), Some(volume)) => {
