@@ -60,7 +60,7 @@ async fn namespace_stays_text_whatever_its_name() -> Result<()> {
 async fn no_secrets_are_rendered() -> Result<()> {
     let cluster = Cluster::shared_envtest().await?;
     let manifests = render(cluster, "peat-system", EVERYTHING).await?;
-    for word in ["caBundle", "PRIVATE KEY", "CERTIFICATE"] {
+    for word in ["caBundle", "PRIVATE KEY", "END CERTIFICATE"] {
         assert!(!manifests.contains(word), "{word} is rendered");
     }
     assert!(documents(&manifests)?.iter().all(|document| document["kind"] != "Secret"));

@@ -138,7 +138,7 @@ async fn invalid_messages_are_rejected_and_the_operator_keeps_serving() -> Resul
         expect_status(&stream.receive().await.expect_err(error), Code::InvalidArgument, error)?;
     }
     let mut stream = fixture.node.open().await?;
-    stream.send(Request::Hello(Hello { token: "x".repeat(100_000), ..hello })).await;
+    stream.send(Request::Hello(Hello { token: "x".repeat(500_000), ..hello })).await;
     expect_status(&stream.receive().await.expect_err("too large"), Code::OutOfRange, "")?;
     let mut stream = fixture.node.open().await?;
     stream.send(Request::Link(LinkState { connected_peers: 1 })).await;

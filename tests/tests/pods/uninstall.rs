@@ -12,6 +12,11 @@ use peat_tests::e2e::{
 /// The documented limit.
 const UNINSTALL_LIMIT: Duration = Duration::from_secs(30);
 
+/// Prints the names of Secrets, except authorities that sites know, which stay. Another test has a hub.
+const OTHER_SECRETS: &str = r#"-o=go-template={{range .items}}{{$kept := false}}
+    {{range $key, $value := .metadata.annotations}}{{if eq $key "peat.mesh/federated"}}{{$kept = true}}{{end}}{{end}}
+    {{if not $kept}}{{.metadata.name}}{{end}}{{end}}"#;
+
 #[tokio::test]
 async fn uninstall_leaves_only_crds_and_running_pods() -> Result<()> {
     let (release, _guard) = Release::exclusive().await?;
@@ -52,7 +57,7 @@ async fn check_nothing_is_left(release: &Release) -> Result<()> {
             "app.kubernetes.io/part-of=peat",
             "-o=name",
         ],
-        &["get", "secrets", "-n", NAMESPACE, "-o=name"],
+        &["get", "secrets", "-n", NAMESPACE, OTHER_SECRETS],
         &[
             "get",
             "clusterroles,clusterrolebindings,mutatingwebhookconfigurations",
