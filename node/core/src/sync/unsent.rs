@@ -77,9 +77,7 @@ impl Unsent {
 
     /// What was sent to `peer` since this uptime may not have arrived.
     pub(crate) fn lost(&mut self, peer: PeerId, since: Duration) {
-        let all = std::mem::take(&mut self.in_flight).into_iter();
-        let (to_peer, others): (VecDeque<_>, _) = all.partition(|flight| flight.peer == peer);
-        self.in_flight = others;
+        let to_peer = self.take_in_flight(|flight| flight.peer == peer);
         for flight in to_peer.iter().filter(|flight| flight.sent >= since) {
             self.add(&flight.key, flight.written);
         }
@@ -87,12 +85,15 @@ impl Unsent {
 
     /// `peer` accepts only the documents for which `accepts` holds. Others may have left before that was known.
     pub(crate) fn restrict(&mut self, peer: PeerId, accepts: impl Fn(&Key) -> bool) {
-        let all = std::mem::take(&mut self.in_flight).into_iter();
-        let (others, refused): (VecDeque<_>, _) = all.partition(|flight| flight.peer != peer || accepts(&flight.key));
-        self.in_flight = others;
-        for flight in &refused {
+        for flight in self.take_in_flight(|flight| flight.peer == peer && !accepts(&flight.key)) {
             self.add(&flight.key, flight.written);
         }
+    }
+
+    fn take_in_flight(&mut self, is_taken: impl Fn(&InFlight) -> bool) -> VecDeque<InFlight> {
+        let (taken, others) = std::mem::take(&mut self.in_flight).into_iter().partition(is_taken);
+        self.in_flight = others;
+        taken
     }
 
     /// A peer has all documents for which `has` holds.
