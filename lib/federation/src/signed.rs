@@ -36,7 +36,7 @@ impl Signed {
         Self { signature: signer.sign(&text::<T>(&body)), body }
     }
 
-    /// The message, whoever has signed it.
+    /// The message, without a check of its signature.
     pub(crate) fn unverified<T: Statement>(&self) -> Option<T> {
         T::decode(&self.body[..]).ok()
     }

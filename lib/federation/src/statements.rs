@@ -86,7 +86,7 @@ impl Statement for Certificate {
 }
 
 impl Certificate {
-    /// The content of `signed`, whoever has signed it.
+    /// The content of `signed`, without a check of its signature.
     pub fn unverified(signed: &Signed) -> Option<Self> {
         signed.unverified()
     }

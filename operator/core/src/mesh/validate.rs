@@ -128,7 +128,7 @@ pub struct ValidatedMesh {
     pub persistence: Option<PersistenceSpec>,
     /// How sites reach the stores.
     pub expose: Option<ExposeSpec>,
-    /// The hub of which the mesh is a site.
+    /// The hub that the mesh joins.
     pub join: Option<JoinSpec>,
     /// The collections that leave and enter the cluster.
     pub exchange: ExchangeSpec,
