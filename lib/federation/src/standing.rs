@@ -127,7 +127,9 @@ impl Standing {
         if !self.own.keys().contains(&new.key) {
             return Err(TrustError::WrongKey(new.name));
         }
-        let is_newer = self.site().is_none_or(|old| (old.serial, old.issued) < (new.serial, new.issued));
+        // A longer lifetime at the hub extends the same certificate.
+        let rank = |site: &Certificate| (site.serial, site.issued, site.not_after);
+        let is_newer = self.site().is_none_or(|old| rank(&old) < rank(&new));
         if is_newer {
             self.certificate = Some(signed.clone());
         }

@@ -148,6 +148,17 @@ fn site_returns_after_its_certificate_and_two_rotations() {
 }
 
 #[test]
+fn site_whose_short_certificate_has_ended_returns_after_the_hub_raised_the_lifetime() {
+    let mut hub = Harbour::new(1);
+    let mut site = invited(&hub.invite("ship", 50, false), 10);
+    let request = site.request.clone().unwrap();
+    site.learn(&hub.with(|ledger, issuer| ledger.answer(&request, Issuer { lifetime: DAY, ..issuer }))).unwrap();
+    hub.now += 2 * DAY;
+    assert_eq!(hub.serve(&mut site), "");
+    assert!(meet(&hub.ledger.standing().unwrap(), &site, hub.now).is_ok());
+}
+
+#[test]
 fn sites_of_different_generations_accept_each_other() {
     let mut hub = Harbour::new(1);
     let early = hub.machine("early", 10);
