@@ -223,6 +223,7 @@ mod tests {
     use super::super::keyring::tests::bindings;
     use super::*;
     use crate::identity::{SharedKey, SharedKeys};
+    use peat_federation::{Lineage, MAX_LINKS, SecretKey, Signer as _};
     use std::sync::Arc;
     use tokio::io::{duplex, split};
 
@@ -306,6 +307,23 @@ mod tests {
         assert_eq!(newer, Err(Refusal::Version { ours_min: 1, ours_max: 4, theirs_min: 5, theirs_max: 9 }));
         assert_eq!(negotiate(&[0, 1, 0, 1, 2], Mode::SharedKey), Err(Refusal::Mode));
         assert_eq!(negotiate(&[0, 1, 0], Mode::SharedKey), Err(Refusal::Malformed));
+    }
+
+    #[tokio::test]
+    async fn hello_has_room_for_the_longest_passport_and_not_for_many_more_links() {
+        let key = SecretKey::from_seed(&[1; 32]).unwrap();
+        for (links, is_accepted) in [(MAX_LINKS, true), (2 * MAX_LINKS, false)] {
+            let mut lineage = Lineage::new(key.key());
+            (0..links).for_each(|_| lineage.push(&key, key.key(), u64::from(u32::MAX)));
+            // Two more links stand for the certificate.
+            let site_links = [&lineage.links[..], &lineage.links[..2]].concat();
+            let passport = Some(Passport { hub_links: lineage.links, certificate: None, site_links });
+            let addresses = vec!["[1111:2222:3333:4444:5555:6666:7777:8888]:11204".parse().unwrap(); MAX_ADDRESSES];
+            let offer = Offer { addresses, name: "n".repeat(255), passport, ..Offer::default() };
+            let mut bytes = Vec::new();
+            send_hello_and_proof(&mut bytes, Mode::Certificate, &offer, &[]).await.unwrap();
+            assert_eq!(read(&mut &bytes[..], HELLO).await.is_ok(), is_accepted, "{links} links");
+        }
     }
 
     #[tokio::test]

@@ -162,3 +162,6 @@ pub(super) async fn answer(sites: Option<&Sites>, local: &PeerId, request: Vec<u
     };
     Answer::later(reason).encode_to_vec()
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,7 +5,7 @@ use rcgen::{
 };
 
 pub(in crate::transport) const MESH: &str = "0f9a3c5d-1111-2222-3333-444455556666";
-const NOW: Duration = Duration::from_secs(1_800_000_000);
+pub(in crate::transport) const NOW: Duration = Duration::from_secs(1_800_000_000);
 const HOUR: Duration = Duration::from_secs(3600);
 const PEER: PeerId = PeerId([7; 32]);
 
