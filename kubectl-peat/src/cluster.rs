@@ -218,18 +218,26 @@ impl Cluster {
         }
     }
 
-    /// The pods of a mesh that the user may see: those of all namespaces, or else those beside the mesh.
+    /// The PeatPeers of a mesh that the user may see: those of all namespaces, or else those beside the mesh.
     ///
     /// # Errors
     /// The API server refuses or does not answer.
-    pub async fn pods_of(&self, mesh: &PeatMesh) -> Result<Vec<Pod>, Error> {
-        // A PeatMesh that was created again keeps the UID of the earlier one, which its peers tell.
+    pub async fn peers_of(&self, mesh: &PeatMesh) -> Result<Vec<PeatPeer>, Error> {
         let of_name = ListParams::default().fields(&format!("spec.meshRef.name={}", mesh.name_any()));
         let peers = self.visible::<PeatPeer>(&mesh.namespace().unwrap_or_default(), &of_name).await?;
-        let references =
-            peers.into_iter().flatten().filter(|peer| peer.spec.pod_ref.is_some()).map(|peer| peer.spec.mesh_ref);
-        let of_mesh = references.filter(|found| Some(&found.namespace) == mesh.metadata.namespace.as_ref());
-        let uids: BTreeSet<String> = of_mesh.filter_map(|found| found.uid).chain(mesh.uid()).collect();
+        let mut peers =
+            peers.ok_or_else(|| Error::Forbidden { kinds: "peatpeers".to_owned(), namespace: mesh.namespace() })?;
+        peers.retain(|peer| Some(&peer.spec.mesh_ref.namespace) == mesh.metadata.namespace.as_ref());
+        Ok(peers)
+    }
+
+    /// The same for its pods. If the PeatMesh was created again, they have an earlier UID, which its `peers` name.
+    ///
+    /// # Errors
+    /// The API server refuses or does not answer.
+    pub async fn pods_of(&self, mesh: &PeatMesh, peers: &[PeatPeer]) -> Result<Vec<Pod>, Error> {
+        let of_pods = peers.iter().filter(|peer| peer.spec.pod_ref.is_some());
+        let uids: BTreeSet<_> = of_pods.filter_map(|peer| peer.spec.mesh_ref.uid.clone()).chain(mesh.uid()).collect();
         let selector = format!("{} in ({})", label::MESH_UID, Vec::from_iter(uids).join(","));
         let params = ListParams::default().labels(&selector);
         let pods = self.visible(&mesh.namespace().unwrap_or_default(), &params).await?;
@@ -241,7 +249,11 @@ impl Cluster {
     /// # Errors
     /// Also if there is none.
     pub async fn any_pod_of(&self, mesh: &PeatMesh) -> Result<Pod, Error> {
-        let pods = self.pods_of(mesh).await?;
+        let peers = match self.peers_of(mesh).await {
+            Err(Error::Forbidden { .. }) => Vec::new(),
+            peers => peers?,
+        };
+        let pods = self.pods_of(mesh, &peers).await?;
         // If none has a port, the error about such a pod says what to do.
         let usable = pods.into_iter().filter(is_sidecar_ready).min_by_key(|pod| api_port(pod).is_none());
         usable.ok_or_else(|| Error::No(format!("PeatMesh {} has no pod with a ready sidecar", mesh_key(mesh))))

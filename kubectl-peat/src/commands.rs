@@ -34,7 +34,7 @@ pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
         Command::Peers { mesh } => peers::run(&cluster, format, mesh.as_deref()).await,
         Command::Explain { object } => explain::run(&cluster, format, &object).await,
         Command::Doc(command) => doc::run(&cluster, format, command).await,
-        Command::Invite(args) => invite::run(&cluster, args).await,
+        Command::Invite(args) => invite::run(&cluster, format, args).await,
         Command::Join(args) => join::run(&cluster, args).await,
         Command::Sites { mesh } => sites::run(&cluster, format, mesh.as_deref()).await,
         Command::RotateAuthority { mesh } => rotate::run(&cluster, mesh.as_deref()).await,

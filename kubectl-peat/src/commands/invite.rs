@@ -15,14 +15,14 @@ use peat_operator_core::names::{EndpointId, is_dns_subdomain};
 use peat_operator_core::peer::status::condition::READY;
 use serde_json::json;
 
-use crate::cli::{InviteArgs, SiteKind};
+use crate::cli::{Format, InviteArgs, SiteKind};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::federation::{OPERATOR_TIMEOUT, hub, wait, write_manifests};
 use crate::objects::mesh_key;
 use crate::output::{self, note};
 
-pub(super) async fn run(cluster: &Cluster, args: InviteArgs) -> Result<(), Error> {
+pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> Result<(), Error> {
     let name = &args.name;
     if name.len() > MAX_NAME || !is_dns_subdomain(name) {
         return Err(Error::Usage(format!(
@@ -54,7 +54,9 @@ pub(super) async fn run(cluster: &Cluster, args: InviteArgs) -> Result<(), Error
     };
     let hub = hub(&mesh).ok_or_else(|| Error::No(format!("PeatMesh {key} is not ready: see kubectl peat check")))?;
     let is_cluster = args.kind == SiteKind::Cluster;
-    output::line(&Invitation { hub, name: name.clone(), is_cluster, secret, certificate }.to_text())?;
+    let text = Invitation { hub, name: name.clone(), is_cluster, secret, certificate }.to_text();
+    let not_after = site.invitation.as_ref().map(|invitation| &invitation.not_after);
+    output::print(format, &json!({ "site": name, "invitation": text, "notAfter": not_after }), || text)?;
     let command = if is_cluster { "kubectl peat join FILE" } else { "peat-node --join-file FILE" };
     note(&match site.invitation {
         Some(invitation) => format!(

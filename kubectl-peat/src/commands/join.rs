@@ -1,7 +1,7 @@
 //! `kubectl peat join`.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Patch, PatchParams};
@@ -14,7 +14,6 @@ use peat_operator_core::federation::condition::{HUB_CONNECTED, JOINED};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use super::status::peers_of;
 use crate::cli::JoinArgs;
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -22,8 +21,6 @@ use crate::federation::{wait, write_manifests};
 use crate::objects::mesh_key;
 use crate::output::{self, note};
 
-/// Bytes of the file that are read. An invitation has a few hundred.
-const MAX_FILE_BYTES: u64 = 1 << 20;
 /// That of the manual, for an operator that runs outside the cluster.
 const DEFAULT_NAMESPACE: &str = "peat-system";
 
@@ -36,7 +33,7 @@ pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> 
             "PeatMesh {key} has issued this invitation: name the other cluster with --context"
         )));
     }
-    if joined(&mesh).is_none() && peers_of(cluster, &mesh).await?.iter().any(|peer| peer.spec.site.is_some()) {
+    if joined(&mesh).is_none() && cluster.peers_of(&mesh).await?.iter().any(|peer| peer.spec.site.is_some()) {
         return Err(Error::No(format!("PeatMesh {key} has sites, and a hub cannot join another: see --context")));
     }
     if let Some(JoinStatus { hub: joined, site, .. }) = joined(&mesh).filter(|_| !args.replace) {
@@ -88,15 +85,15 @@ fn joined(mesh: &PeatMesh) -> Option<&JoinStatus> {
 }
 
 fn read(file: &str) -> Result<Invitation, Error> {
-    let (from, bytes) = match file {
-        "-" => ("standard input", text::read_bytes(io::stdin().take(MAX_FILE_BYTES))),
+    let (from, content) = match file {
+        "-" => ("standard input", text::read_start(io::stdin())),
         text if text.starts_with("peat-invitation-1.") => {
             return Err(Error::Usage("name a file with the invitation, or `-` for standard input".to_owned()));
         }
-        path => (path, File::open(path).and_then(|file| text::read_bytes(file.take(MAX_FILE_BYTES)))),
+        path => (path, File::open(path).and_then(text::read_start)),
     };
-    let bytes = bytes.map_err(|source| Error::Read { from: from.to_owned(), source })?;
-    match Invitation::parse(&String::from_utf8_lossy(&bytes)) {
+    let content = content.map_err(|source| Error::Read { from: from.to_owned(), source })?;
+    match Invitation::parse(&content) {
         Ok(invitation) if invitation.is_cluster => Ok(invitation),
         Ok(_) => Err(Error::Usage(format!(
             "{from} invites a machine: use peat-node --join-file, or invite with --type cluster"

@@ -9,7 +9,7 @@ use peat_crds::{PeatMesh, PeatPeer};
 use peat_proto::sidecar::peat::node::v1 as node;
 use serde::Serialize;
 
-use super::status::{peer_name, peers_of};
+use super::status::peer_name;
 use crate::cli::Format;
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -54,8 +54,8 @@ pub(super) async fn run(cluster: &Cluster, format: Format, name: Option<&str>) -
 }
 
 async fn read(cluster: &Cluster, mesh: &PeatMesh) -> Result<Mesh, Error> {
-    let peers = peers_of(cluster, mesh).await?;
-    let pods = cluster.pods_of(mesh).await?;
+    let peers = cluster.peers_of(mesh).await?;
+    let pods = cluster.pods_of(mesh, &peers).await?;
     let calls = pods.iter().filter(|pod| is_sidecar_ready(pod)).map(|pod| connections(cluster, pod));
     let mut connections: Vec<Connections> = stream::iter(calls).buffer_unordered(MAX_CALLS).collect().await;
     connections.sort_by(|a, b| a.pod.cmp(&b.pod));

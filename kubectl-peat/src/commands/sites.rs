@@ -6,11 +6,10 @@ use kube::ResourceExt as _;
 use peat_crds::PeatPeer;
 use peat_crds::mesh::federation::JoinStatus;
 use peat_operator_core::federation::condition::{HUB_CONNECTED, JOINED};
-use peat_operator_core::federation::site::live_connection;
+use peat_operator_core::federation::site::{clone_warning, live_connection};
 use peat_operator_core::peer::status::condition::READY;
 use serde::Serialize;
 
-use super::status::peers_of;
 use crate::cli::Format;
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -34,7 +33,7 @@ struct Mesh {
 
 pub(super) async fn run(cluster: &Cluster, format: Format, name: Option<&str>) -> Result<(), Error> {
     let object = cluster.mesh(name).await?;
-    let mut sites = peers_of(cluster, &object).await?;
+    let mut sites = cluster.peers_of(&object).await?;
     sites.retain(|peer| peer.spec.site.is_some());
     let status = object.status.clone().unwrap_or_default();
     let hub = [JOINED, HUB_CONNECTED].into_iter().filter_map(|kind| object.condition(kind).cloned());
@@ -78,6 +77,7 @@ fn row(peer: &PeatPeer, now: Timestamp) -> [String; 9] {
     let (live, last) = (live_connection(peer), status.connection.as_ref());
     let state = match status.conditions.iter().find(|found| found.type_ == READY) {
         Some(ready) if ready.status != "True" => &ready.reason,
+        Some(_) if clone_warning(peer).is_some() => "Cloned",
         Some(_) if live.is_some() => "Connected",
         Some(_) if last.is_some() => "Away",
         Some(_) => "NeverConnected",

@@ -5,7 +5,6 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
-use kube::api::{Api, ListParams};
 use peat_crds::mesh::status::{PeerCounts, PodCounts};
 use peat_crds::peer::{PeerPhase, PeerType};
 use peat_crds::{PeatMesh, PeatPeer};
@@ -70,25 +69,10 @@ async fn read(cluster: &Cluster, name: Option<&str>) -> Result<Vec<Status>, Erro
     let meshes = cluster.meshes(name).await?;
     let mut statuses = Vec::with_capacity(meshes.len());
     for mesh in meshes {
-        let peers = peers_of(cluster, &mesh).await?;
+        let peers = cluster.peers_of(&mesh).await?;
         statuses.push(Status::new(&mesh, &peers, Timestamp::now()));
     }
     Ok(statuses)
-}
-
-/// The PeatPeers of a mesh: those of all namespaces, or else those beside the mesh.
-pub(super) async fn peers_of(cluster: &Cluster, mesh: &PeatMesh) -> Result<Vec<PeatPeer>, Error> {
-    let params = ListParams::default().fields(&format!("spec.meshRef.name={}", mesh.name_any()));
-    let everywhere: Api<PeatPeer> = Api::all(cluster.client.clone());
-    let found = match everywhere.list(&params).await {
-        Err(kube::Error::Api(status)) if status.is_forbidden() => {
-            cluster.within(&mesh.namespace().unwrap_or_default()).list(&params).await
-        }
-        found => found,
-    };
-    let mut peers = found.map_err(Error::api("list peatpeers"))?.items;
-    peers.retain(|peer| Some(&peer.spec.mesh_ref.namespace) == mesh.metadata.namespace.as_ref());
-    Ok(peers)
 }
 
 /// Namespace and name of the pod, or of the PeatPeer if the node is outside the cluster.

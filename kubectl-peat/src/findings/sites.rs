@@ -5,7 +5,7 @@
 use jiff::{SignedDuration, Timestamp};
 use peat_crds::{PeatMesh, PeatPeer};
 use peat_operator_core::federation::condition::HUB_CONNECTED;
-use peat_operator_core::federation::site::live_connection;
+use peat_operator_core::federation::site::{clone_warning, live_connection};
 use peat_operator_core::peer::status::condition::READY;
 
 use super::{Finding, ObjectName, is_overdue};
@@ -43,6 +43,13 @@ fn site(peer: &PeatPeer, now: Timestamp) -> Option<Finding> {
     };
     if ready.status != "True" && ready.reason != "Invited" {
         return finding("SiteNotReady", &format!("{}: {}", ready.reason, ready.message), "do what the message says");
+    }
+    if let Some(problem) = clone_warning(peer) {
+        return finding(
+            "SiteCloned",
+            problem,
+            "start each copy with an empty data folder and an invitation of its own",
+        );
     }
     if live_connection(peer).is_some() {
         return None;

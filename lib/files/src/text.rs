@@ -49,6 +49,14 @@ pub fn read_bytes(input: impl Read) -> io::Result<Vec<u8>> {
     })
 }
 
+/// The first MiB of `input`, for a reader that looks for something short in it. Bytes that are no text are replaced.
+///
+/// # Errors
+/// Those of `input`.
+pub fn read_start(input: impl Read) -> io::Result<String> {
+    read_bytes(input.take(1 << 20)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+}
+
 /// The text in `bytes`.
 ///
 /// # Errors

@@ -7,13 +7,10 @@ use crate::site_state::{self, SiteState};
 use peat_federation::{Invitation, Standing};
 use peat_files::text;
 use std::fs::File;
-use std::io::{ErrorKind, Read as _};
+use std::io::ErrorKind;
 use std::path::Path;
 
 const FLAG: &str = "join-file";
-
-/// Bytes of the file that are read. An invitation has a few hundred.
-const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// How a machine joins its hub. It has at least one of both.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,13 +38,13 @@ impl Join {
         let Some(path) = given(file) else {
             return Ok(saved.map(|saved| Self { invitation: None, saved: Some(saved) }));
         };
-        let invitation = match File::open(path).and_then(|file| text::read_bytes(file.take(MAX_FILE_BYTES))) {
+        let invitation = match File::open(path).and_then(text::read_start) {
             Err(error) if error.kind() == ErrorKind::NotFound && saved.is_some() => None,
             Err(error) if path.starts_with("peat-invitation-") => {
                 return Err(invalid(FLAG, format!("takes the name of a file, not the invitation itself: {error}")));
             }
             Err(error) => return Err(invalid(FLAG, format!("cannot read {path}: {error}"))),
-            Ok(bytes) => Some(Invitation::parse(&String::from_utf8_lossy(&bytes))),
+            Ok(content) => Some(Invitation::parse(&content)),
         };
         let joined = saved.as_ref().and_then(|saved| Some((saved.site()?.name, saved.hub.lineage.first.clone())));
         match (invitation.transpose().map_err(|error| invalid(FLAG, format!("{path} {error}")))?, joined) {

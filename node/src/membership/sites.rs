@@ -31,8 +31,8 @@ pub(super) struct SiteSession {
     /// What the operator has.
     news: Answer,
     hub_link: Option<HubLink>,
-    /// The sites of the last report, with whether each has been up to date since the last refresh.
-    sites: Option<BTreeMap<String, bool>>,
+    /// The sites of the last report: whether each has been up to date since the last refresh, and has a clone.
+    sites: Option<BTreeMap<String, (bool, bool)>>,
     next_refresh: Instant,
 }
 
@@ -101,16 +101,18 @@ impl SiteSession {
         let links = self.node.peer_details().into_iter().filter_map(|peer| {
             let link = peer.link?;
             let Origin::Other { place: Place::Site(name), .. } = link.certificate?.origin else { return None };
-            let was_up_to_date = !is_due && self.sites.as_ref().is_some_and(|sites| sites.get(&*name) == Some(&true));
+            let reported = self.sites.as_ref().and_then(|sites| sites.get(&*name));
+            let was_up_to_date = !is_due && matches!(reported, Some((true, _)));
             Some(SiteLink {
                 name: name.into(),
                 up_to_date: was_up_to_date || peer.view.is_up_to_date && link.silent_for.is_none(),
                 round_trip_ms: link.round_trip.unwrap_or_default().as_millis().try_into().unwrap_or(u32::MAX),
                 backlog: peer.view.backlog as u64,
+                has_clone: peer.has_clone,
             })
         });
         let links: BTreeMap<String, SiteLink> = links.map(|link| (link.name.clone(), link)).collect();
-        let sites = Some(links.iter().map(|(name, link)| (name.clone(), link.up_to_date)).collect());
+        let sites = Some(links.iter().map(|(name, link)| (name.clone(), (link.up_to_date, link.has_clone))).collect());
         if is_due {
             self.next_refresh = Instant::now() + REFRESH_INTERVAL;
         }

@@ -248,7 +248,7 @@ impl MeshAuthorities {
     }
 }
 
-fn secret_name(uid: &MeshUid) -> String {
+pub(crate) fn secret_name(uid: &MeshUid) -> String {
     format!("{}{uid}", secret::AUTHORITY_PREFIX)
 }
 

@@ -19,12 +19,12 @@ use peat_operator_core::federation::expose::{self, Store};
 use peat_operator_core::federation::site::{self, Rejection};
 use peat_operator_core::federation::{join, seconds};
 use peat_operator_core::mesh::ValidatedMesh;
-use peat_operator_core::names::NamespacedName;
+use peat_operator_core::names::{MeshUid, NamespacedName};
 
 use super::gateways::{Gateways, PENDING_INTERVAL, POLL_INTERVAL};
 use super::{Context, Reconciler};
 use crate::authority::CertificateAuthority;
-use crate::authority::mesh::MeshAuthorities;
+use crate::authority::mesh::{MeshAuthorities, secret_name};
 use crate::authority::secret::SecretError;
 use crate::records::{MeshState, PeerRecord};
 use crate::reflector::Uid;
@@ -129,8 +129,12 @@ impl FederationController {
 
         let mut status = PeatMeshStatus { hub, ..PeatMeshStatus::default() };
         let mut new = Vec::new();
+        let unused = caches.mesh_uids(&mesh.key).into_iter().find(|uid| *uid != mesh.uid.0);
         match (&mesh.expose, &stores) {
-            (Some(spec), Some(stores)) => new.push(expose::condition(spec, stores.as_deref())),
+            (Some(spec), Some(stores)) => new.push(match unused {
+                Some(uid) => expose::second_authority(&secret_name(&mesh.uid), &secret_name(&MeshUid(uid))),
+                None => expose::condition(spec, stores.as_deref()),
+            }),
             (None, Some(Ok(_))) => {}
             // Also while Services are left to delete.
             (_, _) if has_services => {
@@ -175,8 +179,8 @@ impl FederationController {
             return Ok(Some(Err(format!("Secret {name} lacks the annotation {}: {}", annotation::MESH, mesh.key))));
         }
         let bytes = found.data.as_ref().and_then(|data| data.get(secret::INVITATION)).map_or(&[][..], |text| &text.0);
-        let text = peat_files::text::read_bytes(bytes).unwrap_or_default();
-        Ok(Some(match Invitation::parse(&String::from_utf8_lossy(&text)) {
+        let text = peat_files::text::read_start(bytes).unwrap_or_default();
+        Ok(Some(match Invitation::parse(&text) {
             Ok(invitation) if invitation.is_cluster => Ok(invitation),
             Ok(_) => Err(format!("Secret {name} invites a machine: run kubectl peat invite with --type cluster")),
             Err(error) => Err(format!("the key {} of Secret {name} {error}", secret::INVITATION)),

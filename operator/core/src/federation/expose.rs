@@ -105,6 +105,15 @@ pub fn gateways(stores: &[Store], before: &[Gateway]) -> Vec<Gateway> {
     if gateways.is_empty() { before.to_vec() } else { gateways }
 }
 
+/// The condition `Exposed` of a mesh whose authority was restored after it had made a new one.
+pub fn second_authority(used: &str, unused: &str) -> NewCondition {
+    let message = format!(
+        "the mesh uses Secret {used}, but its sites may know only {unused}. To return to that one, delete the PeatMesh \
+         and then {used}, and apply the PeatMesh again. Otherwise delete {unused}"
+    );
+    NewCondition::unmet(EXPOSED, "SecondAuthority", message)
+}
+
 /// The condition `Exposed`. `stores`: or the reason and message of a Service that cannot be written.
 pub fn condition(spec: &ExposeSpec, stores: Result<&[Store], &(&'static str, String)>) -> NewCondition {
     let stores = match stores {

@@ -19,6 +19,7 @@ pub const MAX_NAME: usize = 63;
 const REFRESH: u64 = 9 * 60;
 /// Seconds without such a write after which the site counts as disconnected.
 const STALE: u64 = 25 * 60;
+const CLONED: &str = "Cloned";
 
 /// Why the PeatPeer of a site is not used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -134,6 +135,12 @@ pub fn live_connection(peer: &PeatPeer) -> Option<&SiteConnection> {
     peer.status.as_ref()?.connection.as_ref().filter(|_| is_connected)
 }
 
+/// The message of the condition `Connected`, while copies of a machine take the connection from each other.
+pub fn clone_warning(peer: &PeatPeer) -> Option<&str> {
+    let is_cloned = |found: &&Condition| found.type_ == CONNECTED && found.reason == CLONED;
+    old_conditions(peer).iter().find(is_cloned).map(|found| found.message.as_str())
+}
+
 /// What a gateway reports about a connected site.
 #[derive(Debug, Clone, Copy)]
 pub struct Link {
@@ -143,6 +150,8 @@ pub struct Link {
     pub round_trip: u32,
     /// Documents that wait for the site.
     pub backlog: u64,
+    /// Whether two nodes use its key.
+    pub has_clone: bool,
 }
 
 /// The connection's part of the status after a report of `gateway`. None if it is not worth a write.
@@ -150,12 +159,12 @@ pub fn reported(peer: &PeatPeer, gateway: &str, link: Option<Link>, now: &Time) 
     let live = live_connection(peer).filter(|live| live.gateway == gateway);
     let Some(link) = link else {
         return live
-            .map(|live| with_connection(peer, SiteConnection { last_seen: now.clone(), ..live.clone() }, false, now));
+            .map(|live| with_connection(peer, SiteConnection { last_seen: now.clone(), ..live.clone() }, None, now));
     };
     let is_old = |time: &Time| seconds(now).abs_diff(seconds(time)) >= REFRESH;
     let is_current = |live: &SiteConnection| {
         let has_caught_up = link.is_up_to_date && live.last_sync.as_ref() != Some(&live.last_seen);
-        !is_old(&live.last_seen) && !has_caught_up
+        !is_old(&live.last_seen) && !has_caught_up && link.has_clone == clone_warning(peer).is_some()
     };
     if live.is_some_and(is_current) {
         return None;
@@ -168,21 +177,23 @@ pub fn reported(peer: &PeatPeer, gateway: &str, link: Option<Link>, now: &Time) 
         round_trip_milliseconds: link.round_trip.into(),
         backlog: link.backlog.try_into().unwrap_or(i64::MAX),
     };
-    Some(with_connection(peer, connection, true, now))
+    Some(with_connection(peer, connection, Some(link), now))
 }
 
 /// The connection's part of the status if its gateway has ended or fallen silent.
 pub fn abandoned(peer: &PeatPeer, is_running: impl Fn(&str) -> bool, now: &Time) -> Option<PeatPeerStatus> {
     let live = live_connection(peer)?;
     let is_stale = seconds(now) > seconds(&live.last_seen) + STALE;
-    (is_stale || !is_running(&live.gateway)).then(|| with_connection(peer, live.clone(), false, now))
+    (is_stale || !is_running(&live.gateway)).then(|| with_connection(peer, live.clone(), None, now))
 }
 
-fn with_connection(peer: &PeatPeer, connection: SiteConnection, is_connected: bool, now: &Time) -> PeatPeerStatus {
-    let condition = if is_connected {
-        NewCondition::met(CONNECTED, "Connected", "")
-    } else {
-        NewCondition::unmet(CONNECTED, "Disconnected", "")
+fn with_connection(peer: &PeatPeer, connection: SiteConnection, link: Option<Link>, now: &Time) -> PeatPeerStatus {
+    let condition = match link {
+        Some(Link { has_clone: true, .. }) => {
+            NewCondition::met(CONNECTED, CLONED, "two nodes have its key, and take the connection from each other")
+        }
+        Some(_) => NewCondition::met(CONNECTED, "Connected", ""),
+        None => NewCondition::unmet(CONNECTED, "Disconnected", ""),
     };
     let conditions = conditions::merge(old_conditions(peer), vec![condition], None, now);
     PeatPeerStatus { conditions, connection: Some(connection), ..PeatPeerStatus::default() }
@@ -197,7 +208,12 @@ mod tests {
         let mut peer: PeatPeer =
             serde_yaml::from_str("{metadata: {}, spec: {type: Site, meshRef: {namespace: a, name: b}}}").unwrap();
         let mut report = |second, gateway, is_up_to_date: Option<bool>| {
-            let link = is_up_to_date.map(|is_up_to_date| Link { is_up_to_date, round_trip: 600, backlog: 1 });
+            let link = is_up_to_date.map(|is_up_to_date| Link {
+                is_up_to_date,
+                round_trip: 600,
+                backlog: 1,
+                has_clone: false,
+            });
             let status = reported(&peer, gateway, link, &time(second));
             let is_written = status.is_some();
             peer.status = status.or_else(|| peer.status.take());

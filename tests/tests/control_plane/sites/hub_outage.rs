@@ -70,9 +70,15 @@ async fn hub_outlasts_its_operator_and_its_peat_mesh() -> Result<()> {
     operator.stop().await?;
     secrets.delete(&authority, &DeleteParams::default()).await?;
     (secret.metadata.resource_version, peer.metadata.resource_version, peer.status) = (None, None, None);
-    secrets.create(&PostParams::default(), &secret).await?;
     let operator = RunningOperator::start(&cluster).await?;
     hub.membership_url.clone_from(&operator.membership_url);
+    // The Secret comes too late, and the condition says what to do.
+    hub.create_mesh(spec.clone()).await?;
+    let newer = hub.kubectl(&["get", "peatmesh", MESH, "-o=jsonpath=peat-authority-{.metadata.uid}"]).await?;
+    secrets.create(&PostParams::default(), &secret).await?;
+    assert!(hub.wait_for_reason("Exposed", "SecondAuthority").await?.contains(&format!("and then {newer}")));
+    hub.kubectl(&["delete", "peatmesh/coast", "--cascade=foreground"]).await?;
+    cluster.kubectl(["delete", "secret", "-n", NAMESPACE, &newer, "--ignore-not-found"]).await?;
     hub.create_mesh(spec).await?;
     hub.run_store(0, gateway, LOOPBACK).await?;
     wait_for_log(&tablet, "has shut out site tablet").await?;

@@ -159,8 +159,9 @@ async fn mesh_with_a_shared_key_joins_node_by_node_without_losing_a_document() -
 #[tokio::test(flavor = "multi_thread")]
 async fn invitation_serves_one_machine_which_then_needs_no_file() -> Result<()> {
     let (hub, [gateway]) = Place::hub(json!({})).await?;
-    let text = hub.peat(&["invite", "tablet"]).await?;
-    let (mut tablet, mut copy) = (invited(Node::prepare(&[]), &text), invited(Node::prepare(&[]), &text));
+    let described: Value = serde_json::from_str(&hub.peat(&["invite", "tablet", "-o=json"]).await?)?;
+    let text = described["invitation"].as_str().context("no invitation")?;
+    let (mut tablet, mut copy) = (invited(Node::prepare(&[]), text), invited(Node::prepare(&[]), text));
     tablet.start(&[]).await;
     crosses(&gateway, &tablet, "chart").await?;
     copy.start(&[]).await;
@@ -174,6 +175,17 @@ async fn invitation_serves_one_machine_which_then_needs_no_file() -> Result<()> 
     std::fs::remove_file(tablet.dir().join("invitation"))?;
     tablet.start(&[]).await;
     crosses(&tablet, &gateway, "report").await?;
+
+    copy.kill();
+    for file in ["endpoint.key", "site"] {
+        std::fs::copy(tablet.data().join(file), copy.data().join(file))?;
+    }
+    copy.start(&[]).await;
+    for (command, text) in [("sites", "Cloned"), ("check", "two nodes have its key")] {
+        let output = async || hub.peat(&[command]).await.unwrap_or_else(|error| error.to_string());
+        wait_for(TIMEOUT, text, async || Some(output().await).filter(|out| !out.contains(text)).map_or(Ok(()), Err))
+            .await?;
+    }
     hub.namespace.delete().await
 }
 
