@@ -145,7 +145,7 @@ pub struct RuntimesConfig {
     /// Command for compose projects [default: `docker compose`, or else `docker-compose`]
     #[arg(long, value_name = "COMMAND")]
     pub compose_binary: Option<String>,
-    /// How long a new revision of a container or compose project must stay up, or else the previous one runs again
+    /// How long a container or compose project must stay up before its order is done. If an update does not, the previous revision runs again
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = interval)]
     pub trial_time: Duration,
     /// Whether to run virtual machines

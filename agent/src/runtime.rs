@@ -3,6 +3,7 @@
 pub mod collector;
 pub mod compose;
 pub mod docker;
+mod durable;
 mod trial;
 pub mod vm;
 

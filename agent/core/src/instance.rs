@@ -1,8 +1,9 @@
 //! What a runtime reports about a workload.
 
-use crate::record::Record;
+use crate::record::{Record, Time};
 use crate::spec::SpecHash;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The key in [`Instance::details`] for the files of a project that the agent did not replace.
 pub const KEPT_FILES: &str = "compose.kept_files";
@@ -42,6 +43,8 @@ pub struct Instance {
     pub drift: String,
     /// Seconds since the Unix epoch, 0 if it never ran.
     pub started_at: i64,
+    /// The time after the latest start of its containers. Virtual machines have none.
+    pub trial: Trial,
     /// What the API shows as metadata, such as `container.id`.
     pub details: BTreeMap<String, String>,
     /// The record that the runtime keeps beside the instance, from which a lost state file is rebuilt.
@@ -52,6 +55,26 @@ impl Instance {
     /// Identifies one start of a container. Returns `None` if it never ran.
     pub(crate) fn run_id(&self) -> Option<&String> {
         self.details.get("container.started_at")
+    }
+}
+
+/// The time for which an instance must stay up, before an order to run it is done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Trial {
+    /// Seconds since the Unix epoch.
+    pub started_at: i64,
+    /// How long it lasts.
+    pub length: Duration,
+    /// How often the runtime has started the instance again by itself.
+    pub restarts: u32,
+}
+
+impl Trial {
+    /// Its end, while it lasts. A start in the future comes from a wrong clock.
+    pub fn end(&self, now: Time) -> Option<Time> {
+        let start = Time(self.started_at.unsigned_abs() * 1000);
+        let end = start.plus(self.length.as_millis().try_into().unwrap_or(u64::MAX));
+        (start..end).contains(&now).then_some(end)
     }
 }
 

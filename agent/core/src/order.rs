@@ -208,6 +208,7 @@ pub fn decide(order: Order, command: Option<CommandRecord>, current: &Current, n
         record = record.replacing(previous);
         record.previous = rollback_target(previous, &record.intent.revision, current.has_failed);
         record.must_restart |= action == Some(Action::Restart) && desired == Desired::Running;
+        record.pull_failure.take_if(|_| action == Some(Action::Pull));
         let is_renamed = !is_same_revision && previous.hash == record.hash;
         let refresh =
             if action == Some(Action::Pull) { Some(Refresh::Pull) } else { is_renamed.then_some(Refresh::Local) };

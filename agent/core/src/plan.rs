@@ -203,6 +203,12 @@ pub(crate) fn describe_exit(code: i64, reason: &str) -> String {
 }
 
 impl Record {
+    /// Gives up the pull that was ordered. The other orders go on with the images on the machine.
+    pub fn abandon_pull(&mut self, failure: &Failure, now: Time) {
+        (self.refresh, self.pull_failure) = (None, Some(failure.to_string()));
+        self.attempts.retry_at = now.plus(MIN_DELAY);
+    }
+
     /// Records the result of a step. `jitter`: any random number.
     pub fn finish(&mut self, step: &Step, result: Result<(), Failure>, now: Time, jitter: u64) {
         match (step, result) {

@@ -4,7 +4,7 @@ use crate::command::{COMMANDS, Command};
 use crate::instance::{KEPT_FILES, describe_kept};
 use crate::order::{Action, Order, Refusal};
 use crate::record::{CommandState, Desired};
-use crate::status::{generation_of, has_given_up, spec_generation_of};
+use crate::status::{PULL_FAILURE, generation_of, has_converged, has_given_up, spec_generation_of};
 use peat_proto::agent::persys::agent::v1::{ActualState, DesiredState, WorkloadStatus};
 
 /// The reason of a command that a newer order has replaced.
@@ -42,6 +42,9 @@ impl CommandProgress {
         let is_delete = order.desired == Desired::Deleted;
         let Some(status) = status else { return if is_delete { Self::COMPLETED } else { Self::superseded() } };
         let metadata = |name: &str| status.metadata.get(name).map(String::as_str);
+        if let (Some(Action::Pull), Some(failure)) = (order.action, metadata(PULL_FAILURE)) {
+            return Self(CommandState::Failed, failure.to_owned());
+        }
         let latest = if order.sets_spec() { spec_generation_of(status) } else { generation_of(status) };
         let latest = if order.sets_spec() || order.action.is_none() { latest } else { order.generation };
         let is_latest = latest == order.generation;
@@ -64,17 +67,22 @@ impl CommandProgress {
             (Desired::Stopped, _) if order.action == Some(Action::Restart) => Self::superseded(),
             _ if is_latest && has_given_up(status) => Self(CommandState::Failed, status.message.clone()),
             (Desired::Running, Some(ActualState::Running)) if is_deployed && metadata("reason") == Some("running") => {
-                completed()
+                if has_converged(status) {
+                    completed()
+                } else {
+                    Self::EXECUTING
+                }
             }
             (Desired::Stopped, Some(ActualState::Stopped)) if is_deployed => completed(),
             // A job that has succeeded. A drained workload is stopped too, but has another reason.
             (Desired::Running, Some(ActualState::Stopped)) if is_deployed && metadata("reason") == Some("finished") => {
                 completed()
             }
-            // It is paused or unhealthy.
+            // It is paused, unhealthy or restarting.
             (Desired::Running, Some(ActualState::Running)) if is_deployed => {
                 Self(CommandState::Executing, status.message.clone())
             }
+            _ if metadata("reason") == Some("drained") => Self(CommandState::Executing, status.message.clone()),
             _ => Self(CommandState::Executing, metadata("failure_message").unwrap_or_default().to_owned()),
         }
     }

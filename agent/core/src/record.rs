@@ -89,6 +89,9 @@ pub struct Record {
     /// Why the workload must be deployed even if its instance has this spec. A successful deployment clears it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refresh: Option<Refresh>,
+    /// Why the latest pull has failed. It is not repeated, so that it holds up no other order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pull_failure: Option<String>,
     /// Whether a restart was ordered and the instance has not been stopped for it yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub must_restart: bool,
@@ -152,6 +155,7 @@ impl Record {
             previous: None,
             is_update: false,
             refresh: None,
+            pull_failure: None,
             must_restart: false,
             is_scheduled: false,
         }
@@ -171,13 +175,21 @@ impl Record {
         let must_restart = previous.must_restart && self.intent.desired == Desired::Running;
         let is_update = previous.is_update || previous.hash != self.hash;
         let (created_at, is_scheduled) = (previous.created_at, previous.is_scheduled);
-        Self { created_at, was_running, is_update, refresh, must_restart, is_scheduled, ..self }
+        let pull_failure = previous.pull_failure.clone();
+        Self { created_at, was_running, is_update, refresh, pull_failure, must_restart, is_scheduled, ..self }
     }
 
     /// The part that runtimes keep beside an instance: without the previous revision and one-time orders.
     #[must_use]
     pub fn for_instance(&self) -> Self {
-        Self { previous: None, is_update: false, refresh: None, must_restart: false, ..self.clone() }
+        Self {
+            previous: None,
+            is_update: false,
+            refresh: None,
+            pull_failure: None,
+            must_restart: false,
+            ..self.clone()
+        }
     }
 
     /// Whether the record only names images to fetch ahead. Every order has a revision.

@@ -13,6 +13,16 @@ use buffa::Enumeration as _;
 use buffa_types::google::protobuf::Timestamp;
 use peat_proto::agent::persys::agent::v1::{self as proto, ActualState, DesiredState, WorkloadType};
 
+/// The key in the metadata for the end of the [`Trial`](crate::instance::Trial), while it lasts.
+pub const TRIAL_ENDS: &str = "trial_ends";
+/// The key for [`Record::pull_failure`].
+pub const PULL_FAILURE: &str = "pull_failure";
+const CRASH_LOOP: &str = "crash_loop";
+
+/// An order fails after so many restarts. Docker's back-off stretches them over at least 25 seconds, in which a
+/// service may wait for its database by crashing.
+const MAX_RESTARTS: u32 = 8;
+
 /// What the runtime last reported about a workload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observation {
@@ -55,7 +65,7 @@ pub fn status(record: &Record, observation: &Observation, activity: Option<&Step
         _ => &observation.latest,
     };
     let step = activity.cloned().unwrap_or_else(|| plan(record, observed, now));
-    let summary = summarize(record, observed, &step);
+    let summary = summarize(record, observed, &step, now);
     let instance = observation.instance();
     let desired = match record.intent.desired {
         Desired::Running => DesiredState::Running,
@@ -80,6 +90,9 @@ pub fn status(record: &Record, observation: &Observation, activity: Option<&Step
     if record.is_scheduled {
         set("owner", "scheduler".to_owned());
     }
+    if let Some(failure) = &record.pull_failure {
+        set(PULL_FAILURE, failure.clone());
+    }
     if let Some(generation) = record.applied_generation {
         set("spec_generation", generation.to_string());
     }
@@ -90,12 +103,21 @@ pub fn status(record: &Record, observation: &Observation, activity: Option<&Step
         set("pending_since", rfc3339(status.updated_at));
     }
     if summary.state == ActualState::Unknown && observation.at > Time::default() {
-        let latest = summarize(record, &observation.latest, &plan(record, &observation.latest, now));
+        let latest = summarize(record, &observation.latest, &plan(record, &observation.latest, now), now);
         set("last_known_state", latest.state.proto_name().to_owned());
         set("observed_at", rfc3339(observation.at.seconds()));
     }
     if let Some(InstanceState::Exited { restarts, .. }) = instance.map(|instance| &instance.state) {
         set("restarts", restarts.to_string());
+    }
+    let should_run = |instance: &&Instance| record.intent.desired == Desired::Running && is_current(record, instance);
+    if let Some(Instance { trial, state, .. }) = instance.filter(should_run).filter(|_| matches!(step, Step::Wait(_))) {
+        let end = trial.end(now).filter(|_| summary.state == ActualState::Running);
+        end.into_iter().for_each(|end| set(TRIAL_ENDS, rfc3339(end.seconds())));
+        let is_retried = matches!(state, InstanceState::Exited { .. }) && summary.state == ActualState::Pending;
+        if trial.restarts >= MAX_RESTARTS && (end.is_some() || is_retried) && !record.must_restart {
+            set(CRASH_LOOP, true.to_string());
+        }
     }
     let attempts = &record.attempts;
     let is_steady = matches!(summary.state, ActualState::Running | ActualState::Stopped) && !attempts.is_permanent();
@@ -121,16 +143,18 @@ pub(crate) fn spec_generation_of(status: &proto::WorkloadStatus) -> Option<u64> 
     status.metadata.get("spec_generation").map_or_else(|| generation_of(status), |text| text.parse().ok())
 }
 
-/// Whether a workload has reached the state and revision of its latest order.
+/// Whether a workload has reached the state and revision of its latest order, and has stayed up.
 pub fn has_converged(status: &proto::WorkloadStatus) -> bool {
     let is_steady = status.actual_state == ActualState::Running || status.actual_state == ActualState::Stopped;
-    is_steady && !status.metadata.contains_key("target_revision")
+    is_steady && !["target_revision", TRIAL_ENDS].iter().any(|key| status.metadata.contains_key(*key))
 }
 
 /// Whether the latest order has failed, even if an old revision runs in its place.
 pub fn has_given_up(status: &proto::WorkloadStatus) -> bool {
     let is_rolled_back = ["retry_terminal", "target_revision"].iter().all(|key| status.metadata.contains_key(*key));
-    status.actual_state == ActualState::Failed || is_rolled_back && status.actual_state == ActualState::Running
+    status.actual_state == ActualState::Failed
+        || status.metadata.contains_key(CRASH_LOOP)
+        || is_rolled_back && status.actual_state == ActualState::Running
 }
 
 /// Whether an attempt to execute the latest order has failed.
@@ -181,7 +205,7 @@ impl Summary {
 }
 
 /// `step` is the step in progress, or else the next one.
-fn summarize(record: &Record, observed: &Observed, step: &Step) -> Summary {
+fn summarize(record: &Record, observed: &Observed, step: &Step, now: Time) -> Summary {
     let (kind, target) = (record.intent.spec.kind(), &record.intent.revision);
     let is_retried = match step {
         Step::Deploy { .. } => {
@@ -222,8 +246,19 @@ fn summarize(record: &Record, observed: &Observed, step: &Step) -> Summary {
         (InstanceState::Starting, true) => Summary::new(ActualState::Pending, "starting", "it is starting"),
         (_, true) if !is_current(record, instance) => {
             let failure = blocked(record, is_retried).message;
-            let message = format!("revision {} goes on, because {target} failed: {failure}", instance.revision);
+            let change = if instance.revision == *target { "the pull" } else { target };
+            let message = format!("revision {} goes on, because {change} failed: {failure}", instance.revision);
             Summary::new(ActualState::Running, "rolled_back", message)
+        }
+        // Some of its services run, and the others do not.
+        (InstanceState::Running, true) if kind == Kind::Compose && !instance.drift.is_empty() => {
+            blocked(record, is_retried)
+        }
+        (InstanceState::Running, true) if instance.trial.restarts > 0 && instance.trial.end(now).is_some() => {
+            let last = record.attempts.last.as_ref().map(|failure| format!("; last failure: {failure}"));
+            let message =
+                format!("it has been restarted {} times{}", instance.trial.restarts, last.unwrap_or_default());
+            Summary::new(ActualState::Running, "restarting", message)
         }
         (InstanceState::Unhealthy(reason), true) => Summary::new(
             ActualState::Running,

@@ -260,7 +260,7 @@ pub struct OrderArgs {
     /// If the files of a workload cannot be sealed, send them although every node of the mesh can then read them
     #[arg(long, conflicts_with = "seal")]
     pub allow_unsealed_files: bool,
-    /// Agents that get the order later than this ignore it, such as 30m or 2d [default: no limit]
+    /// Agents ignore the order after this time, such as 30m or 2d, and five minutes more for their clocks [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub valid_for: Option<Duration>,
     /// How to reach the mesh.

@@ -11,6 +11,9 @@ use serde_json::json;
 pub(super) async fn show(args: FleetArgs) -> Result<(), CommandError> {
     let mut machines = fleet::read(&node::client(args.mesh.node)?).await?;
     machines.retain(|id, it| args.targets.is_empty() || args.targets.iter().any(|to| is_target(to, id, &it.labels)));
+    if machines.is_empty() && !args.targets.is_empty() {
+        return Err(CommandError::Failed(format!("the node knows no agent for {}", args.targets.join(", "))));
+    }
     let described = machines.values().map(|machine| {
         let mut described = json!(machine);
         described["status"] = status(machine).into();
@@ -39,7 +42,7 @@ fn rows(machine: &Machine) -> Vec<[String; 7]> {
     let workloads = machine.workloads.iter().map(|workload| {
         let (state, message) = match workload.reason.as_str() {
             "running" => (&workload.state, ""),
-            "rolled_back" | "unhealthy" | "paused" => (&workload.reason, workload.message.as_str()),
+            "rolled_back" | "restarting" | "unhealthy" | "paused" => (&workload.reason, workload.message.as_str()),
             _ => (&workload.state, workload.message.as_str()),
         };
         row(&workload.id, state, if workload.revision.is_empty() { "-" } else { &workload.revision }, message)

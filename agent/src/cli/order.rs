@@ -207,10 +207,8 @@ pub(super) fn parse(args: &OrderArgs) -> Result<(&'static str, Vec<ApplyWorkload
     let id = match (command_type.starts_with("node."), &args.id) {
         (true, None) => String::new(),
         (true, Some(_)) => return Err(CommandError::Usage("`drain` and `undrain` take no workload".to_owned())),
-        (false, id) => {
-            let id = WorkloadId::parse(id.as_deref().unwrap_or_default());
-            id.map_err(|error| CommandError::Usage(error.to_string()))?.into()
-        }
+        (false, None) => return Err(CommandError::Usage("name the workload, as in `order stop web`".to_owned())),
+        (false, Some(id)) => WorkloadId::parse(id).map_err(|error| CommandError::Usage(error.to_string()))?.into(),
     };
     Ok((command_type, vec![ApplyWorkloadRequest { id, ..Default::default() }]))
 }

@@ -6,7 +6,7 @@ use super::{ApiArgs, CommandError, SwitchArgs, WaitArgs};
 use crate::mesh::issue::has_new_fields;
 use connectrpc::ErrorCode;
 use peat_agent_core::instance::{KEPT_FILES, describe_kept};
-use peat_agent_core::status::has_given_up;
+use peat_agent_core::status::{PULL_FAILURE, TRIAL_ENDS, has_converged, has_given_up};
 use peat_proto::agent::peat::agent::v1::{CheckFieldsRequest, RedeployAction, RedeployRequest};
 use peat_proto::agent::persys::agent::v1::{
     ActualState, ApplyWorkloadRequest, DeleteWorkloadRequest, DesiredState, GetWorkloadStatusRequest,
@@ -98,6 +98,9 @@ pub(super) async fn redeploy(
     } else {
         agent.status(&id).await?.ok_or_else(|| CommandError::no_workload(&id))?
     };
+    if let Some(failure) = status.metadata.get(PULL_FAILURE).filter(|_| action == RedeployAction::Pull) {
+        return Err(CommandError::Failed(format!("{} keeps its images: {failure}", status.id)));
+    }
     print(api.output, &status, |status| {
         let revision = status.metadata.get("target_revision").unwrap_or(&status.revision_id);
         format!("{}: revision {revision}, {}", status.id, enum_name(&status.actual_state))
@@ -214,12 +217,14 @@ impl Agent {
                 Some(ActualState::Stopped) => true,
                 _ => false,
             };
-            if is_done && has_revision && !status.metadata.contains_key("target_revision") {
+            if is_done && has_revision && has_converged(&status) {
                 return Ok(status);
             }
-            if shown.insert(status.message.clone()) {
+            let trial = if status.metadata.contains_key(TRIAL_ENDS) { "; waiting to see that it stays up" } else { "" };
+            let line = format!("{}: {}{trial}", status.id, one_line(&status.message));
+            if shown.insert(line.clone()) {
                 // Without standard error there is nobody to tell.
-                let _ = writeln!(io::stderr(), "{}: {}", status.id, one_line(&status.message));
+                let _ = writeln!(io::stderr(), "{line}");
             }
             pause(&status, end).await?;
         }

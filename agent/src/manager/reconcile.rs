@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::instance::Observed;
 use peat_agent_core::plan::{Step, is_current, plan, start_time_to_remember};
-use peat_agent_core::record::{CommandState, Desired, Record, Time};
+use peat_agent_core::record::{CommandState, Desired, Record, Refresh, Time};
 use peat_agent_core::secrets::without_output;
 use peat_agent_core::spec::Kind;
 use peat_agent_core::status::{has_converged, has_given_up};
@@ -57,7 +57,8 @@ impl Reconciler {
             let delay = until.map(|time| Duration::from_millis(time.0.saturating_sub(now().0)));
             tokio::select! {
                 () = self.workload.woken() => {}
-                () = sleep(delay.unwrap_or_default()), if delay.is_some() => {}
+                // The status depends on the time too.
+                () = sleep(delay.unwrap_or_default()), if delay.is_some() => self.manager.notify_change(),
                 () = self.manager.stop.cancelled() => {}
             }
         }
@@ -100,10 +101,11 @@ impl Reconciler {
                 {
                     self.update(&record, |record| record.is_update = false).await;
                 }
+                let trial_end = if let Observed::Present(it) = &observed { it.trial.end(now()) } else { None };
                 if !is_drained {
                     self.finish_order();
                 }
-                Requeue::Later(until)
+                Requeue::Later(until.into_iter().chain(trial_end).min())
             }
             step => {
                 let current_step = CurrentStep { step, ordered_at: record.updated_at };
@@ -140,7 +142,7 @@ impl Reconciler {
                 runtime.driver.prepare(record, &|text| self.workload.state().progress = Some(text)).await?;
                 self.workload.state().progress = None;
             }
-            Ok(runtime.permits(&step).acquire().await)
+            Ok::<_, Failure>(runtime.permits(&step).acquire().await)
         };
         let permit = tokio::select! {
             permit = pull_then_acquire => permit,
@@ -155,6 +157,10 @@ impl Reconciler {
                 result = runtime.execute(&step, record) => result,
                 () = interrupted, if is_interruptible => return sleep(SETTLE).await,
             },
+            Err(failure) if record.refresh == Some(Refresh::Pull) && failure.cause != Cause::Unreachable => {
+                self.end_action(Some(&failure.message));
+                return self.update(record, move |record| record.abandon_pull(&failure, now())).await;
+            }
             Err(failure) => Err(failure),
         };
         if let Err(Failure { cause: Cause::Unreachable | Cause::Timeout, .. }) = &result {

@@ -10,7 +10,6 @@ use peat_agent_core::id::WorkloadId;
 use peat_agent_core::images::{Image, Ledger};
 use peat_agent_core::record::Record;
 use std::collections::BTreeSet;
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -120,14 +119,7 @@ impl Collector {
         if *ledger == before {
             return;
         }
-        let (path, json) = (self.path.clone(), serde_json::to_vec(&*ledger));
-        let write = move || {
-            let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path))?;
-            file.write_all(&json?)?;
-            file.as_file().sync_all()?;
-            std::io::Result::Ok(file.persist(path).map(drop)?)
-        };
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
+        if let Err(error) = super::durable::replace(self.path.clone(), serde_json::to_vec(&*ledger)).await {
             warn!(path = %self.path.display(), %error, "cannot store the list of images");
         }
     }

@@ -66,6 +66,7 @@ impl Compose {
     /// Connects to nothing yet: Docker may start later.
     pub fn new(mut config: Config) -> Self {
         config.dir = normalize(&config.dir);
+        folder::upgrade(&config.dir);
         let engine = Engine::new(config.docker_host.clone());
         let settings = vec![
             ("DOCKER_HOST", config.docker_host.clone().into()),

@@ -1,5 +1,6 @@
 //! Containers, by the API of Docker.
 
+mod anonymous;
 mod client;
 mod containers;
 mod credentials;
@@ -20,7 +21,8 @@ mod volumes;
 pub use files::Files;
 
 use super::collector::Collector;
-use super::{LogOptions, LogPart, LogStream, OnProgress, Runtime, Usage};
+use super::{LogOptions, LogPart, LogStream, OnProgress, Runtime, Usage, trial};
+use anonymous::AnonymousVolumes;
 use bollard::container::LogOutput;
 use bollard::query_parameters::LogsOptions;
 use client::{Client, Container};
@@ -97,6 +99,7 @@ pub struct Docker {
     images: Images,
     nfs: Option<Nfs>,
     files: Files,
+    anonymous: AnonymousVolumes,
     networks: Networks,
     trial: Duration,
     collector: Arc<Collector>,
@@ -117,6 +120,7 @@ impl Docker {
             client: Client { socket, node_id: config.node_id },
             images: Images::new(config.credentials),
             nfs: config.nfs,
+            anonymous: AnonymousVolumes(config.files.dir.join(".volumes")),
             files: config.files,
             networks: Networks::default(),
             trial: config.trial,
@@ -141,6 +145,7 @@ impl Docker {
     async fn inspect(&self, container: &Container) -> Result<Option<Instance>, Failure> {
         let Some(inspected) = self.client.inspect(&container.id).await? else { return Ok(None) };
         let mut instance = instance::instance(&inspected);
+        instance.trial.length = self.trial;
         if let InstanceState::Exited { code, reason, .. } = &mut instance.state
             && *code != 0
         {
@@ -217,9 +222,17 @@ impl Runtime for Docker {
     }
 
     async fn deploy(&self, record: &Record) -> Result<(), Failure> {
-        let Self { client, nfs, files, networks, trial, .. } = self;
-        let deployment =
-            Deployment { client, nfs: nfs.as_ref(), files, networks, trial: *trial, record, spec: spec(record)? };
+        let Self { client, nfs, files, anonymous, networks, trial, .. } = self;
+        let deployment = Deployment {
+            client,
+            nfs: nfs.as_ref(),
+            files,
+            anonymous,
+            networks,
+            trial: *trial,
+            record,
+            spec: spec(record)?,
+        };
         let deployed = deployment.run().await;
         if !matches!(deployed, Err(Failure { cause: Cause::Timeout | Cause::Unreachable, .. })) {
             // The next deployment or delete removes what stays.
@@ -256,6 +269,8 @@ impl Runtime for Docker {
     }
 
     async fn remove_leftovers(&self, record: &Record) -> Result<(), Failure> {
+        takeover::give_back(&self.client, &record.id).await?;
+        self.anonymous.remove(&self.client, &record.id).await?;
         self.collector.deleted(&record.id).await;
         self.prune(&record.id).await?;
         let volumes = &spec(record)?.volumes;
@@ -302,8 +317,7 @@ impl Runtime for Docker {
 /// Whether a container has neither started nor ended between two lists. An unchanged status such as `Up 3 hours`
 /// proves that, but `Up 2 seconds` does not.
 fn is_same_run(before: &Container, now: &Container) -> bool {
-    let is_long = ["hour", "day", "week", "month", "year"].iter().any(|unit| now.status.contains(unit));
-    is_long && (&before.id, &before.status) == (&now.id, &now.status)
+    trial::is_settled(&now.status) && (&before.id, &before.status) == (&now.id, &now.status)
 }
 
 fn spec(record: &Record) -> Result<&peat_agent_core::spec::Container, Failure> {

@@ -52,6 +52,16 @@ pub(super) fn judge(
     }
 }
 
+/// How often Docker has restarted a container since somebody started it.
+pub(super) fn restarts(container: &ContainerInspectResponse) -> u32 {
+    container.restart_count.and_then(|count| count.try_into().ok()).unwrap_or_default()
+}
+
+/// Whether a container with a status such as `Up 3 hours` has been in its state for an hour or longer.
+pub(super) fn is_settled(status: &str) -> bool {
+    ["hour", "day", "week", "month", "year"].iter().any(|unit| status.contains(unit))
+}
+
 /// Adds the exit code to the reason of a verdict. Once Docker has restarted a container, only its events have that.
 pub(super) async fn explain(docker: &bollard::Docker, container: &str, reason: String) -> String {
     if reason != RESTARTED {

@@ -153,6 +153,7 @@ impl Vm {
             hash: label(SPEC_HASH).map(SpecHash),
             state: statistics.instance_state(),
             drift: String::new(),
+            trial: Default::default(),
             started_at: started.map_or(0, |file| file.mtime()),
             details: details.map(|(name, value)| (name.to_owned(), value)).collect(),
             record: definition.record().map(Box::new),

@@ -32,6 +32,8 @@ fn read(release: &Path, file: &str) -> String {
 async fn state_of_earlier_releases_opens_whole_and_no_container_changes() {
     for release in releases() {
         let agent = Upgraded::start(&release, &[]).await;
+        let project = fs::read_dir(agent.folder.path().join("data/compose/shop")).unwrap();
+        assert_eq!(Vec::from_iter(project.map(|file| file.unwrap().file_name())), ["compose.yaml"]);
         let actions: Value = serde_json::from_str(&read(&release, "actions.json")).unwrap();
         assert_eq!(agent.call(&["actions", "--limit=0"]).await.unwrap(), [actions]);
         // An order without a spec is refused unless the stored spec still has the stored hash.

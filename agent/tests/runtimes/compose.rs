@@ -131,7 +131,7 @@ async fn an_update_touches_only_changed_services_and_keeps_volumes() {
     assert_eq!((instance.revision.as_str(), instance.hash), ("r1", Some(first.hash)));
     assert_eq!(instance.details["compose.services"], "5/5");
 
-    for (file, mode) in [("", 0o700), ("compose.yaml", 0o600), ("record.json", 0o600)] {
+    for (file, mode) in [("", 0o700), ("compose.yaml", 0o600), ("../.state/shop/record.json", 0o600)] {
         let permissions = agent.folder(&shop).join(file).metadata().unwrap().permissions();
         assert_eq!(permissions.mode() & 0o777, mode, "{file:?}");
     }
@@ -157,7 +157,7 @@ async fn an_update_touches_only_changed_services_and_keeps_volumes() {
     assert_eq!(instance.details["compose.services"], "4/5");
 
     // What the agent knew about the project is lost.
-    std::fs::write(agent.folder(&shop).join("record.json"), "{").unwrap();
+    std::fs::write(agent.folder(&shop).join("../.state/shop/record.json"), "{").unwrap();
     agent.compose.remove(&shop).await.unwrap();
     assert_eq!(agent.compose.observe(&shop).await.unwrap(), None);
     assert_eq!(agent.containers("shop-project").await, BTreeMap::new());
@@ -248,8 +248,9 @@ async fn an_interrupted_deployment_is_repeated() {
     let Some(agent) = Agent::new(docker).await else { return };
     let half = id("half");
     let record = record(&half, "r1", "services:\n".to_owned() + &service("web", SERVE, ""));
-    let has_begun =
-        wait_for(TIMEOUT, "the record", async || std::fs::metadata(agent.folder(&half).join("record.json")));
+    let has_begun = wait_for(TIMEOUT, "the record", async || {
+        std::fs::metadata(agent.folder(&half).join("../.state/half/record.json"))
+    });
     tokio::select! {
         result = agent.compose.deploy(&record) => panic!("{result:?} before it was interrupted"),
         begun = has_begun => drop(begun.unwrap()),

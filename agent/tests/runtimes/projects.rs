@@ -41,6 +41,14 @@ impl Site {
         String::from_utf8(output.stderr).unwrap()
     }
 
+    /// Applies manifests, and waits only until their workloads run.
+    pub async fn start_without_trial(&self, file: &str, ids: &[&str]) {
+        assert!(self.try_run(&format!("apply -f {file}")).await.status.success());
+        for id in ids {
+            self.0.wait_until(id, |status| status.is_some_and(|it| it.metadata["reason"] == "running")).await;
+        }
+    }
+
     pub async fn docker(&self, args: &str) -> String {
         self.0.run("docker", &args.split(' ').collect::<Vec<_>>()).await.trim().to_owned()
     }
@@ -123,7 +131,7 @@ configs: {main: {content: "NUMBER"}}
         site.run("apply -f app.yaml").await;
         assert_eq!(seen().await, [release; 2]);
     }
-    assert_eq!(site.shell("app-built-1", "ls /source").await, "Dockerfile app.yaml compose.yaml");
+    assert_eq!(site.shell("app-built-1", "ls -A /source").await, "Dockerfile app.yaml compose.yaml");
     site.run("rollback app").await;
     assert_eq!(seen().await, ["1"; 2]);
 }
@@ -182,7 +190,7 @@ async fn a_replacement_that_was_interrupted_gets_its_name() {
     // What agent and compose leave if they die before the last step.
     site.0.agent.kill().await.unwrap();
     site.docker("rename db 0123456789ab_db").await;
-    let path = site.0.path("agent/compose/app/record.json");
+    let path = site.0.path("agent/compose/.state/app/record.json");
     let mut saved: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
     saved["unfinished"] = saved["record"].clone();
     fs::write(path, saved.to_string()).unwrap();

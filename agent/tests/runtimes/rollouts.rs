@@ -19,7 +19,7 @@ async fn a_revision_that_crashes_late_is_rolled_back_once() {
     let (_, edge) = pair();
     let Some(mut site) = Site::start(&["--trial-time=60s", "--node-api", &edge.url()]).await else { return };
     write(&site, "good", "SERVE");
-    site.run("apply -f .").await;
+    site.start_without_trial(".", &["app", "one"]).await;
     write(&site, "bad", "sleep 4; exit 7");
     let order = format!("order -f one.yaml --to site --output=json --node {}", edge.url());
     let (sent, applied) = tokio::join!(site.try_run(&order), site.try_run("apply -f app.yaml --wait"));
@@ -41,4 +41,34 @@ async fn a_revision_that_crashes_late_is_rolled_back_once() {
         assert_eq!(site.0.status(id).await.unwrap().metadata["retry_terminal"], "true");
     }
     assert_eq!(bad_starts(&site), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_revision_that_keeps_crashing_fails_its_order() {
+    let (_, edge) = pair();
+    let Some(site) = Site::start(&["--trial-time=60s", "--node-api", &edge.url()]).await else { return };
+    write(&site, "bad", "sleep 1; exit 7");
+    let order = format!("order -f one.yaml --to site --wait --node {}", edge.url());
+    let (sent, applied) = tokio::join!(site.try_run(&order), site.try_run("apply -f app.yaml --wait"));
+    for output in [sent, applied] {
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.code() == Some(1) && said.contains("exit code 7"), "{said}");
+    }
+}
+
+#[tokio::test]
+async fn an_update_of_a_stopped_workload_has_a_way_back_and_a_failed_pull_holds_nothing_up() {
+    let Some(site) = Site::start(&["--trial-time=60s"]).await else { return };
+    write(&site, "good", "SERVE");
+    site.start_without_trial(".", &["app", "one"]).await;
+    for id in ["app", "one"] {
+        site.run(&format!("stop {id}")).await;
+        let pulled = site.try_run(&format!("pull {id} --wait")).await;
+        assert!(String::from_utf8_lossy(&pulled.stderr).contains("keeps its images"), "{pulled:?}");
+    }
+    write(&site, "bad", "exit 7");
+    assert_eq!(site.try_run("apply -f . --wait").await.status.code(), Some(1));
+    for id in ["app", "one"] {
+        site.0.wait_until(id, |status| status.is_some_and(|it| it.metadata["reason"] == "rolled_back")).await;
+    }
 }

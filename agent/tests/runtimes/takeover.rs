@@ -31,9 +31,12 @@ async fn a_container_is_taken_over_only_on_request_and_with_all_its_data() {
     site.0.wait_until("app", |status| status.is_some_and(|it| it.message.contains("write `take_over: true`"))).await;
     write("SERVE", "take_over: true");
     assert!(refusal(&site).await.contains("it has db at /db"));
+    write("SERVE", "take_over: true, managed_volumes: [{name: db, mount_path: /elsewhere}]");
+    assert!(refusal(&site).await.contains("it has db at /db"));
     let whole = "take_over: true, managed_volumes: [{name: db, mount_path: /db}]";
     write("exit 3", whole);
     assert!(refusal(&site).await.contains("runs again"));
+    assert_eq!(site.try_run("stop app --wait").await.status.code(), Some(1));
     site.run("delete app").await;
     assert_eq!(site.docker(state).await, before);
 
@@ -44,6 +47,39 @@ async fn a_container_is_taken_over_only_on_request_and_with_all_its_data() {
     site.wait_for("ps --all --format={{.Names}}", "app").await;
     assert_ne!(site.docker(state).await, before);
     assert_eq!(site.shell("app", "cat /db/data /anonymous/data /host/data").await, "db anonymous host");
+
+    site.docker("rm --force app").await;
+    site.wait_for("ps --format={{.Names}}", "app").await;
+    assert_eq!(site.shell("app", "cat /anonymous/data").await, "anonymous");
+    site.run("delete app").await;
+    assert_eq!(site.docker("volume ls --quiet").await, "db");
+}
+
+#[tokio::test]
+async fn a_takeover_that_is_deleted_or_cannot_be_undone_loses_no_data() {
+    let Some(site) = Site::start(&["--compose-enabled=false", "--trial-time=60s"]).await else { return };
+    let write = |id: &str, script: &str| {
+        let fields = format!(r#"image: "IMAGE", command: [sh, -c, "{script}"], take_over: true, restart: no"#);
+        site.write("app.yaml", &format!("{{id: {id}, container: {{{fields}}}}}"));
+    };
+    for (id, flag) in [("kept", "--restart=always"), ("gone", "--rm")] {
+        site.docker(&format!("run -d --init --name={id} {flag} -v /anonymous {BUSYBOX} sleep 1000")).await;
+        site.shell(id, "echo anonymous > /anonymous/data").await;
+    }
+    let before = site.docker("inspect --format={{.Id}},{{.State.Running}} kept").await;
+    write("kept", "SERVE");
+    site.try_run("apply -f app.yaml").await;
+    site.wait_for("ps --filter=label=peat.workload --format={{.Names}}", "kept").await;
+    site.run("delete kept").await;
+    assert_eq!(site.docker("inspect --format={{.Id}},{{.State.Running}} kept").await, before);
+
+    write("gone", "exit 3");
+    assert!(refusal(&site).await.contains("exit code 3"));
+    write("gone", "SERVE");
+    site.start_without_trial("app.yaml", &["gone"]).await;
+    for id in ["kept", "gone"] {
+        assert_eq!(site.shell(id, "cat /anonymous/data").await, "anonymous", "{id}");
+    }
 }
 
 #[tokio::test]

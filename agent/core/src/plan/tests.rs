@@ -28,6 +28,7 @@ pub(crate) fn instance(record: &Record, state: InstanceState) -> Instance {
         hash: Some(record.hash.clone()),
         state,
         drift: String::new(),
+        trial: Default::default(),
         started_at: NOW.seconds() - 3600,
         details: BTreeMap::new(),
         record: None,

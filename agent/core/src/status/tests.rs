@@ -1,9 +1,11 @@
 use super::*;
 use crate::failure::Failure;
 use crate::id::WorkloadId;
+use crate::instance::Trial;
 use crate::record::Intent;
 use crate::spec::{Compose, Container, Restart, Spec, SpecHash, Vm};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 const NOW: Time = Time(1_800_000_000_000);
 
@@ -72,6 +74,33 @@ fn each_state_of_an_instance_has_a_state_in_the_api() {
     let expected = "RUNNING unhealthy [r2] its health check fails: HTTP 500";
     assert_eq!(summary(&record, Observed::Present(unhealthy), None), expected);
     assert_eq!(summary(&record, Observed::Absent, None), "PENDING deploying [] revision r2 is being deployed");
+}
+
+#[test]
+fn an_order_is_done_when_the_instance_has_stayed_up_and_fails_in_a_crash_loop() {
+    let record = record(Desired::Running, container(Restart::Always));
+    for (age, restarts, expected) in [
+        (14, 0, ("running", false, false)),
+        (15, 0, ("running", true, false)),
+        (-60, 0, ("running", true, false)),
+        (1, 7, ("restarting", false, false)),
+        (1, 8, ("restarting", false, true)),
+        (15, 8, ("running", true, false)),
+    ] {
+        let trial = Trial { started_at: NOW.seconds() - age, length: Duration::from_secs(15), restarts };
+        let observed = Observed::Present(Instance { trial, ..instance(&record, InstanceState::Running) });
+        let status = status(&record, &seen(observed), None, NOW);
+        let found = (status.metadata["reason"].as_str(), has_converged(&status), has_given_up(&status));
+        assert_eq!(found, expected, "{age} s after restart {restarts}");
+    }
+}
+
+#[test]
+fn a_project_with_a_service_that_cannot_start_does_not_run() {
+    let mut record = record(Desired::Running, Spec::Compose(Compose::default()));
+    record.attempts.failed(Failure::new(Cause::PortInUse, "port 80 is taken"), NOW, 0);
+    let half = Instance { drift: "not completed".to_owned(), ..instance(&record, InstanceState::Running) };
+    assert_eq!(summary(&record, Observed::Present(half), None), "PENDING port_in_use [r2] port 80 is taken");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The containers of compose projects, by the API of Docker.
 
+use crate::runtime::trial;
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{
@@ -48,6 +49,8 @@ pub(super) struct Container {
     pub(super) state: State,
     /// How often Docker has started it again. 0 until [`Engine::complete`].
     pub(super) restarts: u32,
+    /// For one that has been up for less than an hour: since when, in seconds. 0 until [`Engine::complete`].
+    pub(super) up_since: Option<i64>,
     /// The container whose network it uses.
     pub(super) network_of: Option<String>,
     /// Whether that one has started again or is gone, which leaves this one without a network. False until
@@ -140,9 +143,10 @@ impl Engine {
     /// Fills in what lists do not have.
     pub(super) async fn complete(&self, containers: &mut [Container]) -> Result<(), Failure> {
         for container in containers {
-            if container.state.is_bad() {
-                let restarts = self.inspect(&container.id).await?.restart_count;
-                container.restarts = restarts.unwrap_or_default().try_into().unwrap_or_default();
+            if container.state.is_bad() || container.up_since.is_some() {
+                let inspected = self.inspect(&container.id).await?;
+                container.restarts = trial::restarts(&inspected);
+                container.up_since = container.up_since.and(start_time(inspected)).map(OffsetDateTime::unix_timestamp);
             }
             if let Some(other) = container.network_of.as_ref().filter(|_| container.state.is_up()) {
                 let (own, other) = (self.started_at(&container.id).await?, self.started_at(other).await?);
@@ -154,10 +158,7 @@ impl Engine {
 
     /// In nanoseconds since the Unix epoch. None if there is no such container.
     async fn started_at(&self, container: &str) -> Result<Option<i128>, Failure> {
-        let time = self.inspect(container).await?.state.and_then(|state| state.started_at);
-        Ok(time
-            .and_then(|time| OffsetDateTime::parse(&time, &Rfc3339).ok())
-            .map(|time| time.unix_timestamp_nanos().max(0)))
+        Ok(start_time(self.inspect(container).await?).map(|time| time.unix_timestamp_nanos().max(0)))
     }
 
     /// Whether somebody has stopped or killed a container since its start, as far as Docker still has the event.
@@ -349,9 +350,14 @@ pub(super) fn failure(error: Error) -> Failure {
     Failure::new(cause, format!("docker: {error}"))
 }
 
+fn start_time(container: ContainerInspectResponse) -> Option<OffsetDateTime> {
+    OffsetDateTime::parse(&container.state?.started_at?, &Rfc3339).ok()
+}
+
 impl From<ContainerSummary> for Container {
     fn from(container: ContainerSummary) -> Self {
-        let state = State::new(container.state, container.status.as_deref().unwrap_or_default());
+        let status = container.status.unwrap_or_default();
+        let state = State::new(container.state, &status);
         let mut labels = container.labels.unwrap_or_default();
         let mut label = |name| labels.remove(name).unwrap_or_default();
         Self {
@@ -369,6 +375,7 @@ impl From<ContainerSummary> for Container {
             service: label(SERVICE),
             state,
             restarts: 0,
+            up_since: (state.is_up() && !trial::is_settled(&status)).then_some(0),
             network_of: container
                 .host_config
                 .and_then(|host| Some(host.network_mode?.strip_prefix("container:")?.to_owned())),

@@ -14,11 +14,8 @@ use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 
-const LEDGER: &str = ".peat-files.json";
+pub(super) const LEDGER: &str = ".peat-files.json";
 const TEMPORARY: &str = ".peat-new";
-
-/// Keeps the agent's own files, which have the spec with its secrets, out of images that are built from the folder.
-const NOT_BUILT: &[u8] = b"\nrecord.json\nended.json\n.peat-*\n";
 
 /// The versions of each path that the agent may have written: hash and mode, or no hash for a folder.
 type Ledger = BTreeMap<String, BTreeSet<(Option<String>, u32)>>;
@@ -32,21 +29,22 @@ enum Found {
     Other,
 }
 
-/// Makes `files` the files of the order in `folder`. Returns the paths that keep data instead of a changed file.
-pub(super) fn install(folder: &Path, files: &BTreeMap<String, ProjectFile>) -> io::Result<Vec<String>> {
-    let root = File::open(folder)?;
-    let old: Ledger = match open(&root, LEDGER, OFlag::empty()) {
+/// Makes `files` the files of the order in `folder`, with the ledger in `state`. Returns the paths that keep data instead
+/// of a changed file.
+pub(super) fn install(folder: &Path, state: &Path, files: &BTreeMap<String, ProjectFile>) -> io::Result<Vec<String>> {
+    let (root, state) = (File::open(folder)?, File::open(state)?);
+    let old: Ledger = match open(&state, LEDGER, OFlag::empty()) {
         Ok(file) => serde_json::from_reader(io::BufReader::new(file)).unwrap_or_default(),
         Err(_) => Ledger::new(),
     };
-    let files = contents(files);
+    let files: BTreeMap<_, _> = files.iter().map(|(path, file)| (path.clone(), (file.content(), file.mode))).collect();
     let version = |(content, mode): &(Option<Vec<u8>>, u32)| (content.as_deref().map(hash), *mode);
     let mut new: Ledger = files.iter().map(|(path, file)| (path.clone(), [version(file)].into())).collect();
     // After a crash, a file may have either version.
     let mut both = old.clone();
     new.iter().for_each(|(path, versions)| both.entry(path.clone()).or_default().extend(versions.clone()));
     if both != old {
-        write(&root, LEDGER, &serde_json::to_vec(&both)?, 0o600)?;
+        write(&state, LEDGER, &serde_json::to_vec(&both)?, 0o600)?;
     }
     let is_own = |path: &str, found: &str| both[path].iter().any(|(hash, _)| hash.as_deref() == Some(found));
 
@@ -71,23 +69,11 @@ pub(super) fn install(folder: &Path, files: &BTreeMap<String, ProjectFile>) -> i
         }
     }
     if new.is_empty() {
-        _ = unlinkat(&root, LEDGER, UnlinkatFlags::NoRemoveDir);
+        _ = unlinkat(&state, LEDGER, UnlinkatFlags::NoRemoveDir);
     } else if new != both {
-        write(&root, LEDGER, &serde_json::to_vec(&new)?, 0o600)?;
+        write(&state, LEDGER, &serde_json::to_vec(&new)?, 0o600)?;
     }
     Ok(kept)
-}
-
-/// Content and mode of each file.
-fn contents(files: &BTreeMap<String, ProjectFile>) -> BTreeMap<String, (Option<Vec<u8>>, u32)> {
-    let mut contents: BTreeMap<_, _> =
-        files.iter().map(|(path, file)| (path.clone(), (file.content(), file.mode))).collect();
-    if files.contains_key(".") {
-        contents.entry(".dockerignore".to_owned()).or_insert_with(|| (Some(Vec::new()), 0o644));
-        let lists = contents.iter_mut().filter(|(path, _)| path.ends_with(".dockerignore"));
-        lists.filter_map(|(_, (content, _))| content.as_mut()).for_each(|list| list.extend(NOT_BUILT));
-    }
-    contents
 }
 
 /// Creates or updates one file or folder. Returns false if data is in its place.
@@ -186,38 +172,38 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::{PermissionsExt as _, symlink};
 
-    fn install_texts(folder: &Path, files: &[(&str, &str)]) -> Vec<String> {
+    fn install_texts([folder, state]: [&Path; 2], files: &[(&str, &str)]) -> Vec<String> {
         let file = |(path, text): &(&str, &str)| ((*path).to_owned(), ProjectFile::new(0o750, Some(text.as_bytes())));
-        install(folder, &files.iter().map(file).collect()).unwrap()
+        install(folder, state, &files.iter().map(file).collect()).unwrap()
     }
 
     #[test]
     fn own_files_are_replaced_and_removed_and_data_is_not() {
-        let folder = tempfile::tempdir().unwrap();
+        let [folder, state] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let (root, read) = (folder.path(), |path| fs::read_to_string(folder.path().join(path)).ok());
         fs::create_dir(root.join("conf")).unwrap();
         let first = [("conf", "1"), ("old", "1"), ("data/db", "1"), ("data/seed", "1"), ("data/log", "1")];
-        assert_eq!(install_texts(root, &first), [""; 0]);
+        assert_eq!(install_texts([root, state.path()], &first), [""; 0]);
         assert_eq!(root.join("conf").metadata().unwrap().permissions().mode() & 0o777, 0o750);
         for path in ["data/db", "data/seed", "data/log", "data/new"] {
             fs::write(root.join(path), "data").unwrap();
         }
         let second = [("conf", "2"), ("data/db", "2"), ("data/seed", "1"), ("data/new", "2")];
         for _ in 0..2 {
-            assert_eq!(install_texts(root, &second), ["data/db", "data/new"]);
+            assert_eq!(install_texts([root, state.path()], &second), ["data/db", "data/new"]);
         }
         assert_eq!((read("conf").as_deref(), read("old")), (Some("2"), None));
-        install_texts(root, &[]);
+        install_texts([root, state.path()], &[]);
         assert_eq!(["data/db", "data/seed", "data/log", "data/new"].map(|path| read(path).unwrap()), ["data"; 4]);
         assert_eq!(fs::read_dir(root).unwrap().count(), 1);
     }
 
     #[test]
     fn no_link_leads_out_of_the_folder() {
-        let [folder, outside] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [folder, state, outside] = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let (root, victim) = (folder.path(), outside.path().join("file"));
         fs::write(&victim, "1").unwrap();
-        install_texts(root, &[("a/file", "1"), ("b", "1")]);
+        install_texts([root, state.path()], &[("a/file", "1"), ("b", "1")]);
         fs::remove_dir_all(root.join("a")).unwrap();
         fs::remove_file(root.join("b")).unwrap();
         symlink(outside.path(), root.join("a")).unwrap();
@@ -225,10 +211,10 @@ mod tests {
             symlink(&victim, root.join(name)).unwrap();
         }
         assert_eq!(
-            install_texts(root, &[("a/file", "2"), ("a/new", "2"), ("b", "2"), ("c", "2")]),
+            install_texts([root, state.path()], &[("a/file", "2"), ("a/new", "2"), ("b", "2"), ("c", "2")]),
             ["a/file", "a/new", "b"]
         );
-        install_texts(root, &[]);
+        install_texts([root, state.path()], &[]);
         assert_eq!(
             (fs::read_to_string(victim).unwrap(), fs::read_dir(outside.path()).unwrap().count()),
             ("1".into(), 1)

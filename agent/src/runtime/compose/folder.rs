@@ -1,7 +1,10 @@
-//! The folder of a project: its compose file, and what the agent knows about it.
+//! The folder of a project, and beside it what the agent knows about the project.
+//!
+//! A service may mount the folder. So the record, which has secrets and says what to run, is kept outside.
 
 use super::engine::{Container, FOLDER};
 use super::files;
+use crate::runtime::durable;
 use bollard::models::RestartPolicy;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
@@ -10,16 +13,18 @@ use peat_agent_core::spec::{Compose, ProjectFile};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{DirBuilder, File};
-use std::io::{self, ErrorKind, Write as _};
+use std::fs::DirBuilder;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 /// The compose file as the caller sent it.
 const COMPOSE_FILE: &str = "compose.yaml";
+/// Has a folder for each project, with the files below. No workload can have this id.
+const STATE_DIR: &str = ".state";
 /// The override file of the agent.
 const ADDITIONS_FILE: &str = ".peat-override.json";
-pub(super) const RECORD_FILE: &str = "record.json";
+const RECORD_FILE: &str = "record.json";
 const ENDED_FILE: &str = "ended.json";
 
 /// A project as the agent left it. Only the workload's reconciler writes it.
@@ -105,20 +110,44 @@ impl Ended {
 
 /// The folder of a project.
 #[derive(Debug, Clone)]
-pub(super) struct Folder(PathBuf);
+pub(super) struct Folder {
+    path: PathBuf,
+    /// For the files of the agent. It exists as long as `path`.
+    state: PathBuf,
+}
 
 impl Folder {
     pub(super) fn new(dir: &Path, id: &WorkloadId) -> Self {
-        Self(dir.join(id.as_str()))
+        Self { path: dir.join(id.as_str()), state: dir.join(STATE_DIR).join(id.as_str()) }
+    }
+
+    /// Whether an agent of any release keeps a project at `path`.
+    pub(super) fn is_of_an_agent(path: &Path) -> bool {
+        let state = path.with_file_name(STATE_DIR).join(path.file_name().unwrap_or_default());
+        [&state, path].iter().any(|folder| folder.join(RECORD_FILE).exists())
+    }
+
+    /// Moves the agent's files out of the project's folder, where earlier releases kept them.
+    fn upgrade(&self) -> io::Result<()> {
+        if self.state.exists() || !self.path.is_dir() {
+            return Ok(());
+        }
+        // An interrupted upgrade goes on with the same folder.
+        let new = self.state.with_added_extension("~");
+        DirBuilder::new().recursive(true).mode(0o700).create(&new)?;
+        for file in [files::LEDGER, ADDITIONS_FILE, ENDED_FILE, RECORD_FILE] {
+            unless_missing(std::fs::rename(self.path.join(file), new.join(file)))?;
+        }
+        std::fs::rename(new, &self.state)
     }
 
     pub(super) fn path(&self) -> &Path {
-        &self.0
+        &self.path
     }
 
     /// The label of the containers of the project.
     pub(super) fn label(&self) -> String {
-        format!("{FOLDER}={}", self.0.display())
+        format!("{FOLDER}={}", self.path.display())
     }
 
     pub(super) async fn saved(&self) -> Result<Option<Saved>, Failure> {
@@ -126,7 +155,7 @@ impl Folder {
     }
 
     pub(super) async fn save(&self, saved: &Saved) -> Result<(), Failure> {
-        self.write(RECORD_FILE, serde_json::to_vec(saved)).await
+        self.write(&self.state, RECORD_FILE, serde_json::to_vec(saved)).await
     }
 
     pub(super) async fn ended(&self) -> Result<Ended, Failure> {
@@ -134,16 +163,17 @@ impl Folder {
     }
 
     pub(super) async fn save_ended(&self, ended: &Ended) -> Result<(), Failure> {
-        self.write(ENDED_FILE, serde_json::to_vec(ended)).await
+        self.write(&self.state, ENDED_FILE, serde_json::to_vec(ended)).await
     }
 
     pub(super) async fn save_compose_file(&self, yaml: &str) -> Result<(), Failure> {
-        self.write(COMPOSE_FILE, Ok(yaml.as_bytes().to_vec())).await
+        self.write(&self.path, COMPOSE_FILE, Ok(yaml.as_bytes().to_vec())).await
     }
 
     /// Writes the agent's override file, and returns its path.
     pub(super) async fn save_additions(&self, additions: &serde_json::Value) -> Result<PathBuf, Failure> {
-        self.write(ADDITIONS_FILE, serde_json::to_vec(additions)).await.map(|()| self.0.join(ADDITIONS_FILE))
+        self.write(&self.state, ADDITIONS_FILE, serde_json::to_vec(additions)).await?;
+        Ok(self.state.join(ADDITIONS_FILE))
     }
 
     /// The paths of the compose file and its overrides.
@@ -151,14 +181,16 @@ impl Folder {
         [COMPOSE_FILE]
             .into_iter()
             .chain(spec.overrides.iter().map(String::as_str))
-            .map(|file| self.0.join(file))
+            .map(|file| self.path.join(file))
             .collect()
     }
 
     /// See [`files::install`]. Does nothing if there is no folder.
     pub(super) async fn install(&self, files: &BTreeMap<String, ProjectFile>) -> Result<Vec<String>, Failure> {
-        let (folder, files) = (self.0.clone(), files.clone());
-        let install = move || if folder.exists() { files::install(&folder, &files) } else { Ok(Vec::new()) };
+        let (Self { path, state }, files) = (self.clone(), files.clone());
+        let install = move || {
+            if path.exists() && state.exists() { files::install(&path, &state, &files) } else { Ok(Vec::new()) }
+        };
         let kept = tokio::task::spawn_blocking(install).await.unwrap_or_else(|error| Err(error.into()));
         kept.map_err(|error| self.failure(&error))
     }
@@ -167,18 +199,22 @@ impl Folder {
     pub(super) async fn remove(&self) -> Result<(), Failure> {
         self.install(&BTreeMap::new()).await?;
         // Remove the record last, so that a crash leaves the workload visible and the removal is repeated.
-        for file in [COMPOSE_FILE, ADDITIONS_FILE, ENDED_FILE, RECORD_FILE] {
-            unless_missing(tokio::fs::remove_file(self.0.join(file)).await).map_err(|error| self.failure(&error))?;
+        let own = [ADDITIONS_FILE, ENDED_FILE, RECORD_FILE].map(|file| self.state.join(file));
+        for file in [self.path.join(COMPOSE_FILE)].into_iter().chain(own) {
+            unless_missing(tokio::fs::remove_file(file).await).map_err(|error| self.failure(&error))?;
         }
-        match unless_missing(tokio::fs::remove_dir(&self.0).await) {
-            Err(error) if error.kind() != ErrorKind::DirectoryNotEmpty => Err(self.failure(&error)),
-            _ => Ok(()),
+        for folder in [&self.path, &self.state] {
+            match unless_missing(tokio::fs::remove_dir(folder).await) {
+                Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => break,
+                removed => removed.map_err(|error| self.failure(&error))?,
+            }
         }
+        Ok(())
     }
 
     /// None: the file is missing or damaged.
     async fn read<T: DeserializeOwned>(&self, file: &str) -> Result<Option<T>, Failure> {
-        let path = self.0.join(file);
+        let path = self.state.join(file);
         let content = match tokio::fs::read(&path).await {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(None),
             content => content.map_err(|error| self.failure(&error))?,
@@ -187,26 +223,27 @@ impl Folder {
         Ok(parsed.inspect_err(|error| tracing::warn!(path = %path.display(), %error, "ignoring a damaged file")).ok())
     }
 
-    /// Replaces a file durably. After a crash it has the old or the new content.
-    async fn write(&self, file: &str, content: serde_json::Result<Vec<u8>>) -> Result<(), Failure> {
-        let content = content.map_err(|error| self.failure(&error.into()))?;
-        let (folder, path) = (self.0.clone(), self.0.join(file));
-        let write = move || {
-            DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
-            // Temporary files have mode 0600.
-            let mut file = tempfile::NamedTempFile::new_in(&folder)?;
-            file.write_all(&content)?;
-            file.as_file().sync_all()?;
-            file.persist(path)?;
-            File::open(folder)?.sync_all()
-        };
-        let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
-        written.map_err(|error| self.failure(&error))
+    /// Replaces a file in one of the two folders, and creates both.
+    async fn write(&self, folder: &Path, file: &str, content: serde_json::Result<Vec<u8>>) -> Result<(), Failure> {
+        for folder in [&self.state, &self.path] {
+            let created = tokio::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).await;
+            created.map_err(|error| self.failure(&error))?;
+        }
+        durable::replace(folder.join(file), content).await.map_err(|error| self.failure(&error))
     }
 
     fn failure(&self, error: &io::Error) -> Failure {
-        let cause = if error.kind() == ErrorKind::StorageFull { Cause::NoSpace } else { Cause::Internal };
-        Failure::new(cause, format!("{}: {error}", self.0.display()))
+        durable::failure(&self.path, error)
+    }
+}
+
+/// Brings the folders of an earlier release up to date. One that fails is tried again at the next start.
+pub(super) fn upgrade(dir: &Path) {
+    let names = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    for id in names.filter_map(|name| WorkloadId::parse(name.to_str()?).ok()) {
+        if let Err(error) = Folder::new(dir, &id).upgrade() {
+            tracing::warn!(workload = %id, %error, "cannot move the record of a project out of its folder");
+        }
     }
 }
 

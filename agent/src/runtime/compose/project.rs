@@ -47,7 +47,9 @@ impl Project<'_> {
             saved => saved.unwrap_or_default(),
         };
         self.engine.complete(&mut containers).await?;
-        Ok(Some(state::instance(&saved, &self.folder.ended().await?, &containers, run_id)))
+        let mut instance = state::instance(&saved, &self.folder.ended().await?, &containers, run_id);
+        instance.trial.length = self.trial;
+        Ok(Some(instance))
     }
 
     /// As [`Self::instance`]. Also records why containers have ended.
@@ -117,7 +119,7 @@ impl Project<'_> {
                 Ok(()) => format!("revision {:?} is back", old.intent.revision),
                 Err(second) => format!("revision {:?} does not come back: {second}", old.intent.revision),
             };
-            secrets::append(&mut failure.message, &format!("\n{outcome}"));
+            secrets::append(&mut failure.message, &format!("; {outcome}"));
         }
         Err(failure)
     }

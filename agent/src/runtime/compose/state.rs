@@ -3,8 +3,9 @@
 use super::engine::{Container, State};
 use super::folder::{Ended, Saved, Service};
 use bollard::models::RestartPolicyNameEnum;
-use peat_agent_core::instance::{FAILED_JOB, Instance, InstanceState, KEPT_FILES};
+use peat_agent_core::instance::{FAILED_JOB, Instance, InstanceState, KEPT_FILES, Trial};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// What is known about a project besides its containers.
 #[derive(Clone, Copy)]
@@ -37,7 +38,7 @@ impl Known<'_> {
     }
 }
 
-/// The instance of a workload. `run_id`: the present run of Docker.
+/// The instance of a workload, without the length of its trial. `run_id`: the present run of Docker.
 pub(super) fn instance(saved: &Saved, ended: &Ended, containers: &[Container], run_id: &str) -> Instance {
     let known = Known { saved, ended, run_id };
     let mut services: BTreeMap<&str, Vec<&Container>> =
@@ -52,12 +53,16 @@ pub(super) fn instance(saved: &Saved, ended: &Ended, containers: &[Container], r
     let mut details = details(known, &services);
     let failed_job = worst.filter(|worst| worst.state.is_bad() && known.is_done(worst));
     details.extend(failed_job.map(|job| (FAILED_JOB.to_owned(), job.service.clone())));
+    let youngest = services.values().flatten().copied().max_by_key(|it| (it.up_since, it.restarts));
+    let tried = worst.filter(|worst| worst.state.is_bad()).or(youngest);
+    let (started_at, restarts) = tried.map(|it| (it.up_since.unwrap_or_default(), it.restarts)).unwrap_or_default();
     Instance {
         revision: record.map(|record| record.intent.revision.clone()).unwrap_or_default(),
         hash: record.map(|record| record.hash.clone()),
         state: state(worst),
         drift: drift(known, &services),
         started_at: saved.started_at,
+        trial: Trial { started_at, length: Duration::ZERO, restarts },
         details,
         record: saved.latest().ok().cloned().map(Box::new),
     }
@@ -145,6 +150,7 @@ mod tests {
             service: service.to_owned(),
             state,
             restarts: 0,
+            up_since: None,
             network_of: None,
             is_cut_off: false,
             is_one_off: false,

@@ -1,7 +1,7 @@
 //! Decides whether a workload may replace the containers of a project in another folder, and whether all data stays.
 
 use super::engine::{Container, Engine};
-use super::folder::RECORD_FILE;
+use super::folder::Folder;
 use super::model::Model;
 use super::program::ComposeFile;
 use crate::runtime::is_anonymous;
@@ -17,7 +17,7 @@ const PERSYS_DIR: &str = "/var/lib/persys/compose";
 /// Whether the workload may replace this container. One of another workload or agent is never replaced.
 pub(super) fn is_allowed(id: &WorkloadId, spec: &Compose, container: &Container) -> bool {
     let folder = Path::new(&container.folder);
-    (spec.take_over || folder == Path::new(PERSYS_DIR).join(id.as_str())) && !folder.join(RECORD_FILE).exists()
+    (spec.take_over || folder == Path::new(PERSYS_DIR).join(id.as_str())) && !Folder::is_of_an_agent(folder)
 }
 
 /// Fails unless the project has the service of each old container, with all that this container can write to.

@@ -10,10 +10,11 @@
 //! After an interruption the names show how far the update got, and the next call resumes there. A container
 //! that is taken over is replaced in the same way.
 
+use super::anonymous::{self, AnonymousVolumes};
 use super::client::{Client, Container, Volumes};
 use super::containers::{Containers, next_name, previous_name};
 use super::files::Files;
-use super::lifecycle::{anonymous_volumes, start, stop};
+use super::lifecycle::{start, stop};
 use super::networks::Networks;
 use super::{Nfs, instance, labels, settings, takeover, volumes};
 use crate::runtime::trial::{self, Verdict};
@@ -34,6 +35,7 @@ pub(super) struct Deployment<'a> {
     pub(super) client: &'a Client,
     pub(super) nfs: Option<&'a Nfs>,
     pub(super) files: &'a Files,
+    pub(super) anonymous: &'a AnonymousVolumes,
     pub(super) networks: &'a Networks,
     pub(super) trial: Duration,
     pub(super) record: &'a Record,
@@ -61,15 +63,15 @@ impl Deployment<'_> {
                 return self.start_or_roll_back(&current.id, previous).await;
             }
         }
-        // The old container may be down only because the machine has restarted.
-        let was_running = previous.is_some()
-            || self.record.was_running && self.record.is_update && !self.spec.is_job()
+        // An update has a way back also if the old container is down, as after a stop, a drain or a restart of the machine.
+        let may_roll_back = previous.is_some()
+            || self.record.is_update && !self.spec.is_job()
             || current.as_ref().is_some_and(Container::is_running);
         let old = self.choose_old(current, previous).await?;
         let new = self.create(old.as_ref()).await?;
         let mut previous = None;
         if let Some(old) = old {
-            if was_running && self.should_run() {
+            if may_roll_back && self.should_run() {
                 self.set_name(&old, &previous_name(&self.record.id)).await?;
                 stop(self.client, &old.id).await?;
                 previous = Some(old);
@@ -118,16 +120,24 @@ impl Deployment<'_> {
 
     /// Creates a container that is ready to start, and returns its id.
     async fn create(&self, old: Option<&Container>) -> Result<String, Failure> {
+        let is_running = old.is_some_and(Container::is_running);
         let old = match old {
             Some(old) => self.client.inspect(&old.id).await?,
             None => None,
         };
         let foreign = old.as_ref().filter(|old| takeover::is_foreign(old));
+        if foreign.is_some() && is_running && !self.should_run() {
+            return Err(takeover::refusal("a stopped workload has no trial: start it, or use `docker stop` first"));
+        }
         let folders = foreign.map(|old| takeover::check(self.spec, old)).transpose()?.unwrap_or_default();
         volumes::create(self.client, self.nfs, self.record, self.spec, &folders).await?;
-        // The new container inherits the anonymous volumes of the old one.
-        let kept = old.iter().flat_map(anonymous_volumes).filter(|(_, path)| !self.spec.mounts_at(path));
-        let kept = kept.map(|(name, path)| format!("{name}:{path}")).collect();
+        // The new container inherits the anonymous volumes of the old one, also if that was removed.
+        let kept = match &old {
+            Some(old) => anonymous::of(old),
+            None => self.anonymous.load(&self.record.id).await,
+        };
+        let kept = kept.iter().filter(|(path, _)| !self.spec.mounts_at(path));
+        let kept = kept.map(|(path, name)| format!("{name}:{path}")).collect();
         let mut body = settings::create_body(self.record, self.spec, &self.client.node_id, kept);
         body.labels
             .get_or_insert_default()
@@ -141,6 +151,7 @@ impl Deployment<'_> {
         }
         let _networks = self.networks.ensure(self.client, &self.record.id, &self.spec.networks).await?;
         let new = self.create_next(body).await?;
+        self.anonymous.add(&self.record.id, &self.client.inspect(&new).await?.unwrap_or_default()).await?;
         for network in self.spec.networks.iter().skip(1) {
             self.client.connect_to_network(&new, network).await?;
         }
@@ -177,6 +188,9 @@ impl Deployment<'_> {
             let rolled_back = self.roll_back(new, &previous.id).await;
             // Each further attempt would stop the revision that works.
             let is_takeover = self.client.inspect(&previous.id).await?.is_some_and(|old| takeover::is_foreign(&old));
+            if is_takeover {
+                self.anonymous.forget(&self.record.id).await;
+            }
             let is_change = is_takeover || self.record.is_update || self.record.refresh.is_some();
             failure.is_final = rolled_back.is_ok() && is_change;
             let outcome = match rolled_back {

@@ -1,16 +1,18 @@
 //! Reads the state of a workload from what Docker reports about its container.
 
 use super::{labels, settings};
+use crate::runtime::trial;
 use bollard::models::{ContainerInspectResponse, ContainerStateStatusEnum, HealthStatusEnum, RestartPolicyNameEnum};
-use peat_agent_core::instance::{Instance, InstanceState};
+use peat_agent_core::instance::{Instance, InstanceState, Trial};
 use peat_agent_core::record::{Desired, Record};
 use peat_agent_core::secrets;
 use peat_agent_core::spec::{Spec, SpecHash};
 use std::collections::BTreeMap;
+use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// The instance of a workload.
+/// The instance of a workload, without the length of its trial.
 pub(super) fn instance(container: &ContainerInspectResponse) -> Instance {
     let label = |name| labels::get(container, name).map(str::to_owned);
     let mut record = record(container);
@@ -18,12 +20,14 @@ pub(super) fn instance(container: &ContainerInspectResponse) -> Instance {
     if let Some(record) = record.as_mut().filter(|_| drift.is_none() && was_stopped(container)) {
         record.intent.desired = Desired::Stopped;
     }
+    let started_at = seconds(container.state.as_ref().and_then(|state| state.started_at.as_deref()));
     Instance {
         revision: label(labels::REVISION).unwrap_or_default(),
         hash: label(labels::SPEC_HASH).map(SpecHash),
         state: state(container),
         drift: drift.unwrap_or_default().to_owned(),
-        started_at: seconds(container.state.as_ref().and_then(|state| state.started_at.as_deref())),
+        started_at,
+        trial: Trial { started_at, length: Duration::ZERO, restarts: trial::restarts(container) },
         details: details(container),
         record: record.map(Box::new),
     }
@@ -70,7 +74,7 @@ pub(super) fn state(container: &ContainerInspectResponse) -> InstanceState {
                 Some(true) => "out of memory".to_owned(),
                 _ => state.error.unwrap_or_default(),
             },
-            restarts: container.restart_count.and_then(|count| count.try_into().ok()).unwrap_or_default(),
+            restarts: trial::restarts(container),
         },
     }
 }

@@ -2,8 +2,8 @@
 
 use super::client::{Client, Volumes};
 use super::containers::Containers;
-use super::{instance, settings, volumes};
-use crate::runtime::{has_lost_network, is_anonymous};
+use super::{anonymous, instance, settings, volumes};
+use crate::runtime::has_lost_network;
 use bollard::models::ContainerInspectResponse;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
@@ -17,7 +17,7 @@ const DEFAULT_GRACE: i64 = 10;
 pub(super) async fn start(client: &Client, id: &str) -> Result<(), Failure> {
     let inspected = client.inspect(id).await?.unwrap_or_default();
     let spec = spec(&inspected).unwrap_or_default();
-    let has_anonymous_volumes = anonymous_volumes(&inspected).next().is_some();
+    let has_anonymous_volumes = !anonymous::of(&inspected).is_empty();
     let policy = inspected.host_config.as_ref().and_then(|host| host.restart_policy.as_ref());
     if policy != Some(&settings::restart_policy(spec.restart)) && !instance::keeps_policy(&inspected) {
         client.set_restart_policy(id, spec.restart).await?;
@@ -57,28 +57,21 @@ pub(super) async fn stop(client: &Client, id: &str) -> Result<(), Failure> {
 
 /// Removes everything of a workload but the volumes that outlive it.
 pub(super) async fn remove(client: &Client, id: &WorkloadId) -> Result<(), Failure> {
-    let (mut retained, mut anonymous) = (Vec::new(), Vec::new());
+    let (mut retained, mut unnamed) = (Vec::new(), Vec::new());
     for container in Containers::find(client, id).await?.all() {
         if let Some(inspected) = client.inspect(&container.id).await? {
             let volumes = spec(&inspected).unwrap_or_default().volumes;
             retained
                 .extend(volumes.into_iter().filter(|volume| !volume.delete_with_workload).map(|volume| volume.name));
-            anonymous.extend(anonymous_volumes(&inspected).map(|(name, _)| name.to_owned()));
+            unnamed.extend(anonymous::of(&inspected).into_values());
         }
         stop(client, &container.id).await?;
         client.remove(&container.id, Volumes::Remove).await?;
     }
-    for volume in anonymous {
+    for volume in unnamed {
         client.remove_volume(&volume).await?;
     }
     volumes::remove(client, id, |name| !retained.contains(name)).await
-}
-
-/// The volumes that Docker created because the image has them, each with its path. Their names are random.
-pub(super) fn anonymous_volumes(container: &ContainerInspectResponse) -> impl Iterator<Item = (&str, &str)> {
-    let volumes = container.mounts.iter().flatten().filter(|mount| mount.typ.as_deref() == Some("volume"));
-    let volumes = volumes.filter_map(|mount| Some((mount.name.as_deref()?, mount.destination.as_deref()?)));
-    volumes.filter(|(name, _)| is_anonymous(name))
 }
 
 /// The spec that a container was made from.

@@ -1,6 +1,7 @@
 //! Finds a container that no agent has created, and checks that a workload can replace it without losing data.
 
 use super::client::{Client, Container};
+use super::containers::previous_name;
 use super::labels;
 use crate::runtime::is_anonymous;
 use bollard::models::{ContainerInspectResponse, ContainerSummaryStateEnum as State};
@@ -50,22 +51,22 @@ pub(super) fn is_foreign(container: &ContainerInspectResponse) -> bool {
 /// Checks that the spec has all that the old container can write to. Returns the folders of the host that become managed
 /// volumes, by the name of the volume: the Persys agent keeps its volumes in such folders.
 pub(super) fn check(spec: &Spec, old: &ContainerInspectResponse) -> Result<BTreeMap<String, String>, Failure> {
-    let mut folders = BTreeMap::new();
+    let (mut folders, is_same) = (BTreeMap::new(), |a: &str, b: &str| Path::new(a) == Path::new(b));
     for mount in old.mounts.iter().flatten().filter(|mount| mount.rw != Some(false)) {
         let [name, source, path] =
             [&mount.name, &mount.source, &mount.destination].map(|it| it.as_deref().unwrap_or_default());
-        let volume = spec.volumes.iter().find(|volume| volume.path == path);
+        let volume = spec.volumes.iter().find(|volume| is_same(&volume.path, path));
         let is_kept = match (mount.typ.as_deref(), volume) {
             (Some("volume"), _) => {
                 let is_inherited = is_anonymous(name) && !spec.mounts_at(path);
-                is_inherited || spec.volumes.iter().any(|volume| volume.name == name)
+                is_inherited || volume.is_some_and(|volume| volume.name == name)
             }
             (Some("bind"), Some(volume)) => {
                 folders.extend((volume.driver == "local").then(|| (volume.name.clone(), source.to_owned())));
                 true
             }
             (Some("bind"), None) => {
-                spec.mounts.iter().any(|mount| Path::new(&mount.host_path) == Path::new(source))
+                spec.mounts.iter().any(|it| is_same(&it.host_path, source) && is_same(&it.container_path, path))
                     || spec.options.files.iter().any(|file| file.path == path)
             }
             _ => true,
@@ -76,6 +77,15 @@ pub(super) fn check(spec: &Spec, old: &ContainerInspectResponse) -> Result<BTree
         }
     }
     Ok(folders)
+}
+
+/// Lets a container run again whose takeover was interrupted by a delete.
+pub(super) async fn give_back(client: &Client, id: &WorkloadId) -> Result<(), Failure> {
+    let Some(old) = client.inspect(&previous_name(id)).await?.filter(is_foreign).and_then(|old| old.id) else {
+        return Ok(());
+    };
+    client.start(&old).await?;
+    client.rename(&old, id.as_str()).await
 }
 
 pub(super) fn refusal(reason: &str) -> Failure {

@@ -44,7 +44,7 @@ function rowsOf(workloads, results) {
     .filter(({ actual }) => actual !== "deleted")
     .map(({ package: id, actual, reason, version, message }) => [
       id,
-      ["rolled_back", "unhealthy", "paused"].includes(reason) ? reason : actual,
+      ["rolled_back", "restarting", "unhealthy", "paused"].includes(reason) ? reason : actual,
       version || "-",
       reason === "running" ? "" : message,
     ]);

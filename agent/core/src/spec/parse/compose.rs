@@ -10,8 +10,8 @@ use serde::Deserialize as _;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 
-/// Files that the agent keeps in the folder of a project.
-const OWN_FILES: [&str; 3] = ["compose.yaml", "record.json", "ended.json"];
+/// Files that the agent writes into the folder of a project.
+const OWN_FILE: &str = "compose.yaml";
 const OWN_PREFIX: &str = ".peat-";
 
 /// Most bytes of a path, and of each of its names.
@@ -65,7 +65,7 @@ fn file(file: &proto::ProjectFile) -> Result<(String, ProjectFile), SpecError> {
         return Err(wrong(path, "a relative path without '..'")).at("path");
     }
     let first = path.split('/').next().unwrap_or_default();
-    if OWN_FILES.contains(&first) || path.split('/').any(|name| name.starts_with(OWN_PREFIX)) {
+    if first == OWN_FILE || path.split('/').any(|name| name.starts_with(OWN_PREFIX)) {
         return Err(wrong(path, "another name, because the agent keeps a file of its own there")).at("path");
     }
     let mode = match number(file.mode, 0..=0o777).at("mode")? {

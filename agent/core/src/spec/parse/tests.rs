@@ -508,19 +508,7 @@ proptest! {
 #[test]
 fn files_of_a_project_stay_below_its_folder() {
     let with = |files: Value| compose(json!({ "compose_yaml": "services: {}", "files": files }));
-    for path in [
-        "",
-        ".",
-        "/etc/passwd",
-        "../a",
-        "a/../../b",
-        "a//b",
-        "a/",
-        "a\0",
-        "record.json",
-        "compose.yaml/a",
-        "a/.peat-new",
-    ] {
+    for path in ["", ".", "/etc/passwd", "../a", "a/../../b", "a//b", "a/", "a\0", "compose.yaml/a", "a/.peat-new"] {
         assert!(with(json!([{ "path": path }])).unwrap_err().starts_with("compose.files[0].path: "), "{path:?}");
     }
     assert!(

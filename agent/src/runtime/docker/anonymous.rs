@@ -1,0 +1,55 @@
+//! Remembers the anonymous volumes of each workload. Docker forgets whose they are when the container is removed.
+
+use super::client::Client;
+use crate::runtime::{durable, is_anonymous};
+use bollard::models::ContainerInspectResponse;
+use peat_agent_core::failure::Failure;
+use peat_agent_core::id::WorkloadId;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// The random names of volumes, by their paths in the container.
+type Names = BTreeMap<String, String>;
+
+/// The anonymous volumes of a container.
+pub(super) fn of(container: &ContainerInspectResponse) -> Names {
+    let volumes = container.mounts.iter().flatten().filter(|mount| mount.typ.as_deref() == Some("volume"));
+    let volumes = volumes.filter_map(|mount| mount.destination.clone().zip(mount.name.clone()));
+    volumes.filter(|(_, name)| is_anonymous(name)).collect()
+}
+
+/// A folder with a file for each workload that has any.
+#[derive(Debug)]
+pub(super) struct AnonymousVolumes(pub(super) PathBuf);
+
+impl AnonymousVolumes {
+    pub(super) async fn load(&self, id: &WorkloadId) -> Names {
+        let content = tokio::fs::read(self.0.join(id.as_str())).await.unwrap_or_default();
+        serde_json::from_slice(&content).unwrap_or_default()
+    }
+
+    /// Adds those of a new container.
+    pub(super) async fn add(&self, id: &WorkloadId, container: &ContainerInspectResponse) -> Result<(), Failure> {
+        let known = self.load(id).await;
+        let all: Names = known.clone().into_iter().chain(of(container)).collect();
+        if all == known {
+            return Ok(());
+        }
+        let written = durable::replace(self.0.join(id.as_str()), serde_json::to_vec(&all)).await;
+        written.map_err(|error| durable::failure(&self.0, &error))
+    }
+
+    /// Removes those that no container uses.
+    pub(super) async fn remove(&self, client: &Client, id: &WorkloadId) -> Result<(), Failure> {
+        for name in self.load(id).await.values() {
+            client.remove_volume(name).await?;
+        }
+        self.forget(id).await;
+        Ok(())
+    }
+
+    pub(super) async fn forget(&self, id: &WorkloadId) {
+        // Most workloads have no file.
+        let _ = tokio::fs::remove_file(self.0.join(id.as_str())).await;
+    }
+}
