@@ -25,6 +25,7 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI does
 	PEAT_KILLS=$(KILLS) cargo xtask test --only nodes --filter killed::
 	PEAT_FAULT_RUNS=$(KILLS) cargo xtask test --only nodes --filter go_client
 	PEAT_CHAOS_SECS=$(CHAOS_SECONDS) cargo xtask test --only pods --filter chaos::
+	PEAT_SITE_FAULTS=1 cargo xtask test --only pods --filter site_faults::
 	PEAT_SITES=$(SITES) cargo xtask test --only control-plane --filter all_sites_are_back
 	cargo xtask sim --seeds $(SEEDS)
 	cargo xtask sim --seeds $(SEEDS) --files --nodes 8

@@ -39,7 +39,7 @@ pub(crate) async fn provide(cluster: &Cluster, namespace: &str, claims: &[&str])
 /// Makes a folder for each claim, with a pod that runs as root: the kubelet does not change the owner of such volumes.
 async fn make_folders(cluster: &Cluster, folder: &str, claims: &[&str]) -> Result<()> {
     let namespace = cluster.namespace("folders").await?;
-    let command = format!("cd /volumes && mkdir -m 777 {}", claims.join(" "));
+    let command = format!("cd /volumes && rm -rf {0} && mkdir -m 777 {0}", claims.join(" "));
     let pod = json!({
         "apiVersion": "v1",
         "kind": "Pod",

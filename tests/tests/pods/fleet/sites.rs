@@ -15,11 +15,18 @@ use tokio::process::Command;
 use super::super::volumes;
 use super::{AGENT_IMAGE, peat_node};
 
+/// Puts a cluster behind address translation, and installs the operator.
+pub(super) async fn site_release(cluster: Cluster) -> Result<Release> {
+    for archive in ["peat-operator.tar", "peat-node.tar"] {
+        cluster.load_image(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/images").join(archive)).await?;
+    }
+    cluster.set_site_link(true).await?;
+    let release = Release { cluster };
+    release.install().await.map(|()| release)
+}
+
 pub(super) async fn join(ship: Cluster) -> Result<()> {
-    ship.load_image(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/images/peat-operator.tar")).await?;
-    ship.set_site_link(true).await?;
-    let release = Release { cluster: ship };
-    let ((), (Release { cluster: harbour }, _guard)) = tokio::try_join!(release.install(), Release::shared())?;
+    let (release, (Release { cluster: harbour }, _guard)) = tokio::try_join!(site_release(ship), Release::shared())?;
     let ship = &release.cluster;
     let (namespace, aboard) = (harbour.namespace("hub").await?, ship.namespace("site").await?);
     let (ashore, aboard) = (namespace.name(), aboard.name());
@@ -130,7 +137,7 @@ async fn run_agent(cluster: &Cluster, namespace: &str, mut spec: Value, name: &s
     cluster.kubectl(["wait", "-n", namespace, "pod/agent", "--for=condition=Ready", "--timeout=180s"]).await.map(drop)
 }
 
-async fn plugin(cluster: &Cluster, namespace: &str, args: &[&str]) -> Result<Vec<u8>> {
+pub(super) async fn plugin(cluster: &Cluster, namespace: &str, args: &[&str]) -> Result<Vec<u8>> {
     let mut command = Command::new(program("kubectl-peat"));
     let output = command.env("KUBECONFIG", cluster.kubeconfig()).args(["-n", namespace]).args(args).output().await?;
     ensure!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
