@@ -52,7 +52,9 @@ pub(super) async fn stop(client: &Client, id: &str) -> Result<(), Failure> {
     let policy =
         if instance::keeps_policy(&inspected) { Ok(()) } else { client.set_restart_policy(id, Restart::No).await };
     let grace = inspected.config.and_then(|config| config.stop_timeout).unwrap_or(DEFAULT_GRACE);
-    client.stop(id, Duration::from_secs(grace.try_into().unwrap_or_default())).await.and(policy)
+    client.stop(id, Duration::from_secs(grace.try_into().unwrap_or_default())).await?;
+    // Docker refuses the change while it has not noticed that a container has ended. After the stop it has.
+    if policy.is_err() { client.set_restart_policy(id, Restart::No).await } else { Ok(()) }
 }
 
 /// Removes everything of a workload but the volumes that outlive it.
