@@ -16,6 +16,7 @@ use anyhow::{Context as _, Result, ensure};
 use peat_cluster::{
     apt,
     binaries::{Binary, BinaryCache},
+    docker,
     packages::RELAY,
 };
 use tokio::{process::Command, sync::OnceCell};
@@ -163,6 +164,7 @@ impl Runner {
 /// Installs, during the build, the tools that take minutes. Tests would install them too, and wait meanwhile.
 async fn install_tools() -> Result<()> {
     let kubernetes = async { BinaryCache::from_env()?.ensure(Binary::NODE).await.map(drop) };
-    let (packages, kubernetes, relay) = tokio::join!(apt::install_missing(|_| true), kubernetes, RELAY.ensure());
+    let packages = async { apt::install_missing(|_| true).await.and(docker::path().await) };
+    let (packages, kubernetes, relay) = tokio::join!(packages, kubernetes, RELAY.ensure());
     packages.and(relay).and(kubernetes)
 }

@@ -39,8 +39,12 @@ impl Agent {
         Self::with_program(docker, peat_cluster::or_skip(packages::compose().await)?)
     }
 
-    /// The same with version 1 of compose.
-    async fn older(docker: &Docker) -> Option<Self> {
+    /// The same with version 1 of compose, where the system has it. It crashes on Docker 26.
+    async fn older() -> Option<Self> {
+        let docker = Docker::older().await?;
+        if !peat_cluster::docker::is_debian_12() {
+            return Self::new(docker).await;
+        }
         Self::with_program(docker, peat_cluster::or_skip(apt::tool("docker-compose").await)?.to_str()?.to_owned())
     }
 
@@ -103,7 +107,17 @@ fn service(name: &str, script: &str, more: &str) -> String {
 #[tokio::test]
 async fn an_update_touches_only_changed_services_and_keeps_volumes() {
     let Some(docker) = Docker::shared().await else { return };
-    let Some(agent) = Agent::older(docker).await else { return };
+    let Some(agent) = Agent::new(docker).await else { return };
+    update_touches_only_changed_services(agent).await;
+}
+
+#[tokio::test]
+async fn older_docker_and_compose_update_a_project_alike() {
+    let Some(agent) = Agent::older().await else { return };
+    update_touches_only_changed_services(agent).await;
+}
+
+async fn update_touches_only_changed_services(agent: Agent) {
     let shop = id("shop");
     let yaml = |web: &str| {
         let store = format!("test -e /data/first || echo $$SECRET > /data/first; {SERVE}");

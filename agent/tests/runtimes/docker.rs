@@ -141,6 +141,19 @@ async fn read(daemon: &daemons::Docker, name: &str, path: &str) -> String {
 #[tokio::test]
 async fn container_has_every_setting_of_its_spec() {
     let Some(daemon) = daemons::Docker::shared().await else { return };
+    let version = daemon.client().version().await.unwrap().version.unwrap();
+    assert!(version.as_str() >= "26", "{version}");
+    has_every_setting(daemon).await;
+}
+
+#[tokio::test]
+async fn older_docker_runs_and_updates_containers_alike() {
+    let Some(daemon) = daemons::Docker::older().await else { return };
+    has_every_setting(daemon).await;
+    update_keeps_data(daemon).await;
+}
+
+async fn has_every_setting(daemon: &daemons::Docker) {
     let runtime = runtime(daemon);
     for name in ["front", "back"] {
         let network = NetworkCreateRequest { name: name.to_owned(), ..Default::default() };
@@ -211,6 +224,10 @@ async fn container_has_every_setting_of_its_spec() {
 #[tokio::test]
 async fn update_keeps_all_data_and_remove_deletes_only_what_is_marked() {
     let Some(daemon) = daemons::Docker::shared().await else { return };
+    update_keeps_data(daemon).await;
+}
+
+async fn update_keeps_data(daemon: &daemons::Docker) {
     let runtime = runtime(daemon);
     let image = image_with(daemon, "cache", "VOLUME /cache").await;
     let spec = |line: &str, delete| Container {
@@ -283,7 +300,10 @@ async fn update_that_was_interrupted_at_any_time_is_completed_by_the_next_call()
         let update = running(&name, "r2", script(if works { SERVICE } else { "exit 1" }));
         let _ = tokio::time::timeout(Duration::from_millis(step * 300), runtime.deploy(&update)).await;
         assert!(runtime.observe(&id(&name)).await.unwrap().is_some(), "{name}");
-        assert_eq!(runtime.deploy(&update).await.is_ok(), works, "{name}");
+        match runtime.deploy(&update).await {
+            Ok(()) => assert!(works, "{name}"),
+            Err(failure) => assert!(!works && failure.message.ends_with("runs again"), "{name}: {failure}"),
+        }
         let instance = wait_until_running(&runtime, &name).await;
         assert_eq!((instance.revision == "r2", instance.drift.as_str()), (works, ""), "{name}");
         assert_eq!(names(daemon, &name).await, [format!("/{name}")]);

@@ -40,9 +40,10 @@ async fn the_manifest_of_a_docker_run_line_creates_the_same_container() {
         }
         site.docker("rm by-hand").await;
     }
+    // The hard limit, because `docker exec` can raise the soft one.
     let script =
-        "id -u; id -G; hostname; head -c 3 /dev/sensor | wc -c; grep -c 192.0.2.53 /etc/resolv.conf; ulimit -n";
-    assert_eq!(site.shell("started", script).await, "1000 1001 20 sensor 3 1 100");
+        "id -u; id -G; hostname; head -c 3 /dev/sensor | wc -c; grep -c 192.0.2.53 /etc/resolv.conf; ulimit -Hn";
+    assert_eq!(site.shell("started", script).await, "1000 1001 20 sensor 3 1 200");
     assert!(
         !String::from_utf8_lossy(&site.try_run("actions").await.stdout).contains("reconcile"),
         "nothing has drifted"

@@ -6,10 +6,10 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const KILLS: usize = 100;
-/// The agent is killed up to so long after an answer: Docker needs about that for a container.
+/// The agent is killed up to so long after an answer: Docker needs about that for a container, or more if busy.
 const MAX_LIFE: Duration = Duration::from_millis(600);
 const NAMES: [&str; 5] = ["web", "db", "cache", "job-a", "job-b"];
 
@@ -30,7 +30,10 @@ fn spec(machine: &Machine, name: &str, revision: &str) -> Value {
 async fn a_hundred_kills_lose_no_answer_and_start_nothing_twice() {
     let Some(mut machine) = Machine::start("aurora", &["--compose-enabled=false"]).await else { return };
     let mut random = SmallRng::seed_from_u64(std::env::var("PEAT_SEED").map_or(1, |seed| seed.parse().unwrap()));
+    let start = Instant::now();
     machine.apply("steady", "r", &spec(&machine, "steady", "r")).await;
+    machine.wait_for("steady", "r", ActualState::Running).await;
+    let max_life = start.elapsed().clamp(MAX_LIFE, 4 * MAX_LIFE);
     let mut answered = BTreeMap::from([("steady", "r".to_owned())]);
     for kill in 0..KILLS {
         let (name, revision) = (NAMES[random.random_range(0..NAMES.len())], format!("r{kill}"));
@@ -41,7 +44,7 @@ async fn a_hundred_kills_lose_no_answer_and_start_nothing_twice() {
             machine.apply(name, &revision, &spec(&machine, name, &revision)).await;
             answered.insert(name, revision);
         }
-        tokio::time::sleep(random.random_range(Duration::ZERO..MAX_LIFE)).await;
+        tokio::time::sleep(random.random_range(Duration::ZERO..max_life)).await;
         machine.restart().await;
         for name in NAMES {
             let status = machine.status(name).await.filter(|status| status.desired_state == DesiredState::Running);

@@ -20,6 +20,7 @@ mod client;
 mod cluster;
 mod command;
 mod control_plane;
+pub mod docker;
 mod envtest;
 mod files;
 pub mod image;

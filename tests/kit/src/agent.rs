@@ -128,6 +128,7 @@ impl Machine {
         command
             .args(args)
             .env("DOCKER_HOST", self.docker.host())
+            .env("PATH", &self.docker.path)
             .env_remove("DOCKER_CONTEXT")
             .current_dir(self.path(""));
         let output = command.output().await.unwrap();

@@ -8,7 +8,8 @@ use bollard::query_parameters::CreateImageOptions;
 use futures::TryStreamExt as _;
 use nix::sched::{CloneFlags, setns};
 use peat_cluster::apt::{self, PROGRAM_DIRS};
-use peat_cluster::{Unsupported, or_skip, wait_for};
+use peat_cluster::{Unsupported, docker, or_skip, wait_for};
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;
@@ -100,11 +101,13 @@ impl Drop for Sandbox {
     }
 }
 
-/// A Docker daemon with the image [`BUSYBOX`].
+/// A Docker daemon, of version 26 or newer unless it is [`Docker::older`], with the image [`BUSYBOX`].
 #[derive(Debug)]
 pub struct Docker {
     /// Where it runs.
     pub sandbox: Sandbox,
+    /// A `PATH` with the programs of its version.
+    pub path: OsString,
     dockerd: Child,
 }
 
@@ -120,14 +123,24 @@ impl Docker {
         or_skip(Self::start().await)
     }
 
+    /// A shared daemon of the machine's own version, which is 20.10 on Debian 12. None if the test is skipped.
+    pub async fn older() -> Option<&'static Self> {
+        static SHARED: OnceCell<Docker> = OnceCell::const_new();
+        let start = async || Self::start_in(Sandbox::new().await?, PROGRAM_DIRS.join(":").into()).await;
+        or_skip(SHARED.get_or_try_init(start).await)
+    }
+
     pub async fn start() -> Result<Self> {
-        let sandbox = Sandbox::new().await?;
+        Self::start_in(Sandbox::new().await?, docker::path().await?).await
+    }
+
+    async fn start_in(sandbox: Sandbox, path: OsString) -> Result<Self> {
         apt::tool("dockerd").await?;
         let busybox = apt::tool("busybox").await?;
         // Not the machine's own configuration.
         std::fs::write(sandbox.folder.join("daemon.json"), "{}")?;
-        let dockerd = spawn_dockerd(&sandbox)?;
-        let docker = Self { sandbox, dockerd };
+        let dockerd = spawn_dockerd(&sandbox, &path)?;
+        let docker = Self { sandbox, path, dockerd };
         docker.wait_until_ready().await?;
         docker.import(&busybox).await?;
         Ok(docker)
@@ -145,14 +158,18 @@ impl Docker {
 
     /// Sends a signal to dockerd, such as `STOP`.
     pub fn signal(&self, signal: &str) {
-        let script = format!("kill -s {signal} $(cat {}/pid)", self.sandbox.folder.display());
+        let mut script = format!("pid=$(cat {}/pid); kill -s {signal} $pid", self.sandbox.folder.display());
+        if signal == "STOP" {
+            // Its threads run on until one of them has handled the signal.
+            script += " && while grep -q '^State:.[RSD]' /proc/$pid/task/*/status; do sleep 0.01; done";
+        }
         assert!(self.sandbox.command("sh").args(["-c", &script]).status().unwrap().success(), "{script}");
     }
 
     /// Starts dockerd again after it was killed by a signal.
     pub async fn restart(&mut self) {
         self.dockerd.wait().unwrap();
-        self.dockerd = spawn_dockerd(&self.sandbox).unwrap();
+        self.dockerd = spawn_dockerd(&self.sandbox, &self.path).unwrap();
         self.wait_until_ready().await.unwrap();
     }
 
@@ -188,9 +205,10 @@ impl Docker {
     }
 }
 
-fn spawn_dockerd(sandbox: &Sandbox) -> Result<Child> {
+fn spawn_dockerd(sandbox: &Sandbox, path: &OsStr) -> Result<Child> {
     let folder = sandbox.folder.display();
     let mut command = sandbox.command("sh");
+    command.env("PATH", path);
     // nsenter stops when its child is stopped, and would not notice its end. The shell does not.
     command.args(["-c", "\"$@\"; exit", "sh", "dockerd"]);
     command.arg(format!("--config-file={folder}/daemon.json"));
