@@ -7,7 +7,6 @@
 
 x-node: &node
   image: peat-node:0.1.0
-  build: { context: .., target: node }
   environment:
     PEAT_NODE_SHARED_KEY: "${PEAT_NODE_SHARED_KEY:?export it as the first lines of this file say}"
     PEAT_NODE_LISTEN: tcp://0.0.0.0:50051
@@ -24,11 +23,15 @@ x-node: &node
 services:
   a:
     <<: *node
+    # Only here: two builds of one image collide.
+    build: { context: .., target: node }
     ports: ["127.0.0.1:50051:50051"]
-    volumes: ["a:/data/peat-node"]
+    volumes: ["data-a:/data/peat-node"]
   b:
     <<: *node
+    pull_policy: never
     ports: ["127.0.0.1:50052:50051"]
-    volumes: ["b:/data/peat-node"]
+    volumes: ["data-b:/data/peat-node"]
 
-volumes: { a: {}, b: {} }
+# Compose reads a name of one letter as a drive of Windows.
+volumes: { data-a: {}, data-b: {} }

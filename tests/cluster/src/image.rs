@@ -5,6 +5,7 @@
 //! Format: <https://github.com/moby/docker-image-spec/blob/v1.3.1/v1.2.md>.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow};
@@ -30,6 +31,8 @@ pub struct Image {
     links: BTreeMap<String, String>,
     entrypoint: Vec<String>,
     env: Vec<String>,
+    user: u32,
+    data: Option<String>,
 }
 
 impl Image {
@@ -42,6 +45,8 @@ impl Image {
             links: BTreeMap::new(),
             entrypoint: Vec::new(),
             env: Vec::new(),
+            user: NONROOT,
+            data: None,
         }
     }
 
@@ -80,6 +85,20 @@ impl Image {
         self
     }
 
+    /// Runs as root.
+    #[must_use]
+    pub fn root(mut self) -> Self {
+        self.user = 0;
+        self
+    }
+
+    /// Adds the folder `target`, which belongs to the user. So does a new volume of Docker that is mounted there.
+    #[must_use]
+    pub fn data(mut self, target: &str) -> Self {
+        self.data = Some(relative(target));
+        self
+    }
+
     /// Writes the image to the docker-archive `path`.
     pub async fn write(&self, path: &Path) -> Result<()> {
         let mut contents = self.files.clone();
@@ -112,6 +131,12 @@ impl Image {
         for (target, to) in &self.links {
             layer.link(target, to)?;
         }
+        if let Some(folder) = &self.data {
+            layer.parents(folder)?;
+            let mut header = header(tar::EntryType::Directory, 0o755, 0);
+            header.set_uid(self.user.into());
+            layer.tar.append_data(&mut header, folder, std::io::empty())?;
+        }
         layer.finish()
     }
 
@@ -119,7 +144,7 @@ impl Image {
         let config = json!({
             "architecture": architecture(),
             "os": "linux",
-            "config": {"Entrypoint": self.entrypoint, "Env": self.env, "User": format!("{NONROOT}:{NONROOT}"), "WorkingDir": "/"},
+            "config": {"Entrypoint": self.entrypoint, "Env": self.env, "User": format!("{0}:{0}", self.user), "WorkingDir": "/"},
             "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{}", hex::encode(Sha256::digest(layer)))]},
         })
         .to_string();
@@ -133,6 +158,38 @@ impl Image {
         }
         archive.into_inner()
     }
+}
+
+/// The archive of `image`, such as `peat-node`, for this machine's architecture, if `PEAT_RELEASE` names a folder that
+/// `cargo xtask release` wrote.
+pub fn of_release(image: &str) -> Option<PathBuf> {
+    let folder = std::env::var_os("PEAT_RELEASE").filter(|folder| !folder.is_empty())?;
+    Some(Path::new(&folder).join(format!("image-{image}-{}-{}.tar", env!("CARGO_PKG_VERSION"), architecture())))
+}
+
+/// Copies the archive of an image to `target`, under another `name`. Configuration and layers stay the same bytes.
+pub fn copy_as(archive: &Path, name: &str, target: &Path) -> Result<()> {
+    let source = files::at("open", archive, std::fs::File::open(archive))?;
+    let mut copy = tar::Builder::new(Vec::new());
+    for entry in tar::Archive::new(source).entries()? {
+        let mut entry = entry?;
+        let (path, mut header, mut content) = (entry.path()?.into_owned(), entry.header().clone(), Vec::new());
+        entry.read_to_end(&mut content)?;
+        let pointer = match path.to_str() {
+            Some("manifest.json") => Some("/0/RepoTags/0"),
+            Some("index.json") => Some("/manifests/0/annotations/io.containerd.image.name"),
+            _ => None,
+        };
+        if let Some(pointer) = pointer {
+            let mut document: serde_json::Value = serde_json::from_slice(&content)?;
+            *document.pointer_mut(pointer).with_context(|| format!("{} names no image", archive.display()))? =
+                name.into();
+            content = document.to_string().into_bytes();
+        }
+        header.set_size(content.len() as u64);
+        copy.append_data(&mut header, path, content.as_slice())?;
+    }
+    files::write(target, copy.into_inner()?)
 }
 
 /// Builds a layer. Each folder is written once, before its content.
@@ -238,7 +295,6 @@ fn parse_ldd(listing: &str) -> Result<BTreeMap<String, PathBuf>, &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::Read as _;
 
     const LISTING: &str = "\tlinux-vdso.so.1 (0x00007ffd)\n\tlibc.so.6 => /lib/x86_64-linux-gnu/libc.so.6 (0x00007f1)\n\
                            \t/lib64/ld-linux-x86-64.so.2 (0x00007f2)\n";
@@ -261,6 +317,12 @@ mod tests {
         image.write(&dir.join("b.tar")).await.unwrap();
         let bytes = std::fs::read(dir.join("a.tar")).unwrap();
         assert!(bytes == std::fs::read(dir.join("b.tar")).unwrap(), "equal inputs give equal bytes");
+        copy_as(&dir.join("a.tar"), "peat.local/other:2", &dir.join("b.tar")).unwrap();
+        image.name("peat.local/other:2").write(&dir.join("c.tar")).await.unwrap();
+        assert!(
+            std::fs::read(dir.join("b.tar")).unwrap() == std::fs::read(dir.join("c.tar")).unwrap(),
+            "only the name"
+        );
         let mut layer = Vec::new();
         let mut archive = tar::Archive::new(bytes.as_slice());
         archive.entries().unwrap().next().unwrap().unwrap().read_to_end(&mut layer).unwrap();

@@ -16,6 +16,7 @@ pub mod go;
 pub mod link;
 pub mod node;
 pub mod pki;
+pub mod shell;
 
 use std::fmt::Display;
 use std::path::PathBuf;

@@ -1,6 +1,7 @@
 //! Real pods on a real kubelet.
 
 mod chaos;
+mod examples;
 mod fleet;
 mod mesh;
 mod node_chart;
