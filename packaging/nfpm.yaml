@@ -1,4 +1,5 @@
-# The deb and rpm packages of the workload agent. In the root of the repository, after `cargo build --release -p peat-agent`:
+# The deb and rpm packages of the workload agent. `cargo xtask release` builds them, and appends to `contents`, which must
+# stay last. By hand, in the root of the repository, after `cargo build --release -p peat-agent`:
 #   VERSION=0.1.0 ARCH=amd64 go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0 package -f packaging/nfpm.yaml -p deb -t target/
 # and the same with `-p rpm`. ARCH: amd64 or arm64, as the binary, which needs the glibc of the build machine or a newer one.
 name: peat-agent
@@ -14,11 +15,15 @@ description: |-
 license: Apache-2.0
 overrides:
   deb:
-    depends: [libc6]
+    depends: [libc6 (>= 2.34), libgcc-s1]
     suggests: [docker.io | docker-ce, docker-compose-plugin | docker-compose, libvirt-daemon-system, qemu-utils, genisoimage]
   rpm:
-    depends: [glibc]
+    depends: [glibc >= 2.34, libgcc]
     suggests: [docker-ce, docker-compose-plugin, libvirt-daemon-kvm, qemu-img, genisoimage]
+scripts:
+  postinstall: packaging/postinstall.sh
+  preremove: packaging/preremove.sh
+  postremove: packaging/postremove.sh
 contents:
   - src: target/release/peat-agent
     dst: /usr/bin/peat-agent
@@ -37,7 +42,3 @@ contents:
   - src: LICENSE
     dst: /usr/share/doc/peat-agent/copyright
     file_info: { mode: 0644 }
-scripts:
-  postinstall: packaging/postinstall.sh
-  preremove: packaging/preremove.sh
-  postremove: packaging/postremove.sh

@@ -1,6 +1,6 @@
 //! `cargo xtask image`: both images without a container engine, for clusters on this machine.
 //!
-//! For a registry, the Dockerfile builds the same images.
+//! For a registry, use `cargo xtask release` or the Dockerfile.
 
 use std::{
     io::Write as _,
@@ -8,7 +8,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use peat_cluster::{Cluster, ClusterId, image::Image};
+use peat_cluster::{
+    Cluster, ClusterId,
+    image::{self, Image},
+};
 use tokio::process::Command;
 
 /// The operator's image. No registry has this domain, so that a cluster never pulls another image of this name.
@@ -39,25 +42,31 @@ pub(crate) async fn run(args: Args) -> Result<()> {
 
 /// Compiles both binaries and writes an archive with an image of each.
 pub(crate) async fn build() -> Result<Vec<PathBuf>> {
-    // Without `--package`, so that dependencies have the features of the whole workspace and are compiled once.
-    crate::cargo::build(&["--bin", "peat-operator", "--bin", "peat-node"]).await?;
+    if image::of_release("peat-node").is_none() {
+        // Without `--package`, so that dependencies have the features of the whole workspace and are compiled once.
+        crate::cargo::build(&["--bin", "peat-operator", "--bin", "peat-node"]).await?;
+    }
     write().await
 }
 
-/// Writes an archive with an image of each binary that was compiled last.
+/// Writes an archive with an image of each binary that was compiled last, or of the release in `PEAT_RELEASE`.
 pub(crate) async fn write() -> Result<Vec<PathBuf>> {
     let root = crate::root()?;
     let folder = root.join("target/images");
     std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
     let mut archives = Vec::new();
     for (program, name) in [("peat-operator", OPERATOR), ("peat-node", NODE)] {
+        let archive = folder.join(format!("{program}.tar"));
+        archives.push(archive.clone());
+        if let Some(released) = image::of_release(program) {
+            image::copy_as(&released, name, &archive).context("read the image of PEAT_RELEASE")?;
+            continue;
+        }
         let binary = strip(&target_dir(&root).join("debug").join(program), &folder.join(program)).await;
         let path = format!("/usr/bin/{program}");
         let image = Image::new(name).file(&path, &binary).entrypoint([&path]);
-        let archive = folder.join(format!("{program}.tar"));
         let written = image.env("PATH", "/usr/bin").env("RUST_BACKTRACE", "0").write(&archive).await;
         written.with_context(|| format!("write the image {name}"))?;
-        archives.push(archive);
     }
     Ok(archives)
 }

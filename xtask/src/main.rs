@@ -8,6 +8,7 @@ mod generate;
 mod image;
 mod imports;
 mod policy;
+mod release;
 mod scripts;
 mod sim;
 mod soak;
@@ -39,6 +40,10 @@ enum Job {
     DemoDown,
     /// Builds both images without a container engine.
     Image(image::Args),
+    /// Writes everything that users install into one folder: images, charts, manifests, archives and packages.
+    Release(release::Args),
+    /// Pushes the images and charts of a release to their registry.
+    Publish(release::PublishArgs),
     /// Writes the generated files: custom resource definitions and docs/reference.
     Generate {
         /// Write nothing; fail if a file is out of date.
@@ -67,6 +72,8 @@ async fn main() -> Result<()> {
         Job::Demo => demo::run().await,
         Job::DemoDown => demo::down().await,
         Job::Image(args) => image::run(args).await,
+        Job::Release(args) => release::run(args).await,
+        Job::Publish(args) => release::publish(args).await,
         Job::Generate { check } => generate::run(check).await,
         Job::Imports => imports::run(),
         Job::Policy => policy::run().await,

@@ -18,7 +18,7 @@ pub const PROGRAM_DIRS: [&str; 6] = ["/usr/local/bin", "/usr/bin", "/bin", "/usr
 const LOCK_TIMEOUT: &str = "DPkg::Lock::Timeout=300";
 
 /// Each Debian package that tests need, with its programs or libraries.
-const PACKAGES: [(&str, &[&str]); 24] = [
+const PACKAGES: [(&str, &[&str]); 26] = [
     ("busybox-static", &["busybox"]),
     ("chromium", &["chromium"]),
     ("conntrack", &["conntrack"]),
@@ -30,6 +30,7 @@ const PACKAGES: [(&str, &[&str]); 24] = [
     ("genisoimage", &["genisoimage"]),
     ("iproute2", &["ip"]),
     ("iptables", &["iptables"]),
+    ("jq", &["jq"]),
     ("libfaketime", &["faketime/libfaketimeMT.so.1"]),
     ("libvirt-clients", &["virsh"]),
     ("libvirt-daemon-system", &["libvirtd"]),
@@ -43,6 +44,7 @@ const PACKAGES: [(&str, &[&str]); 24] = [
     ("runc", &["runc"]),
     ("socat", &["socat"]),
     ("strace", &["strace"]),
+    ("systemd-container", &["systemd-nspawn"]),
 ];
 
 /// The path of a program or library. If it is missing, installs it where possible.

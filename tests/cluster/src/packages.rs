@@ -48,6 +48,22 @@ const COMPOSE: Packages = Packages {
     ]],
 };
 
+/// Tools of a release, from conda-forge: compiling them would take longer than the release.
+pub const COSIGN_AND_SYFT: Packages = Packages {
+    name: "conda-release",
+    files: &[],
+    install: &[&[
+        "micromamba",
+        "create",
+        "--yes",
+        "--quiet",
+        "--prefix=./env",
+        "--channel=conda-forge",
+        "cosign=3.0.4",
+        "syft=1.44.0",
+    ]],
+};
+
 /// The command of Compose 2 or newer, which is installed if Docker has none.
 pub async fn compose() -> Result<String> {
     if Run::new("docker").args(["compose", "version"]).output().await.is_ok() {

@@ -1,0 +1,56 @@
+#!/usr/bin/env bash
+# Writes an archive of each program that users start, the deb and rpm packages, and the manifest for krew.
+
+for arch in $ARCHES; do
+  for program in peat-node peat-agent kubectl-peat; do
+    # Unpacks into a prefix such as /usr/local.
+    prefix=$WORK/$arch/archive-$program
+    install -D -t "$prefix/bin" "$WORK/$arch/bin/$program"
+    cp -r "$WORK/share/$program" "$prefix/share"
+    install -m 644 LICENSE "$prefix/share/doc/$program"
+    [ $program != kubectl-peat ] || ln -s kubectl-peat "$prefix/bin/kubectl_complete-peat"
+    tar -c --sort=name --mtime="@$(git log -1 --format=%ct)" --owner=0 --group=0 --numeric-owner -C "$prefix" bin share |
+      gzip -n > "$OUT/$program-$VERSION-linux-$arch.tar.gz"
+  done
+
+  # nfpm's files name paths as in a work tree after `cargo build --release`.
+  tree=$WORK/$arch/tree
+  mkdir -p "$tree/target"
+  ln -s "$WORK/$arch/bin" "$tree/target/release"
+  cp -r LICENSE examples packaging "$tree"
+  for package in peat-agent:packaging/nfpm.yaml peat-node:packaging/node/nfpm.yaml; do
+    program=${package%:*} config=$tree/${package#*:}
+    find "$WORK/share/$program" -type f -printf "  - { src: '%p', dst: '/usr/share/%P' }\n" >> "$config"
+    for format in deb rpm; do
+      (cd "$tree" && ARCH=$arch nfpm package --config "$config" --packager $format --target "$OUT" > /dev/null)
+    done
+  done
+done
+
+{
+  cat <<END
+apiVersion: krew.googlecontainertools.github.com/v1alpha2
+kind: Plugin
+metadata:
+  name: peat
+spec:
+  version: v$VERSION
+  homepage: $URL
+  shortDescription: Check Peat meshes and join sites to them
+  description: Finds faults, shows meshes and peers, reads and writes documents, and joins clusters and machines.
+  platforms:
+END
+  for arch in $ARCHES; do
+    archive=kubectl-peat-$VERSION-linux-$arch.tar.gz
+    cat <<END
+    - selector:
+        matchLabels: { os: linux, arch: $arch }
+      uri: $URL/releases/download/v$VERSION/$archive
+      sha256: "$(sha256sum < "$OUT/$archive" | cut -c-64)"
+      bin: kubectl-peat
+      files:
+        - { from: bin/kubectl-peat, to: . }
+        - { from: share/doc/kubectl-peat/*, to: . }
+END
+  done
+} > "$OUT/krew-peat.yaml"
