@@ -54,7 +54,9 @@ enum Job {
     Imports,
     /// Checks dependencies against deny.toml, and lock files.
     Policy,
-    /// Runs the linters and type checkers of Python, JavaScript, TypeScript, Go and shell.
+    /// Checks dependencies against the advisories of RustSec, which it downloads.
+    Advisories,
+    /// Runs the linters and type checkers of Python, JavaScript, TypeScript, Go, shell and workflows.
     Scripts,
     /// Simulates meshes of many nodes under faults.
     Sim(sim::Args),
@@ -77,6 +79,7 @@ async fn main() -> Result<()> {
         Job::Generate { check } => generate::run(check).await,
         Job::Imports => imports::run(),
         Job::Policy => policy::run().await,
+        Job::Advisories => policy::advisories().await,
         Job::Scripts => scripts::run().await,
         Job::Sim(args) => sim::run(args).await,
         Job::Soak(args) => soak::run(args).await,

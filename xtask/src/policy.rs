@@ -29,12 +29,17 @@ pub(crate) async fn run() -> Result<()> {
     let unfinished = prereleases(&lock_file);
     ensure!(unfinished.is_empty(), "not a final release: {}", unfinished.join(", "));
     let folder = unless_unsupported("cargo-deny", CARGO_DENY.ensure().await)?;
-    folder.map_or(Ok(()), |folder| cargo_deny(&folder, &root))
+    folder.map_or(Ok(()), |folder| cargo_deny(&folder, &root, &["bans", "licenses", "sources"]))
 }
 
-fn cargo_deny(folder: &Path, root: &Path) -> Result<()> {
+/// Not a part of [`run`], so that a new advisory does not stop other work.
+pub(crate) async fn advisories() -> Result<()> {
+    cargo_deny(&CARGO_DENY.ensure().await?, &crate::root()?, &["advisories"])
+}
+
+fn cargo_deny(folder: &Path, root: &Path, checks: &[&str]) -> Result<()> {
     let mut deny = crate::cargo::without_package_env(std::process::Command::new(folder.join("venv/bin/cargo-deny")));
-    let status = deny.current_dir(root).args(["--locked", "check", "bans", "licenses", "sources"]).status();
+    let status = deny.current_dir(root).args(["--locked", "check"]).args(checks).status();
     ensure!(status.context("start cargo-deny")?.success(), "cargo-deny found crates that deny.toml does not allow");
     Ok(())
 }

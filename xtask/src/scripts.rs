@@ -26,6 +26,12 @@ const NPM: Packages = Packages {
     install: Packages::NPM,
 };
 
+const ACTIONLINT: Packages = Packages {
+    name: "go-actionlint",
+    files: &[],
+    install: &[&["sh", "-c", r#"GOBIN="$PWD" go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12"#]],
+};
+
 /// A page of the documentation that prints programs.
 const PAGE: &str = "docs/apps/first-application.md";
 /// Flags for the scripts of the node's page, which browsers run as they are.
@@ -48,6 +54,10 @@ pub(crate) async fn run() -> Result<()> {
         check(bin.join("ruff"), &["check", "--no-cache", "--line-length=120"], &files);
         check(bin.join("ty"), &["check"], &[python, "clients/python/src".to_owned(), "bench/links".to_owned()]);
         check(bin.join("shellcheck"), &[], &tracked(&["*.sh", ".ci/run"])?);
+        if let Some(folder) = unless_unsupported("actionlint", ACTIONLINT.ensure().await)? {
+            let shellcheck = format!("-shellcheck={}", bin.join("shellcheck").display());
+            check(folder.join("actionlint"), &[&shellcheck], &tracked(&[".github/workflows/*"])?);
+        }
     }
     if let Some(folder) = unless_unsupported("biome and tsc", NPM.ensure().await)? {
         let bin = folder.join("node_modules/.bin");
