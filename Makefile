@@ -1,5 +1,5 @@
 # The few commands a newcomer needs. Every other job is a subcommand of `cargo xtask` (see `cargo xtask help`).
-.PHONY: demo demo-down test test-long image lint
+.PHONY: demo demo-down test test-long test-release image lint
 
 demo: ## two real clusters and a machine that share documents through an outage
 	@echo "Two real Kubernetes clusters on this machine and a node outside, which share documents through an outage."
@@ -21,12 +21,13 @@ SITES = 200
 SEEDS = 200
 LINKS = --seed 1 --seed 2 --seed 3
 
-test-long: ## the same faults for hours, and new seeds of the simulator; CI does not run it
+test-long: ## the same faults for hours, and new seeds of the simulator; CI runs it each night
 	PEAT_KILLS=$(KILLS) cargo xtask test --only nodes --filter killed::
 	PEAT_FAULT_RUNS=$(KILLS) cargo xtask test --only nodes --filter go_client
 	PEAT_CHAOS_SECS=$(CHAOS_SECONDS) cargo xtask test --only pods --filter chaos::
 	PEAT_SITE_FAULTS=1 cargo xtask test --only pods --filter site_faults::
 	PEAT_SITES=$(SITES) cargo xtask test --only control-plane --filter all_sites_are_back
+	$(MAKE) test-release
 	cargo xtask sim --seeds $(SEEDS)
 	cargo xtask sim --seeds $(SEEDS) --files --nodes 8
 	cargo xtask sim --seeds 1 --gossip --nodes $(NODES)
@@ -34,6 +35,14 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI does
 	cargo xtask sim --seeds $(SEEDS) --mixed --nodes 8
 	python3 -B bench/links --node target/debug/peat-node $(LINKS)
 	cargo xtask soak --for $(SOAK)
+
+test-release: export PEAT_RELEASE = $(CURDIR)/target/test-release
+test-release: ## makes a release of this build, installs it as the manual says, and runs the suites on its images
+	cargo xtask test --only build
+	rm -rf "$$PEAT_RELEASE"
+	cargo test --locked --workspace --features peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods --test release
+	cargo xtask test --only pods
+	cargo xtask test --only workloads --filter of_the_compose_file
 
 lint: ## format and lints only
 	@cargo xtask test --only format --only lints

@@ -1,0 +1,107 @@
+//! Makes a release of this build's programs, publishes it to a registry, and follows the manual word for word.
+//!
+//! `make test-release` runs it, as root. The release stays in `PEAT_RELEASE`, for the suites that run its images.
+#![allow(clippy::unwrap_used, reason = "a test suite")]
+
+mod site;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use peat_cluster::packages::COSIGN_AND_SYFT;
+use peat_test_kit::shell::{self, Step};
+use peat_test_kit::{program, run};
+
+use site::{REGISTRY, Site};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+#[tokio::test]
+async fn manual_installs_from_a_release() {
+    let folder = PathBuf::from(std::env::var_os("PEAT_RELEASE").expect("run `make test-release`"));
+    let tools = COSIGN_AND_SYFT.ensure().await.unwrap().join("env/bin");
+    let keys = tempfile::tempdir().unwrap();
+    let key = keys.path().join("cosign.key");
+    run(Command::new(tools.join("cosign")).arg("generate-key-pair").current_dir(&keys).env("COSIGN_PASSWORD", ""));
+    let mut release = Command::new(program("xtask"));
+    release.args(["release", "--url=https://git.example/peat", &format!("--repository={REGISTRY}/peat")]);
+    release.arg("--programs").arg(program("peat-node").with_file_name("")).arg("--out").arg(&folder);
+    run(release.arg("--key").arg(&key).env("COSIGN_PASSWORD", ""));
+
+    let mut site = Site::start(&folder, &tools).await;
+    publish(&mut site, &folder, &key);
+    let page = shell::read("docs/install.md");
+    let sections = |headings: &[&str]| -> Vec<Step> {
+        headings.iter().flat_map(|heading| shell::steps(&page, &format!("# {heading}\n"))).collect()
+    };
+    let by_helm = [
+        "Verify the files",
+        "Install the programs",
+        "By Helm",
+        "Create a mesh",
+        "Add a machine",
+        "Add the workload agent",
+        "Upgrade",
+        "Uninstall",
+        "Delete the mesh",
+        "After Helm",
+    ];
+    let by_manifests = ["By plain manifests", "Create a mesh", "Delete the mesh", "After plain manifests"];
+    assert_eq!(page.matches("```console").count(), by_helm.len() + by_manifests.len() - 2, "a block is not followed");
+    site.follow(&sections(&by_helm)).await;
+    site.follow(&sections(&by_manifests)).await;
+    assert!(!site.user.run("kubectl get crd,mutatingwebhookconfigurations,clusterroles").contains("peat"));
+
+    site.user.run(&format!("REGISTRY={REGISTRY}/site"));
+    site.follow(&shell::steps(&shell::read("docs/kubernetes/air-gap.md"), "# From one archive\n")).await;
+    site.follow(&sections(&["Create a mesh"])).await;
+    let images = site.user.run("kubectl get pods --all-namespaces -o jsonpath='{..image}'");
+    assert!(images.contains("/site/peat-operator:") && images.contains("/site/peat-node:"), "{images}");
+
+    example_unit_starts_a_node(&mut site).await;
+    other_files_install(&mut site);
+    site.stop().await;
+}
+
+/// Publishes the release. Its signatures in the registry verify, and the registry has the very images of the folder.
+fn publish(site: &mut Site, folder: &Path, key: &Path) {
+    let (xtask, home) = (program("xtask"), std::env::var("HOME").unwrap());
+    let (xtask, folder, key) = (xtask.display(), folder.display(), key.display());
+    site.user.run(&format!("HOME={home} COSIGN_PASSWORD= {xtask} publish {folder} --key {key}"));
+    for name in ["peat-node", "charts/peat-operator"] {
+        site.user
+            .run(&format!("cosign verify --key cosign.pub --insecure-ignore-tlog {REGISTRY}/peat/{name}:{VERSION}"));
+    }
+    let digest = site.user.run("tar -xOf image-peat-node-*.tar index.json | jq -j '.manifests[0].digest'");
+    let index = format!("http://{REGISTRY}/v2/peat/peat-node/manifests/{VERSION}");
+    let index = site.user.run(&format!("curl -sS -H 'accept: application/vnd.oci.image.index.v1+json' {index}"));
+    assert!(index.contains(&digest), "{digest} in {index}");
+}
+
+async fn example_unit_starts_a_node(site: &mut Site) {
+    let unit = shell::read("examples/peat-node.service");
+    site.user.run("mkdir -p examples target/release && cp ~/.local/bin/peat-node target/release");
+    site.user.run(&format!("cp {}/../examples/peat-node.service examples", env!("CARGO_MANIFEST_DIR")));
+    site.root.run("rm -r /var/lib/private/peat-node && head -c 32 /dev/urandom | base64 > key");
+    let output = vec!["merged".to_owned()];
+    let merge = Step { command: "peat-node doc merge a b '{}'".to_owned(), output, is_root: true };
+    // bash remembers where the package had the program.
+    site.root.run("hash -r");
+    for step in shell::commented_steps(&unit).iter().chain([&merge]) {
+        site.root.follow(step).await;
+    }
+}
+
+fn other_files_install(site: &mut Site) {
+    let mut run = |command: &str| site.user.run(command);
+    run("python3 -m venv venv && venv/bin/pip install --no-index peat_mesh-*.whl && venv/bin/python -c 'import peat'");
+    run("npm install --offline --prefix . ./peat-mesh-*.tgz && node --input-type=module -e 'import \"peat-mesh\"'");
+    run("ls ~/.local/share/{man/man1/peat-node.1.gz,bash-completion/completions/peat-node,doc/peat-node/LICENSE}");
+    run("grep \"$(cat kubectl-peat-*.tar.gz | sha256sum | cut -c-64)\" krew-peat.yaml");
+    run("zgrep -c 'Permission is hereby granted' ~/.local/share/doc/peat-node/third-party-licences.gz");
+    run("jq -e '[.packages[].name] | contains([\"automerge\", \"libc6\"])' image-peat-node-*.spdx.json");
+    run("ls $(sed -n -E 's/###ZARF_PKG_ARCH###/*/; s/.* (localPath|path): (.*[.]t(ar|gz))$/\\2/p' zarf.yaml)");
+    site.root.run("rpm --install --nodeps --force-debian ./*.rpm && /usr/bin/peat-agent --version");
+    site.root.run("ls /usr/share/{man/man1/peat-node.1.gz,bash-completion/completions/peat-agent}");
+    site.root.run("rpm --erase --nodeps --force-debian peat-node peat-agent && ! test -e /usr/bin/peat-agent");
+}
