@@ -1,6 +1,6 @@
 //! Faults of the operator's installation: definitions, Deployment, webhook and Services.
 
-use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
+use k8s_openapi::api::admissionregistration::v1::{MutatingWebhook, MutatingWebhookConfiguration};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::ResourceExt as _;
@@ -18,6 +18,7 @@ pub(super) fn find(objects: &Objects) -> Vec<Finding> {
     findings.extend(operators(objects));
     findings.extend(webhooks(objects));
     findings.extend(several_installations(objects));
+    findings.extend(after_zarf(objects));
     findings.extend(objects.operators.iter().filter_map(|operator| membership(objects, operator)));
     findings
 }
@@ -132,6 +133,20 @@ fn several_installations(objects: &Objects) -> Option<Finding> {
         hint: "uninstall the later installation".to_owned(),
         docs: "docs/kubernetes/install.md#one-operator-for-a-cluster",
     })
+}
+
+/// The API server calls configurations in the order of their names, and Zarf's webhook only once for a pod.
+fn after_zarf(objects: &Objects) -> Option<Finding> {
+    let having = |is_it: fn(&&MutatingWebhook) -> bool| {
+        objects.webhooks.iter().filter(move |found| found.webhooks.iter().flatten().any(|webhook| is_it(&webhook)))
+    };
+    let zarf = having(|webhook| webhook.name == "agent-pod.zarf.dev").next()?.name_any();
+    let ours = having(is_inject_webhook).find(|ours| ours.name_any() > zarf)?;
+    let object = ObjectName::of("MutatingWebhookConfiguration", &ours.metadata);
+    let problem = format!("it runs after Zarf's, {zarf}, so sidecars keep an image that is not in Zarf's registry");
+    let hint =
+        format!("install the chart with a name that sorts before {zarf}, such as fullnameOverride=peat-operator");
+    Some(Finding::new("WebhookAfterZarf", object, problem, hint, "docs/kubernetes/air-gap.md#the-order-of-webhooks"))
 }
 
 fn webhook(objects: &Objects, configuration: &MutatingWebhookConfiguration) -> Option<Finding> {

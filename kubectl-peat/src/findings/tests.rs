@@ -94,9 +94,16 @@ fn refusal(message: &str) -> Value {
     })
 }
 
+fn zarf() -> Value {
+    json!({"metadata": {"name": "zarf"}, "webhooks": [{"name": "agent-pod.zarf.dev"}]})
+}
+
 #[test]
 fn healthy_cluster_has_no_findings() {
-    assert_eq!(find_at(&healthy(), NOW), Vec::<Finding>::new());
+    let mut cluster = healthy();
+    assert_eq!(find_at(&cluster, NOW), Vec::<Finding>::new());
+    set(&mut cluster, "/webhooks/-", zarf());
+    assert_eq!(find_at(&cluster, NOW), Vec::<Finding>::new(), "Zarf's webhook runs after ours");
 }
 
 #[test]
@@ -126,6 +133,7 @@ fn every_planted_fault_is_found_and_explained() {
     let faults: Vec<Fault> = vec![
         ("DefinitionMissing", "peatpeers.peat.mesh", vec![("/definitions/1", Value::Null)]),
         ("DefinitionOutdated", "no field spec.paused", vec![(schema, Value::Null)]),
+        ("WebhookAfterZarf", "zone", vec![("/webhooks/0/metadata/name", json!("zone")), ("/webhooks/-", zarf())]),
         ("OperatorMissing", "helm install", vec![("/operators/0", Value::Null)]),
         ("OperatorNotReady", "0 of 1 pods", vec![("/operators/0/status/readyReplicas", json!(0))]),
         ("OperatorNotReady", "kubectl scale", vec![("/operators/0/spec/replicas", json!(0))]),

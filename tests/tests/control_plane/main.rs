@@ -14,3 +14,4 @@ mod restore;
 mod samples;
 mod sites;
 mod stores;
+mod zarf;
