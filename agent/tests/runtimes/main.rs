@@ -8,6 +8,7 @@ mod edge;
 mod fleet;
 mod headquarters;
 mod kills;
+mod podman;
 mod projects;
 mod repairs;
 mod rollouts;

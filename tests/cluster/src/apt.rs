@@ -18,7 +18,7 @@ pub const PROGRAM_DIRS: [&str; 6] = ["/usr/local/bin", "/usr/bin", "/bin", "/usr
 const LOCK_TIMEOUT: &str = "DPkg::Lock::Timeout=300";
 
 /// Each Debian package that tests need, with its programs or libraries.
-const PACKAGES: [(&str, &[&str]); 26] = [
+const PACKAGES: [(&str, &[&str]); 27] = [
     ("busybox-static", &["busybox"]),
     ("chromium", &["chromium"]),
     ("conntrack", &["conntrack"]),
@@ -37,6 +37,7 @@ const PACKAGES: [(&str, &[&str]); 26] = [
     ("nftables", &["nft"]),
     ("openssl", &["openssl"]),
     ("ovmf", &["/usr/share/OVMF/OVMF_CODE_4M.fd"]),
+    ("podman", &["podman"]),
     ("prometheus", &["promtool"]),
     ("python3", &["python3"]),
     ("qemu-system-x86", &["qemu-system-x86_64"]),

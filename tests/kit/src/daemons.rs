@@ -25,6 +25,12 @@ pub const BUSYBOX: &str = "127.0.0.1:1/busybox:latest";
 /// On a machine that is busy with other tests.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// For a sandbox, which has no systemd, and may not raise limits as far as Podman would.
+const PODMAN_SETTINGS: &str = r#"
+containers = { default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"], log_driver = "k8s-file" }
+engine = { cgroup_manager = "cgroupfs", events_logger = "file" }
+"#;
+
 /// Holds the namespaces until the end of standard input, then removes the folder `$1` and the control groups of its name.
 const OUTSIDE: &str = r#"
 unshare --mount --propagation private --net --pid --fork --kill-child sh -c "$2"
@@ -134,16 +140,34 @@ impl Docker {
         Self::start_in(Sandbox::new().await?, docker::path().await?).await
     }
 
+    /// Podman, which answers in Docker's place. None if the test is skipped.
+    pub async fn podman() -> Option<Self> {
+        let start = async {
+            let (sandbox, _) = (Sandbox::new().await?, apt::tool("podman").await?);
+            let folder = sandbox.folder.display();
+            std::fs::write(sandbox.folder.join("containers.conf"), PODMAN_SETTINGS)?;
+            let mut command = sandbox.command("podman");
+            command.env("CONTAINERS_CONF", sandbox.folder.join("containers.conf"));
+            command.arg(format!("--root={folder}/data")).arg(format!("--network-config-dir={folder}/networks"));
+            command.args(["system", "service", "--time=0", &format!("unix://{folder}/docker.sock")]);
+            let dockerd = command.stdin(Stdio::null()).stderr(File::create(sandbox.folder.join("log"))?).spawn()?;
+            Self { sandbox, path: PROGRAM_DIRS.join(":").into(), dockerd }.with_image().await
+        };
+        or_skip(start.await)
+    }
+
     async fn start_in(sandbox: Sandbox, path: OsString) -> Result<Self> {
         apt::tool("dockerd").await?;
-        let busybox = apt::tool("busybox").await?;
         // Not the machine's own configuration.
         std::fs::write(sandbox.folder.join("daemon.json"), "{}")?;
         let dockerd = spawn_dockerd(&sandbox, &path)?;
-        let docker = Self { sandbox, path, dockerd };
-        docker.wait_until_ready().await?;
-        docker.import(&busybox).await?;
-        Ok(docker)
+        Self { sandbox, path, dockerd }.with_image().await
+    }
+
+    async fn with_image(self) -> Result<Self> {
+        self.wait_until_ready().await?;
+        self.import(&apt::tool("busybox").await?).await?;
+        Ok(self)
     }
 
     /// Its address, as in `DOCKER_HOST`.
