@@ -199,8 +199,9 @@ fn secret_changed(caches: &Caches, queues: &Queues, change: Change<SecretRecord>
         if matches!(change, Change::Upserted(_, Some(_))) { SITES_DELAY } else { Duration::ZERO },
     );
     caches.directory.wake_all(uid);
-    if let Some(mesh) = caches.mesh(uid) {
-        queues.federations.add_after(mesh.key.to_string(), SITES_DELAY);
+    // Also for an authority that its mesh does not use.
+    if let Some(key) = caches.mesh(uid).map(|mesh| mesh.key.clone()).or_else(|| change.record().mesh.clone()) {
+        queues.federations.add_after(key.to_string(), SITES_DELAY);
     }
 }
 
