@@ -1,5 +1,5 @@
 # The few commands a newcomer needs. Every other job is a subcommand of `cargo xtask` (see `cargo xtask help`).
-.PHONY: demo demo-down test test-long test-release image lint
+.PHONY: demo demo-down test test-kind test-long test-release image lint
 
 demo: ## two real clusters and a machine that share documents through an outage
 	@echo "Two real Kubernetes clusters on this machine and a node outside, which share documents through an outage."
@@ -11,6 +11,9 @@ demo-down: ## takes the demo's clusters down again
 
 test: ## everything, with one summary at the end
 	@cargo xtask test
+
+test-kind: ## the suites that need Kubernetes, on three nodes of kind; PEAT_KIND_VERSION chooses its version
+	PEAT_CLUSTER=kind cargo xtask test --only pods --only chart --only control-plane
 
 # The sizes of `test-long`, as in `make test-long SOAK=10m`.
 SOAK = 1h
@@ -27,6 +30,8 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	PEAT_CHAOS_SECS=$(CHAOS_SECONDS) cargo xtask test --only pods --filter chaos::
 	PEAT_SITE_FAULTS=1 cargo xtask test --only pods --filter site_faults::
 	PEAT_SITES=$(SITES) cargo xtask test --only control-plane --filter all_sites_are_back
+	$(MAKE) test-kind
+	$(MAKE) test-kind PEAT_KIND_VERSION=1.33.4
 	$(MAKE) test-release
 	cargo xtask sim --seeds $(SEEDS)
 	cargo xtask sim --seeds $(SEEDS) --files --nodes 8

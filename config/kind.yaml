@@ -5,3 +5,10 @@ nodes:
   - role: control-plane
   - role: worker
   - role: worker
+# For a machine with few cores: a late renewal of their lease would end the controllers, and etcd would wait for the disk.
+kubeadmConfigPatches:
+  - |
+    kind: ClusterConfiguration
+    controllerManager: { extraArgs: { leader-elect: "false" } }
+    scheduler: { extraArgs: { leader-elect: "false" } }
+    etcd: { local: { extraArgs: { unsafe-no-fsync: "true" } } }

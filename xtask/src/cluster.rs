@@ -38,7 +38,7 @@ pub(crate) enum FlavorArg {
     Envtest,
     /// One node with real pods on this machine; needs root on Linux.
     Local,
-    /// Nodes in containers; needs kind and a Docker engine.
+    /// Three nodes in containers, of the Kubernetes in PEAT_KIND_VERSION; needs a Docker engine or root.
     Kind,
 }
 

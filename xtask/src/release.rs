@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use peat_cluster::{
     apt,
     binaries::{Binary, BinaryCache},
-    packages::{COSIGN_AND_SYFT, Packages},
+    packages::{Packages, cosign_and_syft},
 };
 
 /// The scripts that make a release, in order.
@@ -106,11 +106,10 @@ struct Tools {
 impl Tools {
     async fn install() -> Result<Self> {
         apt::tool("jq").await?;
-        let conda =
-            COSIGN_AND_SYFT.ensure().await.context("cosign and syft come from conda-forge: install micromamba")?;
+        let conda = cosign_and_syft().await.context("cosign and syft come from conda-forge: install micromamba")?;
         let mut helm = BinaryCache::from_env()?.ensure(&[Binary::Helm]).await?.path(Binary::Helm);
         helm.pop();
-        Ok(Self { go: GO_TOOLS.ensure().await?.join("bin"), others: [conda.join("env/bin"), helm] })
+        Ok(Self { go: GO_TOOLS.ensure().await?.join("bin"), others: [conda, helm] })
     }
 
     /// A script with the variables that `packaging/release/README.md` lists for all of them.

@@ -53,7 +53,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
     reports.sort_by_key(|report| report.stage);
     if let Some((_, programs)) = runner.built.get() {
         // Only now does a test have the machine to itself.
-        for report in reports.iter_mut().filter(|report| report.stage != Stage::Pods) {
+        for report in reports.iter_mut().filter(|report| !pods::has_cluster(report.stage)) {
             programs.retry(report.stage, &mut report.results, &[], &runner.logs).await?;
         }
     }
@@ -131,6 +131,9 @@ impl Runner {
             }
             Stage::ControlPlane | Stage::Chart => {
                 BinaryCache::from_env()?.ensure(&[Binary::CONTROL_PLANE, &[Binary::Helm]].concat()).await?;
+                if pods::is_kind() {
+                    return pods::run_without_pods(self, stage).await;
+                }
                 self.run_programs(stage, &[]).await
             }
             Stage::LocalClusters => {

@@ -18,7 +18,7 @@ pub const PROGRAM_DIRS: [&str; 6] = ["/usr/local/bin", "/usr/bin", "/bin", "/usr
 const LOCK_TIMEOUT: &str = "DPkg::Lock::Timeout=300";
 
 /// Each Debian package that tests need, with its programs or libraries.
-const PACKAGES: [(&str, &[&str]); 27] = [
+const PACKAGES: &[(&str, &[&str])] = &[
     ("busybox-static", &["busybox"]),
     ("chromium", &["chromium"]),
     ("conntrack", &["conntrack"]),
@@ -34,6 +34,7 @@ const PACKAGES: [(&str, &[&str]); 27] = [
     ("libfaketime", &["faketime/libfaketimeMT.so.1"]),
     ("libvirt-clients", &["virsh"]),
     ("libvirt-daemon-system", &["libvirtd"]),
+    ("mmdebstrap", &["mmdebstrap"]),
     ("nftables", &["nft"]),
     ("openssl", &["openssl"]),
     ("ovmf", &["/usr/share/OVMF/OVMF_CODE_4M.fd"]),

@@ -1,5 +1,6 @@
 //! The handle of a running cluster, the same for every flavor: clients, kubectl, helm, namespaces and images.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
@@ -45,9 +46,19 @@ impl Cluster {
     ///
     /// It stops with the process. Cluster-wide objects (CRDs, webhook configurations) are shared too: use server-side
     /// apply, and give each webhook configuration a unique name and selector.
+    ///
+    /// `PEAT_CONTROL_PLANE` names a running cluster to use instead. It must be new, and its workers cordoned.
     pub async fn shared_envtest() -> Result<&'static Self> {
         static SHARED: OnceCell<Cluster> = OnceCell::const_new();
-        SHARED.get_or_try_init(|| Self::envtest(EnvtestOptions::default())).await
+        let start = async || {
+            let Ok(name) = std::env::var("PEAT_CONTROL_PLANE") else {
+                return Self::envtest(EnvtestOptions::default()).await;
+            };
+            let state = StateDir::new(&default_root(), &name);
+            let record = state.read_record().with_context(|| format!("the cluster {name} is not up"))?;
+            Ok(Self::named(record.flavor, state, record.server, BinaryCache::from_env()?))
+        };
+        SHARED.get_or_try_init(start).await
     }
 
     /// The cluster of the current context in `$KUBECONFIG`, else in `~/.kube/config`.
@@ -111,10 +122,7 @@ impl Cluster {
     pub async fn load_image(&self, archive: &Path) -> Result<()> {
         match &self.origin {
             Origin::Named(Flavor::Local, state) => Ok(local::load_image(state, archive).await?),
-            Origin::Named(Flavor::Kind, state) => {
-                let name = state.path().file_name().unwrap_or_default().to_string_lossy();
-                Ok(kind::load_image(&name, archive).await?)
-            }
+            Origin::Named(Flavor::Kind, state) => kind::load_image(state, archive).await,
             Origin::Named(Flavor::Envtest, _) | Origin::Ephemeral(_) | Origin::External => {
                 bail!("only local and kind clusters can load images")
             }
@@ -132,13 +140,32 @@ impl Cluster {
         }
     }
 
-    /// Restarts etcd, API server and controllers of a local cluster. Its pods keep running. Returns when the API server
-    /// is ready.
+    /// The names of the nodes that are not part of the control plane.
+    pub async fn workers(&self) -> Result<Vec<String>> {
+        let get =
+            ["get", "nodes", "-l=!node-role.kubernetes.io/control-plane", "-o=jsonpath={.items[*].metadata.name}"];
+        Ok(self.kubectl(get).await?.split_whitespace().map(str::to_owned).collect())
+    }
+
+    /// Cuts or restores the power of a node of a kind cluster. Kubernetes notices it later.
+    pub async fn set_power(&self, node: &str, is_on: bool) -> Result<()> {
+        let Origin::Named(Flavor::Kind, state) = &self.origin else { bail!("only kind can switch a node off") };
+        kind::set_power(state, node, is_on).await
+    }
+
+    /// The address at which the API server reaches this process.
+    pub fn address_of_this_machine(&self) -> Result<IpAddr> {
+        let Origin::Named(Flavor::Kind, state) = &self.origin else { return Ok(Ipv4Addr::LOCALHOST.into()) };
+        Ok(kind::machine_address(state)?.parse()?)
+    }
+
+    /// Restarts etcd, API server and controllers. Pods of workers keep running. Returns when the API server is ready.
     pub async fn restart_control_plane(&self) -> Result<()> {
         match &self.origin {
             Origin::Named(Flavor::Local, state) => Ok(local::restart_control_plane(&self.cache, state).await?),
+            Origin::Named(Flavor::Kind, state) => kind::restart_control_plane(state).await,
             Origin::Named(..) | Origin::Ephemeral(_) | Origin::External => {
-                bail!("only a local cluster can restart its control plane")
+                bail!("only local and kind clusters can restart their control plane")
             }
         }
     }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `envtest` | etcd, kube-apiserver, kube-controller-manager on loopback; no nodes | a Go toolchain or `KUBEBUILDER_ASSETS` |
 //! | `local` | the same, a scheduler and one node with real pods, Services and DNS | root on Linux |
-//! | `kind` | nodes in containers | kind and a Docker engine |
+//! | `kind` | three nodes in containers | a Docker engine that can pull, or root on Debian |
 //! | `kubeconfig` | the user's own cluster, only when `PEAT_CLUSTER` names it | a kubeconfig |
 //!
 //! Tests without pods share one control plane per process. Each creates its own namespace; `Cluster::namespace` has an
@@ -24,7 +24,7 @@ pub mod docker;
 mod envtest;
 mod files;
 pub mod image;
-mod kind;
+pub mod kind;
 mod kubeconfig;
 mod launcher;
 mod lifecycle;

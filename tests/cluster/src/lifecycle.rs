@@ -86,7 +86,7 @@ impl ClusterId {
         let server = match flavor {
             Flavor::Envtest => self.up_envtest(&cache, &state).await?,
             Flavor::Local => local::up(&cache, &state).await?,
-            Flavor::Kind => kind::up(&self.name, &state).await?,
+            Flavor::Kind => kind::up(&state).await?,
         };
         state.write_record(&ClusterRecord { flavor, server: server.clone() })?;
         Ok(self.cluster(flavor, server, cache))
@@ -117,7 +117,7 @@ impl ClusterId {
         let is_running = match flavor {
             Flavor::Envtest => detached_processes(&state)?.iter().all(|process| process.is_running()),
             Flavor::Local => local::is_running(&state),
-            Flavor::Kind => true, // Docker supervises the containers.
+            Flavor::Kind => !local::docker::has_ended(&state), // Docker supervises the containers.
         };
         Ok(if is_running { Status::Up { flavor, server } } else { Status::Broken })
     }
@@ -144,9 +144,7 @@ impl ClusterId {
 
     async fn remove(&self) -> Result<()> {
         let state = self.state();
-        if state.read_record().is_some_and(|record| record.flavor == Flavor::Kind) {
-            kind::down(&self.name).await?;
-        }
+        kind::down(&state).await?;
         detached_processes(&state)?.iter().for_each(|process| process.kill());
         local::down(&state).await?;
         let link = published_link();

@@ -33,43 +33,27 @@ pub const RELAY: Packages = Packages {
     ]],
 };
 
-/// Compose from conda-forge, for machines whose Docker has none. Debian 12 has only version 1.
-const COMPOSE: Packages = Packages {
-    name: "conda-docker-compose",
-    files: &[],
-    install: &[&[
-        "micromamba",
-        "create",
-        "--yes",
-        "--quiet",
-        "--prefix=./env",
-        "--channel=conda-forge",
-        "docker-compose=5.5.1",
-    ]],
-};
-
-/// Tools of a release, from conda-forge: compiling them would take longer than the release.
-pub const COSIGN_AND_SYFT: Packages = Packages {
-    name: "conda-release",
-    files: &[],
-    install: &[&[
-        "micromamba",
-        "create",
-        "--yes",
-        "--quiet",
-        "--prefix=./env",
-        "--channel=conda-forge",
-        "cosign=3.0.4",
-        "syft=1.44.0",
-    ]],
-};
+/// The folder of cosign and syft, from conda-forge: compiling them would take longer than a release.
+pub async fn cosign_and_syft() -> Result<PathBuf> {
+    conda("conda-release", &["cosign=3.0.4", "syft=1.44.0"]).await
+}
 
 /// The command of Compose 2 or newer, which is installed if Docker has none.
 pub async fn compose() -> Result<String> {
     if Run::new("docker").args(["compose", "version"]).output().await.is_ok() {
         return Ok("docker compose".to_owned());
     }
-    Ok(COMPOSE.ensure().await?.join("env/bin/docker-compose").display().to_string())
+    // Debian 12 has only version 1.
+    Ok(conda("conda-docker-compose", &["docker-compose=5.5.1"]).await?.join("docker-compose").display().to_string())
+}
+
+/// The newest Kubernetes of conda-forge.
+pub(crate) const CONDA_KUBERNETES: &str = "1.34.3";
+
+/// Installs packages of conda-forge, and returns the folder of their programs.
+pub(crate) async fn conda(name: &str, packages: &[&str]) -> Result<PathBuf> {
+    let create = ["micromamba", "create", "--yes", "--quiet", "--prefix=./env", "--channel=conda-forge"];
+    Ok(install(name, &[], &[&[&create, packages].concat()]).await?.join("env/bin"))
 }
 
 impl Packages {
@@ -84,39 +68,48 @@ impl Packages {
     /// Installs the packages unless they are up to date, and returns their folder: `peat/packages/<name>` in the user's
     /// cache. A lock serialises concurrent processes.
     pub async fn ensure(&self) -> Result<PathBuf> {
-        let root = cache_root()?.join("packages");
-        let (folder, fingerprint) = (root.join(self.name), self.fingerprint());
-        // Written last, so that an interrupted installation is repeated.
-        let fingerprint_path = root.join(format!(".{}.stamp", self.name));
-        let is_current = || files::read(&fingerprint_path).is_ok_and(|found| found == fingerprint);
-        if is_current() {
-            return Ok(folder);
-        }
-        let _lock = files::lock(&root.join(format!(".{}.lock", self.name))).await?;
-        if is_current() {
-            return Ok(folder);
-        }
-        report(format_args!("installing {}", self.name));
-        files::remove(&fingerprint_path)?;
-        files::remove_tree(&folder)?;
-        files::create_dir(&folder)?;
-        for (name, content) in self.files {
-            files::write(&folder.join(name), content)?;
-        }
-        for line in self.install {
-            // By `env`, whose exit code tells a missing program from a failed one.
-            let ran = Run::new("env").args(*line).dir(&folder).output().await;
-            ran.with_context(|| format!("install {}", self.name))?;
-        }
-        files::write(&fingerprint_path, &fingerprint)?;
-        Ok(folder)
+        install(self.name, self.files, self.install).await
     }
 
     /// A hash of the files and of the installation commands.
-    fn fingerprint(&self) -> String {
-        let lists = self.files.iter().flat_map(|(name, content)| [*name, *content]);
-        files::fingerprint(lists.chain(self.install.iter().flat_map(|line| line.iter().copied())))
+    pub(crate) fn fingerprint(&self) -> String {
+        fingerprint(self.files, self.install)
     }
+}
+
+/// [`Packages::ensure`], for packages that are chosen at run time.
+pub(crate) async fn install(name: &str, inputs: &[(&str, &str)], lines: &[&[&str]]) -> Result<PathBuf> {
+    let root = cache_root()?.join("packages");
+    let (folder, fingerprint) = (root.join(name), fingerprint(inputs, lines));
+    // Written last, so that an interrupted installation is repeated.
+    let fingerprint_path = root.join(format!(".{name}.stamp"));
+    let is_current = || files::read(&fingerprint_path).is_ok_and(|found| found == fingerprint);
+    if is_current() {
+        return Ok(folder);
+    }
+    let _lock = files::lock(&root.join(format!(".{name}.lock"))).await?;
+    if is_current() {
+        return Ok(folder);
+    }
+    report(format_args!("installing {name}"));
+    files::remove(&fingerprint_path)?;
+    files::remove_tree(&folder)?;
+    files::create_dir(&folder)?;
+    for (file, content) in inputs {
+        files::write(&folder.join(file), content)?;
+    }
+    for line in lines {
+        // By `env`, whose exit code tells a missing program from a failed one.
+        let ran = Run::new("env").args(*line).dir(&folder).output().await;
+        ran.with_context(|| format!("install {name}"))?;
+    }
+    files::write(&fingerprint_path, &fingerprint)?;
+    Ok(folder)
+}
+
+fn fingerprint(inputs: &[(&str, &str)], lines: &[&[&str]]) -> String {
+    let lists = inputs.iter().flat_map(|(name, content)| [*name, *content]);
+    files::fingerprint(lists.chain(lines.iter().flat_map(|line| line.iter().copied())))
 }
 
 #[cfg(test)]

@@ -85,7 +85,12 @@ impl RunningOperator {
         Ok(operator)
     }
 
-    fn launch(cluster: &Cluster, config: Config, user: Option<String>) -> Result<Self> {
+    fn launch(cluster: &Cluster, mut config: Config, user: Option<String>) -> Result<Self> {
+        let address = cluster.address_of_this_machine()?;
+        if !address.is_loopback() {
+            config.listen.webhook.set_ip(address);
+            config.tls_names.push(address.to_string());
+        }
         let (started, addresses) = std::sync::mpsc::channel();
         let (stop, kill) = (CancellationToken::new(), CancellationToken::new());
         let kubeconfig = cluster.kubeconfig().to_owned();

@@ -7,6 +7,7 @@ mod mesh;
 mod node_chart;
 mod operator_outage;
 mod persistence;
+mod several_nodes;
 mod stateful;
 mod uninstall;
 mod volumes;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
 use kube::{ResourceExt as _, api::Api};
-use peat_cluster::{Cluster, RESTRICTED, TestNamespace, cluster_for_pods, is_ready, wait_for, wait_for_object};
+use peat_cluster::{Cluster, RESTRICTED, TestNamespace, is_ready, wait_for, wait_for_object};
 use peat_tests::NODE_CHART;
-use peat_tests::e2e::{TIMEOUT, node_image, split_tag};
+use peat_tests::e2e::{Release, TIMEOUT, node_image, split_tag};
 use serde_json::Value;
 
 use super::volumes;
@@ -21,9 +21,9 @@ pub(super) const KEY: &str = "KioqKioqKioqKioqKioqKioqKioqKioqKioqKioqKio=";
 
 #[tokio::test]
 async fn replicas_converge_and_keep_documents_and_identity() -> Result<()> {
-    let cluster = cluster_for_pods().await?;
+    let (Release { cluster }, _guard) = Release::shared().await?;
     let namespace = cluster.labelled_namespace("chart", &[RESTRICTED]).await?;
-    let volumes = volumes::provide(&cluster, namespace.name(), &CLAIMS).await?;
+    let volumes = volumes::provide(cluster, namespace.name(), &CLAIMS).await?;
     let image = node_image();
     let (repository, tag) = split_tag(&image)?;
     let values = format!("--set=replicas=2,sharedKey={KEY},image.repository={repository},image.tag={tag}");
@@ -31,27 +31,27 @@ async fn replicas_converge_and_keep_documents_and_identity() -> Result<()> {
     let sets: Api<StatefulSet> = Api::namespaced(cluster.client().await?, namespace.name());
     let has_two = |set: &StatefulSet| set.status.as_ref().is_some_and(|status| status.ready_replicas == Some(2));
     wait_for_object(TIMEOUT, "two nodes", &sets, NAME, has_two).await?;
-    peat_node(&cluster, &namespace, PODS[0], &["doc", "put", "soundings", "before", "{}"]).await?;
-    wait_for_document(&cluster, &namespace, PODS[1], "before").await?;
-    let before = endpoint_ids(&cluster, &namespace).await?;
+    peat_node(cluster, &namespace, PODS[0], &["doc", "put", "soundings", "before", "{}"]).await?;
+    wait_for_document(cluster, &namespace, PODS[1], "before").await?;
+    let before = endpoint_ids(cluster, &namespace).await?;
     assert_eq!(before.len(), 2, "each node has its own identity");
 
     // Both at once, so that neither can get the document from the other.
-    replace_pods(&cluster, &namespace).await?;
+    replace_pods(cluster, &namespace).await?;
     for pod in PODS {
-        wait_for_document(&cluster, &namespace, pod, "before").await?;
+        wait_for_document(cluster, &namespace, pod, "before").await?;
     }
-    assert_eq!(endpoint_ids(&cluster, &namespace).await?, before);
-    peat_node(&cluster, &namespace, PODS[1], &["doc", "put", "soundings", "after", "{}"]).await?;
-    wait_for_document(&cluster, &namespace, PODS[0], "after").await?;
+    assert_eq!(endpoint_ids(cluster, &namespace).await?, before);
+    peat_node(cluster, &namespace, PODS[1], &["doc", "put", "soundings", "after", "{}"]).await?;
+    wait_for_document(cluster, &namespace, PODS[0], "after").await?;
     namespace.delete().await?;
-    volumes::remove(&cluster, volumes).await
+    volumes::remove(cluster, volumes).await
 }
 
 /// The image of the node has no shell, so the application is one call. Its pod ends only if the node is a native sidecar.
 #[tokio::test]
 async fn native_sidecar_takes_the_first_write_and_hands_it_over_after_the_application() -> Result<()> {
-    let cluster = cluster_for_pods().await?;
+    let (Release { cluster }, _guard) = Release::shared().await?;
     let namespace = cluster.namespace("parent").await?;
     let (folder, image) = (tempfile::tempdir()?, node_image());
     let (repository, tag) = split_tag(&image)?;
@@ -86,7 +86,7 @@ spec:
         let has_phase = |pod: &Pod| pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some(phase);
         wait_for_object(TIMEOUT, phase, &pods, name, has_phase).await?;
     }
-    wait_for_document(&cluster, &namespace, "reader", "only").await?;
+    wait_for_document(cluster, &namespace, "reader", "only").await?;
     namespace.delete().await
 }
 

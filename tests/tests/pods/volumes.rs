@@ -7,17 +7,22 @@ use peat_cluster::{Cluster, wait_for_object};
 use peat_tests::e2e::{TIMEOUT, shell_image};
 use serde_json::json;
 
-/// Makes a volume for each claim, and returns their names. A cluster with a StorageClass does that itself; a local one has
-/// none.
+/// Makes a volume for each claim, and returns their names. A cluster with a StorageClass does that itself. Otherwise they
+/// are spread over the workers, and belong to root like a new disk: only `fsGroup` makes them writable.
 pub(crate) async fn provide(cluster: &Cluster, namespace: &str, claims: &[&str]) -> Result<Vec<String>> {
     if !cluster.kubectl(["get", "storageclasses", "-o=name"]).await?.trim().is_empty() {
         return Ok(Vec::new());
     }
     // Below a folder that each local cluster has for itself.
     let folder = format!("/var/lib/kubelet/volumes-of-{namespace}");
-    make_folders(cluster, &folder, claims).await?;
+    let workers = cluster.workers().await?;
+    for worker in &workers {
+        make_folders(cluster, worker, &folder, claims).await?;
+    }
     let mut names = Vec::new();
-    for claim in claims {
+    for (claim, worker) in claims.iter().zip(workers.iter().cycle()) {
+        let node =
+            json!({ "matchExpressions": [{ "key": "kubernetes.io/hostname", "operator": "In", "values": [worker] }] });
         let name = format!("{namespace}-{claim}");
         let volume = json!({
             "apiVersion": "v1",
@@ -26,7 +31,8 @@ pub(crate) async fn provide(cluster: &Cluster, namespace: &str, claims: &[&str])
             "spec": {
                 "capacity": { "storage": "1Gi" },
                 "accessModes": ["ReadWriteOnce"],
-                "hostPath": { "path": format!("{folder}/{claim}") },
+                "local": { "path": format!("{folder}/{claim}") },
+                "nodeAffinity": { "required": { "nodeSelectorTerms": [node] } },
                 "claimRef": { "namespace": namespace, "name": claim },
             },
         });
@@ -36,15 +42,16 @@ pub(crate) async fn provide(cluster: &Cluster, namespace: &str, claims: &[&str])
     Ok(names)
 }
 
-/// Makes a folder for each claim, with a pod that runs as root: the kubelet does not change the owner of such volumes.
-async fn make_folders(cluster: &Cluster, folder: &str, claims: &[&str]) -> Result<()> {
+/// Makes a folder for each claim on `worker`, with a pod that runs as root.
+async fn make_folders(cluster: &Cluster, worker: &str, folder: &str, claims: &[&str]) -> Result<()> {
     let namespace = cluster.namespace("folders").await?;
-    let command = format!("cd /volumes && rm -rf {0} && mkdir -m 777 {0}", claims.join(" "));
+    let command = format!("cd /volumes && rm -rf {0} && mkdir -m 755 {0}", claims.join(" "));
     let pod = json!({
         "apiVersion": "v1",
         "kind": "Pod",
         "metadata": { "name": "folders", "namespace": namespace.name() },
         "spec": {
+            "nodeName": worker,
             "restartPolicy": "Never",
             "containers": [{
                 "name": "folders",

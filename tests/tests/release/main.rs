@@ -8,7 +8,7 @@ mod site;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use peat_cluster::packages::COSIGN_AND_SYFT;
+use peat_cluster::packages::cosign_and_syft;
 use peat_test_kit::shell::{self, Step};
 use peat_test_kit::{program, run};
 
@@ -19,7 +19,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 #[tokio::test]
 async fn manual_installs_from_a_release() {
     let folder = PathBuf::from(std::env::var_os("PEAT_RELEASE").expect("run `make test-release`"));
-    let tools = COSIGN_AND_SYFT.ensure().await.unwrap().join("env/bin");
+    let tools = cosign_and_syft().await.unwrap();
     let keys = tempfile::tempdir().unwrap();
     let key = keys.path().join("cosign.key");
     run(Command::new(tools.join("cosign")).arg("generate-key-pair").current_dir(&keys).env("COSIGN_PASSWORD", ""));

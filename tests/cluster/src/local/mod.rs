@@ -5,6 +5,7 @@
 
 mod cgroup;
 mod dns;
+pub(crate) mod docker;
 mod host_tools;
 mod images;
 mod network;
