@@ -4,7 +4,7 @@ use std::io::Write as _;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Subcommand, ValueEnum};
-use peat_cluster::{ClusterId, DEFAULT_NAME, Flavor, Status, publish_kubeconfig};
+use peat_cluster::{ClusterId, DEFAULT_NAME, Flavor, Status, local, publish_kubeconfig};
 
 /// Selects a cluster.
 #[derive(Debug, clap::Args)]
@@ -62,6 +62,9 @@ pub(crate) async fn run(command: Command) -> Result<()> {
 }
 
 async fn up(id: &ClusterId, flavor: Flavor) -> Result<()> {
+    if flavor == Flavor::Local {
+        local::prepare().await?;
+    }
     tokio::select! {
         cluster = id.up(flavor) => {
             cluster.context("start the cluster; `cluster down` removes what was started")?;

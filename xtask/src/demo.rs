@@ -53,7 +53,7 @@ pub(crate) async fn down() -> Result<()> {
 async fn show() -> Result<()> {
     crate::test::require_local_cluster()?;
     headline(
-        "1 of 3: compile Kubernetes, operator, node and plugin (some 20 minutes on two cores; seconds if nothing changed)",
+        "1 of 3: get Kubernetes; compile operator, node and plugin (up to 20 minutes on two cores; seconds if nothing changed)",
     )?;
     // Together, because each has long steps that use one core only.
     let build = async {

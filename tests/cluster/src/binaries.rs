@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -33,6 +34,9 @@ const QUICK_BUILD: &[&str] = &["-gcflags=all=-dwarf=false -l", "-gcflags=std=-dw
 
 /// How often a build reports its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
+
+/// Stands in for `$KUBEBUILDER_ASSETS` where that is not set.
+static DEFAULT_ASSETS: OnceLock<PathBuf> = OnceLock::new();
 
 /// A program of the cluster, or a tool that works with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -147,7 +151,13 @@ impl BinaryCache {
     /// `$KUBEBUILDER_ASSETS` take precedence.
     pub fn from_env() -> Result<Self> {
         let dir = cache_root()?.join(format!("kube-{KUBERNETES_VERSION}"));
-        Ok(Self { dir, assets: folder_in_env("KUBEBUILDER_ASSETS"), flags: QUICK_BUILD })
+        let assets = folder_in_env("KUBEBUILDER_ASSETS").or_else(|| DEFAULT_ASSETS.get().cloned());
+        Ok(Self { dir, assets, flags: QUICK_BUILD })
+    }
+
+    /// Gives all later caches of this process a folder of ready binaries.
+    pub(crate) fn set_default_assets(folder: PathBuf) {
+        DEFAULT_ASSETS.get_or_init(|| folder);
     }
 
     /// A cache of binaries with all optimisations, as their makers release them, for benchmarks.
@@ -171,7 +181,8 @@ impl BinaryCache {
         Ok(Binaries { paths })
     }
 
-    fn missing(&self, wanted: &[Binary]) -> Vec<Binary> {
+    /// Those of `wanted` that would have to be built.
+    pub(crate) fn missing(&self, wanted: &[Binary]) -> Vec<Binary> {
         wanted.iter().copied().filter(|&binary| self.find(binary).is_none()).collect()
     }
 

@@ -33,6 +33,7 @@ pub mod local;
 mod namespace;
 pub mod packages;
 mod pki;
+mod prebuilt;
 mod process;
 mod progress;
 mod skip;

@@ -39,9 +39,10 @@ const PORT: u16 = 6443;
 const NODE_TIMEOUT: &str = "--timeout=180s";
 const DNS_TIMEOUT: &str = "--timeout=180s";
 
-/// Installs and compiles what a local cluster needs, as its start would.
+/// Installs what a local cluster needs, with prebuilt programs where they can be had.
 pub async fn prepare() -> Result<()> {
     host_tools::ensure().await?;
+    crate::prebuilt::prefer_prebuilt().await?;
     BinaryCache::from_env()?.ensure(Binary::NODE).await.map(drop)
 }
 
@@ -156,8 +157,11 @@ async fn start_control_plane(state: &StateDir, binaries: &Binaries, slot: Slot) 
 
 async fn wait_for_node(state: &StateDir, binaries: &Binaries) -> Result<()> {
     let node = format!("node/{NODE}");
-    let wait = ["wait", "--for=create", "--for=condition=Ready", &node, NODE_TIMEOUT];
-    kubectl(state, binaries).args(wait).output().await.map(drop)
+    // One at a time: the prebuilt kubectl takes only the last `--for`.
+    for condition in ["--for=create", "--for=condition=Ready"] {
+        kubectl(state, binaries).args(["wait", condition, &node, NODE_TIMEOUT]).output().await?;
+    }
+    Ok(())
 }
 
 async fn start_dns(state: &StateDir, binaries: &Binaries) -> Result<()> {
