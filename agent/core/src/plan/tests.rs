@@ -371,6 +371,7 @@ fn any_observed() -> impl Strategy<Value = Observed> {
             hash: hash.map(|hash| SpecHash(hash.to_owned())),
             state,
             drift: if has_drift { "changed".to_owned() } else { String::new() },
+            trial: Default::default(),
             started_at,
             details: BTreeMap::new(),
             record: None,
