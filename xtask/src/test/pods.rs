@@ -108,7 +108,7 @@ async fn log_state(runner: &Runner, cluster: &Cluster) {
     let commands: [&[&str]; 3] = [
         &["get", "pods", "-A", "-o=wide"],
         &["get", "events", "-A"],
-        &["logs", "-A", "-l", "app.kubernetes.io/component=operator", "--tail=500", "--prefix"],
+        &["logs", "-n=peat-system", "-l", "app.kubernetes.io/component=operator", "--tail=500", "--prefix"],
     ];
     let mut text = String::new();
     for args in commands {

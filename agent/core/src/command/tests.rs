@@ -280,7 +280,7 @@ fn progress_follows_the_state_of_the_workload() {
             CommandProgress(CommandState::Cancelled, SUPERSEDED.to_owned()),
         ),
         (Desired::Running, status(ActualState::Stopped, 7, &[("reason", "finished")]), CommandProgress::COMPLETED),
-        (Desired::Running, status(ActualState::Stopped, 7, &[("reason", "drained")]), executing("")),
+        (Desired::Running, status(ActualState::Stopped, 7, &[("reason", "drained")]), executing("exit code 1")),
         (Desired::Stopped, status(ActualState::Running, 7, &[]), executing("")),
         (Desired::Stopped, status(ActualState::Stopped, 7, &[]), CommandProgress::COMPLETED),
         (Desired::Deleted, status(ActualState::Stopped, 7, &[]), executing("")),

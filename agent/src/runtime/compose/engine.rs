@@ -146,7 +146,8 @@ impl Engine {
             if container.state.is_bad() || container.up_since.is_some() {
                 let inspected = self.inspect(&container.id).await?;
                 container.restarts = trial::restarts(&inspected);
-                container.up_since = container.up_since.and(start_time(inspected)).map(OffsetDateTime::unix_timestamp);
+                let started_at = start_time(inspected).map(OffsetDateTime::unix_timestamp);
+                container.up_since = container.up_since.and(started_at);
             }
             if let Some(other) = container.network_of.as_ref().filter(|_| container.state.is_up()) {
                 let (own, other) = (self.started_at(&container.id).await?, self.started_at(other).await?);
