@@ -1,7 +1,7 @@
 //! What happens to a hub and its sites, in two real clusters and on two machines. The ship is behind address
 //! translation, and no pods reach each other.
 //!
-//! It takes ten minutes, so only `make test-long` runs it. `control_plane/sites` has the same faults with processes.
+//! It takes six minutes, so only `make test-long` runs it. `control_plane/sites` has the same faults with processes.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
