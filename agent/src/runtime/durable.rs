@@ -1,10 +1,11 @@
 //! Small files that survive a crash.
 
 use peat_agent_core::failure::{Cause, Failure};
+use std::fmt::Display;
 use std::fs::{DirBuilder, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Replaces a file, and creates its folder. Both are private. After a crash it has the old or the new content.
 pub(super) async fn replace(path: PathBuf, content: serde_json::Result<Vec<u8>>) -> io::Result<()> {
@@ -21,8 +22,8 @@ pub(super) async fn replace(path: PathBuf, content: serde_json::Result<Vec<u8>>)
     tokio::task::spawn_blocking(write).await?
 }
 
-/// The failure of a workload for an error in `folder`.
-pub(super) fn failure(folder: &Path, error: &io::Error) -> Failure {
+/// The failure of a workload for an error of its files. `subject`: the path, or what was done with it.
+pub(super) fn failure(subject: impl Display, error: &io::Error) -> Failure {
     let cause = if error.kind() == ErrorKind::StorageFull { Cause::NoSpace } else { Cause::Internal };
-    Failure::new(cause, format!("{}: {error}", folder.display()))
+    Failure::new(cause, format!("{subject}: {error}"))
 }

@@ -233,7 +233,7 @@ impl Folder {
     }
 
     fn failure(&self, error: &io::Error) -> Failure {
-        durable::failure(&self.path, error)
+        durable::failure(self.path.display(), error)
     }
 }
 

@@ -36,7 +36,7 @@ impl AnonymousVolumes {
             return Ok(());
         }
         let written = durable::replace(self.0.join(id.as_str()), serde_json::to_vec(&all)).await;
-        written.map_err(|error| durable::failure(&self.0, &error))
+        written.map_err(|error| durable::failure(self.0.display(), &error))
     }
 
     /// Removes those that no container uses.

@@ -1,6 +1,7 @@
 //! Reads the secrets of a container, and writes the files that are mounted into it.
 
 use super::labels;
+use crate::runtime::durable;
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
@@ -8,7 +9,7 @@ use peat_agent_core::spec::{MAX_PROJECT_BYTES, Options};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
@@ -65,10 +66,7 @@ impl Files {
             folder.ancestors().take(3).try_for_each(|folder| File::open(folder)?.sync_all())
         };
         let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
-        written.map_err(|error: io::Error| {
-            let cause = if error.kind() == ErrorKind::StorageFull { Cause::NoSpace } else { Cause::Internal };
-            Failure::new(cause, format!("write the files of the container into {shown}: {error}"))
-        })
+        written.map_err(|error| durable::failure(format!("write the files of the container into {shown}"), &error))
     }
 
     /// Why a container must be created again before its next start. A secret that cannot be read is no reason.

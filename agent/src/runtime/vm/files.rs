@@ -1,6 +1,7 @@
 //! Files of virtual machines, with failures that name them.
 
-use peat_agent_core::failure::{Cause, Failure};
+use crate::runtime::durable;
+use peat_agent_core::failure::Failure;
 use std::io;
 use std::path::{Path, PathBuf};
 use tokio::fs;
@@ -64,6 +65,5 @@ pub(super) async fn remove_if(folder: &Path, is_to_go: impl Fn(&Path) -> bool) -
 }
 
 pub(super) fn failed(action: &str, path: &Path, error: &io::Error) -> Failure {
-    let cause = if error.kind() == io::ErrorKind::StorageFull { Cause::NoSpace } else { Cause::Internal };
-    Failure::new(cause, format!("{action} {}: {error}", path.display()))
+    durable::failure(format!("{action} {}", path.display()), error)
 }
