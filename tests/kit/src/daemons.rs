@@ -25,10 +25,11 @@ pub const BUSYBOX: &str = "127.0.0.1:1/busybox:latest";
 /// On a machine that is busy with other tests.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// For a sandbox, which has no systemd, and may not raise limits as far as Podman would.
+/// For a sandbox, which has no systemd, and may not raise limits as far as Podman would. It would prefer crun where
+/// that is installed.
 const PODMAN_SETTINGS: &str = r#"
 containers = { default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"], log_driver = "k8s-file" }
-engine = { cgroup_manager = "cgroupfs", events_logger = "file" }
+engine = { cgroup_manager = "cgroupfs", events_logger = "file", runtime = "runc" }
 "#;
 
 /// Holds the namespaces until the end of standard input, then removes the folder `$1` and the control groups of its name.
@@ -143,7 +144,9 @@ impl Docker {
     /// Podman, which answers in Docker's place. None if the test is skipped.
     pub async fn podman() -> Option<Self> {
         let start = async {
-            let (sandbox, _) = (Sandbox::new().await?, apt::tool("podman").await?);
+            let sandbox = Sandbox::new().await?;
+            apt::tool("runc").await?;
+            apt::tool("podman").await?;
             let folder = sandbox.folder.display();
             std::fs::write(sandbox.folder.join("containers.conf"), PODMAN_SETTINGS)?;
             let mut command = sandbox.command("podman");
