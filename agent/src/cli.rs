@@ -95,7 +95,7 @@ impl CommandError {
     }
 }
 
-/// Runs a command to its end, and prints its error. `program`: the whole command line, for completions.
+/// Runs a command to its end, and prints its error. `program`: the whole command line, for completions and man pages.
 pub fn main(command: Command, program: clap::Command) -> ExitCode {
     // The connection has a thread of its own, so that it answers pings while the reader of our output is slow.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
@@ -139,6 +139,9 @@ async fn run(command: Command, program: clap::Command) -> Result<(), CommandErro
             clap_complete::generate(shell, &mut program.clone(), "peat-agent", &mut script);
             Ok(io::stdout().write_all(&script)?)
         }
+        Command::Man { folder } => std::fs::create_dir_all(&folder)
+            .and_then(|()| clap_mangen::generate_to(program, &folder))
+            .map_err(|source| CommandError::Write { path: folder, source }),
     }
 }
 

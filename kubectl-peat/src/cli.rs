@@ -198,6 +198,12 @@ pub enum Command {
         #[arg(long, value_name = "FILE", default_value = "peat-gather.tar.gz")]
         file: PathBuf,
     },
+    /// Write the man pages of this command and its subcommands
+    #[command(after_help = "Example:\n  kubectl peat man ~/.local/share/man/man1")]
+    Man {
+        /// Folder for the pages. It is created if it does not exist
+        folder: PathBuf,
+    },
 }
 
 /// `kubectl peat invite`.

@@ -12,6 +12,8 @@ mod rotate;
 mod sites;
 mod status;
 
+use clap::CommandFactory as _;
+
 use crate::cli::{Cli, Command};
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -23,6 +25,10 @@ use crate::error::Error;
 pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
     if let Command::Inject { filename } = command {
         return inject::run(&args, &filename).await.map(|()| 0);
+    }
+    if let Command::Man { folder } = command {
+        let written = std::fs::create_dir_all(&folder).and_then(|()| clap_mangen::generate_to(Cli::command(), &folder));
+        return written.map(|()| 0).map_err(|source| Error::Write { path: folder, source });
     }
     let looks_everywhere = matches!(command, Command::Check | Command::Gather { .. });
     let (format, cluster) = (args.output, Cluster::connect(&args, looks_everywhere).await?);
@@ -39,7 +45,7 @@ pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
         Command::Sites { mesh } => sites::run(&cluster, format, mesh.as_deref()).await,
         Command::RotateAuthority { mesh } => rotate::run(&cluster, mesh.as_deref()).await,
         Command::Gather { file } => gather::run(&cluster, &file).await,
-        Command::Inject { .. } => Ok(()),
+        Command::Inject { .. } | Command::Man { .. } => Ok(()),
     }
     .map(|()| 0)
 }

@@ -33,5 +33,7 @@ for program in peat-node peat-agent; do
     "$bin/$program" completions "${file%:*}" | install -D -m 644 /dev/stdin "$WORK/share/$program/${file#*:}"
   done
 done
-"$bin/peat-node" man "$WORK/share/peat-node/man/man1"
-gzip -9n "$WORK"/share/peat-node/man/man1/*
+for program in peat-node peat-agent kubectl-peat; do
+  "$bin/$program" man "$WORK/share/$program/man/man1"
+  gzip -9n "$WORK/share/$program"/man/man1/*
+done

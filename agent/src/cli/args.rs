@@ -161,6 +161,12 @@ pub enum Command {
         /// The shell
         shell: clap_complete::Shell,
     },
+    /// Write the man pages of this command and its subcommands
+    #[command(after_help = "Example:\n  peat-agent man ~/.local/share/man/man1")]
+    Man {
+        /// Folder for the pages. It is created if it does not exist
+        folder: PathBuf,
+    },
 }
 
 /// How to reach the agent.

@@ -96,12 +96,12 @@ fn other_files_install(site: &mut Site) {
     let mut run = |command: &str| site.user.run(command);
     run("python3 -m venv venv && venv/bin/pip install --no-index peat_mesh-*.whl && venv/bin/python -c 'import peat'");
     run("npm install --offline --prefix . ./peat-mesh-*.tgz && node --input-type=module -e 'import \"peat-mesh\"'");
-    run("ls ~/.local/share/{man/man1/peat-node.1.gz,bash-completion/completions/peat-node,doc/peat-node/LICENSE}");
+    run("ls ~/.local/share/{man/man1/{peat-node,kubectl-peat-check}.1.gz,bash-completion/completions/peat-node,doc/peat-node/LICENSE}");
     run("grep \"$(cat kubectl-peat-*.tar.gz | sha256sum | cut -c-64)\" krew-peat.yaml");
     run("zgrep -c 'Permission is hereby granted' ~/.local/share/doc/peat-node/third-party-licences.gz");
     run("jq -e '[.packages[].name] | contains([\"automerge\", \"libc6\"])' image-peat-node-*.spdx.json");
     run("ls $(sed -n -E 's/###ZARF_PKG_ARCH###/*/; s/.* (localPath|path): (.*[.]t(ar|gz))$/\\2/p' zarf.yaml)");
     site.root.run("rpm --install --nodeps --force-debian ./*.rpm && /usr/bin/peat-agent --version");
-    site.root.run("ls /usr/share/{man/man1/peat-node.1.gz,bash-completion/completions/peat-agent}");
+    site.root.run("ls /usr/share/{man/man1/peat-{node,agent}.1.gz,bash-completion/completions/peat-agent}");
     site.root.run("rpm --erase --nodeps --force-debian peat-node peat-agent && ! test -e /usr/bin/peat-agent");
 }

@@ -58,7 +58,7 @@ pub(super) async fn stage(folders: &[PathBuf], work: &Path) -> Result<Vec<&'stat
 async fn compile(architecture: Architecture) -> Result<PathBuf> {
     let (root, target) = (crate::root()?, format!("{}-unknown-linux-gnu", architecture.machine));
     let linker = format!("target.{target}.linker={:?}", architecture.tool("gcc").await?);
-    run(Command::new("rustup").current_dir(&root).args(["target", "add", &target]))?;
+    add_target(&root, &target)?;
     let flags = ["--target", &target, "--config", &linker];
     let packages = PROGRAMS.into_iter().flat_map(|program| ["--package", program]);
     crate::cargo::build(&flags.into_iter().chain(["--release"]).chain(packages).collect::<Vec<_>>()).await?;
@@ -68,6 +68,16 @@ async fn compile(architecture: Architecture) -> Result<PathBuf> {
     run(install.arg("--root").arg(built.join("relay")))?;
     fs::copy(built.join("relay/bin").join(RELAY), built.join("release").join(RELAY)).context("copy the relay")?;
     Ok(built.join("release"))
+}
+
+/// Installs Rust's standard library for `target`, unless the toolchain has it: not every toolchain comes from rustup.
+fn add_target(root: &Path, target: &str) -> Result<()> {
+    let print = ["--print", "target-libdir", "--target", target];
+    let folder = Command::new("rustc").current_dir(root).args(print).output().context("start rustc")?.stdout;
+    if Path::new(String::from_utf8_lossy(&folder).trim()).exists() {
+        return Ok(());
+    }
+    run(Command::new("rustup").current_dir(root).args(["target", "add", target]))
 }
 
 impl Architecture {
