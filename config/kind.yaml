@@ -5,6 +5,11 @@ nodes:
   - role: control-plane
   - role: worker
   - role: worker
+# Lets /etc/containerd/certs.d of a node name a registry.
+containerdConfigPatches:
+  - |
+    [plugins."io.containerd.grpc.v1.cri".registry]
+      config_path = "/etc/containerd/certs.d"
 # For a machine with few cores: a late renewal of their lease would end the controllers, and etcd would wait for the disk.
 kubeadmConfigPatches:
   - |

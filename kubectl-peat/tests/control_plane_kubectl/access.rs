@@ -56,12 +56,12 @@ async fn cluster_is_reached_through_a_proxy_unless_it_is_local() -> Result<()> {
     });
     let check = async |password: &str, flags: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_kubectl-peat"));
-        command.env("KUBECONFIG", harness.cluster.kubeconfig()).env("NO_PROXY", "127.0.0.1,");
+        command.env("KUBECONFIG", harness.cluster.kubeconfig()).env("NO_PROXY", format!("{},", server.ip()));
         command.env("HTTPS_PROXY", format!("http://pilot:{password}@{proxy}"));
         command.args(["check", "-n", harness.namespace.name()]).args(flags).output().await
     };
     // Only the proxy knows this name.
-    let remote = ["--server=https://cluster.localhost:1", "--tls-server-name=127.0.0.1"];
+    let remote = ["--server=https://cluster.localhost:1", &format!("--tls-server-name={}", server.ip())];
     expect(&check("a%40b", &remote).await?, 0, &["nothing wrong"]);
     let refused = check("hunter2", &remote).await?;
     expect(&refused, 69, &["no answer"]);

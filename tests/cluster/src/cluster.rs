@@ -47,7 +47,7 @@ impl Cluster {
     /// It stops with the process. Cluster-wide objects (CRDs, webhook configurations) are shared too: use server-side
     /// apply, and give each webhook configuration a unique name and selector.
     ///
-    /// `PEAT_CONTROL_PLANE` names a running cluster to use instead. It must be new, and its workers cordoned.
+    /// `PEAT_CONTROL_PLANE` names a running cluster to use instead. It must be new, and schedule no pods.
     pub async fn shared_envtest() -> Result<&'static Self> {
         static SHARED: OnceCell<Cluster> = OnceCell::const_new();
         let start = async || {
@@ -151,6 +151,20 @@ impl Cluster {
     pub async fn set_power(&self, node: &str, is_on: bool) -> Result<()> {
         let Origin::Named(Flavor::Kind, state) = &self.origin else { bail!("only kind can switch a node off") };
         kind::set_power(state, node, is_on).await
+    }
+
+    /// Runs a script of the shell as root on a node of a kind cluster.
+    pub async fn run_on(&self, node: &str, script: &str) -> Result<()> {
+        let Origin::Named(Flavor::Kind, state) = &self.origin else { bail!("only the nodes of kind have a shell") };
+        kind::run_on(state, node, script).await.map(drop)
+    }
+
+    /// Does [`Self::run_on`] on each worker.
+    pub async fn run_on_workers(&self, script: &str) -> Result<()> {
+        for worker in self.workers().await? {
+            self.run_on(&worker, script).await?;
+        }
+        Ok(())
     }
 
     /// The address at which the API server reaches this process.

@@ -89,6 +89,11 @@ pub(crate) async fn set_power(state: &StateDir, node: &str, is_on: bool) -> Resu
     run_docker(state, [if is_on { "start" } else { "kill" }, node]).await.map(drop)
 }
 
+/// Runs a script of the shell on a node.
+pub(crate) async fn run_on(state: &StateDir, node: &str, script: &str) -> Result<String> {
+    run_docker(state, ["exec", node, "sh", "-ec", script]).await
+}
+
 /// Power-cycles the node of the control plane. Returns when the API server is ready.
 pub(crate) async fn restart_control_plane(state: &StateDir) -> Result<()> {
     let node = control_plane(state);

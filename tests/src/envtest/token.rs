@@ -2,13 +2,14 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use kube::ResourceExt;
 use kube::api::{Api, PostParams};
+use peat_cluster::Unsupported;
 use peat_crds::names::{TOKEN_AUDIENCE, sidecar::TOKEN_SECONDS};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
@@ -54,6 +55,8 @@ impl Harness {
     /// Signs a JSON web token with the API server's key.
     fn sign(&self, header: &serde_json::Value, claims: &serde_json::Value) -> Result<String> {
         let path = self.cluster.kubeconfig().with_file_name("pki").join("sa.key");
+        let is_own = std::env::var_os("PEAT_CONTROL_PLANE").is_none();
+        ensure!(is_own, Unsupported("the API server of kind keeps its key".to_owned()));
         let pem = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         let der = rcgen::KeyPair::from_pem(&pem)?.serialize_der();
         let random = SystemRandom::new();

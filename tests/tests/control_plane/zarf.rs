@@ -1,5 +1,6 @@
 //! Our webhook beside a stand-in of Zarf's, which rewrites the images of a pod and is not called a second time.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
@@ -35,14 +36,14 @@ async fn rewrite(request: Request<Incoming>) -> Result<Response<String>> {
     Ok(Response::builder().header("content-type", "application/json").body(review.to_string())?)
 }
 
-/// Serves the stand-in, and returns its `clientConfig`.
-async fn serve() -> Result<Value> {
+/// Serves the stand-in at `address`, and returns its `clientConfig`.
+async fn serve(address: IpAddr) -> Result<Value> {
     let authority = Authority::new("zarf");
-    let pair = authority.server();
+    let pair = authority.pair(rcgen::CertificateParams::new([address.to_string()])?);
     let chain = vec![CertificateDer::from_pem_slice(pair.chain.as_bytes())?];
     let config = rustls::ServerConfig::builder().with_no_client_auth();
     let config = config.with_single_cert(chain, PrivateKeyDer::from_pem_slice(pair.key.as_bytes())?)?;
-    let (tls, listener) = (tokio_rustls::TlsAcceptor::from(Arc::new(config)), TcpListener::bind("127.0.0.1:0").await?);
+    let (tls, listener) = (tokio_rustls::TlsAcceptor::from(Arc::new(config)), TcpListener::bind((address, 0)).await?);
     let url = format!("https://{}", listener.local_addr()?);
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
@@ -60,7 +61,7 @@ async fn sidecar_image(name: &str) -> Result<String> {
     let configuration = json!({
         "apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration", "metadata": { "name": name },
         "webhooks": [{
-            "name": "agent-pod.zarf.dev", "clientConfig": serve().await?, "sideEffects": "None",
+            "name": "agent-pod.zarf.dev", "clientConfig": serve(harness.cluster.address_of_this_machine()?).await?, "sideEffects": "None",
             "admissionReviewVersions": ["v1"], "namespaceSelector": { "matchLabels": { "webhook": name } },
             "rules": [{ "apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"] }],
         }],

@@ -54,10 +54,12 @@ async fn run_with_pods(runner: &Runner, flavor: Flavor) -> Result<Results> {
     .await
 }
 
-/// Runs a stage on kind's control plane. Its tests play the kubelet, so the workers get no pods.
+/// Runs a stage on kind's control plane. Its tests play the kubelet, so the scheduler is stopped.
 pub(crate) async fn run_without_pods(runner: &Runner, stage: Stage) -> Result<Results> {
     on_new_cluster(runner, Flavor::Kind, async |cluster| {
-        cluster.kubectl(["cordon".to_owned()].into_iter().chain(cluster.workers().await?)).await?;
+        let stop = "rm /etc/kubernetes/manifests/kube-scheduler.yaml
+                    timeout 120 sh -c 'while pgrep -x kube-scheduler; do sleep 0.2; done'";
+        cluster.run_on(&format!("{CLUSTER}-control-plane"), stop).await?;
         // For the tests that need a control plane of their own.
         let programs = unless_unsupported("further control planes in kind's version", kind::kubernetes().await)?;
         let programs = programs.unwrap_or_default().display().to_string();
