@@ -45,7 +45,8 @@ test-release: export PEAT_RELEASE = $(CURDIR)/target/test-release
 test-release: ## makes a release of this build, installs it as the manual says, and runs the suites on its images
 	cargo xtask test --only build
 	rm -rf "$$PEAT_RELEASE"
-	cargo test --locked --workspace --features peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods --test release
+	# Without an engine to talk to, kind gets one of its own, whose network has no way out.
+	DOCKER_HOST=unix:///none cargo test --locked --workspace --features peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods --test release
 	cargo xtask test --only pods
 	cargo xtask test --only workloads --filter of_the_compose_file
 

@@ -5,12 +5,13 @@
 
 mod site;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use peat_cluster::packages::cosign_and_syft;
 use peat_test_kit::shell::{self, Step};
-use peat_test_kit::{program, run};
+use peat_test_kit::{program, run, wait_for};
 
 use site::{REGISTRY, Site};
 
@@ -55,6 +56,16 @@ async fn manual_installs_from_a_release() {
     site.user.run(&format!("REGISTRY={REGISTRY}/site"));
     site.follow(&shell::steps(&shell::read("docs/kubernetes/air-gap.md"), "# From one archive\n")).await;
     site.follow(&sections(&["Create a mesh"])).await;
+    let stores =
+        "kubectl get pods -o jsonpath='{range .items[*]}{.metadata.name} {.spec.nodeName}{\"\\n\"}{end}' | grep store";
+    let stores = site.user.run(stores);
+    let stores: BTreeMap<&str, &str> =
+        stores.lines().filter_map(|line| line.split_once(' ')).map(|(pod, node)| (node, pod)).collect();
+    assert_eq!(stores.len(), 2, "a store on each worker: {stores:?}");
+    for pod in stores.values() {
+        let get = format!("kubectl exec {pod} -- peat-node doc get ferries one");
+        wait_for("the document on each worker", async || site.user.try_run(&get)).await;
+    }
     let images = site.user.run("kubectl get pods --all-namespaces -o jsonpath='{..image}'");
     assert!(images.contains("/site/peat-operator:") && images.contains("/site/peat-node:"), "{images}");
 
@@ -96,7 +107,9 @@ fn other_files_install(site: &mut Site) {
     let mut run = |command: &str| site.user.run(command);
     run("python3 -m venv venv && venv/bin/pip install --no-index peat_mesh-*.whl && venv/bin/python -c 'import peat'");
     run("npm install --offline --prefix . ./peat-mesh-*.tgz && node --input-type=module -e 'import \"peat-mesh\"'");
-    run("ls ~/.local/share/{man/man1/{peat-node,kubectl-peat-check}.1.gz,bash-completion/completions/peat-node,doc/peat-node/LICENSE}");
+    run(
+        "ls ~/.local/share/{man/man1/{peat-node,kubectl-peat-check}.1.gz,bash-completion/completions/peat-node,doc/peat-node/LICENSE}",
+    );
     run("grep \"$(cat kubectl-peat-*.tar.gz | sha256sum | cut -c-64)\" krew-peat.yaml");
     run("zgrep -c 'Permission is hereby granted' ~/.local/share/doc/peat-node/third-party-licences.gz");
     run("jq -e '[.packages[].name] | contains([\"automerge\", \"libc6\"])' image-peat-node-*.spdx.json");

@@ -1,4 +1,4 @@
-//! A place without internet: a local cluster, and in its network a registry and a machine with systemd.
+//! A place without internet: a kind cluster, and in the network of its Docker engine a registry and a machine with systemd.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use peat_cluster::binaries::{Binary, BinaryCache};
 use peat_cluster::image::Image;
 use peat_cluster::packages::Packages;
-use peat_cluster::{ClusterId, Flavor, apt};
+use peat_cluster::{Cluster, ClusterId, Flavor, apt};
 use peat_test_kit::daemons::Sandbox;
 use peat_test_kit::shell::{Shell, Step};
 use peat_test_kit::wait_for;
@@ -28,14 +28,19 @@ const DEBIAN: Packages = Packages {
     ]],
 };
 
-/// Volumes for the stores, in place of a StorageClass. Each mesh gets new ones.
+/// Volumes for the stores, one on each worker, in place of a StorageClass. Each mesh gets new ones.
 const VOLUMES: &str = r#"kubectl delete pvc,pv --all --wait=false && kubectl wait --for=delete pv --all --timeout=3m
-for store in 0 1; do
-  folder=$(mktemp -d -p ~) && chmod 777 $folder && kubectl apply -f - <<END
+for worker in release-worker release-worker2; do
+  kubectl apply -f - <<END
 apiVersion: v1
 kind: PersistentVolume
-metadata: { name: store-$store }
-spec: { capacity: { storage: 1Gi }, accessModes: [ReadWriteOnce], hostPath: { path: $folder } }
+metadata: { name: $worker }
+spec:
+  capacity: { storage: 1Gi }
+  accessModes: [ReadWriteOnce]
+  local: { path: /var/store }
+  nodeAffinity:
+    required: { nodeSelectorTerms: [{ matchExpressions: [{ key: kubernetes.io/hostname, operator: In, values: [$worker] }] }] }
 END
 done"#;
 
@@ -49,7 +54,8 @@ pub(crate) struct Site {
     pub(crate) user: Shell,
     /// Root on the machine, in the same folder.
     pub(crate) root: Shell,
-    cluster: ClusterId,
+    id: ClusterId,
+    cluster: Cluster,
     /// Ends registry and machine.
     _sandbox: Sandbox,
 }
@@ -64,7 +70,7 @@ impl Site {
         let id = ClusterId::new("release").unwrap();
         // A failed run leaves its cluster, for a look at it.
         id.down().await.unwrap();
-        let cluster = id.up(Flavor::Local).await.unwrap();
+        let cluster = id.up(Flavor::Kind).await.unwrap();
         // The application of the manual.
         let busybox =
             Image::new("docker.io/library/busybox:1.37").file("/bin/sleep", &apt::tool("busybox").await.unwrap());
@@ -79,6 +85,11 @@ impl Site {
         // Its number is in the address of the API server.
         let number = cluster.server().split('.').nth(2).unwrap();
         let network = std::fs::File::open(format!("/run/netns/peat-{number}")).unwrap();
+        // The workers reach the registry at the address of the API server.
+        let (hosts, address) =
+            (format!("/etc/containerd/certs.d/{REGISTRY}"), cluster.server().replace("6443", "5000"));
+        let mirror = format!(r#"[host."{}"]"#, address.replace("https", "http"));
+        cluster.run_on_workers(&format!("mkdir -p {hosts} && echo '{mirror}' > {hosts}/hosts.toml")).await.unwrap();
         let mut enter = sandbox.command("sh");
         enter.args(["-c", "touch /run/net && mount -n --no-canonicalize --bind /proc/self/fd/0 /run/net"]);
         assert!(enter.stdin(Stdio::from(network)).status().unwrap().success());
@@ -91,8 +102,7 @@ impl Site {
         let (mut user, mut root) = (bash(), bash());
         let (debian, release, nspawn) = (debian.display(), release.display(), nspawn.display());
         user.run(&format!("cp -r {release} ~/release && cd ~/release"));
-        let config =
-            format!("{{version: 0.1, http: {{addr: \"{REGISTRY}\"}}, storage: {{filesystem: {{rootdirectory: .}}}}}}");
+        let config = r#"{version: 0.1, http: {addr: ":5000"}, storage: {filesystem: {rootdirectory: .}}}"#;
         user.run(&format!("(cd && echo '{config}' > registry.yaml && {debian}/usr/bin/docker-registry serve registry.yaml) &> ~/registry.log &"));
         wait_for("the registry", async || user.try_run(&format!("curl --fail http://{REGISTRY}/v2/"))).await;
 
@@ -104,19 +114,20 @@ impl Site {
         wait_for("the machine", async || root.try_run(&format!("{systemd} systemctl is-active multi-user.target")))
             .await;
         root.replace(&format!("{systemd} --wdns=/root env -i PATH=/usr/local/bin:/usr/bin:/usr/sbin HOME=/root bash"));
-        Self { user, root, cluster: id, _sandbox: sandbox }
+        Self { user, root, id, cluster, _sandbox: sandbox }
     }
 
     pub(crate) async fn follow(&mut self, steps: &[Step]) {
         for step in steps {
             if step.command.contains("kind: PeatMesh") {
                 self.user.run(VOLUMES);
+                self.cluster.run_on_workers("rm -rf /var/store && mkdir /var/store").await.unwrap();
             }
             if step.is_root { &mut self.root } else { &mut self.user }.follow(step).await;
         }
     }
 
     pub(crate) async fn stop(self) {
-        self.cluster.down().await.unwrap();
+        self.id.down().await.unwrap();
     }
 }
