@@ -1,6 +1,7 @@
 //! `cargo xtask demo`: two local clusters and a machine outside, which share documents through an outage.
 //!
-//! A second run updates what is there and shows the steps again. Every printed figure is read from the cluster.
+//! Without root it shows the first cluster only, on kind. A second run updates what is there and shows the steps again.
+//! Every printed figure is read from the cluster.
 
 mod pods;
 mod sites;
@@ -9,10 +10,11 @@ mod story;
 use std::{
     io::{self, Write as _},
     path::Path,
+    process::Command,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use peat_cluster::{Cluster, ClusterId, DEFAULT_NAME, Flavor, local, publish_kubeconfig};
 
 use crate::image;
@@ -51,7 +53,7 @@ pub(crate) async fn down() -> Result<()> {
 }
 
 async fn show() -> Result<()> {
-    crate::test::require_local_cluster()?;
+    let flavor = choose_flavor()?;
     headline(
         "1 of 3: get Kubernetes; compile operator, node and plugin (up to 20 minutes on two cores; seconds if nothing changed)",
     )?;
@@ -60,20 +62,25 @@ async fn show() -> Result<()> {
         crate::cargo::build(&["--bin", "peat-operator", "--bin", "peat-node", "--bin", "kubectl-peat"]).await?;
         image::write().await
     };
-    let ((), archives) = tokio::try_join!(local::prepare(), build)?;
+    let prepare = async { if flavor == Flavor::Local { local::prepare().await } else { Ok(()) } };
+    let ((), archives) = tokio::try_join!(prepare, build)?;
     headline("2 of 3: start a cluster on this machine, the harbour, and use it (a minute)")?;
     let id = ClusterId::new(DEFAULT_NAME)?;
-    let cluster = id.up(Flavor::Local).await.context("start the cluster")?;
+    let cluster = id.up(flavor).await.context("start the cluster")?;
     let kubeconfig = publish_kubeconfig(&id)?;
     image::load(&cluster, &archives).await?;
     let steps = async {
         install(&cluster).await?;
-        apply(&cluster).await?;
+        apply(&cluster, flavor).await?;
         story::run(&cluster).await
     };
     if let Err(error) = steps.await {
         print_state(&cluster).await;
         return Err(error);
+    }
+    if flavor == Flavor::Kind {
+        headline("3 of 3 is left out: the link to a second cluster needs local clusters, and so root")?;
+        return print_next_steps(&kubeconfig, None);
     }
     headline("3 of 3: a second cluster behind address translation, the ship, and a machine outside (a minute or two)")?;
     let ship = ClusterId::new(SHIP)?.up(Flavor::Local).await.context("start the second cluster")?;
@@ -88,7 +95,18 @@ async fn show() -> Result<()> {
         print_state(&ship).await;
         return Err(error);
     }
-    print_next_steps(&kubeconfig, ship.kubeconfig())
+    print_next_steps(&kubeconfig, Some(ship.kubeconfig()))
+}
+
+/// Local clusters where they can run, since they show more. Otherwise kind, which `PEAT_CLUSTER` can also select.
+fn choose_flavor() -> Result<Flavor> {
+    if crate::test::is_kind() {
+        return Ok(Flavor::Kind);
+    }
+    let Err(reason) = crate::test::require_local_cluster() else { return Ok(Flavor::Local) };
+    let has_docker = Command::new("docker").arg("version").output().is_ok_and(|output| output.status.success());
+    ensure!(has_docker, "{reason}, and kind needs a Docker engine that answers `docker version`");
+    Ok(Flavor::Kind)
 }
 
 /// Installs or upgrades the chart with the images that were just built.
@@ -113,8 +131,13 @@ async fn install(cluster: &Cluster) -> Result<()> {
 }
 
 /// Applies `config/demo`: the mesh first, because a pod that starts before its mesh exists gets no sidecar.
-async fn apply(cluster: &Cluster) -> Result<()> {
+async fn apply(cluster: &Cluster, flavor: Flavor) -> Result<()> {
     headline("kubectl apply -f config/demo: a PeatMesh with a volume, two Deployments, one pod without annotation")?;
+    if flavor == Flavor::Kind {
+        cluster.run_on_workers("install -d -o 65532 -g 65532 /var/lib/kubelet/demo/store").await?;
+    } else {
+        apply_file(cluster, "0-folder.yaml").await?;
+    }
     for file in ["0-volume.yaml", "1-mesh.yaml"] {
         apply_file(cluster, file).await?;
     }
@@ -186,20 +209,25 @@ async fn print_state(cluster: &Cluster) {
     }
 }
 
-fn print_next_steps(kubeconfig: &Path, ship: &Path) -> Result<()> {
+fn print_next_steps(kubeconfig: &Path, ship: Option<&Path>) -> Result<()> {
     let root = crate::root()?;
+    let sites = ship.map(|ship| {
+        format!(
+            "\n  kubectl --kubeconfig {} -n ship logs deploy/bridge -c app --tail=3\n  \
+             target/debug/kubectl-peat sites -n harbour",
+            ship.strip_prefix(&root).unwrap_or(ship).display()
+        )
+    });
     print(&format!(
         "\nThe clusters keep running. To continue by hand:\n\n  \
          export KUBECONFIG=$PWD/{}\n  \
          kubectl get peatmeshes,peatpeers -A -o wide\n  \
          kubectl -n fleet exec deploy/ferry -c app -- peat-node doc put sightings mine '{{\"hello\":\"harbour\"}}'\n  \
          kubectl -n harbour logs -l app=lighthouse -c app --tail=3\n  \
-         kubectl -n harbour exec deploy/lighthouse -c app -- peat-node peers\n  \
-         kubectl --kubeconfig {} -n ship logs deploy/bridge -c app --tail=3\n  \
-         target/debug/kubectl-peat sites -n harbour\n\n\
+         kubectl -n harbour exec deploy/lighthouse -c app -- peat-node peers{}\n\n\
          To remove them: make demo-down",
         kubeconfig.strip_prefix(&root).unwrap_or(kubeconfig).display(),
-        ship.strip_prefix(&root).unwrap_or(ship).display(),
+        sites.unwrap_or_default(),
     ))
 }
 

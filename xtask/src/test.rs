@@ -21,7 +21,7 @@ use peat_cluster::{
 };
 use tokio::{process::Command, sync::OnceCell};
 
-pub(crate) use self::pods::require_local_cluster;
+pub(crate) use self::pods::{is_kind, require_local_cluster};
 use self::{
     logs::Logs,
     programs::{Env, Programs},
