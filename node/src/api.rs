@@ -1,9 +1,11 @@
-//! The application API: `peat.sidecar.v1`, `peat.node.v1`, health and reflection over gRPC, gRPC-Web and Connect.
+//! The application API: `peat.sidecar.v1`, `peat.node.v1`, health and reflection over gRPC, gRPC-Web and Connect, and
+//! [`files`] over plain HTTP.
 //!
 //! A call passes [`server`] (listener and HTTP), [`access`] (TLS and authentication) and [`interceptor`], and reaches
 //! its RPC in [`services`]. Only this module and the client commands use connectrpc and the generated types.
 
 mod access;
+mod files;
 mod interceptor;
 mod json_error;
 mod metrics;
@@ -24,6 +26,7 @@ use access::{Acceptor, Access};
 use buffa_descriptor::DescriptorPool;
 use connectrpc::{ConnectRpcService, DeadlinePolicy, Limits};
 use connectrpc_reflection::ReflectionError;
+use files::FileApi;
 use interceptor::CallInterceptor;
 use peat_files::FileError;
 use peat_proto::sidecar::DESCRIPTOR_SET;
@@ -79,6 +82,7 @@ impl Api {
         metrics.set_exposed(config.is_exposed);
         let shutdown = CancellationToken::new();
         let access = Access::load(&config.access, metrics.access().clone())?;
+        let files = FileApi::new(handle.clone(), shutdown.clone());
         let gate = StartupGate::new(handle.clone(), shutdown.clone());
         let descriptors = Arc::new(DescriptorPool::decode(DESCRIPTOR_SET).map_err(ReflectionError::from)?);
         let services = Services::new(handle, node_id, config.document_limit, Arc::clone(&metrics), shutdown.clone());
@@ -98,6 +102,7 @@ impl Api {
         let addresses = listeners.iter().map(Listener::address).collect::<Result<_, _>>().map_err(ApiError::Address)?;
         let server = HttpServer {
             service,
+            files,
             config: Arc::new(config.clone()),
             metrics,
             memory: MemoryBudget::new(request_limit),

@@ -10,6 +10,7 @@
 //! 5. the key `data-dir` of the file that `--config` names
 
 mod commands;
+mod file;
 mod flags;
 mod unsupported;
 
@@ -17,7 +18,10 @@ pub use commands::{
     ClientArgs, CollectionArgs, Command, DocCommand, DocumentArgs, Format, ImportArgs, KeyArgs, ListArgs, PutArgs,
     RestoreArgs, SalvageArgs,
 };
-pub use flags::{AgentFlags, ApiFlags, DocumentFlags, ManagedFlags, MeshFlags, NodeFlags, RawArgs, UnmanagedFlags};
+pub use file::{FileCommand, FilePutArgs};
+pub use flags::{
+    AgentFlags, ApiFlags, DocumentFlags, FileFlags, ManagedFlags, MeshFlags, NodeFlags, RawArgs, UnmanagedFlags,
+};
 pub use peat_cli::config::UsageError;
 pub use unsupported::{AttachmentFlags, NatsFlags, PodDiscoveryFlags, UnsupportedFlags};
 

@@ -6,6 +6,7 @@ mod backup;
 mod doc;
 mod error;
 mod export;
+mod file;
 mod help;
 mod import;
 mod keys;
@@ -72,6 +73,7 @@ async fn until_signal(command: Command) -> Result<(), CommandError> {
 pub async fn run(command: Command) -> Result<(), CommandError> {
     match command {
         Command::Doc(command) => doc::run(command).await,
+        Command::File(command) => file::run(command).await,
         Command::Export { collection, api } => export::export(&api, collections(&collection)).await,
         Command::Import(args) => import::run(args).await,
         Command::Drain(args) => status::drain(&args).await,

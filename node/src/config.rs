@@ -7,6 +7,7 @@ mod agent_sync;
 mod api;
 mod discovery;
 mod error;
+mod files;
 mod join;
 mod keys;
 mod mesh;
@@ -28,7 +29,7 @@ use crate::quota::QuotaLimits;
 use address::check_host_port;
 use peat_cli::config::Settings;
 use peat_cli::log::{Filter, Format, Program};
-use peat_names::flags::{self, Number};
+use peat_names::flags;
 use peat_node_core::docs::Kinds;
 use peat_node_core::event::MAX_DOCUMENT_BYTES;
 use peat_node_core::ids::Collection;
@@ -39,7 +40,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
-use value::{boolean, choice, given, invalid, list, number, parsed, path, seconds};
+use value::{boolean, choice, given, invalid, limit, list, number, parsed, path, seconds};
 
 /// The data folder without `--data-dir`.
 pub const DEFAULT_DATA_DIR: &str = "/data/peat-node";
@@ -70,6 +71,8 @@ pub struct Config {
     pub mesh: MeshConfig,
     /// Address of health checks and metrics.
     pub admin_listen: Option<SocketAddr>,
+    /// The content of files. None: `--files none`.
+    pub files: Option<peat_content::Config>,
     /// Quotas on puts.
     pub quotas: QuotaLimits,
     /// Encryption of documents.
@@ -137,7 +140,7 @@ impl Config {
     }
 
     fn parse(flags: &RawArgs) -> Result<Self, ConfigError> {
-        let RawArgs { node, api, documents, mesh, unmanaged, agent, managed, unsupported } = flags;
+        let RawArgs { node, api, documents, files, mesh, unmanaged, agent, managed, unsupported } = flags;
         let mut warnings = unsupported::check(unsupported)?;
         let document_limit = number(flags::MAX_DOCUMENT_BYTES, &documents.max_document_bytes)?;
         let api = ApiConfig::parse(api, document_limit, &mut warnings)?;
@@ -174,6 +177,7 @@ impl Config {
             mode,
             mesh,
             admin_listen,
+            files: files::parse(files, &mut warnings)?,
             quotas: quotas(documents)?,
             document_cipher: document_encryption(&documents.encryption_key, &documents.encryption_key_file)?,
             gc: GcConfig::parse(documents, &mut warnings)?,
@@ -207,10 +211,6 @@ fn kinds(names: &[String]) -> Result<Kinds, ConfigError> {
 }
 
 fn quotas(flags: &DocumentFlags) -> Result<QuotaLimits, ConfigError> {
-    let limit = |quota: Number, text: &Option<String>| {
-        let reason = |text| format!("`{text}` is not a number from {} on (no limit: leave it out)", quota.min);
-        given(text).map(|text| quota.parse(text).map_err(|_| invalid(quota.flag, reason(text)))).transpose()
-    };
     Ok(QuotaLimits {
         bytes: limit(flags::QUOTA_BYTES, &flags.quota_bytes)?,
         documents: limit(flags::QUOTA_DOCUMENTS, &flags.quota_documents)?,

@@ -23,6 +23,11 @@ pub enum DrainError {
     /// No peer has all documents.
     #[error("no peer has everything: {0}")]
     Pending(Pending),
+    /// This many files are on no peer that keeps all files.
+    #[error(
+        "the documents are stored, but no peer with `--files all` has {0} of the files: `peat-node file list` shows them"
+    )]
+    Files(u64),
     /// A second Ctrl-C came.
     #[error("a second Ctrl-C ended the wait for peers")]
     Aborted,
@@ -294,6 +299,7 @@ mod tests {
             is_leaving,
             is_up_to_date: false,
             shares_all: true,
+            files: peat_node_core::access::Permission::ALL,
         }
     }
 

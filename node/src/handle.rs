@@ -5,10 +5,12 @@
 //! opens first: until then all operations on documents and peers fail with [`HandleError::Starting`].
 
 mod documents;
+mod files;
 mod scan;
 mod sync_state;
 
 pub use documents::{Items, ListedDocument};
+pub(crate) use files::{File, FileError, NewFile, file_key};
 pub(crate) use scan::ScannedDocument;
 
 use crate::changes::{FeedError, RecentChanges, Subscribers};
@@ -17,6 +19,7 @@ use crate::drain::{Drain, DrainError, DrainFor};
 use crate::driver::{Message, NodeView, Request};
 use crate::transport::{ConnectionInfo, ConnectionStats, Contact, TrafficStats};
 use arc_swap::ArcSwapOption;
+use peat_content::Contents;
 use peat_node_core::docs::Kinds;
 use peat_node_core::event::{Address, Reply, RequestError};
 use peat_node_core::ids::PeerId;
@@ -139,6 +142,8 @@ pub(crate) struct Backend {
     /// expected.
     pub(crate) peers_known: watch::Receiver<bool>,
     pub(crate) document_cipher: DocumentCipher,
+    /// None: `--files none`.
+    pub(crate) contents: Option<Contents>,
     /// None: everybody may issue commands.
     pub(crate) commands: Option<CommandPolicy>,
     /// How new documents merge.
@@ -299,7 +304,8 @@ impl NodeHandle {
         self.request(Request::Sync { active }).await.map(drop)
     }
 
-    /// Waits until some peer has acknowledged every document of this node. The node goes on running.
+    /// Waits until some peer has acknowledged every document of this node, and peers that keep all files have its files.
+    /// The node goes on running.
     ///
     /// # Errors
     /// `Starting`; [`HandleError::Drain`] after `timeout`, with the reason.
@@ -313,7 +319,14 @@ impl NodeHandle {
             timeout,
             stall_timeout: timeout,
         };
-        Ok(drain.run().await?)
+        let end = tokio::time::Instant::now() + timeout;
+        drain.run().await?;
+        let Some(contents) = &backend.contents else { return Ok(()) };
+        let _ = tokio::time::timeout_at(end, contents.hand_over(timeout)).await;
+        match contents.totals().unconfirmed {
+            0 => Ok(()),
+            files => Err(DrainError::Files(files).into()),
+        }
     }
 
     /// How new documents merge.

@@ -16,6 +16,7 @@ pub mod drain;
 pub mod driver;
 mod expiry;
 mod federation;
+mod files;
 pub mod handle;
 pub mod identity;
 mod labels;

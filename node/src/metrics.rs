@@ -3,6 +3,7 @@
 //! Each part counts for itself, and a scrape registers the metrics of all. Names begin with `peat_node_`, except for
 //! those that every process has. All label values come from fixed lists, except for the ids of peers.
 
+mod files;
 mod node;
 mod peers;
 mod process;
@@ -66,6 +67,7 @@ impl Metrics {
         let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("build", "Version of this node", build);
         node::register(registry, node);
+        files::register(registry, node);
         peers::register(registry, node.peer_details());
         self.calls.register(registry);
         self.spans.register(registry);

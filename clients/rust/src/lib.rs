@@ -15,6 +15,7 @@
 
 mod address;
 mod error;
+pub mod files;
 pub mod lines;
 mod stream;
 mod tls;
@@ -99,6 +100,9 @@ pub struct Client {
     pub sidecar: PeatSidecarClient<SharedHttp2Connection>,
     /// `peat.node.v1.Node`
     pub node: NodeClient<SharedHttp2Connection>,
+    /// For requests that are no calls.
+    connection: SharedHttp2Connection,
+    config: ClientConfig,
     /// The address and its origin, for errors.
     address: Arc<str>,
     timeout: Duration,
@@ -147,7 +151,8 @@ impl Client {
         let connection = connection.shared(MAX_WAITING_CALLS);
         let node = NodeClient::new(connection.clone(), config.clone());
         let address = format!("{url} ({source})").into();
-        Ok(Self { sidecar: PeatSidecarClient::new(connection, config), node, address, timeout })
+        let sidecar = PeatSidecarClient::new(connection.clone(), config.clone());
+        Ok(Self { sidecar, node, connection, config, address, timeout })
     }
 
     /// See [`Options::timeout`].

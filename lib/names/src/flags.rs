@@ -25,6 +25,8 @@ pub struct Number {
 pub enum Unit {
     /// Anything but time.
     Count,
+    /// Bytes, which may have a unit.
+    Bytes,
     /// Seconds.
     Seconds,
     /// Hours.
@@ -42,6 +44,7 @@ impl Number {
     pub fn parse(&self, text: &str) -> Result<u64, String> {
         let (number, unit) = match self.unit {
             Unit::Count => (value::whole_number(text), ""),
+            Unit::Bytes => (value::bytes(text), " of bytes (or a size such as 500MB or 2Gi)"),
             Unit::Seconds => (value::time_in(text, 1), " of seconds"),
             Unit::Hours => (value::time_in(text, 3600), " of hours"),
         };
@@ -70,6 +73,8 @@ numbers! {
     QUOTA_BYTES: "quota-bytes", Count, 1..=UNLIMITED, 0;
     QUOTA_DOCUMENTS: "quota-documents", Count, 1..=UNLIMITED, 0;
     QUOTA_PUT_RATE: "quota-put-rate", Count, 1..=UNLIMITED, 0;
+    FILES_MAX_BYTES: "files-max-bytes", Bytes, 65_536..=UNLIMITED, 0;
+    FILES_RATE: "files-rate", Bytes, 100..=UNLIMITED, 0;
     TOMBSTONE_TTL: "tombstone-ttl-hours", Hours, 1..=87_600, 168;
     GC_INTERVAL: "gc-interval-secs", Seconds, 1..=86_400, 300;
     GC_BATCH_SIZE: "gc-batch-size", Count, 1..=65_536, 1000;
@@ -98,6 +103,8 @@ pub struct Choice<const N: usize> {
 
 /// `--api-auth`
 pub const API_AUTH: Choice<3> = Choice { flag: "api-auth", words: ["open", "required", "all"] };
+/// `--files`
+pub const FILES_MODE: Choice<3> = Choice { flag: "files", words: ["none", "wanted", "all"] };
 /// `--log-format`
 pub const LOG_FORMAT: Choice<2> = Choice { flag: "log-format", words: ["text", "json"] };
 /// `--agent-status-collection`
@@ -129,8 +136,9 @@ pub enum Form {
 
 /// The flags whose values can be checked without running a node. A test of the node compares them with its parser.
 pub fn forms() -> impl Iterator<Item = (&'static str, Form)> {
-    const OTHERS: [(Form, &[&str]); 8] = [
+    const OTHERS: [(Form, &[&str]); 9] = [
         (Form::OneOf(&API_AUTH.words), &[API_AUTH.flag]),
+        (Form::OneOf(&FILES_MODE.words), &[FILES_MODE.flag]),
         (Form::OneOf(&LOG_FORMAT.words), &[LOG_FORMAT.flag]),
         (Form::OneOf(&AGENT_STATUS_COLLECTION.words), &[AGENT_STATUS_COLLECTION.flag]),
         (Boolean, &["auto-sync", "metered"]),

@@ -182,6 +182,11 @@ pub mod env {
     /// Seconds for which the API of a new node waits for the first sync. Images of earlier releases ignore it.
     pub const FIRST_SYNC_TIMEOUT: &str = "PEAT_NODE_FIRST_SYNC_TIMEOUT_SECS";
 
+    /// Which files a node keeps. `spec.sidecar.env` sets it, and stores then keep all.
+    pub const FILES: &str = "PEAT_NODE_FILES";
+    /// Disk space for files. `spec.sidecar.env` may override it, except in stores.
+    pub const FILES_MAX_BYTES: &str = "PEAT_NODE_FILES_MAX_BYTES";
+
     /// URL of the relay, in stores. `spec.sidecar.env` may override it.
     pub const RELAY: &str = "PEAT_NODE_RELAY";
     /// PEM of the relay's certificate authorities, in stores. `spec.sidecar.env` may override it.

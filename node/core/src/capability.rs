@@ -18,10 +18,13 @@ pub enum Capability {
     FirstSync = 5,
     /// It can connect its site to a hub.
     Sites = 6,
+    /// It exchanges the content of files, on a stream of their own.
+    Files = 7,
 }
 
 impl Capability {
-    const ALL: [Self; 6] = [Self::Pieces, Self::Packing, Self::Metered, Self::Splitting, Self::FirstSync, Self::Sites];
+    const ALL: [Self; 7] =
+        [Self::Pieces, Self::Packing, Self::Metered, Self::Splitting, Self::FirstSync, Self::Sites, Self::Files];
 }
 
 /// The capabilities of a node, as far as this release knows them.
@@ -29,10 +32,16 @@ impl Capability {
 pub struct Capabilities(u64);
 
 impl Capabilities {
-    /// Those of a node of this release.
+    /// Those of a node of this release that exchanges no files.
     pub fn own(is_metered: bool) -> Self {
-        let has = |capability: &Capability| is_metered || *capability != Capability::Metered;
-        Self::of(Capability::ALL.into_iter().filter(has))
+        let always = |capability: &Capability| !matches!(capability, Capability::Metered | Capability::Files);
+        Self::of(Capability::ALL.into_iter().filter(always)).with(Capability::Metered, is_metered)
+    }
+
+    /// These and `capability`, if it `is_listed`.
+    #[must_use]
+    pub const fn with(self, capability: Capability, is_listed: bool) -> Self {
+        Self(self.0 | (is_listed as u64) << capability as u8)
     }
 
     /// Reads a list of numbers. Unknown ones are skipped.

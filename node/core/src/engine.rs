@@ -20,7 +20,7 @@ use crate::docs::full::FullError;
 use crate::event::{
     CloseReason, Condition, Input, NetworkAction, Outputs, Priority, Reply, RequestError, StorageFault,
 };
-use crate::ids::{ConnId, Key, PeerId, RequestId};
+use crate::ids::{ConnId, FILE_COLLECTION, Key, PeerId, RequestId};
 use crate::peers::PeerTable;
 use crate::peers::peer_table::Admission;
 use crate::replica::{Changed, MAX_CONTENT, Replica, ReplicaError, RowSummary, Settings};
@@ -421,6 +421,7 @@ impl MeshEngine {
                 is_leaving,
                 is_up_to_date: neighbour.is_up_to_date(self.uptime),
                 shares_all: neighbour.flow.is_all(),
+                files: neighbour.flow.peer_permissions().of(FILE_COLLECTION),
                 ..view
             }
         });

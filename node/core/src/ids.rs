@@ -89,9 +89,13 @@ pub const POLICY_COLLECTION: &str = "peat.collections";
 /// write to it.
 pub const ADDRESS_COLLECTION: &str = "peat.addresses";
 
+/// The collection of the descriptions of files. The id of a document in it is the name of its file. Applications write to
+/// it only by putting or deleting a file.
+pub const FILE_COLLECTION: &str = "peat.files";
+
 /// Whether `collection` has documents of the nodes themselves.
 pub fn is_reserved(collection: &str) -> bool {
-    matches!(collection, POLICY_COLLECTION | ADDRESS_COLLECTION)
+    matches!(collection, POLICY_COLLECTION | ADDRESS_COLLECTION | FILE_COLLECTION)
 }
 
 /// A document key: collection and id, joined by a NUL byte.

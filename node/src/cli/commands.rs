@@ -2,6 +2,7 @@
 #![allow(missing_docs, reason = "the help texts say it")]
 
 use super::Secret;
+use super::file::FileCommand;
 use clap::{Args, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -12,6 +13,9 @@ pub enum Command {
     /// Read, write and watch documents of a running node
     #[command(subcommand)]
     Doc(DocCommand),
+    /// Put, get, list and delete files, such as photos or firmware, on a running node
+    #[command(subcommand)]
+    File(FileCommand<ClientArgs>),
     /// Print all documents of a running node, one JSON object on each line
     #[command(after_help = "Example:\n  peat-node export --collection ferries > ferries.jsonl")]
     Export {

@@ -16,6 +16,8 @@ pub struct RawArgs {
     pub api: ApiFlags,
     #[command(flatten, next_help_heading = "Documents")]
     pub documents: DocumentFlags,
+    #[command(flatten, next_help_heading = "Files")]
+    pub files: FileFlags,
     #[command(flatten, next_help_heading = "Mesh")]
     pub mesh: MeshFlags,
     #[command(flatten, next_help_heading = "Mesh without the operator")]
@@ -176,6 +178,24 @@ pub struct DocumentFlags {
     /// Most tombstones that are collected at a time, 1 to 65536 [default: 1000]
     #[arg(long, value_name = "COUNT")]
     pub gc_batch_size: Option<String>,
+}
+
+/// The content of files.
+#[derive(Debug, Clone, Default, Args)]
+pub struct FileFlags {
+    /// The files whose content this node stores. `none`: it only lists files, and passes no content on. `wanted`: those
+    /// that are put or read here, name it as a target, or pass through it. `all`: every file, as on gateways and
+    /// carriers [default: none]
+    #[arg(long, value_name = "WHICH")]
+    pub files: Option<String>,
+    /// Most disk space for files, such as `20GB` or `2Gi`. They always leave a tenth of the disk, up to 1 GiB, to
+    /// documents [default: no limit]
+    #[arg(long, value_name = "BYTES")]
+    pub files_max_bytes: Option<String>,
+    /// Most bytes of files in a second, in each direction of each link, such as `20kB`. Files yield to documents
+    /// without it [default: no limit]
+    #[arg(long, value_name = "BYTES")]
+    pub files_rate: Option<String>,
 }
 
 /// Sync and sockets, in every mesh.

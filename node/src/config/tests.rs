@@ -3,6 +3,7 @@
 use super::*;
 use clap::CommandFactory as _;
 use peat_names::flags::Form;
+use peat_names::flags::Number;
 use std::net::Ipv4Addr;
 use std::path::Path;
 

@@ -42,6 +42,12 @@ pub(super) fn number<T: TryFrom<u64>>(number: Number, text: &Option<String>) -> 
     given(text).map_or(Ok(number.default), parse)?.try_into().map_err(|_| invalid(number.flag, "is too large"))
 }
 
+/// A limit. None if the flag is not set.
+pub(super) fn limit(limit: Number, text: &Option<String>) -> Result<Option<u64>, ConfigError> {
+    let refuse = |text, valid| invalid(limit.flag, format!("`{text}` is not {valid} (no limit: leave it out)"));
+    given(text).map(|text| limit.parse(text).map_err(|valid| refuse(text, valid))).transpose()
+}
+
 pub(super) fn seconds(seconds: Number, text: &Option<String>) -> Result<Duration, ConfigError> {
     number(seconds, text).map(Duration::from_secs)
 }

@@ -120,6 +120,7 @@ impl Fixture {
     fn handle(&self) -> NodeHandle {
         let handle = NodeHandle::starting(ME);
         handle.attach(Backend {
+            contents: None,
             commands: None,
             messages: self.messages.clone(),
             store: Arc::clone(&self.store) as Arc<dyn Store>,

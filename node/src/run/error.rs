@@ -48,6 +48,14 @@ pub enum RunError {
     /// The store.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// The content of files.
+    #[error("--files: open {}", path.display())]
+    Content {
+        /// Its folder.
+        path: PathBuf,
+        /// The cause.
+        source: peat_content::OpenError,
+    },
     /// The driver could not start.
     #[error(transparent)]
     Driver(#[from] DriverError),

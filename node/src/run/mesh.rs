@@ -2,6 +2,7 @@
 
 use super::RunError;
 use crate::access_policy;
+use crate::changes::FeedSource;
 use crate::checkpoint::{self, Checkpoint};
 use crate::command_policy::{self, CommandPolicy};
 use crate::config::{Config, ConfiguredPeer, Join, ManagedMesh, MeshKey, Mode, Relay, UnmanagedMesh};
@@ -10,12 +11,14 @@ use crate::drain::{Drain, DrainError, DrainFor};
 use crate::driver::{self, Message};
 use crate::expiry;
 use crate::federation::{self, Federation};
+use crate::files;
 use crate::handle::{Backend, NodeHandle};
 use crate::identity::Identity;
 use crate::membership::Membership;
 use crate::metrics::Metrics;
 use crate::site_state::SiteState;
 use crate::transport::{self, ConnectionStats, Credentials, Keyring, MeshCredentials, Sites, Transport};
+use peat_content::Contents;
 use peat_federation::{Lineage, Standing, TrustError};
 use peat_node_core::access::AccessPolicy;
 use peat_node_core::docs::compaction::CompactionLimits;
@@ -28,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -93,6 +96,7 @@ pub(super) struct Mesh {
     driver_ended: oneshot::Receiver<()>,
     traffic: Arc<ConnectionStats>,
     checkpoints: Checkpoints,
+    contents: Option<Contents>,
 }
 
 /// The task that writes checkpoints. When `stop` is cancelled, it writes a last one and ends.
@@ -108,8 +112,15 @@ impl Mesh {
         setup.metrics.driver.watch_inputs(messages.downgrade());
         let commands = setup.command_policy()?;
         let authentication = setup.authentication();
-        let transport = setup.bind_transport(&messages, &authentication).await?;
+        let contents = setup.open_contents().await?;
+        let transport = setup.bind_transport(&messages, &authentication, contents.clone()).await?;
         let driver::Running { committed, recent, ended } = setup.start_driver(&messages, queue, &transport).await?;
+        if let Some(contents) = &contents {
+            let (store, committed, recent) = (Arc::clone(&setup.store), committed.clone(), Arc::clone(&recent));
+            let feed = FeedSource { store, committed, recent, subscribers: Arc::default() };
+            let names = (setup.node_id.to_owned(), setup.identity.id());
+            files::start(contents.clone(), feed, names, setup.stop.child_token()).await;
+        }
         setup.node.traffic().restore(checkpoint::last_seen::read(&setup.config.data_dir));
         // Before any write. A disk that refuses this refuses those too, and the next checkpoint tries again.
         let _ = setup.node.view().map(|view| checkpoint::mark_first_sync(&setup.config.data_dir, &view));
@@ -121,6 +132,7 @@ impl Mesh {
             recent,
             peers_known: peers_known.clone(),
             document_cipher: setup.config.document_cipher.clone(),
+            contents: contents.clone(),
             commands,
             kinds: setup.config.kinds.clone(),
             tombstone_ttl: setup.config.gc.tombstone_ttl,
@@ -147,6 +159,7 @@ impl Mesh {
             driver_ended: ended,
             traffic: Arc::clone(setup.node.traffic()),
             checkpoints: setup.write_checkpoints(),
+            contents,
         })
     }
 
@@ -172,6 +185,7 @@ impl Mesh {
     /// Drains for up to `drain_timeout`, closes connections gracefully, and ends the driver. Once `abort` is cancelled,
     /// only the driver ends, with its last commit.
     pub(super) async fn leave(mut self, drain_timeout: Duration, abort: &CancellationToken) {
+        let end = Instant::now() + drain_timeout;
         let drain = Drain {
             caller: DrainFor::Shutdown,
             messages: &self.messages,
@@ -182,6 +196,14 @@ impl Mesh {
         };
         if let Err(reason) = abort.run_until_cancelled(drain.run()).await.unwrap_or(Err(DrainError::Aborted)) {
             warn!(%reason, "the node shuts down with documents that perhaps no peer has: keep its data folder");
+        }
+        if let Some(contents) = &self.contents {
+            if contents.has_keeper() {
+                abort.run_until_cancelled(timeout_at(end, contents.hand_over(ACK_TIMEOUT))).await;
+            }
+            if let files @ 1.. = contents.totals().unconfirmed {
+                warn!(files, "the node shuts down with files that perhaps no peer keeps: keep its data folder");
+            }
         }
         let close = async {
             if let Some(discovery) = &self.discovery {
@@ -249,11 +271,19 @@ impl Setup<'_> {
         self.config.mesh.relay.as_ref().map(Relay::address)
     }
 
+    async fn open_contents(&self) -> Result<Option<Contents>, RunError> {
+        let Some(config) = self.config.files.clone() else { return Ok(None) };
+        let path = self.config.data_dir.join(files::FOLDER);
+        let opened = Contents::open(path.clone(), self.config.store_keys.clone(), config).await;
+        opened.map(Some).map_err(|source| RunError::Content { path, source })
+    }
+
     /// Binds the sockets, and follows the file of mesh keys if there is one.
     async fn bind_transport(
         &self,
         messages: &mpsc::Sender<Message>,
         authentication: &Authentication<'_>,
+        contents: Option<Contents>,
     ) -> Result<Transport, RunError> {
         let transport = Transport::bind(transport::Setup {
             identity: self.identity,
@@ -263,6 +293,7 @@ impl Setup<'_> {
             messages: messages.clone(),
             traffic: Arc::clone(self.node.traffic()),
             metrics: Arc::clone(&self.metrics.transport),
+            files: contents.map(|contents| transport::Files { contents, view: self.node.shared_view() }),
             stop: self.stop.child_token(),
         })
         .await?;

@@ -47,12 +47,19 @@ impl Meter {
 
     /// Waits until QUIC will soon run out of data, or until it has delivered `bytes` more.
     pub(super) async fn room(&self, bytes: u64) {
+        self.wait(bytes, |estimate| estimate.has_room(self.window.load(Ordering::Relaxed))).await;
+    }
+
+    /// Waits until the link has capacity that documents do not use, or until it has delivered `bytes` more.
+    pub(super) async fn spare_room(&self, bytes: u64) {
+        self.wait(bytes, |estimate| estimate.has_spare_room(self.window.load(Ordering::Relaxed))).await;
+    }
+
+    async fn wait(&self, bytes: u64, has_room: impl Fn(&Estimate) -> bool) {
         let enough = self.estimate().delivered().saturating_add(bytes);
         loop {
             let acknowledged = self.acknowledged.notified();
-            let is_over = |estimate: &Estimate| {
-                estimate.has_room(self.window.load(Ordering::Relaxed)) || estimate.delivered() >= enough
-            };
+            let is_over = |estimate: &Estimate| has_room(estimate) || estimate.delivered() >= enough;
             if is_over(&self.estimate()) {
                 return;
             }

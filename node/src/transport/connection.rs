@@ -147,6 +147,12 @@ impl Connection {
         either!(self.quic, quic => quic.set_receive_window(CONNECTION_WINDOW.into()));
     }
 
+    /// The peer may open the stream for files, which cannot take the window of the others.
+    pub(super) fn allow_files(&self) {
+        either!(self.quic, quic => quic.set_receive_window((CONNECTION_WINDOW + STREAM_WINDOW).into()));
+        either!(self.quic, quic => quic.set_max_concurrent_bi_streams(2_u32.into()));
+    }
+
     pub(super) async fn open_bi(&self) -> Result<(SendStream, RecvStream), ConnectionError> {
         either!(self.quic, quic => quic.open_bi().await)
     }

@@ -14,6 +14,7 @@ mod dial;
 mod echo;
 mod endpoint;
 mod estimate;
+mod files;
 mod handshake;
 mod history;
 mod key_file;
@@ -35,6 +36,7 @@ mod tls;
 pub use close::Refusal;
 pub use credentials::{Credentials, IssuedCertificate, MeshCredentials};
 pub use endpoint::TransportError;
+pub use files::Files;
 pub use handshake::PROTOCOL_VERSIONS;
 pub use history::Contact;
 pub use keyring::Keyring;
@@ -96,6 +98,8 @@ pub struct Setup<'a> {
     pub traffic: Arc<ConnectionStats>,
     /// Counters.
     pub metrics: Arc<TransportMetrics>,
+    /// None: the node exchanges no content of files.
+    pub files: Option<Files>,
     /// Stops all tasks.
     pub stop: CancellationToken,
 }
@@ -123,6 +127,7 @@ struct Shared {
     messages: mpsc::Sender<Message>,
     traffic: Arc<ConnectionStats>,
     metrics: Arc<TransportMetrics>,
+    files: Option<Files>,
     connections: Mutex<BTreeMap<ConnId, LiveConnection>>,
     dial_failures: DialFailures,
     /// Whether the last echo came over a link that Iroh's search for the relay would fill.
@@ -152,7 +157,7 @@ impl Transport {
     /// # Errors
     /// [`TransportError::Bind`], for example if the port is in use.
     pub async fn bind(setup: Setup<'_>) -> Result<Self, TransportError> {
-        let Setup { identity, name, config, credentials, messages, traffic, metrics, stop } = setup;
+        let Setup { identity, name, config, credentials, messages, traffic, metrics, files, stop } = setup;
         Ok(Self(Arc::new(Shared {
             endpoints: Endpoints::bind(identity, config)?,
             interfaces: Interfaces::watch().await,
@@ -165,6 +170,7 @@ impl Transport {
             messages,
             traffic,
             metrics,
+            files,
             connections: Mutex::default(),
             dial_failures: DialFailures::default(),
             has_slow_echo: AtomicBool::new(false),

@@ -50,7 +50,8 @@ impl Shared {
     ) -> Result<AuthenticatedConnection, HandshakeError> {
         let exporter = connection.exporter(EXPORTER_LABEL).ok_or(Refusal::Malformed)?;
         let binding = ChannelBinding { role, local: self.local_id, peer: connection.peer, exporter };
-        let (capabilities, name) = (Capabilities::own(self.is_metered), self.name.clone());
+        let capabilities = Capabilities::own(self.is_metered).with(Capability::Files, self.files.is_some());
+        let name = self.name.clone();
         let sites = self.credentials.sites();
         let passport = sites.and_then(|sites| sites.passport());
         let mut offer = Offer { capabilities, addresses: Vec::new(), name, process: self.process, passport };
@@ -138,8 +139,15 @@ impl Shared {
                     _ => std::future::pending().await,
                 }
             };
+            let files = async {
+                if let Some(files) = self.files.as_ref().filter(|_| capabilities.has(Capability::Files)) {
+                    files.serve(&streams, direction).await;
+                }
+                std::future::pending().await
+            };
             let ended = tokio::select! {
                 () = notices => Ok(()),
+                () = files => Ok(()),
                 ended = streams.write(main, urgent) => ended,
                 ended = streams.read(recv, self.receive_budget.clone()) => ended,
                 () = connection.closed() => Ok(()),

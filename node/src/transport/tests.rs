@@ -55,6 +55,7 @@ impl TestNode {
             messages,
             traffic: Arc::default(),
             metrics: Arc::clone(&metrics),
+            files: None,
             stop: CancellationToken::new(),
         };
         let transport = Transport::bind(setup).await.unwrap();

@@ -21,7 +21,10 @@ pub fn parent(path: &Path) -> io::Result<()> {
 }
 
 /// Writes the file `name` in `folder` atomically and durably.
-pub(crate) fn replace_file(folder: &Path, name: &str, content: &[u8]) -> io::Result<()> {
+///
+/// # Errors
+/// Those of the file system.
+pub fn replace_file(folder: &Path, name: &str, content: &[u8]) -> io::Result<()> {
     let unfinished = folder.join(format!("{name}.new"));
     let mut file = File::create(&unfinished)?;
     file.write_all(content)?;

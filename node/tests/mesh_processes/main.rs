@@ -1,7 +1,8 @@
-//! Complete nodes: documents, backups, stores of earlier releases, full disks.
+//! Complete nodes: documents, files, backups, stores of earlier releases, full disks.
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub, reason = "a test suite")]
 
 mod backup;
+mod files;
 mod full_disk;
 mod in_process;
 mod released;

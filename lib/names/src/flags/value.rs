@@ -19,6 +19,18 @@ pub fn whole_number(text: &str) -> Option<u64> {
     text.parse().ok().or_else(|| Some(exact()? as u64))
 }
 
+/// Parses a number of bytes, or a size as Kubernetes or SI write it: `500M` and `500MB`, `2Gi` and `2GiB`.
+pub fn bytes(text: &str) -> Option<u64> {
+    let scaled = || {
+        let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
+        let unit = unit.strip_suffix('B').unwrap_or(unit);
+        let (prefix, base) = unit.strip_suffix('i').map_or((unit, 1000_f64), |prefix| (prefix, 1024.0));
+        let power = ["", "K", "M", "G", "T"].into_iter().position(|known| known == prefix.replace('k', "K"))?;
+        whole_number(&(number.trim_end().parse::<f64>().ok()? * base.powi(power as i32)).round().to_string())
+    };
+    whole_number(text).or_else(scaled)
+}
+
 /// Parses a time as Go writes it, such as `1m30s` or `1.5h`. `d` is 24 hours, and a number without a unit is seconds.
 pub fn duration(text: &str) -> Option<Duration> {
     if let Some(seconds) = whole_number(text) {
@@ -50,6 +62,15 @@ pub fn time_in(text: &str, unit_seconds: u64) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sizes_have_units() {
+        let sizes = ["1500", "1.5e3", "1500B", "1.5k", "1.5 kB", "2Gi", "2GiB"].map(|text| bytes(text).unwrap());
+        assert_eq!(sizes, [1500, 1500, 1500, 1500, 1500, 2 << 30, 2 << 30]);
+        for text in ["", "G", "-1G", "5m", "8kbit", "1Mb", "1,5G", "99999999999T"] {
+            assert_eq!(bytes(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn times_have_the_spellings_of_all_programs() {

@@ -20,6 +20,11 @@ impl Encrypted {
         is_envelope(&envelope).then_some(Self(envelope))
     }
 
+    /// The envelope.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
     /// The text of its row.
     pub(crate) fn to_text(&self) -> String {
         [HEAD, &self.0, TAIL].concat()

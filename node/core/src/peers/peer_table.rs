@@ -9,6 +9,7 @@ pub(super) use dialing::SUCCESSORS;
 
 use super::backoff::{Backoff, quiet_delay};
 use super::view::{PeerState, PeerView};
+use crate::access::Permission;
 use crate::event::{Address, CloseReason, DialFailure, Direction, Reply, RequestError, Source};
 use crate::ids::{ConnId, PeerId, RequestId};
 use crate::link::Link;
@@ -418,6 +419,7 @@ impl PeerTable {
             is_leaving: false,
             is_up_to_date: false,
             shares_all: false,
+            files: Permission::NONE,
         })
     }
 

@@ -1,5 +1,6 @@
 //! Peers as the API shows them.
 
+use crate::access::Permission;
 use crate::event::{Address, Direction, Source};
 use crate::ids::{ConnId, PeerId};
 use std::collections::BTreeSet;
@@ -50,4 +51,6 @@ pub struct PeerView {
     pub is_up_to_date: bool,
     /// Whether it is connected and may read every document; see [`AccessPolicy`](crate::access::AccessPolicy).
     pub shares_all: bool,
+    /// What it may do with the descriptions of files, while it is connected.
+    pub files: Permission,
 }

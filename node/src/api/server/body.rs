@@ -5,9 +5,10 @@ use super::grpc_web_text::{Decoder, TextError, encode};
 use super::json_lines::JsonLines;
 use super::memory::BodyMeter;
 use connectrpc::ConnectRpcBody;
+use futures::stream::{BoxStream, StreamExt as _};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
-use std::convert::Infallible;
+use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
@@ -123,7 +124,6 @@ impl Drop for RequestBody {
 }
 
 /// How the service's bytes are sent.
-#[derive(Debug)]
 pub(super) enum Encoding {
     /// As they are.
     Identity,
@@ -131,6 +131,8 @@ pub(super) enum Encoding {
     GrpcWebText,
     /// A stream as lines of JSON.
     JsonLines(JsonLines),
+    /// Not at all: the body is a file. An error aborts the response, so that no caller takes a part for the whole.
+    File(BoxStream<'static, io::Result<Bytes>>),
 }
 
 /// A response body that counts its call as running until it is sent.
@@ -148,22 +150,24 @@ impl ResponseBody {
 
 impl Body for ResponseBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = io::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let Self { body, encoding, .. } = &mut *self;
-        match encoding {
+        let frame = match encoding {
+            Encoding::File(file) => return file.poll_next_unpin(cx).map_ok(Frame::data),
             Encoding::Identity => Pin::new(body).poll_frame(cx),
             Encoding::GrpcWebText => {
                 let frame = ready!(Pin::new(body).poll_frame(cx));
                 Poll::Ready(frame.map(|Ok(frame)| Ok(frame.map_data(|bytes| encode(&bytes)))))
             }
             Encoding::JsonLines(lines) => lines.poll_frame(body, cx),
-        }
+        };
+        frame.map_err(|never| match never {})
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        !matches!(self.encoding, Encoding::File(_)) && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

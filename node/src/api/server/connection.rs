@@ -8,6 +8,7 @@ use super::json_lines::{self, JsonLines};
 use super::memory::{BodyMeter, MemoryBudget, SMALL_REQUEST};
 use super::{origin, usage};
 use crate::api::access::{Authenticated, Caller};
+use crate::api::files::{self, FileApi};
 use crate::api::metrics::ApiMetrics;
 use crate::api::page;
 use crate::config::ApiConfig;
@@ -36,6 +37,7 @@ const MIN_PENDING_RESETS: usize = 20;
 #[derive(Clone)]
 pub(in crate::api) struct HttpServer {
     pub(in crate::api) service: ConnectRpcService,
+    pub(in crate::api) files: FileApi,
     pub(in crate::api) config: Arc<ApiConfig>,
     pub(in crate::api) metrics: Arc<ApiMetrics>,
     pub(in crate::api) memory: MemoryBudget,
@@ -60,11 +62,11 @@ impl HttpServer {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let Self { service, config, memory, shutdown, .. } = self;
+        let Self { service, files, config, memory, shutdown, .. } = self;
         let activity = Arc::new(Activity::default());
         let io = TokioIo::new(HeaderTimeout::new(stream, config.header_read_timeout, Arc::clone(&activity)));
         let calls = Arc::clone(&activity);
-        let responder = Responder { service, caller: caller.clone(), config: Arc::clone(&config) };
+        let responder = Responder { service, files, caller: caller.clone(), config: Arc::clone(&config) };
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             let meter = memory.meter(request.body().size_hint().exact());
             let (running, incoming) = (RunningCall::new(&calls), IncomingRequest::new(&calls));
@@ -144,6 +146,7 @@ async fn batch_writes<F: Future + Unpin>(mut connection: F, activity: &Activity)
 #[derive(Clone)]
 struct Responder {
     service: ConnectRpcService,
+    files: FileApi,
     caller: Caller,
     config: Arc<ApiConfig>,
 }
@@ -161,19 +164,26 @@ impl Responder {
             Ok(page) => (page, self.respond_early(&mut request)),
             Err(error) => (None, Some(error.into_http_response(request.headers()))),
         };
-        let (mut response, lines) = match early {
+        let (mut response, encoding) = match early {
             Some(response) => {
                 // Reads the rest of the body in the background, so that the caller sees the response.
                 drop(RequestBody::new(request.into_body(), meter, None, incoming));
                 (response, None)
+            }
+            None if files::is_for(&request) => {
+                // A file passes through a few chunks of memory, however large it is.
+                meter.reservation().release();
+                let (response, file) =
+                    self.files.respond(request.map(|body| RequestBody::new(body, meter, None, incoming))).await;
+                (response, Some(file.map_or(Encoding::Identity, Encoding::File)))
             }
             None => self.call(request, meter, incoming, text_mode).await,
         };
         if let Some(page) = page {
             origin::allow(response.headers_mut(), page);
         }
-        let encoding = match lines {
-            Some(lines) => Encoding::JsonLines(lines),
+        let encoding = match encoding {
+            Some(encoding) => encoding,
             None if text_mode.apply_to_response(response.headers_mut()) => Encoding::GrpcWebText,
             None => Encoding::Identity,
         };
@@ -194,6 +204,9 @@ impl Responder {
                 if let Some(revocation) = revocation {
                     request.extensions_mut().insert(Authenticated(revocation));
                 }
+                if files::is_for(request) {
+                    return None;
+                }
                 usage::check(request, self.service.dispatcher())?
             }
             Err(refusal) => refusal.into_status(),
@@ -208,7 +221,7 @@ impl Responder {
         meter: BodyMeter,
         incoming: IncomingRequest,
         text_mode: TextMode,
-    ) -> (Response<ConnectRpcBody>, Option<JsonLines>) {
+    ) -> (Response<ConnectRpcBody>, Option<Encoding>) {
         let reservation = meter.reservation();
         let text_failure = text_mode.request.then(TextFailure::default);
         let headers = text_mode.request.then(|| request.headers().clone());
@@ -222,7 +235,7 @@ impl Responder {
         if let (Some(error), Some(headers)) = (text_failure.as_deref().and_then(OnceLock::get), headers) {
             response = ConnectError::invalid_argument(error.to_string()).into_http_response(&headers);
         }
-        let lines = envelope.map(|_| JsonLines::new(response.headers_mut()));
+        let lines = envelope.map(|_| Encoding::JsonLines(JsonLines::new(response.headers_mut())));
         (response, lines)
     }
 }

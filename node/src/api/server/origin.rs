@@ -16,12 +16,15 @@ use http_body_util::Full;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Once;
 
-/// What clients of Connect and gRPC-Web send (<https://connectrpc.com/docs/cors>), tokens and trace contexts.
+/// What clients of Connect and gRPC-Web send (<https://connectrpc.com/docs/cors>), tokens, trace contexts, and readers
+/// of files.
 const REQUEST_HEADERS: &str = "content-type, connect-protocol-version, connect-timeout-ms, grpc-timeout, x-grpc-web, \
-                               x-user-agent, authorization, traceparent, tracestate";
+                               x-user-agent, authorization, traceparent, tracestate, range, if-range, if-match, \
+                               if-none-match";
 
-/// What clients of gRPC-Web read.
-const RESPONSE_HEADERS: &str = "grpc-status, grpc-message, grpc-status-details-bin";
+/// What clients of gRPC-Web and readers of files read.
+const RESPONSE_HEADERS: &str =
+    "grpc-status, grpc-message, grpc-status-details-bin, etag, content-range, peat-file-state, peat-file-progress";
 
 /// Checks a request by the headers that only browsers send.
 ///
@@ -86,7 +89,7 @@ pub(super) fn preflight() -> Response<ConnectRpcBody> {
     let mut response = Response::new(ConnectRpcBody::Full(Full::default()));
     *response.status_mut() = StatusCode::NO_CONTENT;
     response.headers_mut().extend([
-        (ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST")),
+        (ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST, PUT, DELETE")),
         (ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(REQUEST_HEADERS)),
         // Two hours, the most that Chrome accepts.
         (ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("7200")),

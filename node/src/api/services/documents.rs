@@ -188,7 +188,8 @@ pub(super) fn parse_writable_key(collection: &str, doc_id: &str) -> Result<Key, 
 pub(super) fn reject_reserved(collection: &str) -> Result<(), ConnectError> {
     if is_reserved(collection) {
         let text = format!(
-            "collection {collection} is reserved for nodes: use another name, or SetCollectionConfig to set policies"
+            "collection {collection} is reserved for nodes: use another name, SetCollectionConfig for policies, or \
+             /files/ for files"
         );
         return Err(ConnectError::invalid_argument(text));
     }

@@ -296,6 +296,7 @@ mod tests {
             is_leaving: false,
             is_up_to_date: true,
             shares_all: true,
+            files: peat_node_core::access::Permission::ALL,
         };
         let contact = Contact { name: "ferry".to_owned(), last_seen: Some(at(1_800_000_002)) };
         let detail = PeerDetail { view, link: Some(link), next_dial: None, bytes_spent: 5, contact, has_clone: true };

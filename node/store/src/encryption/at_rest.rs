@@ -125,6 +125,22 @@ impl WrappedKey {
     }
 }
 
+/// A data key, and its bytes as the first of the [`StoreKeys`] wraps it.
+pub type DataKey = ([u8; KEY_BYTES], Vec<u8>);
+
+/// Opens the `wrapped` data key of something beside the store, or makes one. None without either of the arguments.
+///
+/// # Errors
+/// [`StoreKeyError`].
+pub fn data_key(keys: &StoreKeys, wrapped: Option<&[u8]>) -> Result<Option<DataKey>, StoreKeyError> {
+    let (cipher, wrapped) = match wrapped {
+        None if keys.is_empty() => return Ok(None),
+        None => Cipher::create(keys)?,
+        Some(bytes) => Cipher::open(keys, WrappedKey::parse(bytes).as_slice())?,
+    };
+    Ok(Some((cipher.data_key, wrapped.0)))
+}
+
 /// Identifies a key without revealing it.
 fn key_id(key: &[u8; KEY_BYTES]) -> [u8; KEY_ID_BYTES] {
     let mut hash = Sha256::new();

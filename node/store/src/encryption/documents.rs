@@ -62,6 +62,7 @@ struct Cipher {
     /// Names the key in envelopes.
     key_id: String,
     key: LessSafeKey,
+    key_for_files: [u8; 32],
 }
 
 impl fmt::Debug for DocumentCipher {
@@ -79,6 +80,11 @@ impl DocumentCipher {
     /// Whether documents are encrypted.
     pub fn is_enabled(&self) -> bool {
         !self.0.is_empty()
+    }
+
+    /// The key that encrypts the content of new files. It follows from the first key, and does not reveal that.
+    pub fn key_for_files(&self) -> Option<[u8; 32]> {
+        self.0.first().map(|cipher| cipher.key_for_files)
     }
 
     /// The content of the row of `key`; `None` if the document is deleted.
@@ -123,7 +129,8 @@ impl DocumentCipher {
         Document::parse(&self.decrypt_text(key, envelope)?).ok()
     }
 
-    fn decrypt_text(&self, key: &Key, envelope: &str) -> Option<String> {
+    /// The JSON in an envelope of the document `key`. None if no key fits.
+    pub fn decrypt_text(&self, key: &Key, envelope: &str) -> Option<String> {
         self.0.iter().find_map(|cipher| cipher.decrypt(key, envelope).or_else(|| cipher.decrypt_foreign(envelope)))
     }
 }
@@ -131,8 +138,9 @@ impl DocumentCipher {
 impl Cipher {
     fn new(key: &[u8; 32]) -> Option<Self> {
         let key_id = hex::encode(&hkdf::derive(&[], key, b"peat id of a key of documents")[..4]);
+        let key_for_files = hkdf::derive(&[], key, b"peat key of files");
         // Fails only for a key of another length.
-        UnboundKey::new(&AES_256_GCM, key).ok().map(|key| Self { key_id, key: LessSafeKey::new(key) })
+        UnboundKey::new(&AES_256_GCM, key).ok().map(|key| Self { key_id, key: LessSafeKey::new(key), key_for_files })
     }
 
     fn encrypt(&self, key: &Key, nonce: [u8; NONCE_LEN], text: String) -> Result<String, EncryptError> {

@@ -1,0 +1,272 @@
+//! Files, which a node serves over plain HTTP on the address of its API.
+
+use crate::{CallError, Client};
+use bytes::Bytes;
+use connectrpc::client::{ClientBody, ClientTransport as _, full_body};
+use connectrpc::{ConnectError, ErrorCode};
+use futures::{Stream, TryStreamExt as _};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, IF_MATCH, RANGE};
+use http::request::Builder;
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::time::Duration;
+
+/// The path below which files are.
+pub const PATH: &str = "/files";
+/// The header with [`FileInfo::state`].
+pub const STATE_HEADER: &str = "peat-file-state";
+/// The header with [`FileInfo::bytes_here`], `/` and [`FileInfo::size`].
+pub const PROGRESS_HEADER: &str = "peat-file-progress";
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
+
+/// Checks the name of a file. A valid one means the same in a URL and below a folder.
+///
+/// # Errors
+/// What is wrong with it.
+pub fn check_name(name: &str) -> Result<(), &'static str> {
+    match name {
+        "" => Err("is empty"),
+        _ if name.len() > 1024 => Err("is longer than 1024 bytes"),
+        _ if name.chars().any(char::is_control) => Err("has a control character"),
+        _ if name.split('/').any(str::is_empty) => Err("begins or ends with `/`, or has `//`"),
+        _ if name.split('/').any(|part| part == "." || part == "..") => Err("has `.` or `..` as a part"),
+        _ => Ok(()),
+    }
+}
+
+/// A file, seen from one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct FileInfo {
+    /// Its name.
+    pub name: String,
+    /// Its bytes.
+    pub size: u64,
+    /// Their hash in hexadecimal. Empty if the node cannot decrypt the file.
+    pub sha256: String,
+    /// Its media type, or nothing.
+    pub content_type: String,
+    /// `bulk`, `low`, `routine`, `priority` or `critical`.
+    pub priority: String,
+    /// The nodes that fetch it unasked.
+    pub targets: Vec<String>,
+    /// `here`, `fetching`, `searching`, `elsewhere`, `no-space`, `disk-error` or `invalid`.
+    pub state: String,
+    /// Its bytes on this node.
+    pub bytes_here: u64,
+    /// Whether it was put on this node, and no node that keeps all files has reported a copy.
+    pub unconfirmed: bool,
+}
+
+/// A page of a list.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Page {
+    /// In the byte order of their names.
+    pub files: Vec<FileInfo>,
+    /// The parameter `after` for the next page, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+/// What a put says about a file.
+#[derive(Debug, Clone, Default)]
+pub struct PutOptions {
+    /// Its bytes, so that the node can refuse it at once.
+    pub size: Option<u64>,
+    /// Its media type.
+    pub content_type: Option<String>,
+    /// See [`FileInfo::priority`].
+    pub priority: Option<String>,
+    /// See [`FileInfo::targets`].
+    pub targets: Vec<String>,
+    /// It expires after so many seconds.
+    pub ttl_secs: Option<u64>,
+}
+
+/// The result of [`Client::get_file`].
+#[derive(Debug)]
+pub enum Fetched {
+    /// The node has the file.
+    Here(Download),
+    /// It does not have it whole yet.
+    Missing {
+        /// See [`FileInfo::state`].
+        state: String,
+        /// The bytes that it has.
+        bytes_here: u64,
+        /// All bytes.
+        size: u64,
+        /// The same for people.
+        message: String,
+    },
+}
+
+/// The bytes of a file.
+#[derive(Debug)]
+pub struct Download {
+    /// The hash of the whole file, in hexadecimal.
+    pub sha256: String,
+    /// How many bytes follow.
+    pub bytes: u64,
+    body: Incoming,
+}
+
+impl Download {
+    /// The next bytes. None after the last.
+    ///
+    /// # Errors
+    /// If the transfer broke off.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, CallError> {
+        let broken =
+            |_| CallError { code: ErrorCode::Unavailable, message: "the node broke off: see its log".to_owned() };
+        let frame = self.body.frame().await.transpose().map_err(broken)?;
+        Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+    }
+}
+
+impl Client {
+    /// Stores a file. Returns when it is durable on the node. If `content` has an error, nothing is stored.
+    ///
+    /// # Errors
+    /// The node's refusal, or why it did not answer.
+    pub async fn put_file(
+        &self,
+        name: &str,
+        options: &PutOptions,
+        content: impl Stream<Item = io::Result<Bytes>> + Send + Sync + 'static,
+    ) -> Result<FileInfo, CallError> {
+        let ttl = options.ttl_secs.map(|seconds| seconds.to_string());
+        let query = [("priority", &options.priority), ("ttl", &ttl)].into_iter();
+        let query = query.filter_map(|(name, value)| Some((name, value.as_deref()?)));
+        let query: Vec<_> = query.chain(options.targets.iter().map(|target| ("to", target.as_str()))).collect();
+        let mut request = self.request(Method::PUT, name, &query);
+        for (header, value) in
+            [(CONTENT_LENGTH, options.size.map(|size| size.to_string())), (CONTENT_TYPE, options.content_type.clone())]
+        {
+            request = value.into_iter().fold(request, |request, value| request.header(&header, value));
+        }
+        let frames = content.map_ok(Frame::data).map_err(|error| ConnectError::aborted(error.to_string()));
+        // A put has no time limit. Pings find out if the node is gone.
+        self.call(async { json(self.send(request, StreamBody::new(frames).boxed()).await?).await }).await
+    }
+
+    /// Makes the node fetch a file, and waits at most `wait` for it. `resume`: the hash of a file that was read in part,
+    /// and the bytes read.
+    ///
+    /// # Errors
+    /// The node's refusal, or why it did not answer. `Aborted` if the file does not have the hash of `resume` any more.
+    pub async fn get_file(
+        &self,
+        name: &str,
+        wait: Duration,
+        resume: Option<(&str, u64)>,
+    ) -> Result<Fetched, CallError> {
+        let mut request = self.request(Method::GET, name, &[("wait", &format!("{}ms", wait.as_millis()))]);
+        if let Some((sha256, offset)) = resume {
+            request = request.header(IF_MATCH, format!("\"{sha256}\"")).header(RANGE, format!("bytes={offset}-"));
+        }
+        let client = Self { timeout: self.timeout.saturating_add(wait), ..self.clone() };
+        let response = client.start_stream(self.send(request, full_body(Bytes::new()))).await?;
+        let header = |name: &str| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
+        let progress = header(PROGRESS_HEADER)
+            .and_then(|text| text.split_once('/').and_then(|(here, size)| here.parse().ok().zip(size.parse().ok())));
+        match (response.status(), progress) {
+            (StatusCode::OK | StatusCode::PARTIAL_CONTENT, Some((_, size))) => Ok(Fetched::Here(Download {
+                sha256: header(ETAG.as_str()).unwrap_or_default().replace('"', ""),
+                bytes: size - resume.map_or(0, |(_, offset)| offset.min(size)),
+                body: response.into_body(),
+            })),
+            (StatusCode::SERVICE_UNAVAILABLE, Some((bytes_here, size))) => {
+                let state = header(STATE_HEADER).unwrap_or_default();
+                Ok(Fetched::Missing {
+                    state,
+                    bytes_here,
+                    size,
+                    message: error(response).await.message.unwrap_or_default(),
+                })
+            }
+            _ => Err(CallError::new(&self.address, &error(response).await)),
+        }
+    }
+
+    /// All files whose names begin with `prefix`.
+    ///
+    /// # Errors
+    /// The node's refusal, or why it did not answer.
+    pub async fn list_files(&self, prefix: &str) -> Result<Vec<FileInfo>, CallError> {
+        let (mut files, mut next) = (Vec::new(), Some(String::new()));
+        while let Some(after) = next {
+            let request = self.request(Method::GET, "", &[("prefix", prefix), ("after", &after)]);
+            let page = async { json::<Page>(self.send(request, full_body(Bytes::new())).await?).await };
+            let page = self.start_stream(page).await?;
+            files.extend(page.files);
+            next = page.next;
+        }
+        Ok(files)
+    }
+
+    /// Deletes a file on all nodes.
+    ///
+    /// # Errors
+    /// `NotFound`, another refusal of the node, or why it did not answer.
+    pub async fn delete_file(&self, name: &str) -> Result<(), CallError> {
+        let delete = async {
+            let response = self.send(self.request(Method::DELETE, name, &[]), full_body(Bytes::new())).await?;
+            if response.status().is_success() { Ok(()) } else { Err(error(response).await) }
+        };
+        self.start_stream(delete).await
+    }
+
+    fn request(&self, method: Method, name: &str, query: &[(&str, &str)]) -> Builder {
+        let escape = |text| utf8_percent_encode(text, ESCAPED);
+        let query: Vec<_> = query.iter().map(|(name, value)| format!("{name}={}", escape(value))).collect();
+        let base = self.config.base_uri().to_string();
+        let uri = format!("{}{PATH}/{}?{}", base.trim_end_matches('/'), escape(name), query.join("&"));
+        let request = Request::builder().method(method).uri(uri);
+        self.config.default_headers().iter().fold(request, |request, (name, value)| request.header(name, value))
+    }
+
+    async fn send(&self, request: Builder, body: ClientBody) -> Result<Response<Incoming>, ConnectError> {
+        let request = request.body(body).map_err(|error| ConnectError::invalid_argument(error.to_string()))?;
+        self.connection.send(request).await
+    }
+}
+
+async fn json<T: DeserializeOwned>(response: Response<Incoming>) -> Result<T, ConnectError> {
+    if response.status().is_success() { parse(response).await } else { Err(error(response).await) }
+}
+
+async fn error(response: Response<Incoming>) -> ConnectError {
+    if response.status() == StatusCode::PRECONDITION_FAILED {
+        return ConnectError::aborted("the file was replaced while it was read");
+    }
+    parse(response).await.unwrap_or_else(|error| error)
+}
+
+async fn parse<T: DeserializeOwned>(response: Response<Incoming>) -> Result<T, ConnectError> {
+    let status = response.status();
+    let body = Limited::new(response.into_body(), crate::MAX_RESPONSE_BYTES).collect().await;
+    let body = body.map_err(|_| ConnectError::unavailable("failed to read response body"))?.to_bytes();
+    serde_json::from_slice(&body).map_err(|_| ConnectError::unknown(format!("HTTP error {status}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_cannot_leave_a_folder() {
+        for name in ["a", "photos/Ærø 1.jpg", ".hidden", "a..b/...", "100%?#"] {
+            assert_eq!(check_name(name), Ok(()), "{name}");
+        }
+        for name in ["", "/a", "a/", "a//b", "..", "a/../b", "./a", "a\nb", &"a".repeat(1025)] {
+            assert!(check_name(name).is_err(), "{name}");
+        }
+    }
+}

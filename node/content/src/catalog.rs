@@ -1,0 +1,308 @@
+//! Which contents a node knows, has and needs, and which give way when space runs out. No I/O.
+
+use crate::description::Priority;
+use crate::spec::{Id, Spec};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How long content outlasts its last description. A file that is renamed or put again need not travel again.
+pub(crate) const ORPHAN_TIME: Duration = Duration::from_secs(3600);
+
+/// How long a node waits after its disk failed, before it fetches that content again.
+const DISK_PAUSE: Duration = Duration::from_secs(60);
+
+/// Which files a node fetches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// Those that a caller or a neighbour asks for, and those that name it as a target.
+    Wanted,
+    /// All. It never drops one that is described.
+    All,
+}
+
+/// What a description means for this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Claim {
+    /// The content.
+    pub spec: Spec,
+    /// Its priority.
+    pub priority: Priority,
+    /// Whether this node is a target.
+    pub is_target: bool,
+}
+
+/// How much of a content is on disk.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Held {
+    /// Unknown after a start or after damage. Ends with a check.
+    Unchecked,
+    /// These pieces are missing. When none is left, a check follows.
+    Partial(BTreeSet<u32>),
+    /// All of it, checked and durable.
+    Whole,
+}
+
+/// Why a node does not fetch a content that it needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// Ends when it fits.
+    Space,
+    /// A write or a check failed. Ends at this time.
+    Disk(Duration),
+    /// Its chunks are right, and the hash of the whole is not. Never ends.
+    Invalid,
+}
+
+#[derive(Debug)]
+pub(crate) struct Content {
+    pub(crate) spec: Spec,
+    /// None: nothing on disk, and no space reserved.
+    pub(crate) held: Option<Held>,
+    /// No node that keeps all files has reported a copy: it was put here, or this node is about to stop.
+    pub(crate) is_unconfirmed: bool,
+    /// A caller or a neighbour has asked for it, and it is not whole yet.
+    pub(crate) is_requested: bool,
+    pub(crate) obstacle: Option<Obstacle>,
+    /// Running puts, reads and writes. Leased content stays.
+    pub(crate) leases: u32,
+    /// When it was last used, or lost a description.
+    pub(crate) touched: Duration,
+    /// The number of its descriptions by priority, and of those that name this node.
+    descriptions: [u32; Priority::ALL.len()],
+    targeted: u32,
+}
+
+impl Content {
+    /// The highest priority of its descriptions. None if it has none.
+    pub(crate) fn priority(&self) -> Option<Priority> {
+        Priority::ALL.into_iter().rfind(|priority| self.descriptions[*priority as usize] > 0)
+    }
+
+    pub(crate) fn is_whole(&self) -> bool {
+        self.held == Some(Held::Whole)
+    }
+
+    /// The number of pieces from the first on that are on disk.
+    pub(crate) fn first_pieces(&self) -> u32 {
+        match &self.held {
+            None | Some(Held::Unchecked) => 0,
+            Some(Held::Partial(missing)) => missing.first().copied().unwrap_or_else(|| self.spec.pieces()),
+            Some(Held::Whole) => self.spec.pieces(),
+        }
+    }
+
+    pub(crate) fn needs_check(&self) -> bool {
+        self.obstacle.is_none()
+            && matches!(&self.held, Some(held) if *held == Held::Unchecked || *held == Held::Partial(BTreeSet::new()))
+    }
+
+    pub(crate) fn is_wanted(&self, mode: Mode) -> bool {
+        self.priority().is_some() && (mode == Mode::All || self.targeted > 0 || self.is_requested)
+    }
+
+    fn may_give_way(&self, mode: Mode) -> bool {
+        let is_kept = self.is_wanted(mode) || self.is_unconfirmed && self.priority().is_some();
+        self.held.is_some() && self.leases == 0 && !is_kept
+    }
+}
+
+/// Figures of all contents that have a description.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// Bytes on disk or reserved, also of content without a description.
+    pub bytes: u64,
+    /// Contents that are whole.
+    pub here: u64,
+    /// Contents that this node wants and lacks.
+    pub missing: u64,
+    /// Those among them that do not fit.
+    pub without_space: u64,
+    /// Whole contents of which no node that keeps all files has reported a copy.
+    pub unconfirmed: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Catalog {
+    pub(crate) mode: Mode,
+    contents: BTreeMap<Id, Content>,
+    names: BTreeMap<Box<str>, (Id, Priority, bool)>,
+    /// Bytes that content may take, and that it takes with reservations.
+    pub(crate) capacity: u64,
+    pub(crate) used: u64,
+    /// At most this many bytes can be freed, as the last search found. It saves a search for each content that waits.
+    freeable: u64,
+    /// For the exchange: contents that have changed.
+    pub(crate) changed: BTreeSet<Id>,
+    /// For the shell: contents to remove from the disk.
+    pub(crate) removed: Vec<Id>,
+}
+
+/// What a content takes on disk: with its chunk list, the tags of encryption, and a block for its header.
+pub(crate) const fn disk_bytes(size: u64) -> u64 {
+    size + (size >> 12) + 4096
+}
+
+impl Catalog {
+    pub(crate) fn new(mode: Mode, capacity: u64) -> Self {
+        let (contents, names, changed) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        Self { mode, contents, names, capacity, used: 0, freeable: u64::MAX, changed, removed: Vec::new() }
+    }
+
+    pub(crate) fn get(&self, id: Id) -> Option<&Content> {
+        self.contents.get(&id)
+    }
+
+    /// Changes a content, if it is known.
+    pub(crate) fn update(&mut self, id: Id, change: impl FnOnce(&mut Content)) {
+        let Some(content) = self.contents.get_mut(&id) else { return };
+        let bytes = |content: &Content| if content.held.is_some() { disk_bytes(content.spec.size) } else { 0 };
+        let (before, could_give_way) = (bytes(content), content.may_give_way(self.mode));
+        change(content);
+        self.used = self.used - before + bytes(content);
+        if content.is_whole() {
+            (content.is_requested, content.obstacle) = (false, None);
+        }
+        if !could_give_way && content.may_give_way(self.mode) {
+            self.freeable = u64::MAX;
+        }
+        if content.held.is_none() && content.leases == 0 && content.priority().is_none() {
+            self.contents.remove(&id);
+        }
+        self.changed.insert(id);
+    }
+
+    /// Changes a content, which may be new.
+    pub(crate) fn upsert(&mut self, spec: Spec, now: Duration, change: impl FnOnce(&mut Content)) -> Id {
+        let id = spec.id();
+        let content = self.contents.entry(id).or_insert_with(|| Content {
+            spec,
+            held: None,
+            is_unconfirmed: false,
+            is_requested: false,
+            obstacle: None,
+            leases: 0,
+            touched: now,
+            descriptions: Default::default(),
+            targeted: 0,
+        });
+        content.touched = now;
+        self.update(id, change);
+        id
+    }
+
+    /// The file `name` is new, has changed, or is gone.
+    pub(crate) fn describe(&mut self, name: &str, claim: Option<Claim>, now: Duration) {
+        let before = match claim {
+            Some(Claim { spec, priority, is_target }) => {
+                let id = self.upsert(spec, now, |content| {
+                    content.descriptions[priority as usize] += 1;
+                    content.targeted += u32::from(is_target);
+                });
+                self.names.insert(name.into(), (id, priority, is_target))
+            }
+            None => self.names.remove(name),
+        };
+        let Some((id, priority, was_target)) = before else { return };
+        self.update(id, |content| {
+            content.descriptions[priority as usize] -= 1;
+            content.targeted -= u32::from(was_target);
+            content.touched = now;
+        });
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.names.keys().map(|name| &**name)
+    }
+
+    /// Bytes that are free, or can be freed.
+    pub(crate) fn room(&mut self) -> u64 {
+        let contents = self.contents.values().filter(|content| content.may_give_way(self.mode));
+        self.freeable = contents.map(|content| disk_bytes(content.spec.size)).sum();
+        self.capacity.saturating_add(self.freeable).saturating_sub(self.used)
+    }
+
+    /// Frees space until `bytes` more fit: first content without a description, then the least recently used copies.
+    /// Frees nothing if that is not enough.
+    pub(crate) fn make_room(&mut self, bytes: u64) -> bool {
+        let lacking = |catalog: &Self| (catalog.used + bytes).saturating_sub(catalog.capacity);
+        if lacking(self) == 0 {
+            return true;
+        }
+        if lacking(self) > self.freeable || self.room() < bytes {
+            return false;
+        }
+        let contents = self.contents.iter().filter(|(_, content)| content.may_give_way(self.mode));
+        let mut order: Vec<_> = contents.map(|(id, found)| (found.priority().is_some(), found.touched, *id)).collect();
+        order.sort_unstable_by(|a, b| b.cmp(a));
+        while let Some((.., id)) = order.pop().filter(|_| lacking(self) > 0) {
+            self.remove(id);
+        }
+        true
+    }
+
+    /// Reserves the space for a content that is about to arrive.
+    pub(crate) fn admit(&mut self, id: Id) -> bool {
+        let Some(spec) = self.get(id).filter(|content| content.held.is_none()).map(|content| content.spec) else {
+            return true;
+        };
+        let fits = self.make_room(disk_bytes(spec.size));
+        self.update(id, |content| {
+            content.held = fits.then(|| Held::Partial((0..spec.pieces()).collect()));
+            content.obstacle = (!fits).then_some(Obstacle::Space);
+        });
+        fits
+    }
+
+    pub(crate) fn pause(&mut self, id: Id, now: Duration) {
+        self.update(id, |content| content.obstacle = Some(Obstacle::Disk(now + DISK_PAUSE)));
+    }
+
+    pub(crate) fn remove(&mut self, id: Id) {
+        self.removed.push(id);
+        self.update(id, |content| (content.held, content.is_unconfirmed) = (None, false));
+    }
+
+    /// Removes old content without a description, and ends the obstacles that are over.
+    pub(crate) fn sweep(&mut self, now: Duration) {
+        let is_old = |found: &Content| found.priority().is_none() && now >= found.touched + ORPHAN_TIME;
+        for id in self.ids(|content| is_old(content) && content.leases == 0) {
+            self.remove(id);
+        }
+        // Documents may have taken the disk, or the limit is lower than at the last start.
+        self.make_room(0);
+        let room = self.room();
+        let is_over = |content: &Content| match content.obstacle {
+            Some(Obstacle::Space) => disk_bytes(content.spec.size) <= room,
+            Some(Obstacle::Disk(until)) => now >= until,
+            Some(Obstacle::Invalid) | None => false,
+        };
+        for id in self.ids(is_over) {
+            self.update(id, |content| content.obstacle = None);
+        }
+    }
+
+    /// This node is about to stop. If it keeps all files, others have counted on its copies.
+    pub(crate) fn hand_over(&mut self) {
+        for id in self.ids(|content| self.mode == Mode::All && content.is_whole()) {
+            self.update(id, |content| content.is_unconfirmed = true);
+        }
+    }
+
+    pub(crate) fn totals(&self) -> Totals {
+        let mut totals = Totals { bytes: self.used, ..Totals::default() };
+        for content in self.contents.values().filter(|content| content.priority().is_some()) {
+            totals.here += u64::from(content.is_whole());
+            totals.missing += u64::from(!content.is_whole() && content.is_wanted(self.mode));
+            totals.without_space += u64::from(content.obstacle == Some(Obstacle::Space));
+            totals.unconfirmed += u64::from(content.is_whole() && content.is_unconfirmed);
+        }
+        totals
+    }
+
+    fn ids(&self, is_in: impl Fn(&Content) -> bool) -> Vec<Id> {
+        self.contents.iter().filter(|(_, content)| is_in(content)).map(|(id, _)| *id).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,190 @@
+//! The document that describes a file.
+
+use crate::encryption::ContentKey;
+use crate::spec::{Hash, MAX_CONTENT_BYTES, Spec};
+use peat_node_core::docs::Document;
+use peat_node_core::ids::{Key, PeerId};
+use peat_store::encryption::documents::DocumentCipher;
+use serde::{Deserialize, Serialize};
+use std::str::FromStr;
+
+/// Fewest digits by which a target names an endpoint id, as logs show it.
+const SHORT_ID: usize = 10;
+
+/// Nodes fetch content of a higher priority first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[allow(missing_docs, reason = "the names say it all")]
+pub enum Priority {
+    Bulk,
+    Low,
+    #[default]
+    Routine,
+    Priority,
+    Critical,
+}
+
+impl Priority {
+    pub(crate) const ALL: [Self; 5] = [Self::Bulk, Self::Low, Self::Routine, Self::Priority, Self::Critical];
+}
+
+impl FromStr for Priority {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        serde_json::from_value(text.into()).map_err(|_| "is not `bulk`, `low`, `routine`, `priority` or `critical`")
+    }
+}
+
+/// Why a description cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum DescriptionError {
+    /// Fields are missing or wrong.
+    #[error("its description is not valid: {0}")]
+    Invalid(String),
+    /// This node cannot decrypt the file.
+    #[error("it is encrypted with a key that this node does not have (--encryption-key-file)")]
+    NoKey,
+}
+
+fn invalid(error: impl ToString) -> DescriptionError {
+    DescriptionError::Invalid(error.to_string())
+}
+
+/// A document of `peat.files`. Its id is the name of the file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Description {
+    /// The content as nodes store and send it: ciphertext if the file is encrypted.
+    #[serde(flatten)]
+    pub content: Spec,
+    /// How soon nodes fetch it.
+    #[serde(default)]
+    pub priority: Priority,
+    /// Nodes that fetch it unasked: node ids, endpoint ids or their first digits, or `*`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub targets: Vec<String>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    content_type: String,
+    /// The [`View`] of an encrypted file, in an envelope of document encryption.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    encrypted: Option<String>,
+}
+
+/// A file as applications see it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct View {
+    /// Its bytes.
+    pub size: u64,
+    /// Their hash.
+    pub sha256: Hash,
+    /// Its media type, or nothing.
+    pub content_type: String,
+    /// What nodes store and send.
+    pub content: Spec,
+    /// Decrypts that.
+    pub key: Option<ContentKey>,
+}
+
+impl Description {
+    /// Describes the file `name` with the default priority and no targets.
+    ///
+    /// # Errors
+    /// [`DescriptionError::NoKey`] if the content is encrypted and `cipher` has no key.
+    pub fn new(name: &Key, view: &View, cipher: &DocumentCipher) -> Result<Self, DescriptionError> {
+        let (content_type, encrypted) = if view.key.is_some() {
+            let envelope = cipher.encrypt(name, &to_document(view)?, None).map_err(invalid)?;
+            (String::new(), Some(envelope.ok_or(DescriptionError::NoKey)?.as_str().to_owned()))
+        } else {
+            (view.content_type.clone(), None)
+        };
+        Ok(Self { content: view.content, priority: Priority::default(), targets: Vec::new(), content_type, encrypted })
+    }
+
+    /// Reads the JSON of a document. Unknown fields are skipped.
+    ///
+    /// # Errors
+    /// [`DescriptionError::Invalid`].
+    pub fn parse(json: &str) -> Result<Self, DescriptionError> {
+        let description: Self = serde_json::from_str(json).map_err(invalid)?;
+        if description.content.size > MAX_CONTENT_BYTES {
+            return Err(invalid("size is over the limit"));
+        }
+        Ok(description)
+    }
+
+    /// The document.
+    ///
+    /// # Errors
+    /// [`DescriptionError::Invalid`] if a text is too long for a document.
+    pub fn to_document(&self) -> Result<Document, DescriptionError> {
+        to_document(self)
+    }
+
+    /// Whether a target names this node.
+    pub fn is_for(&self, node_id: &str, endpoint: &PeerId) -> bool {
+        let is_endpoint =
+            |target: &str| target.len() >= SHORT_ID && endpoint.to_string().starts_with(&target.to_ascii_lowercase());
+        self.targets.iter().any(|target| target == "*" || target == node_id || is_endpoint(target))
+    }
+
+    /// The file `name` for applications.
+    ///
+    /// # Errors
+    /// [`DescriptionError`].
+    pub fn view(&self, name: &Key, cipher: &DocumentCipher) -> Result<View, DescriptionError> {
+        let Self { content: content @ Spec { size, sha256, .. }, .. } = *self;
+        let Some(envelope) = &self.encrypted else {
+            return Ok(View { size, sha256, content_type: self.content_type.clone(), content, key: None });
+        };
+        let json = cipher.decrypt_text(name, envelope).ok_or(DescriptionError::NoKey)?;
+        // An error of serde could quote the key.
+        let view = serde_json::from_str(&json).ok().filter(|view: &View| view.content == content);
+        view.ok_or_else(|| invalid("the encrypted part belongs to other content"))
+    }
+}
+
+fn to_document(value: &impl Serialize) -> Result<Document, DescriptionError> {
+    Document::parse(&serde_json::to_string(value).map_err(invalid)?).map_err(invalid)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use peat_node_core::ids::Collection;
+
+    const CONTENT: Spec = Spec { size: 33, sha256: Hash([1; 32]), root: Hash([2; 32]) };
+
+    fn name(name: &str) -> Key {
+        Key::new(&Collection::parse("peat.files").unwrap(), name).unwrap()
+    }
+
+    #[test]
+    fn encrypted_description_hides_the_file_and_is_bound_to_name_and_content() {
+        let (old, rotated) = (DocumentCipher::of(&[[3; 32]]), DocumentCipher::of(&[[4; 32], [3; 32]]));
+        let key = ContentKey::of(&old);
+        let view = View { size: 5, sha256: Hash([9; 32]), content_type: "image/png".into(), content: CONTENT, key };
+        let json = Description::new(&name("a"), &view, &old).unwrap().to_document().unwrap().to_json();
+        assert!(!json.contains("png") && !json.contains("0909"), "{json}");
+        let description = Description::parse(&json).unwrap();
+        assert_eq!(description.view(&name("a"), &rotated).unwrap(), view);
+        assert!(matches!(description.view(&name("a"), &DocumentCipher::default()), Err(DescriptionError::NoKey)));
+        assert!(description.view(&name("b"), &old).is_err());
+        let swapped = Description { content: Spec { size: 34, ..CONTENT }, ..description };
+        assert!(matches!(swapped.view(&name("a"), &old), Err(DescriptionError::Invalid(_))));
+    }
+
+    #[test]
+    fn targets_name_nodes_and_wrong_fields_are_refused() {
+        let json = |more: &str| format!(r#"{{"sha256":"{0}","root":"{0}",{more}}}"#, Hash([1; 32]));
+        let is_for = |target: &str| {
+            let description = Description::parse(&json(&format!(r#""size":1,"later":1,"targets":["{target}"]"#)));
+            description.unwrap().is_for("tablet", &PeerId([0xab; 32]))
+        };
+        assert_eq!(["*", "tablet", "ABABABABAB", "abab", "table"].map(is_for), [true, true, true, false, false]);
+        for wrong in [r#""size":-1"#, r#""size":99999999999"#, r#""size":1,"priority":"soon""#] {
+            assert!(Description::parse(&json(wrong)).is_err(), "{wrong}");
+        }
+    }
+}

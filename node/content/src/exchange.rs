@@ -1,0 +1,375 @@
+//! What a node asks of its neighbours, and what it answers them. No I/O.
+//!
+//! A node sends a *want* for each content that it lacks, and neighbours report what they have of it. If none has it, the
+//! want is passed on, and the reports carry the distance to a whole copy. The node then asks its nearest neighbour to
+//! fetch the content, so that only nodes on one path get a copy.
+//!
+//! Frames are made when a connection can take them, from the difference between the present state and the last one
+//! that was sent. So nothing queues up behind a slow link.
+
+mod download;
+mod wishes;
+
+use crate::catalog::{Catalog, Content, Held, Mode, Obstacle};
+use crate::spec::{CHUNK_BYTES, Id, Spec};
+use crate::wire::{Frame, Get, Have};
+use download::{Downloads, Requests};
+use peat_node_core::ids::ConnId;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+use wishes::{Wish, Wishes};
+
+pub(crate) use download::Arrived;
+
+/// Most links between a node and the copy that it fetches.
+const MAX_HOPS: u8 = 8;
+
+/// Most wants on one connection: those of the node itself, and as many that it passes on.
+const MAX_WANTS: usize = 2 * wishes::MAX_ACTIVE;
+
+/// Most open gets on one connection.
+const MAX_GETS: usize = 64;
+
+/// A neighbour broke the protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("on the stream for files, it sent {0}")]
+pub struct Violation(pub(crate) &'static str);
+
+/// What the rest of the node knows about a neighbour.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Conditions {
+    /// Whether it may read descriptions, and so content.
+    pub may_read: bool,
+    /// Whether it may write descriptions.
+    pub may_write: bool,
+    /// Whether the link is slow or metered.
+    pub is_thin: bool,
+}
+
+/// Where a content is, seen from this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    /// Whole on this node.
+    Here,
+    /// On its way, or being checked.
+    Fetching,
+    /// Wanted, and no node in reach has it.
+    Searching,
+    /// Not wanted.
+    Elsewhere,
+    /// Wanted, and it does not fit.
+    NoSpace,
+    /// Wanted, and the disk has failed.
+    DiskError,
+    /// It does not have the hash that its description names.
+    Invalid,
+}
+
+/// The state of a content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Status {
+    /// Where it is.
+    pub state: State,
+    /// Its bytes on this node.
+    pub bytes_here: u64,
+    /// Whether it was put here, and no node that keeps all files has reported a copy.
+    pub is_unconfirmed: bool,
+}
+
+impl Status {
+    /// Of a content that the node neither has nor wants.
+    pub const ELSEWHERE: Self = Self { state: State::Elsewhere, bytes_here: 0, is_unconfirmed: false };
+}
+
+#[derive(Debug, Default)]
+struct Neighbour {
+    conditions: Conditions,
+    keeps_all: bool,
+    /// Its wants with their hops, and the answers that were sent.
+    wants: BTreeMap<Id, (u8, Option<Have>)>,
+    /// The wants that it was sent.
+    asked: BTreeMap<Id, Asked>,
+    /// Contents for which it may need a frame.
+    dirty: BTreeSet<Id>,
+    /// Its gets that are not begun.
+    gets: VecDeque<Get>,
+    requests: Requests,
+}
+
+/// A want that a neighbour was sent.
+#[derive(Debug, Default)]
+struct Asked {
+    hops: u8,
+    have: Have,
+    is_told_to_fetch: bool,
+    /// It sent a wrong piece.
+    is_distrusted: bool,
+}
+
+impl Neighbour {
+    fn have(&self, id: Id) -> Have {
+        self.asked.get(&id).filter(|asked| !asked.is_distrusted).map(|asked| asked.have).unwrap_or_default()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Exchange {
+    pub(crate) catalog: Catalog,
+    neighbours: BTreeMap<ConnId, Neighbour>,
+    wishes: Wishes,
+    downloads: Downloads,
+    /// For the shell: contents to check, and contents that another node has confirmed.
+    pub(crate) unchecked: BTreeSet<Id>,
+    pub(crate) confirmed: Vec<Id>,
+}
+
+impl Exchange {
+    pub(crate) fn new(catalog: Catalog) -> Self {
+        let (neighbours, wishes, downloads, unchecked, confirmed) = Default::default();
+        Self { catalog, neighbours, wishes, downloads, unchecked, confirmed }
+    }
+
+    /// Draws the conclusions from changes of the catalog. The shell calls it after every step.
+    pub(crate) fn settle(&mut self, now: Duration) {
+        while let Some(id) = self.catalog.changed.pop_first() {
+            let content = self.catalog.get(id);
+            if content.is_some_and(Content::needs_check) {
+                self.unchecked.insert(id);
+            }
+            let wish = content.and_then(|content| Wish::of(content, self.catalog.mode));
+            for id in self.wishes.set(id, wish, now).into_iter().chain([id]) {
+                self.touch(id);
+            }
+        }
+    }
+
+    /// To be called about once a second.
+    pub(crate) fn tick(&mut self, now: Duration) {
+        let neighbours = &self.neighbours;
+        let has_source = |id| neighbours.values().any(|neighbour| neighbour.have(id).distance.is_some());
+        for id in self.wishes.tick(now, has_source) {
+            self.touch(id);
+        }
+    }
+
+    fn touch(&mut self, id: Id) {
+        self.neighbours.values_mut().for_each(|neighbour| _ = neighbour.dirty.insert(id));
+    }
+
+    /// A connection has begun, or its conditions may have changed.
+    pub(crate) fn set_conditions(&mut self, conn: ConnId, conditions: Conditions) {
+        let before = std::mem::replace(&mut self.neighbours.entry(conn).or_default().conditions, conditions);
+        if (before.may_read, before.may_write) != (conditions.may_read, conditions.may_write) {
+            self.refresh(conn);
+        }
+    }
+
+    /// Reconsiders everything that concerns one neighbour.
+    fn refresh(&mut self, conn: ConnId) {
+        let wants = self.neighbours.values().flat_map(|neighbour| neighbour.wants.keys().copied());
+        let ids: Vec<Id> = wants.chain(self.wishes.active().map(|(id, _)| id)).collect();
+        let Some(neighbour) = self.neighbours.get_mut(&conn) else { return };
+        neighbour.dirty.extend(ids);
+        let theirs: Vec<Id> = neighbour.wants.keys().chain(neighbour.asked.keys()).copied().collect();
+        theirs.into_iter().for_each(|id| self.touch(id));
+    }
+
+    pub(crate) fn disconnect(&mut self, conn: ConnId) {
+        let Some(Neighbour { wants, asked, mut requests, .. }) = self.neighbours.remove(&conn) else { return };
+        while self.downloads.give_up(conn, &mut requests).is_some() {}
+        wants.into_keys().chain(asked.into_keys()).for_each(|id| self.touch(id));
+    }
+
+    /// Handles a frame. Returns a piece that is complete, for [`Exchange::stored`].
+    pub(crate) fn receive(&mut self, conn: ConnId, frame: Frame, now: Duration) -> Result<Option<Arrived>, Violation> {
+        let Some(neighbour) = self.neighbours.get_mut(&conn) else { return Ok(None) };
+        match frame {
+            Frame::Hello { keeps_all, .. } => {
+                neighbour.keeps_all = keeps_all;
+                self.refresh(conn);
+            }
+            Frame::Want { id, hops } => {
+                neighbour.wants.entry(id).or_default().0 = hops.min(MAX_HOPS - 1);
+                if neighbour.wants.len() > MAX_WANTS {
+                    return Err(Violation("too many wants"));
+                }
+                self.touch(id);
+            }
+            Frame::Unwant(id) => {
+                if neighbour.wants.remove(&id).is_some() {
+                    self.touch(id);
+                }
+            }
+            Frame::Have(id, have) => {
+                let Some(asked) = neighbour.asked.get_mut(&id) else { return Ok(None) };
+                asked.have = have;
+                let is_kept = neighbour.keeps_all && have.distance == Some(0);
+                if is_kept && self.catalog.get(id).is_some_and(|content| content.is_unconfirmed) {
+                    self.catalog.update(id, |content| content.is_unconfirmed = false);
+                    self.confirmed.push(id);
+                }
+                self.touch(id);
+            }
+            Frame::Fetch(id) if neighbour.conditions.may_read => {
+                self.catalog.update(id, |content| (content.is_requested, content.touched) = (true, now));
+            }
+            Frame::Fetch(_) => {}
+            Frame::Get(_) if neighbour.gets.len() >= MAX_GETS => return Err(Violation("too many gets")),
+            Frame::Get(get) => neighbour.gets.push_back(get),
+            Frame::Data(bytes) => return neighbour.requests.add(&bytes, now),
+            Frame::Missing => {
+                let id = self.downloads.give_up(conn, &mut neighbour.requests).ok_or(Violation("an unasked answer"))?;
+                // The neighbour reports again what it has.
+                neighbour.asked.entry(id).and_modify(|asked| asked.have = Have::default());
+                self.touch(id);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether [`Exchange::frames`] may have something, and whether [`Exchange::next_get`] has.
+    pub(crate) fn has_work(&self, conn: ConnId) -> (bool, bool) {
+        let work = |neighbour: &Neighbour| (!neighbour.dirty.is_empty(), !neighbour.gets.is_empty());
+        self.neighbours.get(&conn).map(work).unwrap_or_default()
+    }
+
+    /// The frames to send now, apart from data.
+    pub(crate) fn frames(&mut self, conn: ConnId, now: Duration) -> Vec<Frame> {
+        // Without it, the others are left: nothing is reported back to the neighbour that it came from.
+        let Some(mut neighbour) = self.neighbours.remove(&conn) else { return Vec::new() };
+        let (mut frames, dirty) = (Vec::new(), std::mem::take(&mut neighbour.dirty));
+        let wants: Vec<_> = dirty.iter().map(|id| (*id, self.want(*id, &neighbour))).collect();
+        // These come first, so that the neighbour never has too many wants.
+        for (id, _) in wants.iter().filter(|(_, hops)| hops.is_none()) {
+            frames.extend(neighbour.asked.remove(id).map(|_| Frame::Unwant(*id)));
+        }
+        for (id, hops) in wants {
+            let Some(hops) = hops.filter(|hops| neighbour.asked.get(&id).is_none_or(|asked| asked.hops != *hops))
+            else {
+                continue;
+            };
+            let limit = if self.wishes.get(id).is_some() { MAX_WANTS } else { wishes::MAX_ACTIVE };
+            if neighbour.asked.len() < limit || neighbour.asked.contains_key(&id) {
+                neighbour.asked.entry(id).or_default().hops = hops;
+                frames.push(Frame::Want { id, hops });
+            }
+        }
+        for id in dirty {
+            if let Some((_, sent)) = neighbour.wants.get_mut(&id) {
+                let have = if neighbour.conditions.may_read { self.have(id) } else { Have::default() };
+                frames.extend((sent.replace(have) != Some(have)).then_some(Frame::Have(id, have)));
+            }
+            if self.should_fetch(id, &neighbour) {
+                neighbour.asked.entry(id).or_default().is_told_to_fetch = true;
+                frames.push(Frame::Fetch(id));
+            }
+        }
+        frames.extend(self.request_pieces(conn, &mut neighbour, now).into_iter().map(Frame::Get));
+        self.neighbours.insert(conn, neighbour);
+        frames
+    }
+
+    /// The hops of the want that `neighbour` should have.
+    fn want(&self, id: Id, neighbour: &Neighbour) -> Option<u8> {
+        let content = self.catalog.get(id).filter(|content| content.priority().is_some())?;
+        if !neighbour.conditions.may_read && !neighbour.conditions.may_write {
+            return None;
+        }
+        let own = self.wishes.get(id).and_then(|wish| match wish {
+            Wish::Confirmation => neighbour.keeps_all.then_some(0),
+            Wish::Content { .. } => Some(if self.wishes.searches_far(id) { MAX_HOPS - 1 } else { 0 }),
+        });
+        let can_pass_on = self.catalog.mode == Mode::Wanted && !content.is_whole() && content.obstacle.is_none();
+        let others = self.neighbours.values().filter(|other| can_pass_on && other.conditions.may_read);
+        own.max(others.filter_map(|other| other.wants.get(&id)?.0.checked_sub(1)).max())
+    }
+
+    fn have(&self, id: Id) -> Have {
+        let Some(content) = self.catalog.get(id).filter(|content| content.priority().is_some()) else {
+            return Have::default();
+        };
+        let pieces = content.first_pieces();
+        let nearest = self.neighbours.values().filter_map(|other| other.have(id).distance).min();
+        let distance = match nearest {
+            _ if content.is_whole() => Some(0),
+            _ if content.obstacle.is_some() => None,
+            _ if pieces == content.spec.pieces() => Some(1),
+            nearest => nearest.filter(|nearest| *nearest < MAX_HOPS - 1).map(|nearest| nearest + 1),
+        };
+        Have { pieces, distance }
+    }
+
+    /// Whether `neighbour` is the one to ask for a content that it must fetch first.
+    fn should_fetch(&self, id: Id, neighbour: &Neighbour) -> bool {
+        // A neighbour that fetches it anyway makes any further copy needless.
+        let rank = |neighbour: &Neighbour| {
+            let distance = neighbour.have(id).distance?;
+            let is_under_way = distance == 0 || neighbour.keeps_all || neighbour.asked.get(&id)?.is_told_to_fetch;
+            Some((!is_under_way, distance, neighbour.conditions.is_thin))
+        };
+        let is_best = |own| self.neighbours.values().filter_map(rank).all(|other| own <= other);
+        matches!(self.wishes.get(id), Some(Wish::Content { .. }))
+            && rank(neighbour).is_some_and(|own| own.0 && is_best(own))
+    }
+
+    /// The oldest get of a neighbour.
+    pub(crate) fn next_get(&mut self, conn: ConnId) -> Option<Get> {
+        self.neighbours.get_mut(&conn)?.gets.pop_front()
+    }
+
+    /// Whether the neighbour still wants the piece, may have it, and this node has it.
+    pub(crate) fn may_serve(&self, conn: ConnId, Get { id, piece, .. }: Get) -> bool {
+        let may_read = |neighbour: &Neighbour| neighbour.conditions.may_read && neighbour.wants.contains_key(&id);
+        self.neighbours.get(&conn).is_some_and(may_read)
+            && self.catalog.get(id).is_some_and(|found| found.priority().is_some() && piece < found.first_pieces())
+    }
+
+    /// A get was answered with [`Frame::Missing`].
+    pub(crate) fn refused(&mut self, conn: ConnId, id: Id) {
+        let Some(neighbour) = self.neighbours.get_mut(&conn) else { return };
+        neighbour.wants.entry(id).and_modify(|(_, sent)| *sent = None);
+        neighbour.dirty.insert(id);
+    }
+
+    /// A piece of this node cannot be read.
+    pub(crate) fn damaged(&mut self, id: Id) {
+        self.catalog.update(id, |content| content.held = content.held.take().map(|_| Held::Unchecked));
+    }
+
+    pub(crate) fn has_keeper(&self) -> bool {
+        self.neighbours.values().any(|neighbour| neighbour.keeps_all && neighbour.conditions.may_read)
+    }
+
+    pub(crate) fn status(&self, spec: &Spec) -> Status {
+        let id = spec.id();
+        let Some(content) = self.catalog.get(id) else {
+            return Status::ELSEWHERE;
+        };
+        let state = match content.obstacle {
+            _ if content.is_whole() => State::Here,
+            Some(Obstacle::Invalid) => State::Invalid,
+            _ if !content.is_wanted(self.catalog.mode) && !content.is_requested => State::Elsewhere,
+            Some(Obstacle::Space) => State::NoSpace,
+            Some(Obstacle::Disk(_)) => State::DiskError,
+            None if content.needs_check() || self.have(id).distance.is_some() => State::Fetching,
+            None if self.neighbours.values().any(|other| other.have(id).pieces > content.first_pieces()) => {
+                State::Fetching
+            }
+            None => State::Searching,
+        };
+        let bytes_here = match &content.held {
+            None | Some(Held::Unchecked) => 0,
+            Some(Held::Whole) => spec.size,
+            Some(Held::Partial(missing)) => {
+                let chunks = u64::from(spec.pieces())
+                    - missing.len() as u64
+                    - u64::from(spec.has_list() && !missing.contains(&0));
+                spec.size.min(chunks * CHUNK_BYTES as u64 + self.bytes_in_memory(id))
+            }
+        };
+        Status { state, bytes_here, is_unconfirmed: content.is_unconfirmed }
+    }
+}
+
+#[cfg(test)]
+mod tests;

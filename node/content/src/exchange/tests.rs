@@ -1,0 +1,293 @@
+//! Exchanges in a simulated network. The bytes of a piece are its number, so that no hash is needed.
+
+use super::*;
+use crate::catalog::Claim;
+use crate::description::Priority;
+use crate::disk::Checked;
+use crate::spec::Hash;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+
+const OPEN: Conditions = Conditions { may_read: true, may_write: true, is_thin: false };
+const SLICE: usize = 100_000;
+const STEP: Duration = Duration::from_millis(100);
+
+fn spec(number: u8, size: usize) -> Spec {
+    Spec { size: size as u64, sha256: Hash([number; 32]), root: Hash([number; 32]) }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Behaviour {
+    Honest,
+    Lying,
+    Silent,
+}
+
+/// One direction of a connection. A node's connection to another has that one's number.
+#[derive(Default)]
+struct Pipe {
+    frames: VecDeque<Frame>,
+    /// The get that is being answered, and its bytes that are left.
+    answer: Option<(Get, usize)>,
+}
+
+struct World {
+    nodes: Vec<(Exchange, Behaviour)>,
+    pipes: BTreeMap<(usize, usize), Pipe>,
+    /// Bytes of content that each node has received from each other.
+    received: BTreeMap<(usize, usize), usize>,
+    now: Duration,
+}
+
+const fn conn(node: usize) -> ConnId {
+    ConnId(node as u64)
+}
+
+impl World {
+    fn new(modes: &[Mode], links: &[(usize, usize)]) -> Self {
+        let nodes = modes.iter().map(|mode| (Exchange::new(Catalog::new(*mode, u64::MAX / 2)), Behaviour::Honest));
+        let mut world = Self { nodes: nodes.collect(), pipes: BTreeMap::new(), received: BTreeMap::new(), now: STEP };
+        links.iter().for_each(|(a, b)| world.connect(*a, *b, OPEN));
+        world
+    }
+
+    fn connect(&mut self, a: usize, b: usize, conditions: Conditions) {
+        for (from, to) in [(a, b), (b, a)] {
+            let hello = Frame::Hello { keeps_all: self.nodes[from].0.catalog.mode == Mode::All, rate: 0 };
+            self.pipes.insert((from, to), Pipe { frames: [hello].into(), answer: None });
+            self.nodes[from].0.set_conditions(conn(to), conditions);
+        }
+    }
+
+    fn cut(&mut self, a: usize, b: usize) {
+        for (from, to) in [(a, b), (b, a)] {
+            self.pipes.remove(&(from, to));
+            self.nodes[from].0.disconnect(conn(to));
+        }
+    }
+
+    /// Describes a file on all nodes. `holders` have its content, as after a put.
+    fn put(&mut self, spec: Spec, priority: Priority, holders: &[usize]) {
+        for (number, (node, _)) in self.nodes.iter_mut().enumerate() {
+            node.catalog.describe(&spec.id().to_string(), Some(Claim { spec, priority, is_target: false }), self.now);
+            if holders.contains(&number) {
+                node.catalog.update(spec.id(), |found| (found.held, found.is_unconfirmed) = (Some(Held::Whole), true));
+            }
+        }
+    }
+
+    fn request(&mut self, node: usize, spec: Spec) {
+        self.nodes[node].0.catalog.update(spec.id(), |content| content.is_requested = true);
+    }
+
+    fn state(&self, node: usize, spec: Spec) -> State {
+        self.nodes[node].0.status(&spec).state
+    }
+
+    fn bytes(&self, from: usize, to: usize) -> usize {
+        self.received.get(&(from, to)).copied().unwrap_or_default()
+    }
+
+    /// Each connection delivers its frames, and sends one slice.
+    fn step(&mut self) {
+        self.now += STEP;
+        for (node, _) in &mut self.nodes {
+            node.settle(self.now);
+            std::mem::take(&mut node.unchecked).into_iter().for_each(|id| node.checked(id, Checked::Whole));
+            node.tick(self.now);
+            node.settle(self.now);
+        }
+        for (from, to) in self.pipes.keys().copied().collect::<Vec<_>>() {
+            self.deliver(from, to);
+            self.send(from, to);
+        }
+    }
+
+    fn deliver(&mut self, from: usize, to: usize) {
+        let node = &mut self.nodes[to].0;
+        for frame in self.pipes.get_mut(&(from, to)).unwrap().frames.drain(..) {
+            if let Frame::Data(bytes) = &frame {
+                *self.received.entry((from, to)).or_default() += bytes.len();
+            }
+            if let Some(Arrived { spec, piece, bytes, is_resumed }) = node.receive(conn(from), frame, self.now).unwrap()
+            {
+                let is_right = bytes == vec![piece as u8; spec.piece_bytes(piece)];
+                node.stored(conn(from), spec.id(), piece, is_right);
+                if !is_right && !is_resumed {
+                    node.distrust(conn(from), spec.id());
+                }
+            }
+            node.settle(self.now);
+        }
+    }
+
+    fn send(&mut self, from: usize, to: usize) {
+        let ((node, behaviour), pipe) = (&mut self.nodes[from], self.pipes.get_mut(&(from, to)).unwrap());
+        pipe.frames.extend(node.frames(conn(to), self.now));
+        node.settle(self.now);
+        let length = |node: &Exchange, get: Get| node.catalog.get(get.id).unwrap().spec.piece_bytes(get.piece);
+        let begin = || node.next_get(conn(to)).map(|get| (get, length(node, get) - get.offset as usize));
+        let Some((get, left)) = pipe.answer.take().or_else(begin).filter(|_| *behaviour != Behaviour::Silent) else {
+            return;
+        };
+        if node.may_serve(conn(to), get) {
+            let byte = get.piece as u8 + u8::from(*behaviour == Behaviour::Lying);
+            pipe.frames.push_back(Frame::Data(vec![byte; left.min(SLICE)].into()));
+            pipe.answer = (left > SLICE).then(|| (get, left - SLICE));
+        } else {
+            pipe.frames.push_back(Frame::Missing);
+            node.refused(conn(to), get.id);
+        }
+    }
+
+    fn run(&mut self, seconds: u32) {
+        (0..seconds * 10).for_each(|_| self.step());
+    }
+
+    /// Whether no node has anything to say or is still asked for anything.
+    fn is_quiet(&self) -> bool {
+        self.pipes.values().all(|pipe| pipe.frames.is_empty())
+            && self.nodes.iter().flat_map(|(node, _)| node.neighbours.values()).all(|other| other.wants.is_empty())
+    }
+}
+
+#[test]
+fn content_takes_one_path_through_nodes_that_did_not_want_it() {
+    // A ring of 0 to 5 with a branch to 6.
+    let mut world = World::new(&[Mode::Wanted; 7], &[(0, 1), (1, 2), (2, 3), (3, 4), (4, 5), (5, 0), (1, 6)]);
+    let file = spec(1, 10 * CHUNK_BYTES + 1);
+    world.put(file, Priority::Routine, &[0]);
+    world.run(5);
+    assert!(world.received.is_empty() && world.is_quiet());
+    world.request(3, file);
+    world.run(20);
+    let holders: Vec<_> = (0..7).filter(|node| world.state(*node, file) == State::Here).collect();
+    assert!(holders == [0, 1, 2, 3] || holders == [0, 3, 4, 5], "{holders:?}");
+    assert_eq!(world.received.values().sum::<usize>(), 3 * (file.size as usize + 11 * 32));
+    assert!(world.is_quiet() && world.nodes[0].0.status(&file).is_unconfirmed);
+}
+
+#[test]
+fn neighbours_share_the_work_but_a_thin_link_is_spared() {
+    let mut world = World::new(&[Mode::All; 4], &[(0, 3), (1, 3)]);
+    world.connect(2, 3, Conditions { is_thin: true, ..OPEN });
+    let file = spec(1, 40 * CHUNK_BYTES);
+    world.put(file, Priority::Routine, &[0, 1, 2]);
+    world.run(20);
+    let bytes = [0, 1, 2].map(|from| world.bytes(from, 3));
+    assert!(bytes[0].min(bytes[1]) > 10 * CHUNK_BYTES && bytes[2] == 0, "{bytes:?}");
+    assert!(world.is_quiet() && !world.nodes[0].0.status(&file).is_unconfirmed);
+}
+
+#[test]
+fn wrong_or_silent_neighbour_is_replaced() {
+    for behaviour in [Behaviour::Lying, Behaviour::Silent] {
+        let mut world = World::new(&[Mode::All; 3], &[(0, 2)]);
+        let file = spec(1, 3 * CHUNK_BYTES);
+        world.nodes[0].1 = behaviour;
+        world.put(file, Priority::Routine, &[0, 1]);
+        world.run(5);
+        assert!(world.bytes(0, 2) <= 3 * 32 && world.state(2, file) != State::Here);
+        world.connect(1, 2, OPEN);
+        world.run(download::STALL_TIME.as_secs() as u32);
+        assert_eq!(world.state(2, file), State::Here, "{behaviour:?}");
+    }
+}
+
+#[test]
+fn begun_piece_continues_on_the_next_connection() {
+    let mut world = World::new(&[Mode::All; 2], &[(0, 1)]);
+    let file = spec(1, CHUNK_BYTES);
+    world.put(file, Priority::Routine, &[0]);
+    while world.bytes(0, 1) == 0 {
+        world.step();
+    }
+    world.cut(0, 1);
+    assert_eq!(
+        world.nodes[1].0.status(&file),
+        Status { state: State::Searching, bytes_here: SLICE as u64, is_unconfirmed: false }
+    );
+    world.connect(0, 1, OPEN);
+    world.run(2);
+    assert_eq!((world.state(1, file), world.bytes(0, 1)), (State::Here, CHUNK_BYTES));
+}
+
+#[test]
+fn urgent_file_overtakes_and_files_that_nobody_has_block_nothing() {
+    let mut world = World::new(&[Mode::All; 2], &[(0, 1)]);
+    let (large, urgent) = (spec(100, 200 * CHUNK_BYTES), spec(101, 201 * CHUNK_BYTES));
+    world.put(large, Priority::Routine, &[0]);
+    world.run(5);
+    world.put(urgent, Priority::Critical, &[0]);
+    world.run(70);
+    assert_eq!([large, urgent].map(|file| world.state(1, file)), [State::Fetching, State::Here]);
+    (0..2 * wishes::MAX_ACTIVE as u8).for_each(|number| world.put(spec(number, 1), Priority::Critical, &[]));
+    world.run(400);
+    assert_eq!(world.state(1, large), State::Here);
+}
+
+#[test]
+fn neighbour_that_may_not_read_learns_and_gets_nothing() {
+    let mut world = World::new(&[Mode::Wanted, Mode::All], &[(0, 1)]);
+    let file = spec(1, 5);
+    world.nodes[0].0.set_conditions(conn(1), Conditions { may_read: false, ..OPEN });
+    world.put(file, Priority::Routine, &[0]);
+    world.run(5);
+    assert_eq!(world.state(1, file), State::Searching);
+    assert!(!world.nodes[0].0.may_serve(conn(1), Get { id: file.id(), piece: 0, offset: 0 }));
+    world.nodes[0].0.set_conditions(conn(1), OPEN);
+    world.run(1);
+    assert_eq!(world.state(1, file), State::Here);
+}
+
+#[test]
+fn too_much_of_anything_breaks_the_protocol() {
+    let mut world = World::new(&[Mode::All; 2], &[(0, 1)]);
+    world.nodes[0].1 = Behaviour::Silent;
+    world.put(spec(1, 5), Priority::Routine, &[0]);
+    world.run(1);
+    let mut receive = |node: usize, frame| world.nodes[node].0.receive(conn(1 - node), frame, STEP).is_ok();
+    assert!(
+        !receive(1, Frame::Data(vec![0; 6].into()))
+            && !receive(0, Frame::Data(vec![0].into()))
+            && !receive(0, Frame::Missing)
+    );
+    let id = |number: usize| Id((number as u128).to_be_bytes());
+    assert!(!(0..=MAX_WANTS).all(|number| receive(0, Frame::Want { id: id(number), hops: 0 })));
+    assert!(!(0..=MAX_GETS).all(|number| receive(0, Frame::Get(Get { id: id(number), piece: 0, offset: 0 }))));
+}
+
+#[test]
+fn every_wanted_file_arrives_in_any_mesh_whose_links_come_and_go() {
+    for seed in 0..150 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let count = random.random_range(2..8);
+        let modes: Vec<_> =
+            (0..count).map(|_| if random.random_bool(0.3) { Mode::All } else { Mode::Wanted }).collect();
+        // A tree, and some more links.
+        let links = (1..count).chain(2..count).map(|node| (random.random_range(0..node), node));
+        let links: Vec<_> = links.collect::<BTreeSet<_>>().into_iter().collect();
+        let (mut world, mut wanted) = (World::new(&modes, &links), Vec::new());
+        for number in 0..20 {
+            let file = spec(number, [0, 1, CHUNK_BYTES, 2 * CHUNK_BYTES + 1][random.random_range(0..4)]);
+            world.put(file, Priority::ALL[random.random_range(0..5)], &[random.random_range(0..count)]);
+            let reader = random.random_range(0..count);
+            world.request(reader, file);
+            wanted.extend(
+                (0..count).filter(|node| *node == reader || modes[*node] == Mode::All).map(|node| (node, file)),
+            );
+            (0..random.random_range(0..10)).for_each(|_| world.step());
+            let (a, b) = links[random.random_range(0..links.len())];
+            world.cut(a, b);
+            if random.random_bool(0.5) {
+                world.connect(a, b, Conditions { is_thin: random.random(), ..OPEN });
+            }
+        }
+        let cut: Vec<_> = links.iter().filter(|link| !world.pipes.contains_key(link)).collect();
+        cut.into_iter().for_each(|(a, b)| world.connect(*a, *b, OPEN));
+        // Without turns: all that is wanted can be had.
+        world.run(100);
+        let missing: Vec<_> = wanted.iter().filter(|(node, file)| world.state(*node, *file) != State::Here).collect();
+        assert!(missing.is_empty() && world.is_quiet(), "seed {seed}: {modes:?} {links:?} {missing:?}");
+    }
+}

@@ -1,0 +1,21 @@
+//! The content of files: how a node stores it, and how it travels between neighbours.
+//!
+//! A file is a document of the collection `peat.files`, its [`Description`], which replicates like any other. The bytes
+//! follow only to nodes that want them. `catalog` and `exchange` decide without I/O, and [`Contents`] runs them.
+
+mod catalog;
+mod description;
+mod disk;
+mod encryption;
+mod exchange;
+mod service;
+mod spec;
+mod wire;
+
+pub use catalog::{Claim, Mode, Totals};
+pub use description::{Description, DescriptionError, Priority, View};
+pub use disk::OpenError;
+pub use encryption::ContentKey;
+pub use exchange::{Conditions, State, Status, Violation};
+pub use service::{Config, Contents, Lease, Link, PutError, Reader, Upload};
+pub use spec::{Hash, MAX_BYTES, Spec};

@@ -1,0 +1,283 @@
+//! Runs catalog and exchange with a disk, a clock and connections.
+
+mod connection;
+mod reader;
+mod upload;
+
+pub use connection::Link;
+pub use reader::Reader;
+pub use upload::{PutError, Upload};
+
+use crate::catalog::{Catalog, Claim, Content, Held, Mode, Totals};
+use crate::disk::{Disk, Found, OpenError};
+use crate::exchange::{Exchange, Status};
+use crate::spec::{Id, Spec};
+use connection::Wakers;
+use peat_node_core::ids::ConnId;
+use peat_store::encryption::at_rest::StoreKeys;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{error, warn};
+
+const TICK: Duration = Duration::from_secs(1);
+
+/// Ticks between two sweeps, which visit every content.
+const SWEEP_TICKS: u32 = 5;
+
+/// Most contents that are checked at a time. Small ones mostly wait for the disk.
+const MAX_CHECKS: usize = 8;
+
+/// Settings of [`Contents`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Config {
+    /// Which files the node fetches.
+    pub mode: Mode,
+    /// Most bytes on disk.
+    pub max_bytes: Option<u64>,
+    /// Most bytes a second in each direction of each link.
+    pub rate: Option<NonZeroU64>,
+}
+
+struct State {
+    exchange: Exchange,
+    wakers: BTreeMap<ConnId, Arc<Wakers>>,
+    checking: BTreeSet<Id>,
+}
+
+struct Shared {
+    config: Config,
+    disk: Disk,
+    state: Mutex<State>,
+    started: Instant,
+    runtime: Handle,
+    /// Notified when a content may have become whole.
+    arrivals: Notify,
+    sent: AtomicU64,
+    received: AtomicU64,
+}
+
+/// The content of a node's files. Clones share it.
+#[derive(Clone)]
+pub struct Contents(Arc<Shared>);
+
+impl std::fmt::Debug for Contents {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Contents").field(&self.0.config).finish()
+    }
+}
+
+/// Keeps a content on this node until it is dropped.
+#[derive(Debug)]
+pub struct Lease {
+    contents: Contents,
+    id: Id,
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.contents.step(|exchange, now| {
+            exchange.catalog.update(self.id, |content| (content.leases, content.touched) = (content.leases - 1, now));
+        });
+    }
+}
+
+impl Contents {
+    /// Opens or creates the folder of the content. Nothing is removed from it before [`Contents::run`], a put or a
+    /// connection, so the caller passes on all descriptions first.
+    ///
+    /// # Errors
+    /// [`OpenError`].
+    pub async fn open(folder: PathBuf, keys: StoreKeys, config: Config) -> Result<Self, OpenError> {
+        let opened = tokio::task::spawn_blocking(move || Disk::open(folder, &keys)).await;
+        let (disk, found) = opened.map_err(io::Error::other)??;
+        let mut catalog = Catalog::new(config.mode, 0);
+        for Found { spec, is_whole, is_unconfirmed } in found {
+            let held = Some(if is_whole { Held::Whole } else { Held::Unchecked });
+            catalog.upsert(spec, Duration::ZERO, |content| {
+                (content.held, content.is_unconfirmed) = (held, is_unconfirmed)
+            });
+        }
+        let state = State { exchange: Exchange::new(catalog), wakers: BTreeMap::new(), checking: BTreeSet::new() };
+        let (state, started, runtime) = (Mutex::new(state), Instant::now(), Handle::current());
+        let (arrivals, sent, received) = Default::default();
+        let contents = Self(Arc::new(Shared { config, disk, state, started, runtime, arrivals, sent, received }));
+        contents.measure_disk().await?;
+        Ok(contents)
+    }
+
+    /// Does what time brings: searches, the removal of old content, and the watch over the disk. Never resolves.
+    pub async fn run(&self) {
+        loop {
+            for _ in 0..SWEEP_TICKS {
+                sleep(TICK).await;
+                // The last figure stays. A disk that cannot be measured fails writes too, which are logged.
+                let _ = self.measure_disk().await;
+                self.step(Exchange::tick);
+            }
+            self.step(|exchange, now| exchange.catalog.sweep(now));
+        }
+    }
+
+    /// The file `name` is new, has changed, or is gone.
+    pub fn describe(&self, name: &str, claim: Option<Claim>) {
+        self.step(|exchange, now| exchange.catalog.describe(name, claim, now));
+    }
+
+    /// The names of all files that are described.
+    pub fn names(&self) -> BTreeSet<String> {
+        self.step(|exchange, _| exchange.catalog.names().map(str::to_owned).collect())
+    }
+
+    /// Where a content is.
+    pub fn status(&self, spec: &Spec) -> Status {
+        self.step(|exchange, _| exchange.status(spec))
+    }
+
+    /// Figures of all contents.
+    pub fn totals(&self) -> Totals {
+        self.step(|exchange, _| exchange.catalog.totals())
+    }
+
+    /// Bytes of content that were sent and received since the start.
+    pub fn traffic(&self) -> (u64, u64) {
+        (self.0.sent.load(Ordering::Relaxed), self.0.received.load(Ordering::Relaxed))
+    }
+
+    /// Fetches a content if this node lacks it. That goes on after the lease ends.
+    pub fn request(&self, spec: Spec) -> Lease {
+        self.lease(spec, |content| content.is_requested = true)
+    }
+
+    /// Waits at most `limit` until the content of `lease` is whole on this node, and returns whether it is.
+    pub async fn wait(&self, lease: &Lease, limit: Duration) -> bool {
+        let whole = async {
+            loop {
+                let arrived = self.0.arrivals.notified();
+                if self.step(|exchange, _| exchange.catalog.get(lease.id).is_some_and(Content::is_whole)) {
+                    return;
+                }
+                arrived.await;
+            }
+        };
+        timeout(limit, whole).await.is_ok()
+    }
+
+    /// Whether a neighbour keeps all files.
+    pub fn has_keeper(&self) -> bool {
+        self.step(|exchange, _| exchange.has_keeper())
+    }
+
+    /// Waits until neighbours that keep all files have those that others count on this node for. Gives up after `stall`
+    /// without progress. [`Totals::unconfirmed`] then has the rest.
+    pub async fn hand_over(&self, stall: Duration) {
+        self.step(|exchange, _| exchange.catalog.hand_over());
+        let (mut before, mut since) = (None, Instant::now());
+        loop {
+            let progress = (self.totals().unconfirmed, self.traffic().0);
+            if before.replace(progress) != Some(progress) {
+                since = Instant::now();
+            }
+            if progress.0 == 0 || since.elapsed() > stall {
+                return;
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    fn lease(&self, spec: Spec, change: impl FnOnce(&mut Content)) -> Lease {
+        let change = |content: &mut Content| {
+            content.leases += 1;
+            change(content);
+        };
+        Lease { id: self.step(|exchange, now| exchange.catalog.upsert(spec, now, change)), contents: self.clone() }
+    }
+
+    async fn measure_disk(&self) -> io::Result<()> {
+        let spare = self.blocking(Disk::spare_bytes).await?;
+        self.step(|exchange, _| {
+            let capacity = u64::try_from(i128::from(exchange.catalog.used) + spare).unwrap_or(0);
+            exchange.catalog.capacity = capacity.min(self.0.config.max_bytes.unwrap_or(u64::MAX));
+        });
+        Ok(())
+    }
+
+    /// Works on the disk, on a thread that may block.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Disk) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let shared = Arc::clone(&self.0);
+        tokio::task::spawn_blocking(move || work(&shared.disk)).await.map_err(io::Error::other)?
+    }
+
+    fn step<T>(&self, step: impl FnOnce(&mut Exchange, Duration) -> T) -> T {
+        self.with_state(|state, now| step(&mut state.exchange, now))
+    }
+
+    /// Changes the state, and carries out what follows from that.
+    fn with_state<T>(&self, change: impl FnOnce(&mut State, Duration) -> T) -> T {
+        let (mut state, now) = (self.0.state.lock().unwrap_or_else(PoisonError::into_inner), self.0.started.elapsed());
+        let result = change(&mut state, now);
+        let State { exchange, wakers, checking } = &mut *state;
+        exchange.settle(now);
+        // Under the lock, so that a put of the same content comes before or after it.
+        for id in exchange.catalog.removed.drain(..) {
+            match self.0.disk.remove(id) {
+                Ok(file) => drop(self.0.runtime.spawn_blocking(|| drop(file))),
+                Err(error) => warn!(%id, %error, "cannot remove the content of a file"),
+            }
+        }
+        if !exchange.confirmed.is_empty() {
+            let (shared, ids) = (Arc::clone(&self.0), std::mem::take(&mut exchange.confirmed));
+            self.0.runtime.spawn_blocking(move || ids.into_iter().try_for_each(|id| shared.disk.confirm(id)));
+        }
+        while checking.len() < MAX_CHECKS
+            && let Some(id) = exchange.unchecked.pop_first()
+        {
+            let Some(spec) = exchange.catalog.get(id).filter(|found| found.needs_check()).map(|found| found.spec)
+            else {
+                continue;
+            };
+            if checking.insert(id) {
+                exchange.catalog.update(id, |content| content.leases += 1);
+                self.0.runtime.spawn(self.clone().check(spec));
+            }
+        }
+        wakers.iter().for_each(|(conn, wakers)| wakers.wake(exchange.has_work(*conn)));
+        result
+    }
+
+    /// Checks a content that is leased for that.
+    async fn check(self, spec: Spec) {
+        let lease = Lease { contents: self.clone(), id: spec.id() };
+        let checked = self.blocking(move |disk| disk.check(spec)).await;
+        self.with_state(|State { exchange, checking, .. }, now| {
+            checking.remove(&lease.id);
+            match checked {
+                Ok(checked) => exchange.checked(lease.id, checked),
+                Err(error) => {
+                    error!(sha256 = %spec.sha256, %error, "cannot check the content of a file; the node tries again later");
+                    exchange.catalog.pause(lease.id, now);
+                }
+            }
+        });
+        self.0.arrivals.notify_waiters();
+    }
+
+    /// Reads a piece. If that fails, the content is checked, and what is damaged is fetched again.
+    async fn read_piece(&self, id: Id, piece: u32) -> io::Result<Vec<u8>> {
+        let read = self.blocking(move |disk| disk.blob(id)?.read(piece)).await;
+        read.inspect_err(|error| {
+            warn!(%id, piece, %error, "cannot read the content of a file; the node fetches what is damaged");
+            self.step(|exchange, _| exchange.damaged(id));
+        })
+    }
+}

@@ -1,0 +1,119 @@
+//! The frames of the stream for files: a kind (1 byte), the length of the body (3), and the body. Numbers are big-endian.
+
+use crate::spec::Id;
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+
+/// Most bytes of a body.
+pub(crate) const MAX_BODY_BYTES: usize = 64 * 1024;
+
+/// What a node has of a content.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Have {
+    /// It serves the pieces before this one.
+    pub(crate) pieces: u32,
+    /// Hops to a node with a whole, durable copy: 0 for the sender itself. None: it cannot get the rest.
+    pub(crate) distance: Option<u8>,
+}
+
+/// A request for a piece, from `offset` to its end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Get {
+    pub(crate) id: Id,
+    pub(crate) piece: u32,
+    pub(crate) offset: u32,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Frame {
+    /// The first frame: whether the sender keeps all files, and the most bytes a second that it allows (0: any).
+    Hello {
+        keeps_all: bool,
+        rate: u64,
+    },
+    /// Asks for a [`Frame::Have`], now and at each change. The receiver searches `hops` further.
+    Want {
+        id: Id,
+        hops: u8,
+    },
+    /// Ends a want, and cancels its gets.
+    Unwant(Id),
+    Have(Id, Have),
+    /// Asks the receiver to fetch a content from further away.
+    Fetch(Id),
+    Get(Get),
+    /// The next bytes for the oldest open get.
+    Data(Bytes),
+    /// Ends the oldest open get without the rest of its bytes.
+    Missing,
+}
+
+impl Frame {
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
+        let mut put = |kind: u32, parts: &[&[u8]]| {
+            out.put_u32(kind << 24 | parts.iter().map(|part| part.len() as u32).sum::<u32>());
+            parts.iter().for_each(|part| out.put_slice(part));
+        };
+        match self {
+            Self::Hello { keeps_all, rate } => put(1, &[&[u8::from(*keeps_all)], &rate.to_be_bytes()]),
+            Self::Want { id, hops } => put(2, &[&id.0, &[*hops]]),
+            Self::Unwant(id) => put(3, &[&id.0]),
+            Self::Have(id, have) => put(4, &[&id.0, &have.pieces.to_be_bytes(), &[have.distance.unwrap_or(u8::MAX)]]),
+            Self::Fetch(id) => put(5, &[&id.0]),
+            Self::Get(get) => put(6, &[&get.id.0, &get.piece.to_be_bytes(), &get.offset.to_be_bytes()]),
+            Self::Data(bytes) => put(7, &[bytes]),
+            Self::Missing => put(8, &[]),
+        }
+    }
+
+    /// Kind and length of the body, from the first four bytes of a frame.
+    pub(crate) const fn header(header: u32) -> (u8, usize) {
+        ((header >> 24) as u8, (header & 0x00ff_ffff) as usize)
+    }
+
+    /// None for an unknown kind or a short body. Further bytes of a body are for later releases.
+    pub(crate) fn decode(kind: u8, mut body: Bytes) -> Option<Self> {
+        let id = |body: &mut Bytes| body.try_get_u128().ok().map(|id| Id(id.to_be_bytes()));
+        let rest = &mut body;
+        Some(match kind {
+            1 => Self::Hello { keeps_all: rest.try_get_u8().ok()? & 1 == 1, rate: rest.try_get_u64().ok()? },
+            2 => Self::Want { id: id(rest)?, hops: rest.try_get_u8().ok()? },
+            3 => Self::Unwant(id(rest)?),
+            4 => {
+                let (id, pieces, distance) = (id(rest)?, rest.try_get_u32().ok()?, rest.try_get_u8().ok()?);
+                Self::Have(id, Have { pieces, distance: (distance != u8::MAX).then_some(distance) })
+            }
+            5 => Self::Fetch(id(rest)?),
+            6 => Self::Get(Get { id: id(rest)?, piece: rest.try_get_u32().ok()?, offset: rest.try_get_u32().ok()? }),
+            7 => Self::Data(body),
+            8 => Self::Missing,
+            _ => return None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frames_have_fixed_bytes_and_short_ones_are_refused() {
+        let (id, text) = (Id([0xaa; 16]), "aa".repeat(16));
+        for (frame, bytes) in [
+            (Frame::Hello { keeps_all: true, rate: 256 }, "01000009010000000000000100".to_owned()),
+            (Frame::Want { id, hops: 7 }, format!("02000011{text}07")),
+            (Frame::Unwant(id), format!("03000010{text}")),
+            (Frame::Have(id, Have { pieces: 3, distance: None }), format!("04000015{text}00000003ff")),
+            (Frame::Fetch(id), format!("05000010{text}")),
+            (Frame::Get(Get { id, piece: 1, offset: 2 }), format!("06000018{text}0000000100000002")),
+            (Frame::Data(Bytes::from_static(b"a")), "0700000161".to_owned()),
+            (Frame::Missing, "08000000".to_owned()),
+        ] {
+            let mut out = BytesMut::new();
+            frame.encode(&mut out);
+            assert_eq!(hex::encode(&out), bytes);
+            let ((kind, length), body) = (Frame::header(out.get_u32()), out.freeze());
+            assert_eq!((length, Frame::decode(kind, body.clone())), (body.len(), Some(frame)));
+            assert!(kind >= 7 || Frame::decode(kind, body.slice(1..)).is_none());
+        }
+    }
+}

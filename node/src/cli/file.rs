@@ -1,0 +1,77 @@
+//! The arguments of `peat-node file`.
+#![allow(missing_docs, reason = "the help texts say it")]
+
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// `Api`: the flags that reach the node.
+#[derive(Debug, Subcommand)]
+pub enum FileCommand<Api: Args> {
+    /// Store a file, or all files of a folder. Other nodes fetch it when they want it
+    #[command(
+        after_help = "Examples:\n  peat-node file put north.pdf charts/\n  peat-node file put ./photos aurora/photos \
+                            --ttl 30d\n  tar -c logs | peat-node file put - aurora/logs.tar --to harbour"
+    )]
+    Put {
+        #[command(flatten)]
+        args: FilePutArgs,
+        #[command(flatten)]
+        api: Api,
+    },
+    /// Fetch a file from the mesh, and write it. If the command is stopped, the node goes on fetching
+    #[command(after_help = "Examples:\n  peat-node file get charts/north.pdf\n  peat-node file get aurora/photos/ \
+                            ./photos\n  peat-node file get aurora/logs.tar - --wait 10m | tar -x")]
+    Get {
+        /// Name of the file. With `/` at its end: all files below that
+        name: String,
+        /// File or folder to write, or `-` for standard output. An existing file is replaced when the new one is whole
+        #[arg(value_name = "PATH", default_value = ".")]
+        destination: PathBuf,
+        /// Give up if the node does not have the file after this time, such as `10m` [default: never]
+        #[arg(long, value_name = "TIME", value_parser = peat_cli::value::duration)]
+        wait: Option<Duration>,
+        #[command(flatten)]
+        api: Api,
+    },
+    /// List the files of the mesh, and how much of each is on this node
+    #[command(after_help = "Example:\n  peat-node file list charts/")]
+    List {
+        /// Only names that begin with this
+        prefix: Option<String>,
+        #[command(flatten)]
+        api: Api,
+    },
+    /// Delete files on all nodes
+    #[command(after_help = "Example:\n  peat-node file delete charts/north.pdf")]
+    Delete {
+        /// Names of the files
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+        #[command(flatten)]
+        api: Api,
+    },
+}
+
+/// Arguments of `peat-node file put`.
+#[derive(Debug, Args)]
+pub struct FilePutArgs {
+    /// File or folder to read, or `-` for standard input
+    #[arg(value_name = "PATH")]
+    pub source: PathBuf,
+    /// Name in the mesh. With `/` at its end, the last part of PATH is added [default: that last part]
+    pub name: Option<String>,
+    /// Node that fetches it unasked: a node id, an endpoint id or its first ten digits, or `*` for all. Separate several
+    /// by commas, or repeat the flag
+    #[arg(long, value_name = "NODE")]
+    pub to: Vec<String>,
+    /// Nodes fetch higher ones first
+    #[arg(long, value_name = "LEVEL", default_value = "routine", value_parser = ["bulk", "low", "routine", "priority", "critical"])]
+    pub priority: String,
+    /// Delete it on all nodes after this time, such as `30d`
+    #[arg(long, value_name = "TIME", value_parser = peat_cli::value::seconds)]
+    pub ttl: Option<u64>,
+    /// Media type for readers by HTTP, such as `image/jpeg`
+    #[arg(long, value_name = "TYPE")]
+    pub content_type: Option<String>,
+}

@@ -1,0 +1,28 @@
+//! Metrics of the content of files. All are 0 with `--files none`.
+
+use crate::handle::NodeHandle;
+use peat_content::Contents;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
+
+pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
+    let contents = node.contents().ok();
+    let totals = contents.map(Contents::totals).unwrap_or_default();
+    for (name, help, value) in [
+        ("files_bytes", "Disk space that the content of files takes, or has reserved", totals.bytes),
+        ("files_here", "Files whose content is whole on this node. Equal files count once", totals.here),
+        ("files_missing", "Files that this node wants and does not have whole", totals.missing),
+        ("files_without_space", "Missing files that do not fit", totals.without_space),
+        (
+            "files_unconfirmed",
+            "Files that were put here, and that no node with `--files all` has yet",
+            totals.unconfirmed,
+        ),
+    ] {
+        registry.register(name, help, ConstGauge::new(value));
+    }
+    let (sent, received) = contents.map(Contents::traffic).unwrap_or_default();
+    registry.register("files_sent_bytes", "Content sent to neighbours", ConstCounter::new(sent));
+    registry.register("files_received_bytes", "Content received from neighbours", ConstCounter::new(received));
+}

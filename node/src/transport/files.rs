@@ -1,0 +1,75 @@
+//! The stream for the content of files, between two nodes that both have it. The node that dialled opens it.
+//!
+//! QUIC sends from all streams in turn. So files yield by writing only what the link can take without a queue.
+
+use super::close::CloseCode;
+use super::streams::Streams;
+use crate::driver::NodeView;
+use arc_swap::ArcSwapOption;
+use peat_content::{Conditions, Contents, Link};
+use peat_node_core::access::Permission;
+use peat_node_core::event::{CloseReason, Direction};
+use peat_node_core::link::PACKET_BYTES;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::warn;
+
+/// One write takes the link this long, at most.
+const SLICE_TIME: Duration = Duration::from_millis(40);
+
+/// While documents fill a link, files get one slice of so many.
+const SHARE: u64 = 5;
+
+/// What the transport needs to exchange files.
+#[derive(Debug)]
+pub struct Files {
+    /// The content of this node.
+    pub contents: Contents,
+    /// Has the permissions of peers.
+    pub view: Arc<ArcSwapOption<NodeView>>,
+}
+
+impl Files {
+    /// Returns when the stream has ended.
+    pub(super) async fn serve(&self, streams: &Streams, direction: Direction) {
+        let connection = &streams.connection;
+        connection.allow_files();
+        let opened = match direction {
+            Direction::Out => connection.open_bi().await,
+            Direction::In => connection.accept_bi().await,
+        };
+        let Ok((send, recv)) = opened else { return };
+        if let Err(error) = self.contents.serve(streams.conn, send, recv, &SharedLink { files: self, streams }).await {
+            warn!(peer = %connection.peer.short(), %error, "closing the connection to a peer that breaks the protocol");
+            CloseCode::from(CloseReason::Malformed).close(connection);
+        }
+    }
+}
+
+struct SharedLink<'a> {
+    files: &'a Files,
+    streams: &'a Streams,
+}
+
+impl Link for SharedLink<'_> {
+    fn conditions(&self) -> Conditions {
+        let Streams { connection, is_metered, .. } = self.streams;
+        let view = self.files.view.load();
+        let peers = view.as_ref().filter(|view| view.stats.sync_active).map_or(&[][..], |view| &view.peers);
+        let index = peers.binary_search_by_key(&connection.peer, |peer| peer.peer);
+        let Permission { read, write } = index.map_or(Permission::NONE, |index| peers[index].files);
+        let is_thin = connection.meter.estimate().link(*is_metered).is_thin();
+        Conditions { may_read: read, may_write: write, is_thin }
+    }
+
+    async fn room(&self) -> usize {
+        let meter = &self.streams.connection.meter;
+        let slice = meter.estimate().bytes_in(SLICE_TIME).clamp(PACKET_BYTES, 64 * 1024);
+        meter.spare_room(SHARE * slice).await;
+        slice as usize
+    }
+
+    fn on_written(&self, bytes: usize) {
+        self.streams.connection.meter.estimate().on_written(bytes as u64);
+    }
+}

@@ -1,0 +1,92 @@
+//! Killed nodes and damaged disks.
+
+use super::{CHUNK, content, file, get, info, node, put, stored, wait_for_state};
+use peat_test_kit::node::{Node, admin_get, wait_until};
+use peat_test_kit::run;
+use std::fs::{self, File};
+use std::net::{SocketAddr, TcpListener};
+use std::os::unix::fs::FileExt as _;
+
+async fn sent(admin: SocketAddr) -> usize {
+    let text = admin_get(admin, "/metrics").await.unwrap();
+    text.lines().find_map(|line| line.strip_prefix("peat_node_files_sent_bytes_total ")).unwrap().parse().unwrap()
+}
+
+fn bytes_here(node: &Node) -> usize {
+    info(node, "large").map_or(0, |file| file["bytesHere"].as_u64().unwrap() as usize)
+}
+
+#[tokio::test]
+async fn transfer_continues_after_each_node_was_killed() {
+    let (size, admin) = (40 * CHUNK, TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap());
+    let mut sender = node("wanted", &[], &["--admin-listen", &admin.to_string()]).await;
+    let mut between = node("wanted", &[&sender], &["--files-rate", "1MB"]).await;
+    let mut receiver = node("wanted", &[&between], &["--node-id", "receiver"]).await;
+    sender.add_flags(&["--peer", &between.address()]);
+    between.add_flags(&["--peer", &receiver.address()]);
+    put(&sender, "large", &content(size, 1), &["--to", "receiver"]);
+
+    wait_until("a beginning", async || bytes_here(&receiver) > 4 * CHUNK).await;
+    let before = sent(admin).await;
+    sender.kill();
+    sender.start(&[]).await;
+    wait_until("more", async || bytes_here(&receiver) > 12 * CHUNK).await;
+    receiver.kill();
+    receiver.start(&[]).await;
+    wait_until("more", async || bytes_here(&receiver) > 20 * CHUNK).await;
+    between.kill();
+    between.start(&[]).await;
+    assert!(get(&receiver, "large").await == content(size, 1));
+    let all = before + sent(admin).await;
+    assert!(all < size + 3 * CHUNK, "{all} bytes for {size}");
+}
+
+#[tokio::test]
+async fn damaged_chunk_is_fetched_again_while_it_is_read() {
+    let admin = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let source = node("all", &[], &["--admin-listen", &admin.to_string()]).await;
+    let copy = node("all", &[&source], &[]).await;
+    put(&source, "large", &content(8 * CHUNK, 1), &[]);
+    wait_for_state(&copy, "large", "here").await;
+    let before = sent(admin).await;
+    File::options().write(true).open(&stored(&copy)[0]).unwrap().write_all_at(b"rot", 5 * CHUNK as u64).unwrap();
+    assert!(get(&copy, "large").await == content(8 * CHUNK, 1));
+    assert_eq!(sent(admin).await - before, CHUNK);
+}
+
+#[tokio::test]
+async fn file_that_changes_while_it_is_read_is_not_stored() {
+    let node = node("wanted", &[], &[]).await;
+    let path = node.dir().join("growing");
+    fs::write(&path, content(40 * CHUNK, 1)).unwrap();
+    // The stopped node reads nothing, so the command waits in the middle of the file.
+    node.signal("STOP");
+    let put = file(&node, &["put", "growing", "--timeout", "60"]).stderr(std::process::Stdio::piped()).spawn().unwrap();
+    let has_read = |entry: fs::DirEntry| {
+        let position = fs::read_to_string(format!("/proc/{}/fdinfo/{}", put.id(), entry.file_name().display()));
+        fs::read_link(entry.path()).is_ok_and(|open| open == path) && !position.unwrap().starts_with("pos:\t0\n")
+    };
+    wait_until("a read", async || fs::read_dir(format!("/proc/{}/fd", put.id())).unwrap().flatten().any(has_read))
+        .await;
+    File::options().write(true).open(&path).unwrap().write_all_at(b"new", 0).unwrap();
+    node.signal("CONT");
+    let error = String::from_utf8(put.wait_with_output().unwrap().stderr).unwrap();
+    assert!(error.contains("changed while it was read"), "{error}");
+    wait_until("no content", async || stored(&node).is_empty()).await;
+    assert_eq!(run(&mut file(&node, &["list", "-o", "json"])), "");
+}
+
+#[tokio::test]
+async fn node_that_stops_hands_its_files_over() {
+    let keeper = node("all", &[], &["--files-rate", "1MB"]).await;
+    let mut pod = node("wanted", &[&keeper], &[]).await;
+    put(&pod, "large", &content(12 * CHUNK, 1), &[]);
+    wait_until("a beginning", async || bytes_here(&keeper) > 0).await;
+    pod.shut_down().await;
+    assert!(get(&keeper, "large").await == content(12 * CHUNK, 1));
+
+    let mut alone = node("wanted", &[], &[]).await;
+    put(&alone, "only", b"copy", &[]);
+    alone.shut_down().await;
+    assert!(alone.log().contains("files that perhaps no peer keeps"), "{}", alone.log());
+}
