@@ -106,6 +106,28 @@ async fn stores_keep_every_write_whichever_pods_end() -> Result<()> {
 }
 
 #[tokio::test]
+async fn stores_keep_the_file_of_a_pod_that_has_ended() -> Result<()> {
+    let (release, _guard) = Release::shared().await?;
+    let mesh = Mesh::create(release, "files").await?;
+    let (cluster, namespace) = (&release.cluster, mesh.namespace.name());
+    let volumes = volumes::provide(cluster, namespace, &["data-peat-store-coast-0", "data-peat-store-coast-1"]).await?;
+    let sidecar = json!({ "sidecar": { "env": [{ "name": "PEAT_NODE_FILES", "value": "wanted" }] } });
+    patch(&mesh, &format!("peatmesh/{NAME}"), sidecar).await?;
+    add_stores(&mesh).await?;
+    deploy(&mesh).await?;
+    let writer = mesh.scale(namespace, "ferry", 1).await?.remove(0);
+    writer.peat_node(&["file", "put", "/usr/bin/peat-node", "firmware"]).await?;
+    writer.peat_node(&["file", "put", "/etc/hostname", "writer"]).await?;
+    scale_to_zero(&mesh).await?;
+
+    let reader = mesh.scale(namespace, "ferry", 1).await?.remove(0);
+    reader.peat_node(&["file", "get", "firmware", "/dev/null", "--wait=2m"]).await?;
+    assert_eq!(reader.peat_node(&["file", "get", "writer", "-", "--wait=2m"]).await?.trim(), writer.name);
+    mesh.namespace.delete().await?;
+    volumes::remove(cluster, volumes).await
+}
+
+#[tokio::test]
 async fn pods_that_end_together_hand_their_documents_to_the_replacements() -> Result<()> {
     let (release, _guard) = Release::shared().await?;
     let mesh = Mesh::create(release, "handover").await?;

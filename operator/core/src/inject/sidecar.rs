@@ -68,7 +68,8 @@ impl<'a> SidecarTemplate<'a> {
         Ok(Self { mesh, config, image, overrides })
     }
 
-    /// The container and the volumes of a node that runs as `user` and never waits for its first sync.
+    /// The container and the volumes of a node that runs as `user` and never waits for its first sync. If the mesh has
+    /// files, it keeps all that fit.
     pub(crate) fn for_store(
         mesh: &'a ValidatedMesh,
         config: &'a InjectConfig,
@@ -77,7 +78,12 @@ impl<'a> SidecarTemplate<'a> {
         let mut template = Self::new(mesh, &BTreeMap::new(), config)?;
         template.overrides.first_sync_timeout = 0;
         let ids = UserIds { user: Some(user), group: Some(user) };
-        Ok((template.container(&PodSettings { ids, ..PodSettings::default() }), template.volumes()))
+        let mut container = template.container(&PodSettings { ids, ..PodSettings::default() });
+        if let Some(vars) = container.env.as_mut().filter(|vars| has_files(vars)) {
+            vars.retain(|var| ![env::FILES, env::FILES_MAX_BYTES].contains(&var.name.as_str()));
+            vars.push(value(env::FILES, "all"));
+        }
+        Ok((container, template.volumes()))
     }
 
     /// Where the sidecar is to serve the API. `None`: at the socket only.
@@ -197,6 +203,13 @@ impl<'a> SidecarTemplate<'a> {
             vars.push(value(env::FIRST_SYNC_TIMEOUT, &overrides.first_sync_timeout.to_string()));
         }
         vars.extend(mesh.sidecar.env.iter().chain(&overrides.env).cloned());
+        if has_files(&vars) && self.store_volume().is_none() && vars.iter().all(|var| var.name != env::FILES_MAX_BYTES)
+        {
+            // The node cannot see the limit of its volume, beyond which the kubelet evicts the pod.
+            let half =
+                Amount::parse(&mesh.sidecar.storage).map(|size| size.times(Amount::milli(500), Amount::mebibytes(1)));
+            vars.extend(half.map(|half| value(env::FILES_MAX_BYTES, &Quantity::from(half).0)));
+        }
         vars
     }
 
@@ -254,6 +267,14 @@ impl<'a> SidecarTemplate<'a> {
         mounts.extend(self.mesh.sidecar.files.iter().map(|(path, volume)| mount(&volume.name, path, Some(true))));
         mounts
     }
+}
+
+/// Whether a node with these variables stores the content of files. Of two with one name, the last counts.
+fn has_files(vars: &[EnvVar]) -> bool {
+    let var = vars.iter().rfind(|var| var.name == env::FILES);
+    var.is_some_and(|var| {
+        var.value_from.is_some() || matches!(var.value.as_deref().map(str::trim), Some("wanted" | "all"))
+    })
 }
 
 fn value(name: &str, value: &str) -> EnvVar {

@@ -1,6 +1,6 @@
 //! Tests of the injection rules. The complete sidecar is compared with golden files in `tests/golden`.
 
-use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use peat_crds::names::env;
 use serde_json::{Value, json};
 
@@ -682,4 +682,27 @@ fn store_does_not_count_against_the_disk_limit_of_the_application() {
     pod["spec"]["containers"][0]["resources"] = json!({"limits": {"ephemeral-storage": "10Mi"}});
     let injected = patched(&pod, &mutate_in(("coast", &[], &[]), &pod));
     assert_eq!(injected["spec"]["initContainers"][0]["resources"]["limits"]["ephemeral-storage"], "1Gi");
+}
+
+#[test]
+fn pods_get_half_of_their_volume_for_files_and_stores_keep_all() {
+    let of_files = |container: &Container| {
+        let vars = container.env.iter().flatten().filter(|var| var.name.starts_with(env::FILES));
+        vars.map(|var| var.value.clone().unwrap()).collect::<Vec<_>>().join(" ")
+    };
+    for (vars, pod, store) in [
+        ("", "", ""),
+        ("{name: PEAT_NODE_FILES, value: none}", "none", "none"),
+        ("{name: PEAT_NODE_FILES, value: wanted}", "wanted 512Mi", "all"),
+        ("{name: PEAT_NODE_FILES, value: all}, {name: PEAT_NODE_FILES_MAX_BYTES, value: 1M}", "all 1M", "all"),
+    ] {
+        let text =
+            format!("{{metadata: {{name: a, namespace: b, uid: a-0000-uid}}, spec: {{sidecar: {{env: [{vars}]}}}}}}");
+        let (mesh, config) = (validate(&serde_yaml::from_str(&text).unwrap()).unwrap(), config());
+        let sidecar = SidecarTemplate::new(&mesh, &BTreeMap::new(), &config).unwrap().container(&Default::default());
+        assert_eq!(
+            [of_files(&sidecar), of_files(&SidecarTemplate::for_store(&mesh, &config, 1).unwrap().0)],
+            [pod, store]
+        );
+    }
 }
