@@ -1,4 +1,4 @@
-"""Measures Peat, NATS and Mosquitto over thin, slow, lossy and intermittent links. Needs Linux, root, ip and openssl.
+"""Measures Peat and other systems over thin, slow, lossy and intermittent links. Needs Linux, root, ip and openssl.
 
     python3 bench/links --node target/release/peat-node --quick
     python3 bench/links --node target/release/peat-node --with nats,mosquitto --seed 1 --seed 2 --markdown bulk
@@ -22,6 +22,7 @@ from pathlib import Path
 
 import mosquitto
 import nats
+import syncthing
 from measure import OTHERS, Job, measure
 from profiles import parse_link
 from results import load, markdown, save
@@ -43,7 +44,7 @@ def parser() -> argparse.ArgumentParser:
     add("--node", metavar="PATH", help="peat-node; without it, Peat is not measured")
     add("--other-node", metavar="PATH", help="another peat-node for host B, such as an earlier release")
     add("--relay-server", metavar="PATH", help="iroh-relay; without it, the runs through a relay are skipped")
-    add("--with", dest="others", default="", metavar="nats,mosquitto", help="also measure these servers from PATH")
+    add("--with", dest="others", default="", metavar="NAME,…", help=f"also measure these from PATH: {', '.join(OTHERS)}")
     add("--quick", action="store_true", help="only a set of runs that ends within four minutes")
     add(
         "--seed", type=int, action="append", metavar="N", help="decides which packets are lost; repeat it for more runs"
@@ -85,7 +86,7 @@ def find(program: str | None, remedy: str) -> str:
 def plan(arguments: argparse.Namespace, runs: list[Run]) -> tuple[list[Job], Programs]:
     others = [name for name in arguments.others.split(",") if name]
     if unknown := set(others) - OTHERS.keys():
-        raise ValueError(f"--with knows {' and '.join(OTHERS)}, not {', '.join(unknown)}")
+        raise ValueError(f"--with knows {', '.join(OTHERS)}, not {', '.join(unknown)}")
     build = "build it: cargo build --release --bin peat-node"
     programs = Programs(
         find(arguments.node, build),
@@ -93,6 +94,7 @@ def plan(arguments: argparse.Namespace, runs: list[Run]) -> tuple[list[Job], Pro
         find(arguments.relay_server, "install it: cargo install --locked iroh-relay --features server"),
         find("nats-server" if "nats" in others else None, f"install it into PATH: {nats.INSTALL}"),
         find("mosquitto" if "mosquitto" in others else None, f"install it into PATH: {mosquitto.INSTALL}"),
+        find("syncthing" if "syncthing" in others else None, f"install it into PATH: {syncthing.INSTALL}"),
     )
     if programs.node and not programs.relay and any(run.setup == "relay" for run in runs):
         if any("relay" in name for name in arguments.names):
@@ -101,7 +103,7 @@ def plan(arguments: argparse.Namespace, runs: list[Run]) -> tuple[list[Job], Pro
         runs = [run for run in runs if run.setup != "relay"]
     systems = ["peat", *others] if programs.node else others
     jobs = [Job(run, system, seed) for seed in arguments.seed or [1] for run in runs for system in systems]
-    jobs = [job for job in jobs if job.system == "peat" or not job.run.is_only_for_peat]
+    jobs = [job for job in jobs if job.run.is_for(job.system)]
     if not jobs and not arguments.merge:
         raise ValueError("nothing to measure: give --node, or --with and a case that is not only for Peat")
     if jobs and (sys.platform != "linux" or os.geteuid() != 0):

@@ -1,5 +1,6 @@
 """A thin, slow, lossy or intermittent link between two hosts. A thread forwards IP packets and counts them."""
 
+import copy
 import os
 import random
 import select
@@ -53,6 +54,9 @@ class Link:
         self.shape(profile)
         ends = ((self.a, self.b), (self.b, self.a))
         self._directions = [_Direction(one, other, random.Random(f"{seed}{one.name}")) for one, other in ends]
+        if not profile.round_trip:
+            self.b = copy.copy(self.a)
+            self.b.name = "b"
         self._closing = False
         self._thread = threading.Thread(target=self._forward, daemon=True)
         self._thread.start()

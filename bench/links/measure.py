@@ -18,9 +18,10 @@ from results import LAG, Result
 from runs import Run
 from setups import SETUPS
 from steps import NotConnectedError
+from syncthing import Syncthing
 from system import Programs, System
 
-OTHERS: dict[str, type[System]] = {"nats": Nats, "mosquitto": Mosquitto}
+OTHERS: dict[str, type[System]] = {"nats": Nats, "mosquitto": Mosquitto, "syncthing": Syncthing}
 
 
 @dataclass(frozen=True)

@@ -49,7 +49,7 @@ class Node:
         ports = f"{listeners} --iroh-udp-port {_MESH + self.number}"
         return [self.program, "--data-dir", str(self.folder), *ports.split()]
 
-    def _request(self, port: int, path: str, body: str | None, accept: str = "*/*") -> HTTPResponse:
+    def request(self, port: int, path: str, body: str | None, accept: str = "*/*") -> HTTPResponse:
         connection = HTTPConnection("127.0.0.1", port + self.number)
         connection.sock = self.host.connect(port + self.number, timeout=300 if accept == "*/*" else None)
         headers = {"content-type": "application/json", "accept": accept, "connection": "close"}
@@ -57,17 +57,17 @@ class Node:
         return connection.getresponse()
 
     def admin(self, path: str) -> tuple[int, bytes]:
-        with self._request(_ADMIN, path, None) as response:
+        with self.request(_ADMIN, path, None) as response:
             return response.status, response.read()
 
     def call(self, method: str, body: object) -> dict[str, Any]:
-        with self._request(_API, f"/peat.node.v1.Node/{method}", encode(body)) as response:
+        with self.request(_API, f"/peat.node.v1.Node/{method}", encode(body)) as response:
             if response.status != 200:
                 raise RuntimeError(f"{method} failed on {self.name}: {response.read(500).decode()}")
             return json.load(response)
 
     def watch(self) -> HTTPResponse:
-        return self._request(_API, "/peat.node.v1.Node/Watch", "{}", "application/x-ndjson")
+        return self.request(_API, "/peat.node.v1.Node/Watch", "{}", "application/x-ndjson")
 
     def edit(self, collection: str, documents: Mapping[str, Document], how: str) -> None:
         edits = [{"collection": collection, "docId": name, how: encode(value)} for name, value in documents.items()]
@@ -127,6 +127,15 @@ class Peat(System):
 
     def merge(self, collection: str, patches: Mapping[str, Document]) -> None:
         self.nodes[0].edit(collection, patches, "mergeJson")
+
+    def put_file(self, path: Path) -> None:
+        command = [self.programs.node, "file", "put", path, f"--api=http://127.0.0.1:{_API}"]
+        with self.link.a.entered():
+            subprocess.run(command, env={}, check=True, capture_output=True)
+
+    def has_file(self, name: str) -> bool:
+        with self.nodes[1].request(_API, f"/files/?prefix={name}", None) as response:
+            return any(file["state"] == "here" for file in json.load(response)["files"])
 
     def found_equal(self) -> bool:
         """Whether a comparison since the start has shown that both nodes have the same documents."""

@@ -37,6 +37,9 @@ LINKS = {
         IRIDIUM,
         Profile("radio", 9_600, 2.0, 0.05),
         Profile("narrow", 2_400, 4.0, 0.05),
+        Profile("loopback", 100_000_000_000, 0),  # Both hosts are one.
+        Profile("broadband", 20_000_000, 0.6, 0.001),
+        replace(GEO, name="lossy", loss=0.05),
         replace(GEO, name="mtu1280", mtu=1280),
         replace(GEO, name="mtu1200", mtu=1200),
         replace(GEO, name="outages", up=45, down=15),

@@ -6,6 +6,7 @@ from types import FunctionType
 from typing import cast
 
 import cases
+import files
 from cases import Figures
 from profiles import LINKS, Profile
 from system import System
@@ -30,9 +31,10 @@ class Run:
     def names(self) -> set[str]:
         return {self.title, self.link.name, self.setup, str(self)}
 
-    @property
-    def is_only_for_peat(self) -> bool:
-        return self.setup != "plain" or self.case in (cases.gossip, cases.metered)
+    def is_for(self, system: str) -> bool:
+        if system == "peat" or self.setup != "plain" or self.case in (cases.gossip, cases.metered):
+            return system == "peat"
+        return (system == "syncthing") == (self.case in (files.file, files.huge_file))
 
     def __str__(self) -> str:
         return f"{self.title}@{self.link.name}"
@@ -93,6 +95,15 @@ def _with_setup(name: str, setup: str, seconds: int) -> Run:
 
 RUNS = (
     *_BASIC,
+    Run(files.file, LINKS["loopback"], 120, {"s": 120, "MiB": 100}),
+    Run(files.huge_file, LINKS["loopback"], 600, {"s": 600, "MiB": 100}),
+    Run(files.file, LINKS["broadband"], 120, {"s": 120}),
+    Run(files.file, LINKS["geo"], 400, {"s": 140, "bytes %": 120, "command x": 3}),
+    Run(files.file, LINKS["lossy"], 400, {"s": 150, "bytes %": 130, "command x": 3}),
+    Run(files.file, LINKS["iridium"], 800, {"s": 300, "bytes %": 120, "command x": 3}),
+    Run(files.file, LINKS["radio"], 1200, {"s": 500, "bytes %": 130, "command x": 3}),
+    Run(files.file, LINKS["outages"], 800, {"s": 400, "bytes %": 150}),
+    Run(files.file, LINKS["windows"], 1200, {"s": 600, "bytes %": 150}),
     _converging(cases.late_catch_up, "geo", 600, {}),
     _converging(cases.late_catch_up, "iridium", 900, {}),
     _converging(cases.restarted_catch_up, "geo", 300, {}),

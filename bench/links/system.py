@@ -26,6 +26,7 @@ class Programs:
     relay: str
     nats: str
     mosquitto: str
+    syncthing: str
 
 
 def wait_until(condition: Callable[[], object], seconds: float, pause: float = 0.1) -> float:
@@ -74,6 +75,14 @@ class System(ABC):
     @abstractmethod
     def put(self, collection: str, documents: Mapping[str, Document]) -> None:
         """Hands whole documents to the server on A."""
+
+    def put_file(self, path: Path) -> None:
+        """Hands a file to the server on A."""
+        raise NotImplementedError
+
+    def has_file(self, name: str) -> bool:
+        """Whether B has the whole file."""
+        raise NotImplementedError
 
     def write(self, collection: str, documents: Mapping[str, Document]) -> None:
         self._written |= {(collection, name): document for name, document in documents.items()}
@@ -127,6 +136,11 @@ class System(ABC):
 
     def is_running(self, name: str) -> bool:
         return name in self._processes
+
+    def peak_memory(self) -> int:
+        """The most resident bytes that one of the programs has had."""
+        texts = (Path(f"/proc/{process.pid}/status").read_text() for process in self._processes.values())
+        return max(int(text.partition("VmHWM:")[2].split()[0]) * 1024 for text in texts)
 
     def check(self) -> None:
         """Fails if a program has ended by itself."""

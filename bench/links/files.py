@@ -1,0 +1,57 @@
+"""The cases with a file. They count from the start of its put until host B has it whole."""
+
+import math
+import os
+import statistics
+import time
+
+from cases import Figures
+from steps import Meter, connect
+from system import System, in_background, wait_until
+
+_MIB = 1 << 20
+
+
+def _command(pair: System, seconds: int) -> float:
+    """The seconds that a command takes."""
+    name, sent = f"command-{time.monotonic_ns()}", time.monotonic()
+    pair.write("commands", {name: {"type": "return", "target": "vessel-7", "issuer": "harbour"}})
+    wait_until(lambda: pair.has("commands", name), seconds)
+    return pair.arrived["commands"].get(name, (0, math.inf))[1] - sent
+
+
+def _transfer(pair: System, seconds: int, size: int) -> Figures:
+    pair.has_commands, pair.flags = True, ["--files", "all"]
+    with (path := pair.folder / "photo").open("wb") as out:
+        out.writelines(os.urandom(min(_MIB, size - start)) for start in range(0, size, _MIB))
+        os.fsync(out.fileno())
+    connect(pair, seconds)
+    profile = pair.link.profile
+    # During an outage, a command measures that.
+    idle = [_command(pair, seconds) for _ in range(5 if profile.round_trip and not profile.down else 0)]
+    meter, busy = Meter(pair), list[float]()
+
+    def commands() -> None:
+        while idle and pair.is_running("b"):
+            time.sleep(10 * profile.round_trip)
+            busy.append(_command(pair, seconds))
+
+    in_background(commands)
+    pair.put_file(path)
+    is_late = math.isinf(wait_until(lambda: pair.has_file(path.name), seconds, pause=0.05))
+    figures = {"s": math.inf if is_late else meter.seconds(), "MiB": pair.peak_memory() / _MIB}
+    if profile.round_trip:
+        figures["bytes %"] = meter.kilobytes() * 100_000 / size
+    if busy:
+        figures |= {"command s": statistics.median(busy), "command x": statistics.median(busy) / statistics.median(idle)}
+    return figures
+
+
+def file(pair: System, seconds: int) -> Figures:
+    """A file that does not compress, and fills the link for a quarter of `seconds`; on loopback 200 MiB."""
+    return _transfer(pair, seconds, min(int(pair.link.profile.capacity * seconds / 4), 200 * _MIB))
+
+
+def huge_file(pair: System, seconds: int) -> Figures:
+    """A file of 2 GiB."""
+    return _transfer(pair, seconds, 2048 * _MIB)
