@@ -59,9 +59,12 @@ pub(crate) fn api_port() -> Rule {
 }
 
 /// Rejects requests above limits: the API server would reject every injected pod.
+///
+/// The operator checks other resources. A rule for all would cost more than Kubernetes 1.33 allows.
 pub(crate) fn requests_within_limits() -> Rule {
     Rule::new(
-        "!has(self.requests) || !has(self.limits) || self.requests.all(k, !(k in self.limits) || \
+        "!has(self.requests) || !has(self.limits) || \
+         ['cpu', 'memory', 'ephemeral-storage'].all(k, !(k in self.requests) || !(k in self.limits) || \
          quantity(string(self.requests[k])).compareTo(quantity(string(self.limits[k]))) <= 0)",
     )
     .message("a request is above its limit; write requests that are at most the limits of the same name")

@@ -160,6 +160,11 @@ impl BinaryCache {
         DEFAULT_ASSETS.get_or_init(|| folder);
     }
 
+    /// The same cache, but the binaries in `folder` take precedence.
+    pub(crate) fn with_assets(self, folder: PathBuf) -> Self {
+        Self { assets: Some(folder), ..self }
+    }
+
     /// A cache of binaries with all optimisations, as their makers release them, for benchmarks.
     #[must_use]
     pub fn optimised(self) -> Self {

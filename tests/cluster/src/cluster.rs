@@ -35,7 +35,16 @@ enum Origin {
 impl Cluster {
     /// Starts a control plane without nodes. It stops when this value is dropped, at the latest with this process.
     pub async fn envtest(options: EnvtestOptions) -> Result<Self> {
-        let cache = BinaryCache::from_env()?;
+        Self::envtest_of(BinaryCache::from_env()?, options).await
+    }
+
+    /// Like [`Self::envtest`], of the oldest Kubernetes that the operator supports. Needs micromamba.
+    pub async fn oldest_envtest() -> Result<Self> {
+        let cache = BinaryCache::from_env()?.with_assets(kind::kubernetes_of("1.33.4").await?);
+        Self::envtest_of(cache, EnvtestOptions::default()).await
+    }
+
+    async fn envtest_of(cache: BinaryCache, options: EnvtestOptions) -> Result<Self> {
         let control_plane = envtest::start_ephemeral(&cache, &options).await?;
         let kubeconfig = control_plane.dir.state.kubeconfig();
         let server = control_plane.server.clone();

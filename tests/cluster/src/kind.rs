@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 
 pub use self::tools::kubernetes;
+pub(crate) use self::tools::kubernetes_of;
 use crate::command::Run;
 use crate::files;
 use crate::local::{self, docker};
@@ -54,6 +55,14 @@ pub(crate) async fn up(state: &StateDir) -> Result<String> {
     // Before the nodes exist, so that `down` removes those of a failed start.
     files::write(&state.path().join(MACHINE_ADDRESS), "")?;
     create.input(config).output().await?;
+    if !has_official {
+        // The CoreDNS of this image never gets ready if it starts before Services work.
+        let script = "kubectl -n kube-system rollout status daemonset/kube-proxy --timeout=5m
+                      timeout 300 sh -c 'until curl --silent --insecure --max-time 2 https://10.96.0.1; do sleep 1; done'
+                      kubectl -n kube-system rollout restart deployment/coredns
+                      kubectl -n kube-system rollout status deployment/coredns --timeout=5m";
+        run_on(state, &control_plane(state), script).await.context("start CoreDNS")?;
+    }
     let gateway = ["inspect", "--format={{.NetworkSettings.Networks.kind.Gateway}}", &control_plane(state)];
     let address = match link {
         Some(link) => link.machine,

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::core::NamespaceResourceScope;
 use kube::{Client, Resource, ResourceExt};
-use peat_cluster::{Cluster, TestNamespace};
+use peat_cluster::{Cluster, TestNamespace, or_skip};
 use peat_crds::{PeatMesh, PeatPeer};
 use peat_tests::envtest::operator::install_definitions;
 use serde::Serialize;
@@ -296,4 +296,15 @@ async fn field_selectors_find_peers_by_pod_mesh_and_phase() -> Result<()> {
     fixture.api::<PeatMesh>().create(&PostParams::default(), &mesh).await?;
     fixture.namespace.delete().await?;
     Ok(())
+}
+
+/// It estimates the cost of rules higher than later versions do.
+#[tokio::test]
+async fn oldest_kubernetes_accepts_the_definitions() -> Result<()> {
+    let Some(cluster) = or_skip(Cluster::oldest_envtest().await) else { return Ok(()) };
+    ensure!(cluster.kubectl(["get", "--raw=/version"]).await?.contains("v1.33."));
+    cluster
+        .kubectl(["apply", "--server-side", "-f", concat!(env!("CARGO_MANIFEST_DIR"), "/../crds/yaml")])
+        .await
+        .map(drop)
 }

@@ -106,7 +106,12 @@ fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<String>) {
             old["properties"].get(name).is_none() && !values.is_empty() && !values.contains(&json!(value))
         })
     };
-    let is_harmless = |rule: &Value| old_rules.contains(rule) || is_about_new_field(rule) || is_about_new_value(rule);
+    // An old rule, perhaps for some keys of a map instead of all.
+    let is_old = |rule: &Value| {
+        let keys = "['cpu', 'memory', 'ephemeral-storage'].all(k, !(k in self.requests) || ";
+        rule.as_str().is_some_and(|rule| old_rules.contains(&json!(rule.replace(keys, "self.requests.all(k, "))))
+    };
+    let is_harmless = |rule: &Value| is_old(rule) || is_about_new_field(rule) || is_about_new_value(rule);
     let added = rules(new).into_iter().filter(|rule| !is_harmless(rule));
     changes.extend(added.map(|rule| format!("{path}: new validation rule {rule}")));
 

@@ -61,7 +61,11 @@ pub(super) async fn kind() -> Result<PathBuf> {
 
 /// A folder with conda-forge's Kubernetes programs in the version of kind clusters.
 pub async fn kubernetes() -> Result<PathBuf> {
-    let version = version()?;
+    kubernetes_of(&version()?).await
+}
+
+/// A folder with conda-forge's Kubernetes programs in this version.
+pub(crate) async fn kubernetes_of(version: &str) -> Result<PathBuf> {
     let [server, client] = ["server", "client"].map(|part| format!("kubernetes-{part}={version}"));
     packages::conda(&format!("conda-kubernetes-{version}"), &[&server, &client, "coredns=1.8.4"]).await
 }

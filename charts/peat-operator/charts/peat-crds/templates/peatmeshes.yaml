@@ -332,7 +332,7 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: a request is above its limit; write requests that are at most the limits of the same name
-                      rule: '!has(self.requests) || !has(self.limits) || self.requests.all(k, !(k in self.limits) || quantity(string(self.requests[k])).compareTo(quantity(string(self.limits[k]))) <= 0)'
+                      rule: '!has(self.requests) || !has(self.limits) || [''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self.requests) || !(k in self.limits) || quantity(string(self.requests[k])).compareTo(quantity(string(self.limits[k]))) <= 0)'
                   runAsUser:
                     default: 65532
                     description: User, group and `fsGroup` of the stores. On OpenShift, write one from the range of the namespace.
@@ -581,7 +581,7 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: a request is above its limit; write requests that are at most the limits of the same name
-                      rule: '!has(self.requests) || !has(self.limits) || self.requests.all(k, !(k in self.limits) || quantity(string(self.requests[k])).compareTo(quantity(string(self.limits[k]))) <= 0)'
+                      rule: '!has(self.requests) || !has(self.limits) || [''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self.requests) || !(k in self.limits) || quantity(string(self.requests[k])).compareTo(quantity(string(self.limits[k]))) <= 0)'
                   storage:
                     default:
                       sizeLimit: 1Gi
