@@ -82,7 +82,7 @@ impl Api {
         metrics.set_exposed(config.is_exposed);
         let shutdown = CancellationToken::new();
         let access = Access::load(&config.access, metrics.access().clone())?;
-        let files = FileApi::new(handle.clone(), shutdown.clone());
+        let files = FileApi::new(handle.clone(), config.has_registry, shutdown.clone());
         let gate = StartupGate::new(handle.clone(), shutdown.clone());
         let descriptors = Arc::new(DescriptorPool::decode(DESCRIPTOR_SET).map_err(ReflectionError::from)?);
         let services = Services::new(handle, node_id, config.document_limit, Arc::clone(&metrics), shutdown.clone());

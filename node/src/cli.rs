@@ -18,7 +18,7 @@ pub use commands::{
     ClientArgs, CollectionArgs, Command, DocCommand, DocumentArgs, Format, ImportArgs, KeyArgs, ListArgs, PutArgs,
     RestoreArgs, SalvageArgs,
 };
-pub use file::{FileCommand, FilePutArgs};
+pub use file::{FileCommand, FilePutArgs, ImageCommand, SendArgs};
 pub use flags::{
     AgentFlags, ApiFlags, DocumentFlags, FileFlags, ManagedFlags, MeshFlags, NodeFlags, RawArgs, UnmanagedFlags,
 };

@@ -74,6 +74,7 @@ pub async fn run(command: Command) -> Result<(), CommandError> {
     match command {
         Command::Doc(command) => doc::run(command).await,
         Command::File(command) => file::run(command).await,
+        Command::Image(command) => file::image::run(command).await,
         Command::Export { collection, api } => export::export(&api, collections(&collection)).await,
         Command::Import(args) => import::run(args).await,
         Command::Drain(args) => status::drain(&args).await,

@@ -177,7 +177,7 @@ impl Config {
             mode,
             mesh,
             admin_listen,
-            files: files::parse(files, &mut warnings)?,
+            files: files::parse(files, api.has_registry, &mut warnings)?,
             quotas: quotas(documents)?,
             document_cipher: document_encryption(&documents.encryption_key, &documents.encryption_key_file)?,
             gc: GcConfig::parse(documents, &mut warnings)?,

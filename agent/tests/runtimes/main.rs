@@ -10,6 +10,7 @@ mod headquarters;
 mod kills;
 mod podman;
 mod projects;
+mod registry;
 mod repairs;
 mod rollouts;
 mod secrets;

@@ -87,6 +87,8 @@ pub struct PutOptions {
     pub targets: Vec<String>,
     /// It expires after so many seconds.
     pub ttl_secs: Option<u64>,
+    /// The hash that it must have, in hexadecimal.
+    pub sha256: Option<String>,
 }
 
 /// The result of [`Client::get_file`].
@@ -95,16 +97,20 @@ pub enum Fetched {
     /// The node has the file.
     Here(Download),
     /// It does not have it whole yet.
-    Missing {
-        /// See [`FileInfo::state`].
-        state: String,
-        /// The bytes that it has.
-        bytes_here: u64,
-        /// All bytes.
-        size: u64,
-        /// The same for people.
-        message: String,
-    },
+    Missing(Missing),
+}
+
+/// How far a node is with a file.
+#[derive(Debug)]
+pub struct Missing {
+    /// See [`FileInfo::state`].
+    pub state: String,
+    /// The bytes that it has.
+    pub bytes_here: u64,
+    /// All bytes.
+    pub size: u64,
+    /// The same for people.
+    pub message: String,
 }
 
 /// The bytes of a file.
@@ -142,7 +148,7 @@ impl Client {
         content: impl Stream<Item = io::Result<Bytes>> + Send + Sync + 'static,
     ) -> Result<FileInfo, CallError> {
         let ttl = options.ttl_secs.map(|seconds| seconds.to_string());
-        let query = [("priority", &options.priority), ("ttl", &ttl)].into_iter();
+        let query = [("priority", &options.priority), ("ttl", &ttl), ("sha256", &options.sha256)].into_iter();
         let query = query.filter_map(|(name, value)| Some((name, value.as_deref()?)));
         let query: Vec<_> = query.chain(options.targets.iter().map(|target| ("to", target.as_str()))).collect();
         let mut request = self.request(Method::PUT, name, &query);
@@ -184,12 +190,8 @@ impl Client {
             })),
             (StatusCode::SERVICE_UNAVAILABLE, Some((bytes_here, size))) => {
                 let state = header(STATE_HEADER).unwrap_or_default();
-                Ok(Fetched::Missing {
-                    state,
-                    bytes_here,
-                    size,
-                    message: error(response).await.message.unwrap_or_default(),
-                })
+                let message = error(response).await.message.unwrap_or_default();
+                Ok(Fetched::Missing(Missing { state, bytes_here, size, message }))
             }
             _ => Err(CallError::new(&self.address, &error(response).await)),
         }

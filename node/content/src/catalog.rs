@@ -58,7 +58,9 @@ pub(crate) struct Content {
     pub(crate) spec: Spec,
     /// None: nothing on disk, and no space reserved.
     pub(crate) held: Option<Held>,
-    /// No node that keeps all files has reported a copy: it was put here, or this node is about to stop.
+    /// Whether a caller has put it on this node.
+    pub(crate) is_put: bool,
+    /// No node that keeps all files has reported a copy since the put, or since [`Catalog::doubt_copies`].
     pub(crate) is_unconfirmed: bool,
     /// A caller or a neighbour has asked for it, and it is not whole yet.
     pub(crate) is_requested: bool,
@@ -76,6 +78,11 @@ impl Content {
     /// The highest priority of its descriptions. None if it has none.
     pub(crate) fn priority(&self) -> Option<Priority> {
         Priority::ALL.into_iter().rfind(|priority| self.descriptions[*priority as usize] > 0)
+    }
+
+    /// A put has stored it.
+    pub(crate) fn set_put(&mut self) {
+        (self.held, self.is_put, self.is_unconfirmed) = (Some(Held::Whole), true, true);
     }
 
     pub(crate) fn is_whole(&self) -> bool {
@@ -100,9 +107,12 @@ impl Content {
         self.priority().is_some() && (mode == Mode::All || self.targeted > 0 || self.is_requested)
     }
 
+    fn is_kept(&self, mode: Mode) -> bool {
+        self.priority().is_some() && (mode == Mode::All || self.targeted > 0 || self.is_unconfirmed)
+    }
+
     fn may_give_way(&self, mode: Mode) -> bool {
-        let is_kept = self.is_wanted(mode) || self.is_unconfirmed && self.priority().is_some();
-        self.held.is_some() && self.leases == 0 && !is_kept
+        self.held.is_some() && self.leases == 0 && !self.is_wanted(mode) && !self.is_kept(mode)
     }
 }
 
@@ -131,6 +141,8 @@ pub(crate) struct Catalog {
     pub(crate) used: u64,
     /// At most this many bytes can be freed, as the last search found. It saves a search for each content that waits.
     freeable: u64,
+    /// Bytes that will not give way when transfers and reads end, as the last search found.
+    kept: u64,
     /// For the exchange: contents that have changed.
     pub(crate) changed: BTreeSet<Id>,
     /// For the shell: contents to remove from the disk.
@@ -145,7 +157,7 @@ pub(crate) const fn disk_bytes(size: u64) -> u64 {
 impl Catalog {
     pub(crate) fn new(mode: Mode, capacity: u64) -> Self {
         let (contents, names, changed) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-        Self { mode, contents, names, capacity, used: 0, freeable: u64::MAX, changed, removed: Vec::new() }
+        Self { mode, contents, names, capacity, used: 0, freeable: u64::MAX, kept: 0, changed, removed: Vec::new() }
     }
 
     pub(crate) fn get(&self, id: Id) -> Option<&Content> {
@@ -177,6 +189,7 @@ impl Catalog {
         let content = self.contents.entry(id).or_insert_with(|| Content {
             spec,
             held: None,
+            is_put: false,
             is_unconfirmed: false,
             is_requested: false,
             obstacle: None,
@@ -216,9 +229,18 @@ impl Catalog {
 
     /// Bytes that are free, or can be freed.
     pub(crate) fn room(&mut self) -> u64 {
-        let contents = self.contents.values().filter(|content| content.may_give_way(self.mode));
-        self.freeable = contents.map(|content| disk_bytes(content.spec.size)).sum();
+        let bytes = |counts: fn(&Content, Mode) -> bool| {
+            let contents =
+                self.contents.values().filter(|content| content.held.is_some() && counts(content, self.mode));
+            contents.map(|content| disk_bytes(content.spec.size)).sum()
+        };
+        (self.freeable, self.kept) = (bytes(Content::may_give_way), bytes(Content::is_kept));
         self.capacity.saturating_add(self.freeable).saturating_sub(self.used)
+    }
+
+    /// Whether a content that waits for space gets it without a delete.
+    pub(crate) const fn will_fit(&self, spec: &Spec) -> bool {
+        self.kept + disk_bytes(spec.size) <= self.capacity
     }
 
     /// Frees space until `bytes` more fit: first content without a description, then the least recently used copies.
@@ -259,7 +281,7 @@ impl Catalog {
 
     pub(crate) fn remove(&mut self, id: Id) {
         self.removed.push(id);
-        self.update(id, |content| (content.held, content.is_unconfirmed) = (None, false));
+        self.update(id, |content| (content.held, content.is_put, content.is_unconfirmed) = (None, false, false));
     }
 
     /// Removes old content without a description, and ends the obstacles that are over.
@@ -281,9 +303,9 @@ impl Catalog {
         }
     }
 
-    /// This node is about to stop. If it keeps all files, others have counted on its copies.
-    pub(crate) fn hand_over(&mut self) {
-        for id in self.ids(|content| self.mode == Mode::All && content.is_whole()) {
+    /// Asks anew for a copy of all content that others count on this node for.
+    pub(crate) fn doubt_copies(&mut self) {
+        for id in self.ids(|content| content.is_whole() && (self.mode == Mode::All || content.is_put)) {
             self.update(id, |content| content.is_unconfirmed = true);
         }
     }
@@ -293,7 +315,8 @@ impl Catalog {
         for content in self.contents.values().filter(|content| content.priority().is_some()) {
             totals.here += u64::from(content.is_whole());
             totals.missing += u64::from(!content.is_whole() && content.is_wanted(self.mode));
-            totals.without_space += u64::from(content.obstacle == Some(Obstacle::Space));
+            totals.without_space +=
+                u64::from(content.obstacle == Some(Obstacle::Space) && !self.will_fit(&content.spec));
             totals.unconfirmed += u64::from(content.is_whole() && content.is_unconfirmed);
         }
         totals

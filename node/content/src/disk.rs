@@ -1,7 +1,7 @@
 //! Content on disk: one file for each, named by its id.
 //!
-//! A file has a header, the chunks, and then the chunk list. The header is [`MAGIC`], three bytes that are 0 or 1
-//! (encrypted, whole, unconfirmed), a salt of 16 bytes, and the [`Spec`]. With `--store-key-file`, each piece is encrypted
+//! A file has a header, the chunks, and then the chunk list. The header is [`MAGIC`], three bytes (encrypted, whole,
+//! [`Origin`]), a salt of 16 bytes, and the [`Spec`]. With `--store-key-file`, each piece is encrypted
 //! with AES-256-GCM, by a key from the salt and the data key in the file `seal`. Its place is its nonce: a piece is
 //! checked before it is written, so one place only ever gets one plaintext.
 
@@ -24,8 +24,8 @@ use tracing::{info, warn};
 const MAGIC: &[u8] = b"PEATFILE\x01";
 const ENCRYPTED_AT: usize = MAGIC.len();
 const WHOLE_AT: usize = ENCRYPTED_AT + 1;
-const UNCONFIRMED_AT: usize = WHOLE_AT + 1;
-const SALT_AT: usize = UNCONFIRMED_AT + 1;
+const ORIGIN_AT: usize = WHOLE_AT + 1;
+const SALT_AT: usize = ORIGIN_AT + 1;
 const SPEC_AT: usize = SALT_AT + 16;
 const HEADER_BYTES: usize = SPEC_AT + Spec::BYTES;
 
@@ -62,7 +62,16 @@ pub(crate) struct Blob {
 pub(crate) struct Found {
     pub(crate) spec: Spec,
     pub(crate) is_whole: bool,
-    pub(crate) is_unconfirmed: bool,
+    pub(crate) origin: Origin,
+}
+
+/// How a content came to this node. The number stands in its header.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Fetched = 0,
+    Put = 1,
+    /// It was put, and a node that keeps all files has reported a copy.
+    Confirmed = 2,
 }
 
 /// The result of [`Disk::check`].
@@ -130,7 +139,7 @@ impl Disk {
                 Err(_) => found.is_whole = false,
             }
         }
-        blob.file.write_all_at(&[found.is_whole.into(), found.is_unconfirmed.into()], WHOLE_AT as u64)?;
+        blob.file.write_all_at(&[found.is_whole.into(), found.origin as u8], WHOLE_AT as u64)?;
         blob.file.sync_all()?;
         self.publish(Finished { spec: found.spec, path })?;
         Ok(found)
@@ -206,7 +215,7 @@ impl Disk {
 
     /// Not durable: if it is lost, the node asks again.
     pub(crate) fn confirm(&self, id: Id) -> io::Result<()> {
-        self.blob(id)?.file.write_all_at(&[0], UNCONFIRMED_AT as u64)
+        self.blob(id)?.file.write_all_at(&[Origin::Confirmed as u8], ORIGIN_AT as u64)
     }
 
     /// Reads a content, and makes it durable if it is whole.
@@ -248,7 +257,9 @@ impl Disk {
             0 => None,
             _ => Some(aead(&self.key.ok_or_else(damaged)?, &header[SALT_AT..SPEC_AT])?),
         };
-        let found = Found { spec, is_whole: header[WHOLE_AT] == 1, is_unconfirmed: header[UNCONFIRMED_AT] != 0 };
+        let origin = [Origin::Fetched, Origin::Confirmed].into_iter().find(|origin| *origin as u8 == header[ORIGIN_AT]);
+        let origin = origin.unwrap_or(Origin::Put);
+        let found = Found { spec, is_whole: header[WHOLE_AT] == 1, origin };
         Ok((Blob { file, key, spec, list: OnceLock::new() }, found))
     }
 

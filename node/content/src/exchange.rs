@@ -51,7 +51,7 @@ pub struct Conditions {
 pub enum State {
     /// Whole on this node.
     Here,
-    /// On its way, or being checked.
+    /// On its way, waiting for its turn, or being checked.
     Fetching,
     /// Wanted, and no node in reach has it.
     Searching,
@@ -85,6 +85,7 @@ impl Status {
 struct Neighbour {
     conditions: Conditions,
     keeps_all: bool,
+    has_raised_doubt: bool,
     /// Its wants with their hops, and the answers that were sent.
     wants: BTreeMap<Id, (u8, Option<Have>)>,
     /// The wants that it was sent.
@@ -93,6 +94,8 @@ struct Neighbour {
     dirty: BTreeSet<Id>,
     /// Its gets that are not begun.
     gets: VecDeque<Get>,
+    /// Whether it has cancelled the get that is being answered, and how many of the others.
+    cancelled: (bool, usize),
     requests: Requests,
 }
 
@@ -193,6 +196,12 @@ impl Exchange {
                 if neighbour.wants.len() > MAX_WANTS {
                     return Err(Violation("too many wants"));
                 }
+                // It lacks a content that was confirmed, so it may have lost its disk.
+                let is_confirmed = self.catalog.get(id).is_some_and(|found| found.is_put && !found.is_unconfirmed);
+                let is_sign = is_confirmed && neighbour.keeps_all && self.catalog.mode == Mode::Wanted;
+                if is_sign && !std::mem::replace(&mut neighbour.has_raised_doubt, true) {
+                    self.catalog.doubt_copies();
+                }
                 self.touch(id);
             }
             Frame::Unwant(id) => {
@@ -206,7 +215,7 @@ impl Exchange {
                 let is_kept = neighbour.keeps_all && have.distance == Some(0);
                 if is_kept && self.catalog.get(id).is_some_and(|content| content.is_unconfirmed) {
                     self.catalog.update(id, |content| content.is_unconfirmed = false);
-                    self.confirmed.push(id);
+                    self.confirmed.extend(self.catalog.get(id).filter(|content| content.is_put).map(|_| id));
                 }
                 self.touch(id);
             }
@@ -216,6 +225,7 @@ impl Exchange {
             Frame::Fetch(_) => {}
             Frame::Get(_) if neighbour.gets.len() >= MAX_GETS => return Err(Violation("too many gets")),
             Frame::Get(get) => neighbour.gets.push_back(get),
+            Frame::Cancel => neighbour.cancelled = (true, neighbour.gets.len()),
             Frame::Data(bytes) => return neighbour.requests.add(&bytes, now),
             Frame::Missing => {
                 let id = self.downloads.give_up(conn, &mut neighbour.requests).ok_or(Violation("an unasked answer"))?;
@@ -264,6 +274,7 @@ impl Exchange {
                 frames.push(Frame::Fetch(id));
             }
         }
+        frames.extend(self.should_cancel(&mut neighbour, now).then_some(Frame::Cancel));
         frames.extend(self.request_pieces(conn, &mut neighbour, now).into_iter().map(Frame::Get));
         self.neighbours.insert(conn, neighbour);
         frames
@@ -314,13 +325,16 @@ impl Exchange {
 
     /// The oldest get of a neighbour.
     pub(crate) fn next_get(&mut self, conn: ConnId) -> Option<Get> {
-        self.neighbours.get_mut(&conn)?.gets.pop_front()
+        let Neighbour { gets, cancelled, .. } = self.neighbours.get_mut(&conn)?;
+        *cancelled = (cancelled.1 > 0, cancelled.1.saturating_sub(1));
+        gets.pop_front()
     }
 
     /// Whether the neighbour still wants the piece, may have it, and this node has it.
     pub(crate) fn may_serve(&self, conn: ConnId, Get { id, piece, .. }: Get) -> bool {
-        let may_read = |neighbour: &Neighbour| neighbour.conditions.may_read && neighbour.wants.contains_key(&id);
-        self.neighbours.get(&conn).is_some_and(may_read)
+        let is_open =
+            |other: &Neighbour| other.conditions.may_read && other.wants.contains_key(&id) && !other.cancelled.0;
+        self.neighbours.get(&conn).is_some_and(is_open)
             && self.catalog.get(id).is_some_and(|found| found.priority().is_some() && piece < found.first_pieces())
     }
 
@@ -340,7 +354,7 @@ impl Exchange {
         self.neighbours.values().any(|neighbour| neighbour.keeps_all && neighbour.conditions.may_read)
     }
 
-    pub(crate) fn status(&self, spec: &Spec) -> Status {
+    pub(crate) fn status(&self, spec: &Spec, now: Duration) -> Status {
         let id = spec.id();
         let Some(content) = self.catalog.get(id) else {
             return Status::ELSEWHERE;
@@ -349,12 +363,14 @@ impl Exchange {
             _ if content.is_whole() => State::Here,
             Some(Obstacle::Invalid) => State::Invalid,
             _ if !content.is_wanted(self.catalog.mode) && !content.is_requested => State::Elsewhere,
+            Some(Obstacle::Space) if self.catalog.will_fit(spec) => State::Fetching,
             Some(Obstacle::Space) => State::NoSpace,
             Some(Obstacle::Disk(_)) => State::DiskError,
             None if content.needs_check() || self.have(id).distance.is_some() => State::Fetching,
             None if self.neighbours.values().any(|other| other.have(id).pieces > content.first_pieces()) => {
                 State::Fetching
             }
+            None if !self.neighbours.is_empty() && self.wishes.is_fresh(id, now) => State::Fetching,
             None => State::Searching,
         };
         let bytes_here = match &content.held {

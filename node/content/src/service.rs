@@ -9,7 +9,7 @@ pub use reader::Reader;
 pub use upload::{PutError, Upload};
 
 use crate::catalog::{Catalog, Claim, Content, Held, Mode, Totals};
-use crate::disk::{Disk, Found, OpenError};
+use crate::disk::{Disk, Found, OpenError, Origin};
 use crate::exchange::{Exchange, Status};
 use crate::spec::{Id, Spec};
 use connection::Wakers;
@@ -99,10 +99,10 @@ impl Contents {
         let opened = tokio::task::spawn_blocking(move || Disk::open(folder, &keys)).await;
         let (disk, found) = opened.map_err(io::Error::other)??;
         let mut catalog = Catalog::new(config.mode, 0);
-        for Found { spec, is_whole, is_unconfirmed } in found {
-            let held = Some(if is_whole { Held::Whole } else { Held::Unchecked });
+        for Found { spec, is_whole, origin } in found {
             catalog.upsert(spec, Duration::ZERO, |content| {
-                (content.held, content.is_unconfirmed) = (held, is_unconfirmed)
+                content.held = Some(if is_whole { Held::Whole } else { Held::Unchecked });
+                (content.is_put, content.is_unconfirmed) = (origin != Origin::Fetched, origin == Origin::Put);
             });
         }
         let state = State { exchange: Exchange::new(catalog), wakers: BTreeMap::new(), checking: BTreeSet::new() };
@@ -115,6 +115,7 @@ impl Contents {
 
     /// Does what time brings: searches, the removal of old content, and the watch over the disk. Never resolves.
     pub async fn run(&self) {
+        let mut was_short = false;
         loop {
             for _ in 0..SWEEP_TICKS {
                 sleep(TICK).await;
@@ -123,6 +124,13 @@ impl Contents {
                 self.step(Exchange::tick);
             }
             self.step(|exchange, now| exchange.catalog.sweep(now));
+            let files = self.totals().without_space;
+            if !std::mem::replace(&mut was_short, files > 0) && files > 0 {
+                warn!(
+                    files,
+                    "files that this node or a neighbour wants do not fit: see --files-max-bytes, and the disk"
+                );
+            }
         }
     }
 
@@ -138,7 +146,7 @@ impl Contents {
 
     /// Where a content is.
     pub fn status(&self, spec: &Spec) -> Status {
-        self.step(|exchange, _| exchange.status(spec))
+        self.step(|exchange, now| exchange.status(spec, now))
     }
 
     /// Figures of all contents.
@@ -178,7 +186,7 @@ impl Contents {
     /// Waits until neighbours that keep all files have those that others count on this node for. Gives up after `stall`
     /// without progress. [`Totals::unconfirmed`] then has the rest.
     pub async fn hand_over(&self, stall: Duration) {
-        self.step(|exchange, _| exchange.catalog.hand_over());
+        self.step(|exchange, _| exchange.catalog.doubt_copies());
         let (mut before, mut since) = (None, Instant::now());
         loop {
             let progress = (self.totals().unconfirmed, self.traffic().0);

@@ -45,6 +45,8 @@ pub(crate) enum Frame {
     Data(Bytes),
     /// Ends the oldest open get without the rest of its bytes.
     Missing,
+    /// Asks for [`Frame::Missing`] in place of the rest of all open gets.
+    Cancel,
 }
 
 impl Frame {
@@ -62,6 +64,7 @@ impl Frame {
             Self::Get(get) => put(6, &[&get.id.0, &get.piece.to_be_bytes(), &get.offset.to_be_bytes()]),
             Self::Data(bytes) => put(7, &[bytes]),
             Self::Missing => put(8, &[]),
+            Self::Cancel => put(9, &[]),
         }
     }
 
@@ -86,6 +89,7 @@ impl Frame {
             6 => Self::Get(Get { id: id(rest)?, piece: rest.try_get_u32().ok()?, offset: rest.try_get_u32().ok()? }),
             7 => Self::Data(body),
             8 => Self::Missing,
+            9 => Self::Cancel,
             _ => return None,
         })
     }
@@ -107,6 +111,7 @@ mod tests {
             (Frame::Get(Get { id, piece: 1, offset: 2 }), format!("06000018{text}0000000100000002")),
             (Frame::Data(Bytes::from_static(b"a")), "0700000161".to_owned()),
             (Frame::Missing, "08000000".to_owned()),
+            (Frame::Cancel, "09000000".to_owned()),
         ] {
             let mut out = BytesMut::new();
             frame.encode(&mut out);

@@ -1,9 +1,10 @@
 //! Files over plain HTTP: `PUT`, `GET`, `HEAD` and `DELETE` of `/files/NAME`, and `GET` of `/files/` for a list.
 //!
-//! Errors have the JSON of Connect.
+//! Errors have the JSON of Connect. Images are also at `/v2/`, as in a [`registry`].
 
 mod conditions;
 mod query;
+pub(super) mod registry;
 mod report;
 
 use super::access::{Authenticated, Refusal};
@@ -47,32 +48,39 @@ type Reply = (Response<ConnectRpcBody>, Option<BoxStream<'static, io::Result<Byt
 
 /// Whether a request is about files.
 pub(super) fn is_for<B>(request: &Request<B>) -> bool {
-    request.uri().path().strip_prefix(PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    registry::is_for(request)
+        || request.uri().path().strip_prefix(PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Answers requests about files. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct FileApi {
     node: NodeHandle,
+    has_registry: bool,
     /// Cancelled when the API stops.
     shutdown: CancellationToken,
     puts: Arc<Semaphore>,
 }
 
 impl FileApi {
-    pub(super) fn new(node: NodeHandle, shutdown: CancellationToken) -> Self {
-        Self { node, shutdown, puts: Arc::new(Semaphore::new(MAX_PUTS)) }
+    pub(super) fn new(node: NodeHandle, has_registry: bool, shutdown: CancellationToken) -> Self {
+        Self { node, has_registry, shutdown, puts: Arc::new(Semaphore::new(MAX_PUTS)) }
     }
 
     /// Answers an authenticated request. It ends early if the API stops or the caller's credential is revoked.
     pub(super) async fn respond(&self, request: Request<impl Body<Data = Bytes> + Unpin>) -> Reply {
         let revoked = request.extensions().get::<Authenticated>().map(|found| found.0.clone()).unwrap_or_default();
+        let is_pull = registry::is_for(&request);
         let result = tokio::select! {
             result = self.route(request, revoked.clone()) => result,
             () = self.shutdown.cancelled() => Err(HandleError::Stopped.into()),
             () = revoked.cancelled() => Err(Refusal::Revoked.into_status()),
         };
-        result.unwrap_or_else(|error| (error.into_http_response(&HeaderMap::new()), None))
+        match result {
+            Ok(reply) => reply,
+            Err(error) if is_pull => (registry::refuse(&error), None),
+            Err(error) => (error.into_http_response(&HeaderMap::new()), None),
+        }
     }
 
     async fn route(
@@ -81,7 +89,11 @@ impl FileApi {
         revoked: CancellationToken,
     ) -> Result<Reply, ConnectError> {
         timeout(WAIT, self.node.wait_until_released()).await.map_err(|_| HandleError::Starting)?;
+        let is_pull = registry::is_for(&request);
         let (request, body) = request.into_parts();
+        if is_pull {
+            return self.pull(&request, revoked).await;
+        }
         let name = percent_decode_str(request.uri.path().get(PATH.len() + 1..).unwrap_or_default()).decode_utf8();
         let name = name.map_err(|_| FileError::Name("is not UTF-8"))?;
         let (query, headers) = (request.uri.query().unwrap_or_default(), &request.headers);
@@ -130,6 +142,12 @@ impl FileApi {
         new: NewFile,
         mut body: impl Body<Data = Bytes> + Unpin,
     ) -> Result<Reply, ConnectError> {
+        if new.sha256.is_some()
+            && body.size_hint().exact() == Some(0)
+            && let Some(file) = self.node.keep_file(&key, new.clone()).await?
+        {
+            return json(&report::info(&key, Some(&file)));
+        }
         let _permit = self.puts.acquire().await;
         let mut upload = self.node.upload(body.size_hint().lower())?;
         let stalled =

@@ -2,7 +2,7 @@
 #![allow(missing_docs, reason = "the help texts say it")]
 
 use super::Secret;
-use super::file::FileCommand;
+use super::file::{FileCommand, ImageCommand};
 use clap::{Args, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -16,6 +16,9 @@ pub enum Command {
     /// Put, get, list and delete files, such as photos or firmware, on a running node
     #[command(subcommand)]
     File(FileCommand<ClientArgs>),
+    /// Put, list and delete container images, which travel as files
+    #[command(subcommand)]
+    Image(ImageCommand<ClientArgs>),
     /// Print all documents of a running node, one JSON object on each line
     #[command(after_help = "Example:\n  peat-node export --collection ferries > ferries.jsonl")]
     Export {
@@ -62,8 +65,8 @@ pub enum Command {
         #[command(flatten)]
         api: ClientArgs,
     },
-    /// Wait until a peer has stored all documents of a running node, so that its disk can be deleted. Exit code 1 if
-    /// that takes longer than `--timeout`
+    /// Wait until a peer has stored all documents and files of a running node, so that its disk can be deleted. Exit
+    /// code 1 if that takes longer than `--timeout`
     #[command(after_help = "Example:\n  peat-node drain --timeout 600")]
     Drain(ClientArgs),
     /// Wait until a running node with a new store has the documents of the mesh. Exit code 1 if that takes longer than

@@ -1,7 +1,9 @@
-//! The arguments of `peat-node file`.
+//! The arguments of `peat-node file` and `peat-node image`.
 #![allow(missing_docs, reason = "the help texts say it")]
 
 use clap::{Args, Subcommand};
+use peat_client::files::PutOptions;
+use peat_images::Reference;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -45,7 +47,7 @@ pub enum FileCommand<Api: Args> {
     /// Delete files on all nodes
     #[command(after_help = "Example:\n  peat-node file delete charts/north.pdf")]
     Delete {
-        /// Names of the files
+        /// Names of the files. With `/` at its end: all files below that
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
         #[command(flatten)]
@@ -61,6 +63,16 @@ pub struct FilePutArgs {
     pub source: PathBuf,
     /// Name in the mesh. With `/` at its end, the last part of PATH is added [default: that last part]
     pub name: Option<String>,
+    /// Media type for readers by HTTP, such as `image/jpeg`
+    #[arg(long, value_name = "TYPE")]
+    pub content_type: Option<String>,
+    #[command(flatten)]
+    pub send: SendArgs,
+}
+
+/// Where a file goes, and how long it stays.
+#[derive(Debug, Args)]
+pub struct SendArgs {
     /// Node that fetches it unasked: a node id, an endpoint id or its first ten digits, or `*` for all. Separate several
     /// by commas, or repeat the flag
     #[arg(long, value_name = "NODE")]
@@ -71,7 +83,42 @@ pub struct FilePutArgs {
     /// Delete it on all nodes after this time, such as `30d`
     #[arg(long, value_name = "TIME", value_parser = peat_cli::value::seconds)]
     pub ttl: Option<u64>,
-    /// Media type for readers by HTTP, such as `image/jpeg`
-    #[arg(long, value_name = "TYPE")]
-    pub content_type: Option<String>,
+}
+
+impl From<&SendArgs> for PutOptions {
+    fn from(SendArgs { to, priority, ttl }: &SendArgs) -> Self {
+        Self { priority: Some(priority.clone()), targets: to.clone(), ttl_secs: *ttl, ..Self::default() }
+    }
+}
+
+/// `Api`: the flags that reach the node.
+#[derive(Debug, Subcommand)]
+pub enum ImageCommand<Api: Args> {
+    /// Store the images of `docker save` or of an OCI layout. Docker pulls them from any node with `--registry`
+    #[command(after_help = "Example:\n  docker save app:1.2 | peat-node image put - --to aurora\n  docker pull \
+                            127.0.0.1:50051/app:1.2    # on aurora")]
+    Put {
+        /// A tar file, also with gzip; a folder; or `-` for standard input
+        archive: PathBuf,
+        /// Name in the mesh, such as `app:1.2` [default: those in the archive]
+        name: Option<Reference>,
+        #[command(flatten)]
+        send: SendArgs,
+        #[command(flatten)]
+        api: Api,
+    },
+    /// List the images of the mesh, and how much of each is on this node
+    List {
+        #[command(flatten)]
+        api: Api,
+    },
+    /// Delete images on all nodes. Layers that other images have stay
+    #[command(after_help = "Example:\n  peat-node image delete app:1.1")]
+    Delete {
+        /// Names with a tag or a digest
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<Reference>,
+        #[command(flatten)]
+        api: Api,
+    },
 }

@@ -107,6 +107,10 @@ pub struct ApiFlags {
     /// commas, or repeat the flag [default: pages of the node itself]
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
     pub api_cors_origin: Vec<String>,
+    /// Let Docker and containerd pull the images of `peat-node image put` from the address of the API. Needs --files,
+    /// and authentication beyond loopback [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub registry: Option<String>,
     /// Deadline in seconds of calls whose caller sets none, 1 to 86400. Streams have none [default: 120]
     #[arg(long, value_name = "SECONDS")]
     pub rpc_default_timeout_secs: Option<String>,

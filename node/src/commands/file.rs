@@ -1,16 +1,18 @@
 //! `peat-node file`.
 
 mod get;
+pub(super) mod image;
 mod progress;
 mod put;
 
 use super::link::size;
-use super::output::Printer;
+use super::output::{Printer, plural};
 use super::{CommandError, connect};
 use crate::cli::{ClientArgs, FileCommand, Format};
+use connectrpc::ErrorCode;
 use peat_cli::output::{printable, table_with_gap};
-use peat_client::CallError;
 use peat_client::files::{FileInfo, check_name};
+use peat_client::{CallError, Client};
 use serde_json::json;
 use std::io::{self, Write as _};
 
@@ -19,15 +21,70 @@ pub(super) async fn run(command: FileCommand<ClientArgs>) -> Result<(), CommandE
         FileCommand::Put { args, api } => put::run(&args, &api).await,
         FileCommand::Get { name, destination, wait, api } => get::run(&name, &destination, wait, &api).await,
         FileCommand::List { prefix, api } => list(prefix.as_deref().unwrap_or_default(), &api).await,
-        FileCommand::Delete { names, api } => {
-            let client = connect(&api)?;
-            for name in &names {
-                client.delete_file(checked(name)?).await.map_err(about(name))?;
-                Printer::new(api.output).line(&format!("deleted {name}"), || json!({ "name": name }))?;
+        FileCommand::Delete { names, api } => delete(&names, &api).await,
+    }
+}
+
+/// The files of a folder that have failed. The command goes on with the others.
+struct Failures {
+    is_one_of_many: bool,
+    count: u64,
+}
+
+impl Failures {
+    const fn new(is_one_of_many: bool) -> Self {
+        Self { is_one_of_many, count: 0 }
+    }
+
+    /// Prints and counts an error of one file. Passes on errors that the next file would have too.
+    fn check<T>(&mut self, result: Result<T, CommandError>) -> Result<Option<T>, CommandError> {
+        let is_general = |error: &CommandError| match error {
+            CommandError::Call(CallError { code, .. }) => {
+                matches!(code, ErrorCode::Unavailable | ErrorCode::Unauthenticated)
             }
-            Ok(())
+            _ => false,
+        };
+        match result {
+            Err(error) if self.is_one_of_many && !is_general(&error) => {
+                peat_cli::output::print_error("peat-node", &error);
+                self.count += 1;
+                Ok(None)
+            }
+            result => result.map(Some),
         }
     }
+
+    /// `action`: such as "written".
+    fn finish(self, action: &str) -> Result<(), CommandError> {
+        let files = plural(self.count, "file was", "files were");
+        if self.count == 0 { Ok(()) } else { Err(CommandError::Failed(format!("{files} not {action}"))) }
+    }
+}
+
+/// The files whose names begin with `prefix`. There must be one.
+async fn below(client: &Client, prefix: &str) -> Result<Vec<FileInfo>, CommandError> {
+    let files = Some(client.list_files(prefix).await?).filter(|files| !files.is_empty());
+    files.ok_or_else(|| {
+        CommandError::Failed(format!("no name begins with `{prefix}`; `peat-node file list` shows them"))
+    })
+}
+
+async fn delete(names: &[String], api: &ClientArgs) -> Result<(), CommandError> {
+    let (client, mut all) = (connect(api)?, Vec::new());
+    for name in names {
+        if name.ends_with('/') {
+            all.extend(below(&client, name).await?.into_iter().map(|file| file.name));
+        } else {
+            all.push(checked(name)?.to_owned());
+        }
+    }
+    let mut failures = Failures::new(all.len() > 1);
+    for name in all {
+        if failures.check(client.delete_file(&name).await.map_err(about(&name)))?.is_some() {
+            Printer::new(api.output).line(&format!("deleted {name}"), || json!({ "name": name }))?;
+        }
+    }
+    failures.finish("deleted")
 }
 
 async fn list(prefix: &str, api: &ClientArgs) -> Result<(), CommandError> {

@@ -1,7 +1,7 @@
 //! The API: its listeners, which callers must authenticate there, and its limits.
 
 use super::ConfigError;
-use super::value::{choice, given, invalid, list, number, path, seconds, tls_files};
+use super::value::{boolean, choice, given, invalid, list, number, path, seconds, tls_files};
 use crate::cli::ApiFlags;
 use peat_files::pem::TlsFiles;
 use peat_names::{flags, port};
@@ -23,6 +23,8 @@ pub struct ApiConfig {
     pub socket_mode: u32,
     /// Whether callers from beyond loopback may call without authentication.
     pub is_exposed: bool,
+    /// Whether the API answers as a registry of images.
+    pub has_registry: bool,
     /// Authentication of callers.
     pub access: AccessConfig,
     /// Origins of web pages that may call, as browsers send them, or `*`.
@@ -63,7 +65,15 @@ impl ApiConfig {
             let reason = format!("`{default}` is longer than --rpc-max-timeout-secs ({max}): lower it or raise that");
             return Err(invalid("rpc-default-timeout-secs", reason));
         }
+        let has_registry = boolean("registry", &flags.registry, false)?;
+        if has_registry && access.is_exposed(&listen) {
+            return Err(invalid(
+                "registry",
+                "would be open to the network: listen on loopback, or set --api-token-file",
+            ));
+        }
         Ok(Self {
+            has_registry,
             socket_mode: socket_mode(&flags.socket_mode)?,
             is_exposed: access.is_exposed(&listen),
             listen,

@@ -285,7 +285,7 @@ impl Estimate {
         let round_trip = self.round_trip();
         // While nothing is queued, the link may be much faster than it was seen to be.
         let time = if self.smoothed_round_trip < round_trip * 9 / 8 { round_trip * 5 / 2 } else { round_trip * 3 / 2 };
-        self.has_room(window) && self.unacknowledged < self.bytes_in(time + ACK_DELAY).saturating_add(2 * PACKET_BYTES)
+        self.has_room(window) && self.unacknowledged < self.bytes_in(time + ACK_DELAY).saturating_add(PACKET_BYTES / 2)
     }
 }
 

@@ -14,8 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::warn;
 
-/// One write takes the link this long, at most.
+/// One write takes the link about this long.
 const SLICE_TIME: Duration = Duration::from_millis(40);
+
+/// The content in a packet, beside all headers. A slice that is a little longer would cost a second packet.
+const PAYLOAD_BYTES: u64 = PACKET_BYTES - 44;
 
 /// While documents fill a link, files get one slice of so many.
 const SHARE: u64 = 5;
@@ -64,7 +67,7 @@ impl Link for SharedLink<'_> {
 
     async fn room(&self) -> usize {
         let meter = &self.streams.connection.meter;
-        let slice = meter.estimate().bytes_in(SLICE_TIME).clamp(PACKET_BYTES, 64 * 1024);
+        let slice = (meter.estimate().bytes_in(SLICE_TIME) / PACKET_BYTES).clamp(1, 56) * PAYLOAD_BYTES;
         meter.spare_room(SHARE * slice).await;
         slice as usize
     }

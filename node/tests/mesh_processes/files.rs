@@ -14,6 +14,7 @@ use rand::{RngCore as _, SeedableRng as _};
 use serde_json::Value;
 use std::fs;
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -128,8 +129,12 @@ async fn carrier_brings_a_file_to_its_target() {
     put(&harbour, "other", b"not for the island", &[]);
     run(&mut peat_node(&["drain", "--timeout", "60", "--api", &harbour.api_url()]));
     assert_eq!(info(&harbour, "chart").unwrap()["unconfirmed"], false);
-    harbour.kill();
     ferry.kill();
+    assert!(
+        refusal(peat_node(&["drain", "--timeout", "2", "--api", &harbour.api_url()])).contains("no peer"),
+        "it asks again"
+    );
+    harbour.kill();
 
     let island = node("wanted", &[], &["--node-id", "island"]).await;
     ferry.start(&["--peer", &island.address()]).await;
@@ -137,7 +142,7 @@ async fn carrier_brings_a_file_to_its_target() {
     wait_for_state(&island, "other", "elsewhere").await;
     ferry.kill();
     assert!(get(&island, "chart").await == content(3 * CHUNK, 1));
-    let error = refusal(file(&island, &["get", "other", "--wait", "1"]));
+    let error = refusal(file(&island, &["get", "other", "--wait", "6"]));
     assert!(error.contains("0 of 18 bytes") && error.contains("no node in reach"), "{error}");
     assert!(!island.dir().join("other").exists());
 }
@@ -167,13 +172,37 @@ async fn folder_is_put_without_its_links_and_names_stay_text() {
     fs::create_dir_all(node.dir().join("photos/2026")).unwrap();
     fs::write(node.dir().join("photos/2026").join(name), "a photo").unwrap();
     std::os::unix::fs::symlink("../data/endpoint.key", node.dir().join("photos/link")).unwrap();
-    run(&mut file(&node, &["put", "photos", "aurora/"]));
+    fs::write(node.dir().join("photos/Icon\r"), "").unwrap();
+    let error = refusal(file(&node, &["put", "photos", "aurora/"]));
+    assert!(error.contains("Icon\\r") && error.contains("1 file was not put"), "{error}");
     assert_eq!(node.list("peat.files").await, [format!("aurora/photos/2026/{name}")]);
     assert_eq!(get(&node, &format!("aurora/photos/2026/{name}")).await, b"a photo");
     for name in ["../up", "/etc/hosts", "a//b"] {
         assert!(refusal(file(&node, &["put", "log", name])).contains("the name"), "{name}");
     }
     assert!(refusal(file(&node, &["put", "missing"])).contains("read missing"));
+}
+
+#[tokio::test]
+async fn folder_is_written_as_far_as_it_can_be_and_modes_stay() {
+    let (mut ship, harbour) = (node("wanted", &[], &[]).await, node("wanted", &[], &[]).await);
+    put(&ship, "mix/a at sea", b"far", &[]);
+    harbour.connect(&ship).await.unwrap();
+    wait_for_state(&harbour, "mix/a at sea", "elsewhere").await;
+    ship.kill();
+    ["mix/b", "mix/b/inside", "mix/c"].into_iter().for_each(|name| put(&harbour, name, b"near", &[]));
+    run(Command::new("sh")
+        .args(["-c", "mkdir out && install -m 600 in private && ln -s ../private out/c"])
+        .current_dir(harbour.dir()));
+    fs::write(harbour.dir().join("private"), "old").unwrap();
+    let error = refusal(file(&harbour, &["get", "mix/", "out", "--wait", "1"]));
+    for words in ["mix/a at sea: 0 of 3 bytes", "would have to be a folder", "2 files were not written"] {
+        assert!(error.contains(words), "{error}");
+    }
+    assert_eq!(["out/b", "private"].map(|path| fs::read(harbour.dir().join(path)).unwrap()), [b"near"; 2]);
+    assert_eq!(fs::metadata(harbour.dir().join("private")).unwrap().permissions().mode() & 0o777, 0o600);
+    run(&mut file(&harbour, &["delete", "mix/b/", "mix/c"]));
+    assert_eq!(harbour.list("peat.files").await, ["mix/a at sea", "mix/b"]);
 }
 
 #[tokio::test]
@@ -194,7 +223,7 @@ async fn node_without_files_lists_them_and_a_policy_keeps_content_in() {
     source.start(&["--peer", &reader.address()]).await;
     source.put("notes", "one", "{}").await;
     wait_until("the connection", async || reader.get("notes", "one").await.is_some()).await;
-    assert!(refusal(file(&reader, &["get", "wages", "--wait", "3"])).contains("no node in reach"));
+    assert!(refusal(file(&reader, &["get", "wages", "--wait", "6"])).contains("no node in reach"));
     fs::write(&policy, "* both *\n").unwrap();
     assert_eq!(get(&reader, "wages").await, b"secret");
 }

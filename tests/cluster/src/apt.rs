@@ -44,6 +44,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("qemu-system-x86", &["qemu-system-x86_64"]),
     ("qemu-utils", &["qemu-img"]),
     ("runc", &["runc"]),
+    ("skopeo", &["skopeo"]),
     ("socat", &["socat"]),
     ("strace", &["strace"]),
     ("systemd-container", &["systemd-nspawn"]),

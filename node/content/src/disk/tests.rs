@@ -32,7 +32,7 @@ fn pieces_are_checked_and_a_partial_copy_is_found_again() {
         );
 
         let (to, found) = open(folders[1].path(), keys).unwrap();
-        assert_eq!(found, [Found { spec, is_whole: false, is_unconfirmed: false }]);
+        assert_eq!(found, [Found { spec, is_whole: false, origin: Origin::Fetched }]);
         assert_eq!(to.check(spec).unwrap(), Checked::Missing([1, 2].into()));
         assert!([1, 2].into_iter().all(|number| to.blob(spec.id()).unwrap().write(number, piece(number)).unwrap()));
         assert_eq!(to.check(spec).unwrap(), Checked::Whole);
@@ -65,7 +65,7 @@ fn store_key_encrypts_what_is_there_and_can_be_rotated() {
     assert!(shows_text());
     for keys in [KEY, &format!("{NEW_KEY}\n{KEY}"), NEW_KEY] {
         let (disk, found) = open(folder.path(), keys).unwrap();
-        assert_eq!(found, [Found { spec, is_whole: true, is_unconfirmed: true }]);
+        assert_eq!(found, [Found { spec, is_whole: true, origin: Origin::Put }]);
         assert!(!shows_text() && disk.blob(spec.id()).unwrap().read(3).unwrap() == TEXT);
     }
     assert!(!draft.path.exists(), "a start removes what a killed put has left");

@@ -2,7 +2,7 @@
 
 use super::wishes::Wish;
 use super::{Exchange, MAX_GETS, Neighbour, Violation};
-use crate::catalog::{Held, Obstacle};
+use crate::catalog::{Content, Held, Obstacle};
 use crate::disk::Checked;
 use crate::spec::{Id, Spec};
 use crate::wire::Get;
@@ -34,6 +34,8 @@ pub(crate) struct Arrived {
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     open: VecDeque<(Id, Arrived)>,
+    /// So many of the first are cancelled.
+    cancelled: usize,
     /// Received bytes, which fade with [`WINDOW_TIME`].
     recent: f64,
     /// When data came last, or the first of the open gets was sent.
@@ -48,7 +50,12 @@ impl Requests {
         let left = remaining.checked_sub(bytes.len()).ok_or(Violation("more data than was requested"))?;
         first.bytes.reserve_exact(remaining);
         first.bytes.extend_from_slice(bytes);
-        Ok(if left == 0 { self.open.pop_front().map(|(_, arrived)| arrived) } else { None })
+        Ok(if left == 0 { self.pop().map(|(_, arrived)| arrived) } else { None })
+    }
+
+    fn pop(&mut self) -> Option<(Id, Arrived)> {
+        self.cancelled = self.cancelled.saturating_sub(1);
+        self.open.pop_front()
     }
 
     fn progress(&mut self, bytes: usize, now: Duration) {
@@ -82,7 +89,7 @@ pub(super) struct Downloads {
 impl Downloads {
     /// Ends the oldest get of a connection, and keeps its bytes. Returns its content.
     pub(super) fn give_up(&mut self, conn: ConnId, requests: &mut Requests) -> Option<Id> {
-        let (id, Arrived { piece, bytes, .. }) = requests.open.pop_front()?;
+        let (id, Arrived { piece, bytes, .. }) = requests.pop()?;
         self.release(conn, id, piece);
         if !bytes.is_empty() {
             self.begun.push_back((id, piece, bytes));
@@ -127,6 +134,20 @@ impl Exchange {
             }
         }
         gets
+    }
+
+    /// Whether the open gets of `neighbour` hold up content of a higher priority. They count as cancelled then.
+    pub(super) fn should_cancel(&self, neighbour: &mut Neighbour, now: Duration) -> bool {
+        let priority = |id| self.catalog.get(id).and_then(Content::priority);
+        let open = neighbour.requests.open.iter().skip(neighbour.requests.cancelled);
+        let Some(lowest) = open.map(|(id, _)| priority(*id)).min() else { return false };
+        let mut higher =
+            self.wishes.active().take_while(|(id, wish)| *wish != Wish::Confirmation && priority(*id) > lowest);
+        let is_held_up = higher.any(|(id, _)| self.next_piece(id, neighbour, now).is_some());
+        if is_held_up {
+            neighbour.requests.cancelled = neighbour.requests.open.len();
+        }
+        is_held_up
     }
 
     fn next_piece(&self, id: Id, neighbour: &Neighbour, now: Duration) -> Option<(Spec, u32)> {

@@ -71,7 +71,7 @@ impl World {
         for (number, (node, _)) in self.nodes.iter_mut().enumerate() {
             node.catalog.describe(&spec.id().to_string(), Some(Claim { spec, priority, is_target: false }), self.now);
             if holders.contains(&number) {
-                node.catalog.update(spec.id(), |found| (found.held, found.is_unconfirmed) = (Some(Held::Whole), true));
+                node.catalog.update(spec.id(), Content::set_put);
             }
         }
     }
@@ -81,7 +81,7 @@ impl World {
     }
 
     fn state(&self, node: usize, spec: Spec) -> State {
-        self.nodes[node].0.status(&spec).state
+        self.nodes[node].0.status(&spec, self.now).state
     }
 
     fn bytes(&self, from: usize, to: usize) -> usize {
@@ -164,7 +164,7 @@ fn content_takes_one_path_through_nodes_that_did_not_want_it() {
     let holders: Vec<_> = (0..7).filter(|node| world.state(*node, file) == State::Here).collect();
     assert!(holders == [0, 1, 2, 3] || holders == [0, 3, 4, 5], "{holders:?}");
     assert_eq!(world.received.values().sum::<usize>(), 3 * (file.size as usize + 11 * 32));
-    assert!(world.is_quiet() && world.nodes[0].0.status(&file).is_unconfirmed);
+    assert!(world.is_quiet() && world.nodes[0].0.status(&file, STEP).is_unconfirmed);
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn neighbours_share_the_work_but_a_thin_link_is_spared() {
     world.run(20);
     let bytes = [0, 1, 2].map(|from| world.bytes(from, 3));
     assert!(bytes[0].min(bytes[1]) > 10 * CHUNK_BYTES && bytes[2] == 0, "{bytes:?}");
-    assert!(world.is_quiet() && !world.nodes[0].0.status(&file).is_unconfirmed);
+    assert!(world.is_quiet() && !world.nodes[0].0.status(&file, STEP).is_unconfirmed);
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn begun_piece_continues_on_the_next_connection() {
     }
     world.cut(0, 1);
     assert_eq!(
-        world.nodes[1].0.status(&file),
+        world.nodes[1].0.status(&file, STEP),
         Status { state: State::Searching, bytes_here: SLICE as u64, is_unconfirmed: false }
     );
     world.connect(0, 1, OPEN);
@@ -219,7 +219,10 @@ fn urgent_file_overtakes_and_files_that_nobody_has_block_nothing() {
     world.put(large, Priority::Routine, &[0]);
     world.run(5);
     world.put(urgent, Priority::Critical, &[0]);
-    world.run(70);
+    let before = world.nodes[1].0.status(&large, STEP).bytes_here;
+    world.run(30);
+    assert!(world.nodes[1].0.status(&large, STEP).bytes_here - before < 5 * SLICE as u64, "open gets give way too");
+    world.run(40);
     assert_eq!([large, urgent].map(|file| world.state(1, file)), [State::Fetching, State::Here]);
     (0..2 * wishes::MAX_ACTIVE as u8).for_each(|number| world.put(spec(number, 1), Priority::Critical, &[]));
     world.run(400);
@@ -290,4 +293,25 @@ fn every_wanted_file_arrives_in_any_mesh_whose_links_come_and_go() {
         let missing: Vec<_> = wanted.iter().filter(|(node, file)| world.state(*node, *file) != State::Here).collect();
         assert!(missing.is_empty() && world.is_quiet(), "seed {seed}: {modes:?} {links:?} {missing:?}");
     }
+}
+
+#[test]
+fn keeper_that_has_lost_its_disk_voids_all_confirmations() {
+    let mut world = World::new(&[Mode::Wanted, Mode::All], &[(0, 1)]);
+    let files: Vec<_> = (0..3 * wishes::MAX_ACTIVE as u8).map(|number| spec(number, 5)).collect();
+    files.iter().for_each(|file| world.put(*file, Priority::Routine, &[0]));
+    let unconfirmed = |world: &mut World| {
+        world.run(10);
+        world.nodes[0].0.catalog.totals().unconfirmed as usize
+    };
+    assert_eq!(unconfirmed(&mut world), 0);
+    world.cut(0, 1);
+    files.iter().for_each(|file| world.nodes[1].0.catalog.remove(file.id()));
+    world.nodes[0].1 = Behaviour::Silent;
+    world.connect(0, 1, OPEN);
+    assert_eq!(unconfirmed(&mut world), files.len());
+    world.cut(0, 1);
+    world.nodes[0].1 = Behaviour::Honest;
+    world.connect(0, 1, OPEN);
+    assert!(unconfirmed(&mut world) == 0 && world.is_quiet());
 }

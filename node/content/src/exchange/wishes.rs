@@ -13,6 +13,9 @@ pub(super) const MAX_ACTIVE: usize = if cfg!(test) { 8 } else { 1024 };
 /// How long a node asks only its neighbours. Those that keep all files need a moment to find a new one themselves.
 const NEAR_TIME: Duration = Duration::from_secs(1);
 
+/// How long answers may take, before a node says that it finds no source.
+const ANSWER_TIME: Duration = Duration::from_secs(4);
+
 /// How long a wish without a source keeps its place while others wait.
 const TURN: Duration = Duration::from_secs(120);
 
@@ -87,6 +90,14 @@ impl Wishes {
     /// The wish for a content, if it is active.
     pub(super) fn get(&self, id: Id) -> Option<Wish> {
         self.entries.get(&id).filter(|entry| self.active.contains(&entry.rank)).map(|entry| entry.rank.1)
+    }
+
+    /// Whether it is too early to say that a content has no source.
+    pub(super) fn is_fresh(&self, id: Id, now: Duration) -> bool {
+        let is_fresh = |entry: &Entry| {
+            entry.rank.0 == 0 && (now < entry.since + ANSWER_TIME || self.waiting.contains(&entry.rank))
+        };
+        self.entries.get(&id).is_some_and(is_fresh)
     }
 
     pub(super) fn searches_far(&self, id: Id) -> bool {

@@ -1,7 +1,7 @@
 //! Stores the content of a new file while it arrives from a caller.
 
 use super::{Contents, Lease};
-use crate::catalog::{Held, disk_bytes};
+use crate::catalog::{Content, disk_bytes};
 use crate::description::View;
 use crate::disk::Draft;
 use crate::encryption::ContentKey;
@@ -158,9 +158,7 @@ impl Upload {
             let lease = contents.lease(content, |_| ());
             contents.0.disk.publish(finished)?;
             contents.step(|exchange, _| {
-                exchange
-                    .catalog
-                    .update(lease.id, |found| (found.held, found.is_unconfirmed) = (Some(Held::Whole), true));
+                exchange.catalog.update(lease.id, Content::set_put);
             });
             drop(reservation);
             contents.0.arrivals.notify_waiters();

@@ -14,9 +14,11 @@ const fn explain(state: State) -> (&'static str, &'static str) {
     match state {
         State::Here => ("here", "it is here"),
         State::Fetching => ("fetching", "the node goes on fetching it"),
-        State::Searching => ("searching", "no node in reach has the rest, and the node goes on asking for it"),
+        State::Searching => {
+            ("searching", "no node in reach has the rest, or one on the way has no room; the node goes on asking")
+        }
         State::Elsewhere => ("elsewhere", "the node does not fetch it"),
-        State::NoSpace => ("no-space", "it does not fit: delete files, raise --files-max-bytes, or free the disk"),
+        State::NoSpace => ("no-space", "it does not fit: raise --files-max-bytes, or free the disk"),
         State::DiskError => ("disk-error", "the disk of the node has failed: see its log"),
         State::Invalid => ("invalid", "its content does not have the hash of its description: put it again"),
     }

@@ -8,7 +8,7 @@ use super::json_lines::{self, JsonLines};
 use super::memory::{BodyMeter, MemoryBudget, SMALL_REQUEST};
 use super::{origin, usage};
 use crate::api::access::{Authenticated, Caller};
-use crate::api::files::{self, FileApi};
+use crate::api::files::{self, FileApi, registry};
 use crate::api::metrics::ApiMetrics;
 use crate::api::page;
 use crate::config::ApiConfig;
@@ -199,6 +199,9 @@ impl Responder {
         if let Some(error) = usage::check_version(request) {
             return Some(error.into_http_response(&HeaderMap::new()));
         }
+        if registry::is_for(request) {
+            registry::accept_password(request.headers_mut());
+        }
         let error = match self.caller.authenticate(request.headers_mut()) {
             Ok(revocation) => {
                 if let Some(revocation) = revocation {
@@ -209,6 +212,7 @@ impl Responder {
                 }
                 usage::check(request, self.service.dispatcher())?
             }
+            Err(refusal) if registry::is_for(request) => return Some(registry::refuse(&refusal.into_status())),
             Err(refusal) => refusal.into_status(),
         };
         Some(error.into_http_response(request.headers()))

@@ -1,55 +1,85 @@
 //! `peat-node file put`.
 
 use super::progress::Progress;
-use super::{about, checked};
+use super::{Failures, about, checked};
 use crate::cli::{ClientArgs, FilePutArgs};
 use crate::commands::link::size;
 use crate::commands::output::Printer;
 use crate::commands::{CommandError, connect};
 use bytes::Bytes;
-use peat_client::files::PutOptions;
+use peat_client::Client;
+use peat_client::files::{FileInfo, PutOptions};
 use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 const READ_BYTES: u64 = 256 * 1024;
 
+/// How long a failed put waits for the error of its reader, which says more.
+const READER_TIME: Duration = Duration::from_millis(500);
+
 pub(super) async fn run(args: &FilePutArgs, api: &ClientArgs) -> Result<(), CommandError> {
     let client = connect(api)?;
-    for (path, name) in sources(&args.source, args.name.as_deref().unwrap_or_default())? {
-        let is_input = path == Path::new("-");
-        let file = if is_input { io::stdin().as_fd().try_clone_to_owned().map(File::from) } else { File::open(&path) };
-        let file = file.map_err(unreadable(&path))?;
-        // Files of the kernel have the length 0, and standard input may be read in part.
-        let length = file.metadata().ok().filter(|found| found.is_file() && !is_input).map(|found| found.len());
-        let options = PutOptions {
-            size: length.filter(|length| *length > 0),
-            content_type: args.content_type.clone(),
-            priority: Some(args.priority.clone()),
-            targets: args.to.clone(),
-            ttl_secs: args.ttl,
+    let name = name_of(&args.source, args.name.as_deref().unwrap_or_default())?;
+    let known = client.list_files(checked(&name)?).await?.into_iter().filter(|file| file.state == "here");
+    let known: BTreeMap<_, _> = known.map(|file| (file.name.clone(), file)).collect();
+    let mut failures = Failures::new(args.source.is_dir());
+    for (path, name) in sources(&args.source, name, &mut failures)? {
+        let options = PutOptions { content_type: args.content_type.clone(), ..(&args.send).into() };
+        let stored = match keep(&client, &path, known.get(&name), &options).await {
+            Some(kept) => Ok(kept),
+            None => put(&client, &path, &name, options).await,
         };
-        let ((sender, parts), progress) = (mpsc::channel(2), Progress::new(&name));
-        let reader = tokio::task::spawn_blocking(move || {
-            let result = read(&file, options.size, progress, &sender);
-            // A stream that just ends would be stored as a whole file.
-            result.inspect_err(|error| drop(sender.blocking_send(Err(error.kind().into()))))
-        });
-        let stored = match client.put_file(&name, &options, ReceiverStream::new(parts)).await {
-            Ok(stored) => stored,
-            Err(error) => {
-                // The reader may wait for input for ever.
-                let read = tokio::time::timeout(client.timeout() / 100, reader).await;
-                return Err(if let Ok(Ok(Err(error))) = read { unreadable(&path)(error) } else { about(&name)(error) });
-            }
-        };
-        Printer::new(api.output).line(&format!("put {name}, {}", size(stored.size)), || json!(stored))?;
+        if let Some(stored) = failures.check(stored)? {
+            Printer::new(api.output).line(&format!("put {name}, {}", size(stored.size)), || json!(stored))?;
+        }
     }
-    Ok(())
+    failures.finish("put")
+}
+
+/// Puts a file without its bytes if the node has the same, so that it needs no room.
+async fn keep(client: &Client, path: &Path, known: Option<&FileInfo>, options: &PutOptions) -> Option<FileInfo> {
+    let known =
+        known.filter(|known| path.metadata().is_ok_and(|found| found.is_file() && found.len() == known.size))?;
+    let (mut file, mut hash) = (File::open(path).ok()?, Sha256::new());
+    let hash = tokio::task::spawn_blocking(move || io::copy(&mut file, &mut hash).map(|_| hash.finalize()));
+    let sha256 = Some(hex::encode(hash.await.ok()?.ok()?)).filter(|hash| *hash == known.sha256)?;
+    let options = PutOptions { size: Some(0), sha256: Some(sha256), ..options.clone() };
+    client.put_file(&known.name, &options, futures::stream::empty()).await.ok()
+}
+
+/// Puts one file, or standard input if `path` is `-`.
+pub(super) async fn put(
+    client: &Client,
+    path: &Path,
+    name: &str,
+    options: PutOptions,
+) -> Result<FileInfo, CommandError> {
+    let is_input = path == Path::new("-");
+    let file = if is_input { io::stdin().as_fd().try_clone_to_owned().map(File::from) } else { File::open(path) };
+    let file = file.map_err(unreadable(path))?;
+    // Files of the kernel have the length 0, and standard input may be read in part.
+    let length = file.metadata().ok().filter(|found| found.is_file() && !is_input).map(|found| found.len());
+    let length = length.filter(|length| *length > 0);
+    let ((sender, parts), progress) = (mpsc::channel(2), Progress::new(name));
+    let reader = tokio::task::spawn_blocking(move || {
+        let result = read(&file, length, progress, &sender);
+        // A stream that just ends would be stored as a whole file.
+        result.inspect_err(|error| drop(sender.blocking_send(Err(error.kind().into()))))
+    });
+    let stored = client.put_file(name, &PutOptions { size: length, ..options }, ReceiverStream::new(parts)).await;
+    // After a refusal, the reader may wait for input for ever.
+    match tokio::time::timeout(READER_TIME, reader).await {
+        Ok(Ok(Err(error))) => Err(unreadable(path)(error)),
+        _ => stored.map_err(about(name)),
+    }
 }
 
 /// Sends the bytes of `file`. The last ones follow only if the file has not changed meanwhile.
@@ -67,7 +97,9 @@ fn read(
         done += count;
         let is_last = count < READ_BYTES || length.is_some_and(|length| done >= length);
         if is_last && length.is_some_and(|length| done != length || state().ok() != Some(before)) {
-            return Err(io::Error::other("it changed while it was read, and is not stored: put it again"));
+            return Err(io::Error::other(
+                "it changed while it was read, and is not stored. Put a growing file by `- NAME < FILE`",
+            ));
         }
         if parts.blocking_send(Ok(part.into())).is_err() || is_last {
             return Ok(());
@@ -76,29 +108,33 @@ fn read(
     }
 }
 
-/// Each file to read, with its name. All names are checked before the first file is put.
-fn sources(source: &Path, name: &str) -> Result<Vec<(PathBuf, String)>, CommandError> {
-    let is_input = source == Path::new("-");
-    let name = match name {
+/// The name in the mesh of what is at `source`.
+fn name_of(source: &Path, name: &str) -> Result<String, CommandError> {
+    Ok(match name {
         _ if !name.is_empty() && !name.ends_with('/') => name.to_owned(),
-        _ if is_input => return Err(CommandError::Usage("standard input needs a NAME".to_owned())),
+        _ if source == Path::new("-") => return Err(CommandError::Usage("standard input needs a NAME".to_owned())),
         // `.` and `..` have no last part.
         _ if source.file_name().is_none() => {
             name.to_owned() + last_part(&source.canonicalize().map_err(unreadable(source))?)?
         }
         _ => name.to_owned() + last_part(source)?,
-    };
+    })
+}
+
+/// Each file to read, with its name.
+fn sources(source: &Path, name: String, failures: &mut Failures) -> Result<Vec<(PathBuf, String)>, CommandError> {
     let (mut files, mut rest) = (Vec::new(), vec![(source.to_owned(), name)]);
     while let Some((path, name)) = rest.pop() {
-        checked(&name)?;
-        if is_input || !path.is_dir() {
+        if path == Path::new("-") || !path.is_dir() {
             files.push((path, name));
             continue;
         }
-        for entry in fs::read_dir(&path).map_err(unreadable(&path))? {
-            let entry = entry.map_err(unreadable(&path))?;
+        let entries = fs::read_dir(&path).and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(unreadable(&path));
+        for entry in failures.check(entries)?.into_iter().flatten() {
             if entry.file_type().is_ok_and(|kind| kind.is_file() || kind.is_dir()) {
-                rest.push((entry.path(), format!("{name}/{}", last_part(&entry.path())?)));
+                let name =
+                    last_part(&entry.path()).and_then(|part| checked(&format!("{name}/{part}")).map(str::to_owned));
+                rest.extend(failures.check(name)?.map(|name| (entry.path(), name)));
             } else {
                 let _ = writeln!(io::stderr(), "skipped {}: a link or a special file", entry.path().display());
             }
@@ -113,6 +149,6 @@ fn last_part(path: &Path) -> Result<&str, CommandError> {
     part.ok_or_else(|| CommandError::Usage(format!("{} has no name in UTF-8: put it with a NAME", path.display())))
 }
 
-fn unreadable(path: &Path) -> impl Fn(io::Error) -> CommandError {
+pub(super) fn unreadable(path: &Path) -> impl Fn(io::Error) -> CommandError {
     move |source| CommandError::Read { from: path.display().to_string(), source }
 }

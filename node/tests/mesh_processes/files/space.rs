@@ -24,11 +24,22 @@ async fn fetched_copies_give_way_and_the_only_copy_never_does() {
     );
 
     put(&tablet, "own too", &content(SIZE, 3), &[]);
+    run(&mut file(&tablet, &["put", "in", "own too"]));
     assert!(refusal(file(&tablet, &["put", "in", "a third"])).contains("--files-max-bytes"));
     assert!(refusal(file(&tablet, &["get", "1", "--wait", "60"])).contains("does not fit"));
     let _keeper = node("all", &[&tablet], &[]).await;
     wait_until("a confirmation", async || info(&tablet, "own").unwrap()["unconfirmed"] == false).await;
     wait_for_state(&tablet, "1", "here").await;
+}
+
+#[tokio::test]
+async fn folder_passes_through_a_node_that_is_too_small_for_it() {
+    let source = node("wanted", &[], &[]).await;
+    let tablet = node("wanted", &[&source], &["--files-max-bytes", "3.5MiB"]).await;
+    (0..7).for_each(|seed| put(&source, &format!("photos/{seed}"), &content(SIZE, seed), &[]));
+    wait_until("all descriptions", async || tablet.list("peat.files").await.len() == 7).await;
+    run(&mut file(&tablet, &["get", "photos/", "out", "--wait", "60"]));
+    assert!((0..7).all(|seed| fs::read(tablet.dir().join(format!("out/{seed}"))).unwrap() == content(SIZE, seed)));
 }
 
 #[tokio::test]
