@@ -23,7 +23,7 @@ const defaultTimeout = 10 * time.Second
 
 // Errors to compare with by errors.Is.
 var (
-	// ErrNotFound means that there is no such document.
+	// ErrNotFound means that there is no such document or file.
 	ErrNotFound = &Error{Code: connect.CodeNotFound}
 	// ErrAborted means that the condition of a write does not hold: read the document again.
 	ErrAborted = &Error{Code: connect.CodeAborted}
@@ -84,14 +84,18 @@ func itemError(err *nodev1.Error) error {
 	return &Error{Code: code, Message: err.Message}
 }
 
+func withDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, defaultTimeout)
+}
+
 // retry repeats a call until the node answers or the time is over.
 func retry(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, request connect.AnyRequest) (connect.AnyResponse, error) {
-		if _, ok := ctx.Deadline(); !ok {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, defaultTimeout)
-			defer cancel()
-		}
+		ctx, cancel := withDefaultTimeout(ctx)
+		defer cancel()
 		for attempt := 0; ; attempt++ {
 			response, err := next(ctx, request)
 			if err == nil {

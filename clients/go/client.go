@@ -56,6 +56,7 @@ type Client struct {
 	Sidecar sidecarv1connect.PeatSidecarClient
 	Node    nodev1connect.NodeClient
 
+	address   url.URL
 	transport *transport
 }
 
@@ -123,6 +124,7 @@ func newClient(config Config) (*Client, error) {
 		Sidecar: sidecarv1connect.NewPeatSidecarClient(client, address.String(), options),
 		Node:    nodev1connect.NewNodeClient(client, address.String(), options),
 
+		address:   *address,
 		transport: transport,
 	}, nil
 }

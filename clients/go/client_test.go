@@ -33,8 +33,10 @@ import (
 func TestClientUsesUnixSockets(t *testing.T) {
 	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "peat.sock")
-	newNode(t, "--listen", "unix://"+socket)
-	put(t, newClient(t, peat.Config{Address: "unix://" + socket}), "one")
+	newNode(t, "--listen", "unix://"+socket, "--files", "wanted")
+	client := newClient(t, peat.Config{Address: "unix://" + socket})
+	put(t, client, "one")
+	putFile(t, client, "one", "content")
 }
 
 func TestNodesAdmitClientsByTokenOrCertificate(t *testing.T) {
@@ -57,7 +59,7 @@ func TestNodesAdmitClientsByTokenOrCertificate(t *testing.T) {
 	write("tokens", "# mine\n0123456789abcdef\n")
 	write("token", "fedcba9876543210")
 	node := newNode(t, "--api-auth", "all", "--api-tls-cert", file("node.crt"), "--api-tls-key", file("node.key"),
-		"--api-tls-client-ca", file("ca"), "--api-token-file", file("tokens"))
+		"--api-tls-client-ca", file("ca"), "--api-token-file", file("tokens"), "--files", "wanted")
 	address := strings.Replace(node.api, "http:", "https:", 1)
 
 	put(t, newClient(t, peat.Config{Address: address, CA: file("ca"), Certificate: file("client.crt"), Key: file("client.key")}), "one")
@@ -67,6 +69,8 @@ func TestNodesAdmitClientsByTokenOrCertificate(t *testing.T) {
 	}
 	write("token", "0123456789abcdef\n")
 	put(t, withToken, "two")
+	putFile(t, withToken, "two", "content")
+	equal(t, get(getFile(t, withToken, "two", peat.GetFileOptions{})), "content")
 
 	started := time.Now()
 	_, err := newClient(t, peat.Config{Address: address, CA: file("other-ca")}).Get(t.Context(), "ships", "one")

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"os"
+	"strings"
 	"time"
 
 	peat "peat.mesh/clients/go"
@@ -110,6 +112,26 @@ func ExampleClient_View() {
 		break // Without this, the loop goes on with every new result.
 	}
 	// Output: Mast
+}
+
+func ExampleClient_GetFile() {
+	ctx := context.Background()
+	client, err := peat.New(peat.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	chart := strings.NewReader("depth 12 m")
+	if _, err := client.PutFile(ctx, "charts/oslo.txt", chart, peat.PutFileOptions{ContentType: "text/plain"}); err != nil {
+		log.Fatal(err)
+	}
+	report := func(p peat.FileProgress) { fmt.Println(p.State, p.BytesHere, "of", p.Size) }
+	if err := client.GetFile(ctx, "charts/oslo.txt", os.Stdout, peat.GetFileOptions{Progress: report}); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// here 10 of 10
+	// depth 12 m
 }
 
 func ExampleAgent_Commands() {

@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 			panic(err)
 		}
 		defer os.RemoveAll(folder)
-		node := &node{folder: folder}
+		node := &node{folder: folder, flags: []string{"--files", "wanted"}}
 		node.start()
 		defer node.kill()
 		_ = os.Setenv("PEAT_NODE_API", node.api)
