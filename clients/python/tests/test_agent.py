@@ -132,7 +132,7 @@ class Examples(NodeTest):
     def test_examples_of_the_readme_work(self):
         for example in EXAMPLES.iterdir():
             self.assertIn(f"```python\n{example.read_text()}```", README.read_text())
-        environment = {"PEAT_NODE_API": self.node().api}
+        environment = {"PEAT_NODE_API": self.node("--files", "wanted").api}
 
         def start(name):
             program = [sys.executable, EXAMPLES / name]
@@ -149,6 +149,7 @@ class Examples(NodeTest):
         self.assertEqual(start("view.py").readline(), "['Mast']\n")
         self.assertEqual(start("with_asyncio.py").read(), "aurora {'port': 'Oslo'}\n")
         self.assertEqual(start("counter.py").readlines()[-1], "{'count': 8, 'log': ['Ann took two']}\n")
+        self.assertEqual(start("files.py").readlines()[-1], "b'depth 12 m'\n")
         agent = start("agent.py")
         wait_for("the heartbeat", peat.Client(environment["PEAT_NODE_API"]).fleet)
         seen, result = start("hub.py").readlines()

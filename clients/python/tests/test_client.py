@@ -90,10 +90,15 @@ class Connections(NodeTest):
             subprocess.run([*request, *options], check=True, capture_output=True)
         (folder / "tokens").write_text("# mine\none-0123456789abcdef\n")
         access = ["--api-auth", "all", "--api-token-file", tokens, "--api-tls-client-ca", ca]
-        node = self.node(*access, "--api-tls-cert", cert, "--api-tls-key", key)
+        node = self.node(*access, "--api-tls-cert", cert, "--api-tls-key", key, "--files", "wanted")
         api = f"https://localhost:{node.port}"
         for options in ({"token_file": tokens}, {"cert": cert, "key": key}):
-            peat.Client(api, ca=ca, **options).put("tasks", "one", {})
+            client = peat.Client(api, ca=ca, **options)
+            client.put("tasks", "one", {})
+            client.put_file("one", bytes(2**20))
+            self.assertEqual(b"".join(client.get_file("one")), bytes(2**20))
+        with self.assertRaisesRegex(peat.Error, "^UNAUTHENTICATED"):
+            peat.Client(api, ca=ca).put_file("one", bytes(2**26))
         with self.assertRaises(peat.Error) as caught:
             peat.Client(api, ca=ca).get("tasks", "one")
         self.assertEqual(caught.exception.code, "UNAUTHENTICATED")

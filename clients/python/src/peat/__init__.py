@@ -7,6 +7,7 @@ from .agent import Agent
 from .client import Client
 from .documents import Delete, Document, Edit, Merge, Put, Update
 from .errors import Aborted, BatchError, Error, InvalidValue, NotFound, Unavailable
+from .files import FileInfo, FileProgress
 from .fleet import FleetMember, Result
 from .merges import Conflict, MergeRule
 from .query import Field, Query, field
@@ -44,6 +45,8 @@ __all__ = [
     "Error",
     "Event",
     "Field",
+    "FileInfo",
+    "FileProgress",
     "FleetMember",
     "InvalidValue",
     "Lost",

@@ -2,7 +2,8 @@
 
 import asyncio
 import inspect
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping
+import math
+from collections.abc import AsyncGenerator, AsyncIterable, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial, wraps
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, cast
@@ -12,10 +13,11 @@ from .agent import Agent
 from .client import POLL_INTERVAL, Client
 from .documents import MAX_ITEMS
 from .errors import Error
+from .files import Content, FileInfo, FileProgress
 from .fleet import Result
 from .node import File
 from .query import Query
-from .threads import AsyncNode, Worker, iterate
+from .threads import AsyncNode, Worker, iterate, pulled
 from .watch import ConnectionEvent, Event
 
 P = ParamSpec("P")
@@ -81,6 +83,42 @@ class AsyncClient:
     result = awaited(Client.result)
     list = iterated(Client.list, batch=MAX_ITEMS)
     view = iterated(Client.view)
+    list_files = iterated(Client.list_files, batch=MAX_ITEMS)
+    file_info = awaited(Client.file_info)
+    delete_file = awaited(Client.delete_file)
+
+    async def put_file(
+        self,
+        name: str,
+        content: Content | AsyncIterable[bytes],
+        *,
+        content_type: str = "",
+        priority: str = "",
+        targets: Sequence[str] = (),
+        ttl: float = 0,
+        sha256: str = "",
+    ) -> FileInfo:
+        """See `Client.put_file`. `content` may also be an asynchronous iterable of bytes."""
+        put = partial(self._blocking.put_file, content_type=content_type, priority=priority, targets=targets, ttl=ttl)
+        if not isinstance(content, AsyncIterable):
+            return await self._threads.run(partial(put, name, content, sha256=sha256))
+        with pulled(cast(AsyncIterable[bytes], content)) as chunks:
+            return await self._threads.run(partial(put, name, chunks, sha256=sha256))
+
+    def get_file(
+        self,
+        name: str,
+        *,
+        offset: int = 0,
+        length: int | None = None,
+        sha256: str = "",
+        progress: Callable[[FileProgress], object] | None = None,
+        timeout: float = math.inf,
+    ) -> AsyncGenerator[bytes, None]:
+        """See `Client.get_file`. `progress` runs in the event loop."""
+        report = partial(asyncio.get_running_loop().call_soon_threadsafe, progress) if progress else None
+        get = partial(self._blocking.get_file, name, offset=offset, length=length, sha256=sha256)
+        return iterate(get(progress=report, timeout=timeout))
 
     def watch(
         self,

@@ -1,16 +1,18 @@
 """Reads and writes documents, finds agents and sends them commands."""
 
+import math
 import threading
 import time
 import uuid
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Literal, overload
 from weakref import WeakSet
 
 from . import api as stubs
-from . import documents, merges, sync
+from . import documents, files, merges, sync
 from .documents import Delete, Document, Edit, Merge, Put, Update
 from .errors import BatchError, Error, NotFound
+from .files import Content, FileInfo, FileProgress
 from .fleet import COMMANDS, DEPLOYMENTS, KEPT, PLATFORMS, RESULTS, FleetMember, Result, members
 from .merges import Conflict, MergeRule
 from .node import File, Node
@@ -244,6 +246,56 @@ class Client:
             if self.is_closed:
                 watch.close()
         return watch
+
+    def put_file(
+        self,
+        name: str,
+        content: Content,
+        *,
+        content_type: str = "",
+        priority: str = "",
+        targets: Sequence[str] = (),
+        ttl: float = 0,
+        sha256: str = "",
+    ) -> FileInfo:
+        """Stores a file or replaces it, and returns when it is on the disk of the node, however long that takes.
+
+        `content` is bytes, a path, an open binary file or an iterable of bytes. If it fails, or does not have the hash
+        `sha256`, nothing is stored. `priority` is `bulk`, `low`, `routine`, `priority` or `critical`. The nodes in
+        `targets` fetch the file unasked. It expires after `ttl` seconds.
+        """
+        query = {"priority": priority, "to": targets, "ttl": documents.seconds(ttl) or "", "sha256": sha256}
+        return files.put(self._node, name, content, content_type, query)
+
+    def get_file(
+        self,
+        name: str,
+        *,
+        offset: int = 0,
+        length: int | None = None,
+        sha256: str = "",
+        progress: Callable[[FileProgress], object] | None = None,
+        timeout: float = math.inf,
+    ) -> Generator[bytes, None, None]:
+        """Waits until the node has the whole file, and yields its bytes, or at most `length` from `offset` on.
+
+        `progress` is called about once a second while the node fetches the file, and when it has it. Raises
+        `Unavailable` if no bytes come for `timeout` seconds. A transfer that breaks off continues where it stopped.
+        Raises `Aborted` if the file was replaced meanwhile, or does not have the hash `sha256`.
+        """
+        return files.get(self._node, name, offset, length, sha256, progress, timeout)
+
+    def list_files(self, prefix: str = "") -> Generator[FileInfo, None, None]:
+        """Yields the files whose names begin with `prefix`, in the order of their names."""
+        return files.select(self._node, prefix)
+
+    def file_info(self, name: str) -> FileInfo:
+        """Describes a file without making the node fetch it. Raises `NotFound` if there is none."""
+        return files.info(self._node, name)
+
+    def delete_file(self, name: str) -> None:
+        """Deletes a file on every node. Raises `NotFound` if there is none."""
+        self._node.send("DELETE", files.path(name), {}).close()
 
     def close(self) -> None:
         """Ends the watches and views of this client, and `Agent.commands`."""

@@ -16,7 +16,7 @@ class Error(Exception):
 
 
 class NotFound(Error):
-    """There is no such document."""
+    """There is no such document or file."""
 
 
 class Aborted(Error):

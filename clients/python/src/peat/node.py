@@ -3,14 +3,15 @@
 import http.client
 import ipaddress
 import json
+import math
 import os
 import random
 import re
 import socket
 import ssl
 import time
-from collections.abc import Generator, Iterator
-from contextlib import contextmanager
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +24,7 @@ ADDRESS = re.compile(r"(https?)://(\[[\da-fA-F:.]+\]|[^\s/:@?#\[\]]+):(\d{1,5})/
 MAX_SILENCE = 75
 # An edit with only these fields has the same effect if it is made twice.
 REPEATABLE = {"collection", "docId", "putJson", "mergeJson", "delete", "ttlSecs"}
+PROGRESS_HEADER = "peat-file-progress"
 
 File = str | os.PathLike[str]
 
@@ -97,6 +99,56 @@ class Node:
                         raise error(message["error"]["code"], message["error"].get("message", ""))
                     yield message
 
+    def send(
+        self,
+        method: str,
+        path: str,
+        headers: dict[str, str],
+        body: Iterable[bytes] | None = None,
+        timeout: float = math.inf,
+        patience: float = 0,
+    ) -> http.client.HTTPResponse:
+        """Makes a request about files. Only a GET is repeated once the node may have received it.
+
+        `timeout` can shorten that of the client. Each read and write may take `patience` seconds longer.
+        """
+        for name, value in headers.items():
+            if not (value.isascii() and value.isprintable()):
+                raise Error("INVALID_ARGUMENT", f"{name}: {value!r} is not printable ASCII")
+        calls, tries, deadline = scope.current(), pauses(longest=1), time.monotonic() + min(timeout, self._timeout)
+        while True:
+            connection = None
+            try:
+                remaining = max(deadline - time.monotonic(), 0.001)
+                # The socket stays open until the response is closed too.
+                with self._connect(remaining) as connection, self._transport_errors():
+                    calls.attach(connection)
+                    connection.settimeout(remaining + patience)
+                    client = http.client.HTTPConnection(self._host, self._port)
+                    client.sock = connection
+                    # A node that refuses a put closes the connection before it has read the body.
+                    with suppress(ConnectionError, ssl.SSLEOFError):
+                        client.request(method, path, body, {**self._authorization(), **headers})
+                    response = client.getresponse()
+                    is_about_content = response.status in (412, 416, 503) and PROGRESS_HEADER in response.headers
+                    if response.status < 300 or is_about_content:
+                        return response
+                    raise self._refusal(response)
+            except Unavailable:
+                pause = next(tries)
+                if time.monotonic() + pause > deadline or (connection and method != "GET"):
+                    raise
+                calls.sleep(pause)
+
+    def read(self, response: http.client.HTTPResponse, most: int) -> bytes:
+        """The next bytes of a response. Empty at its end, also if that comes too early."""
+        with self._transport_errors():
+            return response.read1(most)
+
+    def read_json(self, response: http.client.HTTPResponse) -> Any:
+        with response, self._transport_errors():
+            return json.load(response)
+
     def _connect(self, timeout: float) -> socket.socket:
         """Opens a connection, on which each read and write may take as long as the connection may."""
         tls = self._tls() if self._is_tls else None
@@ -124,15 +176,18 @@ class Node:
         response = client.getresponse()
         if response.status == 200:
             return response
+        raise self._refusal(response)
+
+    def _refusal(self, response: http.client.HTTPResponse) -> Error:
         with response:
             answer = response.read()
         try:
             refusal = json.loads(answer)
-            raise error(refusal["code"], refusal.get("message", ""))
+            return error(refusal["code"], refusal.get("message", ""))
         except (ValueError, TypeError, KeyError, AttributeError):
             # A proxy answers so while it does not reach the node.
             code = "UNAVAILABLE" if response.status in (502, 503, 504) else "UNKNOWN"
-            raise error(code, f"{self._api} is not the API of a node: HTTP {response.status}") from None
+            return error(code, f"{self._api} is not the API of a node: HTTP {response.status}")
 
     @contextmanager
     def _transport_errors(self) -> Generator[None]:

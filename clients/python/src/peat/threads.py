@@ -2,9 +2,9 @@
 
 import asyncio
 import threading
-from collections.abc import AsyncGenerator, Callable, Iterable
+from collections.abc import AsyncGenerator, AsyncIterable, Callable, Generator, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from itertools import islice
 from queue import SimpleQueue
@@ -64,6 +64,33 @@ class Worker:
                 future.set_result(work())
             except Exception as error:  # noqa: BLE001 - the future raises it
                 future.set_exception(error)
+
+
+@contextmanager
+def pulled(source: AsyncIterable[T]) -> Generator[Iterable[T]]:
+    """Lets a thread iterate over `source`. Leaving the block cancels that, so the thread does not wait forever."""
+    loop, items, is_open = asyncio.get_running_loop(), aiter(source), True
+    running: asyncio.Task[Any] | None = None
+
+    async def step() -> list[T]:
+        nonlocal running
+        running = asyncio.current_task()
+        if not is_open:
+            raise asyncio.CancelledError
+        async for item in items:
+            return [item]
+        return []
+
+    def pull() -> Generator[T]:
+        while fetched := asyncio.run_coroutine_threadsafe(step(), loop).result():
+            yield from fetched
+
+    try:
+        yield pull()
+    finally:
+        is_open = False
+        if running:
+            running.cancel()
 
 
 async def iterate(source: Iterable[T], batch: int = 1) -> AsyncGenerator[T, None]:
