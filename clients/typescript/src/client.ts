@@ -13,6 +13,7 @@ import {
   write,
 } from "./documents.js";
 import { BatchError, checkOptions, NotFound, PeatError } from "./errors.js";
+import * as files from "./files.js";
 import {
   COMMANDS,
   type Command,
@@ -29,7 +30,7 @@ import { CALL_OPTIONS, type CallOptions, Node } from "./node.js";
 import { type ListOptions, list } from "./query.js";
 import { awaitFirstSync, type SyncState, syncState } from "./sync.js";
 import { now, sleep } from "./time.js";
-import type { Transport } from "./transport.js";
+import type { Content, Transport } from "./transport.js";
 import { encode, type Json } from "./values.js";
 import { type ViewState, view } from "./view.js";
 import { type ConnectionEvent, type Event, type WatchOptions, watch } from "./watch.js";
@@ -182,6 +183,37 @@ export class BaseClient {
   watch<T = Json>(collections: string[], options?: WatchOptions): AsyncGenerator<Event<T>, void>;
   watch(collections: string[], options: WatchOptions = {}): AsyncGenerator<Event | ConnectionEvent, void> {
     return watch(this.#caller, collections, options);
+  }
+
+  /**
+   * Stores a file or replaces it, and returns when it is on the disk of the node. If `content` fails, nothing is
+   * stored. In Node.js it can be a stream, such as that of `createReadStream`.
+   */
+  putFile(name: string, content: Content, options: files.PutFileOptions = {}): Promise<files.FileInfo> {
+    return files.put(this.#caller, name, content, options);
+  }
+
+  /**
+   * Waits until the node has the whole file, and yields its bytes. A transfer that breaks off continues where it
+   * stopped, or throws `Aborted` if the file was replaced meanwhile.
+   */
+  getFile(name: string, options: files.GetFileOptions = {}): AsyncGenerator<Uint8Array, void> {
+    return files.get(this.#caller, name, options);
+  }
+
+  /** Yields the files whose names begin with `prefix`, in the order of their names. */
+  listFiles(prefix = "", options: CallOptions = {}): AsyncGenerator<files.FileInfo, void> {
+    return files.list(this.#caller, prefix, options);
+  }
+
+  /** Describes a file without making the node fetch it. Throws `NotFound` if there is none. */
+  fileInfo(name: string, options: CallOptions = {}): Promise<files.FileInfo> {
+    return files.info(this.#caller, name, options);
+  }
+
+  /** Deletes a file on every node. Throws `NotFound` if there is none. */
+  deleteFile(name: string, options: CallOptions = {}): Promise<void> {
+    return files.remove(this.#caller, name, options);
   }
 
   /** Reads all agents that have sent a heartbeat, with their deployments. */

@@ -11,7 +11,7 @@ export class PeatError extends Error {
   }
 }
 
-/** There is no such document. */
+/** There is no such document or file. */
 export class NotFound extends PeatError {}
 
 /** The condition of a write does not hold: read the document again. */

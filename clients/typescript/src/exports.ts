@@ -5,6 +5,7 @@ export type * as api from "./api.js";
 export type { Handler } from "./commands.js";
 export { type Changes, type DeleteOptions, Document, type Edit, type Patch, type WriteOptions } from "./documents.js";
 export { Aborted, BatchError, NotFound, PeatError, Unavailable } from "./errors.js";
+export type { FileInfo, FileProgress, GetFileOptions, PutFileOptions } from "./files.js";
 export type { Command, FleetMember, Result } from "./fleet.js";
 export type { Conflict, MergeRule } from "./merges.js";
 export type { CallOptions } from "./node.js";

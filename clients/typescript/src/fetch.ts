@@ -1,7 +1,7 @@
 /** The transport for browsers. */
 
 import { checkOptions, invalid } from "./errors.js";
-import { checkPrivate, DEFAULT_API, isToken, type Request, type Transport } from "./transport.js";
+import { checkPrivate, DEFAULT_API, isToken, type Request, type Response, type Transport } from "./transport.js";
 
 /** Which node to call. Its `--api-cors-origin` must name the origin of the page. */
 export interface Options {
@@ -28,22 +28,28 @@ export class Fetch implements Transport {
     if (this.#token) checkPrivate("token", { isTls: protocol === "https:", host: hostname });
   }
 
-  async post({ path, body, headers, signal, onSend }: Request) {
+  async send({ method, path, body, headers, signal, onSend }: Request): Promise<Response> {
+    if (Symbol.asyncIterator in Object(body)) throw invalid("content: a browser needs a Blob or Uint8Array");
     const token = typeof this.#token === "function" ? await this.#token() : this.#token;
     if (token && !isToken(token)) throw invalid("token: it has characters that a token cannot have");
     const authorized = token ? { ...headers, authorization: `Bearer ${token}` } : headers;
     // A browser does not show whether it has connected, nor why not.
     onSend();
-    const request = { method: "POST", body, headers: authorized, signal, redirect: "error" } as const;
-    const response = await fetch(this.api + path, request).catch((cause) => {
+    const request = { method, headers: authorized, signal, redirect: "error", cache: "no-store" } as const;
+    const response = await fetch(this.api + path, { ...request, body: body as BodyInit }).catch((cause) => {
       throw new Error("it is not reached, or its --api-cors-origin does not name this page", { cause });
     });
-    return { status: response.status, pieces: pieces(response) };
+    return {
+      status: response.status,
+      header: (name) => response.headers.get(name) ?? "",
+      pieces: () => pieces(response.body?.pipeThrough(new TextDecoderStream())),
+      bytes: () => pieces(response.body),
+    };
   }
 }
 
 /** Not every browser can iterate over a stream. */
-async function* pieces(response: Response): AsyncGenerator<string> {
-  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
+async function* pieces<T>(stream?: ReadableStream<T> | null): AsyncGenerator<T> {
+  const reader = stream?.getReader();
   for (let piece = await reader?.read(); piece && !piece.done; piece = await reader?.read()) yield piece.value;
 }

@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
+import { Readable } from "node:stream";
 import { createSecureContext, type SecureContextOptions } from "node:tls";
 import { invalid, PeatError } from "./errors.js";
 import {
@@ -13,6 +14,7 @@ import {
   isToken,
   parseAddress,
   type Request,
+  type Response,
   type Transport,
 } from "./transport.js";
 
@@ -59,16 +61,34 @@ export class Sockets implements Transport {
     }
   }
 
-  async post({ path, body, headers, signal, onSend }: Request) {
+  async send({ method, path, body, headers, signal, onSend }: Request): Promise<Response> {
     const { isTls, host, port, socketPath } = this.#address;
-    const target = { host, port, socketPath, ...this.#tls(), agent: false, method: "POST", path, signal };
-    const request = (isTls ? https : http).request({ ...target, headers: { ...headers, ...this.#authorization() } });
+    const target = { host, port, socketPath, ...this.#tls(), agent: false, method, path, signal };
+    const isFile = typeof body === "object";
+    // Without these, a node that refuses a file closes the connection, and its answer is lost in the failed write.
+    const patient = isFile && { connection: "keep-alive", expect: "100-continue" };
+    const length = body instanceof Uint8Array && { "content-length": body.length };
+    const all = { ...headers, ...patient, ...length, ...this.#authorization() };
+    const request = (isTls ? https : http).request({ ...target, headers: all });
     request.on("socket", (socket) => socket.once(isTls ? "secureConnect" : "connect", onSend));
     // Once the response has begun, its reader gets the error too.
     request.on("error", () => {});
-    request.end(body);
+    if (!isFile) request.end(body);
+    else {
+      request.once("continue", () => {
+        const chunks = body instanceof Blob ? body.stream() : body instanceof Uint8Array ? [body] : body;
+        const source = Readable.from(chunks, { objectMode: false });
+        source.on("error", (error) => request.destroy(error)).pipe(request);
+        request.on("close", () => source.destroy());
+      });
+    }
     const [response] = (await once(request, "response")) as [http.IncomingMessage];
-    return { status: response.statusCode ?? 0, pieces: response.setEncoding("utf8") as AsyncIterable<string> };
+    return {
+      status: response.statusCode ?? 0,
+      header: (name) => `${response.headers[name] ?? ""}`,
+      pieces: () => response.setEncoding("utf8"),
+      bytes: () => response,
+    };
   }
 
   /** The header with the first token of the file, which may change at any time. */

@@ -5,19 +5,32 @@ import { invalid } from "./errors.js";
 export const DEFAULT_API = "http://127.0.0.1:50051";
 const ADDRESS = /^(?:(https?):\/\/(\[[\da-f:.]+\]|[^\s/:@?#[\]]+):(\d{1,5})\/?|unix:\/\/(\/.+))$/i;
 
+/** The bytes of a file. A browser cannot send an iterable. */
+export type Content = Uint8Array | Blob | AsyncIterable<Uint8Array>;
+
 export interface Request {
+  method: string;
   path: string;
-  body: string;
+  body?: string | Content;
   headers: Record<string, string>;
   signal: AbortSignal;
   /** To be called before the node can receive anything. */
   onSend: () => void;
 }
 
+/** A response that has begun. Its body is read either as text or as bytes. */
+export interface Response {
+  status: number;
+  /** Empty if there is no such header. */
+  header: (name: string) => string;
+  pieces: () => AsyncIterable<string>;
+  bytes: () => AsyncIterable<Uint8Array>;
+}
+
 /** Sends HTTP requests to one node. */
 export interface Transport {
   readonly api: string;
-  post(request: Request): Promise<{ status: number; pieces: AsyncIterable<string> }>;
+  send(request: Request): Promise<Response>;
 }
 
 export interface Address {

@@ -141,7 +141,7 @@ test("the examples of the README work", async (t) => {
     const block = `\`\`\`typescript\n${readFileSync(new URL(name, examples), "utf8")}\`\`\``;
     assert.ok(readFileSync(readme, "utf8").includes(block), name);
   }
-  const node = await Node.start(t);
+  const node = await Node.start(t, "--files", "wanted");
   const start = (name) => {
     const program = [new URL(name, examples).pathname];
     const child = spawn(process.execPath, program, { env: { PEAT_NODE_API: node.api } });
@@ -155,6 +155,7 @@ test("the examples of the README work", async (t) => {
   assert.match((await watch.next()).value, /^These are all tasks/);
   assert.equal((await lines(start("view.js")).next()).value, "[ 'Mast' ]");
   assert.match(await text(start("counter.js")), /{"count":8,"log":\["Ann took two"]}\n$/);
+  assert.match(await text(start("files.js")), /'here'.*depth 12 m$/s);
   const agent = lines(start("agent.js"));
   await waitFor("the heartbeat", async () => (await node.client().fleet()).length);
   assert.match(await text(start("hub.js")), /runs podinfo\nCOMPLETED { restarted: 'radar' }\n/);

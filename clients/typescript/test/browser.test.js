@@ -54,6 +54,32 @@ test("a page reads, writes and watches with a token", { skip }, async (t) => {
   assert.match(failures[2], /^INVALID_ARGUMENT token: a token is not sent in clear text/);
 });
 
+test("a page puts, gets and deletes files with a token", { skip }, async (t) => {
+  const [origin, token] = [await serve(t), "one-0123456789abcdef"];
+  const node = await Node.start(t, "--api-cors-origin", origin, "--files", "wanted");
+  const without = await Node.start(t, "--api-cors-origin", origin);
+  await node.requireToken(token);
+  const run = await launch(t)(origin);
+  const script = async (api, token, otherApi) => {
+    const { Client } = await import("/node_modules/peat-mesh/dist/browser.js");
+    const [client, name, states] = [new Client({ api, token }), "a/%2e%2e/ø\\?#", []];
+    const read = async (options) => new Blob(await Array.fromAsync(client.getFile(name, options))).text();
+    const code = (call) => call.catch(({ code }) => code);
+    const { contentType } = await client.putFile(name, new Blob(["content"], { type: "text/plain" }));
+    return [
+      contentType,
+      await read({ offset: 1, length: 3, onProgress: ({ state }) => states.push(state) }),
+      ...states,
+      await code(read({ sha256: "0" })),
+      await code(client.putFile(name, new Blob(["a"]).stream())),
+      await code(new Client({ api: otherApi }).putFile(name, new Blob([new Uint8Array(2 ** 26)]))),
+      await client.deleteFile(name).then(() => code(read())),
+    ];
+  };
+  const codes = ["ABORTED", "INVALID_ARGUMENT", "FAILED_PRECONDITION", "NOT_FOUND"];
+  assert.deepEqual(await run(script, node.api, token, without.api), ["text/plain", "ont", "here", ...codes]);
+});
+
 test("the live map goes through a cut, a restart and a new empty node", { skip }, async (t) => {
   const origin = await serve(t);
   const one = await Node.start(t, "--api-cors-origin", origin);

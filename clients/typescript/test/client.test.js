@@ -97,10 +97,13 @@ test("TLS authenticates both sides", async (t) => {
   }
   writeFileSync(tokenFile, "# mine\none-0123456789abcdef\n");
   const access = ["--api-auth", "all", "--api-token-file", tokenFile, "--api-tls-client-ca", ca];
-  const node = await Node.start(t, ...access, "--api-tls-cert", cert, "--api-tls-key", key);
+  const node = await Node.start(t, ...access, "--api-tls-cert", cert, "--api-tls-key", key, "--files", "wanted");
   const api = `https://localhost:${node.port}`;
   for (const options of [{ tokenFile }, { cert, key }]) {
-    await new Client({ api, ca, ...options }).put("tasks", "one", {});
+    const client = new Client({ api, ca, ...options });
+    await client.put("tasks", "one", {});
+    await client.putFile("one", new Blob(["content"]));
+    assert.equal(`${await all(client.getFile("one"))}`, "content");
   }
   await assert.rejects(new Client({ api, ca }).get("tasks", "one"), { code: "UNAUTHENTICATED" });
   const stranger = new Client({ api, ca: cert, tokenFile }).get("tasks", "one");
