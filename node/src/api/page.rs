@@ -12,12 +12,13 @@ use http_body_util::Full;
 use hyper::body::Bytes;
 
 /// Path, content type and content of each file.
-const FILES: [(&str, &str, &str); 9] = [
+const FILES: [(&str, &str, &str); 10] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/page/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("/page/page.js", "text/javascript; charset=utf-8", include_str!("page/page.js")),
     ("/page/api.js", "text/javascript; charset=utf-8", include_str!("page/api.js")),
     ("/page/elements.js", "text/javascript; charset=utf-8", include_str!("page/elements.js")),
+    ("/page/files.js", "text/javascript; charset=utf-8", include_str!("page/files.js")),
     ("/page/fleet.js", "text/javascript; charset=utf-8", include_str!("page/fleet.js")),
     ("/page/json.js", "text/javascript; charset=utf-8", include_str!("page/json.js")),
     ("/page/table.js", "text/javascript; charset=utf-8", include_str!("page/table.js")),

@@ -1,27 +1,37 @@
 // Calls the API of the node that serves this page: Connect with JSON.
 
 /** Milliseconds after which a node that does not answer counts as lost. */
-const TIMEOUT = 4000;
+export const TIMEOUT = 4000;
 
 const $ = (id) => document.getElementById(id);
 
 /** An error that the node answered, with its Connect code. Every other error means that the node did not answer. */
 export class ApiError extends Error {
-  constructor({ code, message }, token) {
+  constructor({ code, message }, token, headers = new Headers()) {
     super(message ?? code);
-    Object.assign(this, { code, token });
+    Object.assign(this, { code, token, headers });
   }
 }
 
-async function post(method, message, accept, signal) {
+export function authorization() {
   const token = sessionStorage.getItem("token");
-  const headers = { "content-type": "application/json", accept, ...(token && { authorization: `Bearer ${token}` }) };
-  const response = await fetch(`/peat.${method}`, { method: "POST", headers, body: JSON.stringify(message), signal });
+  return { token, headers: token ? { authorization: `Bearer ${token}` } : {} };
+}
+
+/** Like `fetch`, with the token. Throws if the node refuses. */
+export async function request(path, options) {
+  const { token, headers } = authorization();
+  const response = await fetch(path, { ...options, headers: { ...options.headers, ...headers } });
   if (!response.ok) {
     const error = await response.json().catch(() => ({ code: "unknown", message: `HTTP status ${response.status}` }));
-    throw new ApiError(error, token);
+    throw new ApiError(error, token, response.headers);
   }
   return { response, token };
+}
+
+function post(method, message, accept, signal) {
+  const headers = { "content-type": "application/json", accept };
+  return request(`/peat.${method}`, { method: "POST", headers, body: JSON.stringify(message), signal });
 }
 
 export async function call(method, message = {}) {

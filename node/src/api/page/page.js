@@ -1,6 +1,8 @@
-// Shows a node by calls of its own API, and only reads. Names and documents are always set as text, never as markup.
+// Shows a node by calls of its own API, and changes only files.
+// Names and documents are always set as text, never as markup.
 
 import { ApiError, call, login, stream } from "./api.js";
+import { refreshFiles } from "./files.js";
 import { drawFleet, markFleetChanged, refreshFleet } from "./fleet.js";
 import { drawRow, keyOf, layout } from "./json.js";
 import { chooseCollection, drawTable, markChanged, refreshTable } from "./table.js";
@@ -397,3 +399,4 @@ repeat(refreshState, 1000);
 repeat(followOnce, 500);
 repeat(async () => (await refreshTable()) && draw(), 100);
 repeat(async () => (await refreshFleet()) && draw(), 250);
+repeat(refreshFiles, 1000);
