@@ -135,6 +135,11 @@ impl Exchange {
     /// Draws the conclusions from changes of the catalog. The shell calls it after every step.
     pub(crate) fn settle(&mut self, now: Duration) {
         while let Some(id) = self.catalog.changed.pop_first() {
+            let keeps = |neighbour: &Neighbour| neighbour.keeps_all && neighbour.have(id).distance == Some(0);
+            if self.catalog.get(id).is_some_and(|found| found.is_unconfirmed) && self.neighbours.values().any(keeps) {
+                self.catalog.update(id, |content| content.is_unconfirmed = false);
+                self.confirmed.extend(self.catalog.get(id).filter(|content| content.is_put).map(|_| id));
+            }
             let content = self.catalog.get(id);
             if content.is_some_and(Content::needs_check) {
                 self.unchecked.insert(id);
@@ -212,12 +217,7 @@ impl Exchange {
             Frame::Have(id, have) => {
                 let Some(asked) = neighbour.asked.get_mut(&id) else { return Ok(None) };
                 asked.have = have;
-                let is_kept = neighbour.keeps_all && have.distance == Some(0);
-                if is_kept && self.catalog.get(id).is_some_and(|content| content.is_unconfirmed) {
-                    self.catalog.update(id, |content| content.is_unconfirmed = false);
-                    self.confirmed.extend(self.catalog.get(id).filter(|content| content.is_put).map(|_| id));
-                }
-                self.touch(id);
+                self.catalog.changed.insert(id);
             }
             Frame::Fetch(id) if neighbour.conditions.may_read => {
                 self.catalog.update(id, |content| (content.is_requested, content.touched) = (true, now));

@@ -163,6 +163,11 @@ async fn replaced_deleted_and_expired_files_are_the_same_everywhere() {
         .await;
     assert!(refusal(file(&a, &["get", "name"])).contains("no such file"));
     assert!(refusal(file(&a, &["delete", "name"])).contains("no such file"));
+
+    let config = r#"{"config":{"collection":"peat.files","deletionPolicy":"DELETION_POLICY_IMPLICIT_TTL","softDeleteTtlSecs":2}}"#;
+    a.client().set_collection_config(serde_json::from_str(config).unwrap()).await.unwrap();
+    put(&a, "by policy", b"soon gone", &[]);
+    wait_until("its expiry", async || info(&a, "by policy").is_none()).await;
 }
 
 #[tokio::test]

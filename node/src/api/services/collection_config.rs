@@ -6,7 +6,7 @@ use buffa::EnumValue;
 use connectrpc::ConnectError;
 use peat_node_core::docs::Kind;
 use peat_node_core::docs::rules::{Rule, Rules};
-use peat_node_core::ids::POLICY_COLLECTION;
+use peat_node_core::ids::{FILE_COLLECTION, POLICY_COLLECTION};
 use peat_node_core::policy::{DEFAULT_POLICIES, Deletion, Policy, PriorityClass};
 use peat_proto::sidecar::peat::sidecar::v1::{
     CollectionConfig, CollectionPriority, DeletionPolicy, EffectiveConfig, GetCollectionConfigResponse,
@@ -18,7 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) async fn set(documents: &Documents, config: Option<CollectionConfig>) -> Result<(), ConnectError> {
     let config = config.ok_or_else(|| ConnectError::invalid_argument("config is missing"))?;
     let collection = parse_collection(&config.collection)?;
-    reject_reserved(collection.as_str())?;
+    if collection.as_str() != FILE_COLLECTION {
+        reject_reserved(collection.as_str())?;
+    }
     let policy = Policy {
         deletion: parse_deletion(&config.deletion_policy)?,
         soft_delete_ttl: config.soft_delete_ttl_secs,
