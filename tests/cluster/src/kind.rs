@@ -45,8 +45,6 @@ pub(crate) async fn up(state: &StateDir) -> Result<String> {
     let image = if has_official {
         official
     } else {
-        // Its kube-proxy has no iptables.
-        config += "  kubeProxyMode: nftables\n";
         import_node_image(state).await.with_context(|| format!("{official} cannot be pulled; build a node image"))?
     };
     report(format_args!("creating three nodes from {image}"));
@@ -55,14 +53,6 @@ pub(crate) async fn up(state: &StateDir) -> Result<String> {
     // Before the nodes exist, so that `down` removes those of a failed start.
     files::write(&state.path().join(MACHINE_ADDRESS), "")?;
     create.input(config).output().await?;
-    if !has_official {
-        // The CoreDNS of this image never gets ready if it starts before Services work.
-        let script = "kubectl -n kube-system rollout status daemonset/kube-proxy --timeout=5m
-                      timeout 300 sh -c 'until curl --silent --insecure --max-time 2 https://10.96.0.1; do sleep 1; done'
-                      kubectl -n kube-system rollout restart deployment/coredns
-                      kubectl -n kube-system rollout status deployment/coredns --timeout=5m";
-        run_on(state, &control_plane(state), script).await.context("start CoreDNS")?;
-    }
     let gateway = ["inspect", "--format={{.NetworkSettings.Networks.kind.Gateway}}", &control_plane(state)];
     let address = match link {
         Some(link) => link.machine,

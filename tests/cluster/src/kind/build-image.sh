@@ -73,7 +73,10 @@ for program in kube-apiserver kube-controller-manager kube-scheduler kube-proxy;
   # They need the dynamic loader, which this brings along.
   add_debian /usr/bin/true
   if [ $program = kube-proxy ]; then
-    add_debian /usr/sbin/nft
+    # In its mode nftables, that of 1.33.4 sometimes loses Services for good.
+    add_debian /usr/sbin/xtables-nft-multi
+    for command in ip{,6}tables{,-save,-restore}; do ln -s xtables-nft-multi "layer/bin/$command"; done
+    (cd root && cp --archive --parents usr/lib/*/xtables usr/lib/*/libm.so.6 etc/protocols ../layer)
     # kubeadm starts this one by its path.
     mkdir -p layer/usr/local
     ln -s /bin layer/usr/local/bin
