@@ -84,7 +84,7 @@ async fn containerd_pulls_through_a_mirror_and_skopeo_keeps_a_digest() {
         "mkdir -p hosts/_default && echo '{}' > hosts/_default/hosts.toml",
         shell::block(&page, "mirror", "toml")
     ));
-    let ctr = "ctr --address exec/containerd/containerd.sock --namespace test images";
+    let ctr = "ctr --address $HOME/exec/containerd/containerd.sock --namespace test images";
     bash.run(&format!("{ctr} pull --hosts-dir hosts --snapshotter native registry.example/tools/box:1"));
     assert!(bash.run(&format!("{ctr} check --snapshotter native")).contains("complete (2/2)"));
 

@@ -8,10 +8,11 @@
 //! that was sent. So nothing queues up behind a slow link.
 
 mod download;
+mod status;
 mod wishes;
 
-use crate::catalog::{Catalog, Content, Held, Mode, Obstacle};
-use crate::spec::{CHUNK_BYTES, Id, Spec};
+use crate::catalog::{Catalog, Content, Held, Mode};
+use crate::spec::Id;
 use crate::wire::{Frame, Get, Have};
 use download::{Downloads, Requests};
 use peat_node_core::ids::ConnId;
@@ -20,6 +21,7 @@ use std::time::Duration;
 use wishes::{Wish, Wishes};
 
 pub(crate) use download::Arrived;
+pub use status::{State, Status};
 
 /// Most links between a node and the copy that it fetches.
 const MAX_HOPS: u8 = 8;
@@ -46,41 +48,6 @@ pub struct Conditions {
     pub is_thin: bool,
 }
 
-/// Where a content is, seen from this node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum State {
-    /// Whole on this node.
-    Here,
-    /// On its way, waiting for its turn, or being checked.
-    Fetching,
-    /// Wanted, and no node in reach has it.
-    Searching,
-    /// Not wanted.
-    Elsewhere,
-    /// Wanted, and it does not fit.
-    NoSpace,
-    /// Wanted, and the disk has failed.
-    DiskError,
-    /// It does not have the hash that its description names.
-    Invalid,
-}
-
-/// The state of a content.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Status {
-    /// Where it is.
-    pub state: State,
-    /// Its bytes on this node.
-    pub bytes_here: u64,
-    /// Whether it was put here, and no node that keeps all files has reported a copy.
-    pub is_unconfirmed: bool,
-}
-
-impl Status {
-    /// Of a content that the node neither has nor wants.
-    pub const ELSEWHERE: Self = Self { state: State::Elsewhere, bytes_here: 0, is_unconfirmed: false };
-}
-
 #[derive(Debug, Default)]
 struct Neighbour {
     conditions: Conditions,
@@ -92,6 +59,8 @@ struct Neighbour {
     asked: BTreeMap<Id, Asked>,
     /// Contents for which it may need a frame.
     dirty: BTreeSet<Id>,
+    /// Wants of others that are passed on to it when it has fewer.
+    deferred: BTreeSet<Id>,
     /// Its gets that are not begun.
     gets: VecDeque<Get>,
     /// Whether it has cancelled the get that is being answered, and how many of the others.
@@ -248,11 +217,13 @@ impl Exchange {
         // Without it, the others are left: nothing is reported back to the neighbour that it came from.
         let Some(mut neighbour) = self.neighbours.remove(&conn) else { return Vec::new() };
         let (mut frames, dirty) = (Vec::new(), std::mem::take(&mut neighbour.dirty));
-        let wants: Vec<_> = dirty.iter().map(|id| (*id, self.want(*id, &neighbour))).collect();
+        let mut wants: Vec<_> = dirty.iter().map(|id| (*id, self.want(*id, &neighbour))).collect();
         // These come first, so that the neighbour never has too many wants.
         for (id, _) in wants.iter().filter(|(_, hops)| hops.is_none()) {
             frames.extend(neighbour.asked.remove(id).map(|_| Frame::Unwant(*id)));
         }
+        let deferred = if frames.is_empty() { BTreeSet::new() } else { std::mem::take(&mut neighbour.deferred) };
+        wants.extend(deferred.difference(&dirty).map(|id| (*id, self.want(*id, &neighbour))));
         for (id, hops) in wants {
             let Some(hops) = hops.filter(|hops| neighbour.asked.get(&id).is_none_or(|asked| asked.hops != *hops))
             else {
@@ -262,6 +233,8 @@ impl Exchange {
             if neighbour.asked.len() < limit || neighbour.asked.contains_key(&id) {
                 neighbour.asked.entry(id).or_default().hops = hops;
                 frames.push(Frame::Want { id, hops });
+            } else {
+                neighbour.deferred.insert(id);
             }
         }
         for id in dirty {
@@ -352,38 +325,6 @@ impl Exchange {
 
     pub(crate) fn has_keeper(&self) -> bool {
         self.neighbours.values().any(|neighbour| neighbour.keeps_all && neighbour.conditions.may_read)
-    }
-
-    pub(crate) fn status(&self, spec: &Spec, now: Duration) -> Status {
-        let id = spec.id();
-        let Some(content) = self.catalog.get(id) else {
-            return Status::ELSEWHERE;
-        };
-        let state = match content.obstacle {
-            _ if content.is_whole() => State::Here,
-            Some(Obstacle::Invalid) => State::Invalid,
-            _ if !content.is_wanted(self.catalog.mode) && !content.is_requested => State::Elsewhere,
-            Some(Obstacle::Space) if self.catalog.will_fit(spec) => State::Fetching,
-            Some(Obstacle::Space) => State::NoSpace,
-            Some(Obstacle::Disk(_)) => State::DiskError,
-            None if content.needs_check() || self.have(id).distance.is_some() => State::Fetching,
-            None if self.neighbours.values().any(|other| other.have(id).pieces > content.first_pieces()) => {
-                State::Fetching
-            }
-            None if !self.neighbours.is_empty() && self.wishes.is_fresh(id, now) => State::Fetching,
-            None => State::Searching,
-        };
-        let bytes_here = match &content.held {
-            None | Some(Held::Unchecked) => 0,
-            Some(Held::Whole) => spec.size,
-            Some(Held::Partial(missing)) => {
-                let chunks = u64::from(spec.pieces())
-                    - missing.len() as u64
-                    - u64::from(spec.has_list() && !missing.contains(&0));
-                spec.size.min(chunks * CHUNK_BYTES as u64 + self.bytes_in_memory(id))
-            }
-        };
-        Status { state, bytes_here, is_unconfirmed: content.is_unconfirmed }
     }
 }
 

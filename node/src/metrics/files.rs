@@ -2,7 +2,7 @@
 
 use crate::handle::NodeHandle;
 use peat_content::Contents;
-use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
@@ -22,7 +22,11 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
     ] {
         registry.register(name, help, ConstGauge::new(value));
     }
-    let (sent, received) = contents.map(Contents::traffic).unwrap_or_default();
-    registry.register("files_sent_bytes", "Content sent to neighbours", ConstCounter::new(sent));
-    registry.register("files_received_bytes", "Content received from neighbours", ConstCounter::new(received));
+    let sent: Counter = Counter::default();
+    let received: Counter = Counter::default();
+    let traffic = contents.map(Contents::traffic).unwrap_or_default();
+    sent.inc_by(traffic.0);
+    received.inc_by(traffic.1);
+    registry.register("files_sent_bytes", "Content of files sent to neighbours", sent);
+    registry.register("files_received_bytes", "Content of files received from neighbours", received);
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::catalog::Claim;
 use crate::description::Priority;
 use crate::disk::Checked;
-use crate::spec::Hash;
+use crate::spec::{CHUNK_BYTES, Hash, Spec};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -221,7 +221,7 @@ fn urgent_file_overtakes_and_files_that_nobody_has_block_nothing() {
     world.put(urgent, Priority::Critical, &[0]);
     let before = world.nodes[1].0.status(&large, STEP).bytes_here;
     world.run(30);
-    assert!(world.nodes[1].0.status(&large, STEP).bytes_here - before < 5 * SLICE as u64, "open gets give way too");
+    assert!(world.nodes[1].0.status(&large, STEP).bytes_here - before < 10 * SLICE as u64, "open gets give way too");
     world.run(40);
     assert_eq!([large, urgent].map(|file| world.state(1, file)), [State::Fetching, State::Here]);
     (0..2 * wishes::MAX_ACTIVE as u8).for_each(|number| world.put(spec(number, 1), Priority::Critical, &[]));

@@ -28,7 +28,9 @@ pub(in crate::api) fn accept_password(headers: &mut HeaderMap) {
         let login = String::from_utf8(STANDARD.decode(value.to_str().ok()?.strip_prefix("Basic ")?).ok()?).ok()?;
         HeaderValue::try_from(format!("Bearer {}", login.split_once(':')?.1)).ok()
     };
-    headers.extend(headers.get(AUTHORIZATION).and_then(token).map(|token| (AUTHORIZATION, token)));
+    if let Some(token) = headers.get(AUTHORIZATION).and_then(token) {
+        headers.insert(AUTHORIZATION, token);
+    }
 }
 
 /// An error in the form that clients of registries show.

@@ -82,7 +82,7 @@ pub(super) async fn put(
     }
 }
 
-/// Sends the bytes of `file`. The last ones follow only if the file has not changed meanwhile.
+/// Sends the bytes of `file`, as long as it does not change.
 fn read(
     file: &File,
     length: Option<u64>,
@@ -96,7 +96,7 @@ fn read(
         let count = file.take(READ_BYTES).read_to_end(&mut part)? as u64;
         done += count;
         let is_last = count < READ_BYTES || length.is_some_and(|length| done >= length);
-        if is_last && length.is_some_and(|length| done != length || state().ok() != Some(before)) {
+        if length.is_some_and(|length| is_last && done != length || state().ok() != Some(before)) {
             return Err(io::Error::other(
                 "it changed while it was read, and is not stored. Put a growing file by `- NAME < FILE`",
             ));

@@ -58,10 +58,9 @@ async fn damaged_chunk_is_fetched_again_while_it_is_read() {
 async fn file_that_changes_while_it_is_read_is_not_stored() {
     let node = node("wanted", &[], &[]).await;
     let path = node.dir().join("growing");
-    fs::write(&path, content(40 * CHUNK, 1)).unwrap();
-    // The stopped node reads nothing, so the command waits in the middle of the file.
-    node.signal("STOP");
-    let put = file(&node, &["put", "growing", "--timeout", "60"]).stderr(std::process::Stdio::piped()).spawn().unwrap();
+    // It takes no space, and the put ends long before it has read all.
+    File::create(&path).unwrap().set_len(2 << 30).unwrap();
+    let put = file(&node, &["put", "growing"]).stderr(std::process::Stdio::piped()).spawn().unwrap();
     let has_read = |entry: fs::DirEntry| {
         let position = fs::read_to_string(format!("/proc/{}/fdinfo/{}", put.id(), entry.file_name().display()));
         fs::read_link(entry.path()).is_ok_and(|open| open == path) && !position.unwrap().starts_with("pos:\t0\n")
@@ -69,7 +68,6 @@ async fn file_that_changes_while_it_is_read_is_not_stored() {
     wait_until("a read", async || fs::read_dir(format!("/proc/{}/fd", put.id())).unwrap().flatten().any(has_read))
         .await;
     File::options().write(true).open(&path).unwrap().write_all_at(b"new", 0).unwrap();
-    node.signal("CONT");
     let error = String::from_utf8(put.wait_with_output().unwrap().stderr).unwrap();
     assert!(error.contains("changed while it was read"), "{error}");
     wait_until("no content", async || stored(&node).is_empty()).await;
