@@ -285,15 +285,15 @@ impl Exchange {
 
     /// Whether `neighbour` is the one to ask for a content that it must fetch first.
     fn should_fetch(&self, id: Id, neighbour: &Neighbour) -> bool {
-        // A neighbour that fetches it anyway makes any further copy needless.
+        // Only the nearest count, or two nodes could wait for each other. One that fetches it anyway is enough.
         let rank = |neighbour: &Neighbour| {
             let distance = neighbour.have(id).distance?;
             let is_under_way = distance == 0 || neighbour.keeps_all || neighbour.asked.get(&id)?.is_told_to_fetch;
-            Some((!is_under_way, distance, neighbour.conditions.is_thin))
+            Some((distance, !is_under_way, neighbour.conditions.is_thin))
         };
         let is_best = |own| self.neighbours.values().filter_map(rank).all(|other| own <= other);
         matches!(self.wishes.get(id), Some(Wish::Content { .. }))
-            && rank(neighbour).is_some_and(|own| own.0 && is_best(own))
+            && rank(neighbour).is_some_and(|own| own.1 && is_best(own))
     }
 
     /// The oldest get of a neighbour.
