@@ -262,7 +262,7 @@ fn too_much_of_anything_breaks_the_protocol() {
 
 #[test]
 fn every_wanted_file_arrives_in_any_mesh_whose_links_come_and_go() {
-    for seed in 0..120 {
+    for seed in 0..std::env::var("PEAT_SEEDS").map_or(120, |seeds| seeds.parse().unwrap()) {
         let mut random = StdRng::seed_from_u64(seed);
         let count = random.random_range(2..8);
         let modes: Vec<_> =
