@@ -222,7 +222,7 @@ fn table_of_flags_agrees_with_the_parser_and_the_help() {
         let holds = match form {
             Form::Number(Number { min, max, .. }) => {
                 let is_documented = arg.get_help().unwrap().to_string().contains(&format!("{min} to {max}"));
-                refuses(&(max + 1).to_string()) && (is_documented || min == 0 || flag.starts_with("quota-"))
+                refuses(&(max + 1).to_string()) && (is_documented || min == 0 || max == i64::MAX as u64)
             }
             Form::Boolean | Form::OneOf(_) | Form::Url => refuses("other"),
             Form::File => arg.get_value_names().unwrap()[0] == "FILE",
