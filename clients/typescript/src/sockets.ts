@@ -66,9 +66,9 @@ export class Sockets implements Transport {
     const target = { host, port, socketPath, ...this.#tls(), agent: false, method, path, signal };
     const isFile = typeof body === "object";
     // Without these, a node that refuses a file closes the connection, and its answer is lost in the failed write.
-    const patient = isFile && { connection: "keep-alive", expect: "100-continue" };
+    const expectContinue = isFile && { connection: "keep-alive", expect: "100-continue" };
     const length = body instanceof Uint8Array && { "content-length": body.length };
-    const all = { ...headers, ...patient, ...length, ...this.#authorization() };
+    const all = { ...headers, ...expectContinue, ...length, ...this.#authorization() };
     const request = (isTls ? https : http).request({ ...target, headers: all });
     request.on("socket", (socket) => socket.once(isTls ? "secureConnect" : "connect", onSend));
     // Once the response has begun, its reader gets the error too.

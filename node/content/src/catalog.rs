@@ -60,7 +60,7 @@ pub(crate) struct Content {
     pub(crate) held: Option<Held>,
     /// Whether a caller has put it on this node.
     pub(crate) is_put: bool,
-    /// No node that keeps all files has reported a copy since the put, or since [`Catalog::doubt_copies`].
+    /// No node that keeps all files has reported a copy since the put, or since [`Catalog::reset_confirmations`].
     pub(crate) is_unconfirmed: bool,
     /// A caller or a neighbour has asked for it, and it is not whole yet.
     pub(crate) is_requested: bool,
@@ -78,6 +78,11 @@ impl Content {
     /// The highest priority of its descriptions. None if it has none.
     pub(crate) fn priority(&self) -> Option<Priority> {
         Priority::ALL.into_iter().rfind(|priority| self.descriptions[*priority as usize] > 0)
+    }
+
+    /// Whether any file has this content.
+    pub(crate) fn is_described(&self) -> bool {
+        self.priority().is_some()
     }
 
     /// A put has stored it.
@@ -104,11 +109,11 @@ impl Content {
     }
 
     pub(crate) fn is_wanted(&self, mode: Mode) -> bool {
-        self.priority().is_some() && (mode == Mode::All || self.targeted > 0 || self.is_requested)
+        self.is_described() && (mode == Mode::All || self.targeted > 0 || self.is_requested)
     }
 
     fn is_kept(&self, mode: Mode) -> bool {
-        self.priority().is_some() && (mode == Mode::All || self.targeted > 0 || self.is_unconfirmed)
+        self.is_described() && (mode == Mode::All || self.targeted > 0 || self.is_unconfirmed)
     }
 
     fn may_give_way(&self, mode: Mode) -> bool {
@@ -177,7 +182,7 @@ impl Catalog {
         if !could_give_way && content.may_give_way(self.mode) {
             self.freeable = u64::MAX;
         }
-        if content.held.is_none() && content.leases == 0 && content.priority().is_none() {
+        if content.held.is_none() && content.leases == 0 && !content.is_described() {
             self.contents.remove(&id);
         }
         self.changed.insert(id);
@@ -254,7 +259,7 @@ impl Catalog {
             return false;
         }
         let contents = self.contents.iter().filter(|(_, content)| content.may_give_way(self.mode));
-        let mut order: Vec<_> = contents.map(|(id, found)| (found.priority().is_some(), found.touched, *id)).collect();
+        let mut order: Vec<_> = contents.map(|(id, found)| (found.is_described(), found.touched, *id)).collect();
         order.sort_unstable_by(|a, b| b.cmp(a));
         while let Some((.., id)) = order.pop().filter(|_| lacking(self) > 0) {
             self.remove(id);
@@ -286,7 +291,7 @@ impl Catalog {
 
     /// Removes old content without a description, and ends the obstacles that are over.
     pub(crate) fn sweep(&mut self, now: Duration) {
-        let is_old = |found: &Content| found.priority().is_none() && now >= found.touched + ORPHAN_TIME;
+        let is_old = |found: &Content| !found.is_described() && now >= found.touched + ORPHAN_TIME;
         for id in self.ids(|content| is_old(content) && content.leases == 0) {
             self.remove(id);
         }
@@ -303,8 +308,8 @@ impl Catalog {
         }
     }
 
-    /// Asks anew for a copy of all content that others count on this node for.
-    pub(crate) fn doubt_copies(&mut self) {
+    /// Marks as unconfirmed all whole content that was put here, or all of it if this node keeps all files.
+    pub(crate) fn reset_confirmations(&mut self) {
         for id in self.ids(|content| content.is_whole() && (self.mode == Mode::All || content.is_put)) {
             self.update(id, |content| content.is_unconfirmed = true);
         }
@@ -312,7 +317,7 @@ impl Catalog {
 
     pub(crate) fn totals(&self) -> Totals {
         let mut totals = Totals { bytes: self.used, ..Totals::default() };
-        for content in self.contents.values().filter(|content| content.priority().is_some()) {
+        for content in self.contents.values().filter(|content| content.is_described()) {
             totals.here += u64::from(content.is_whole());
             totals.missing += u64::from(!content.is_whole() && content.is_wanted(self.mode));
             totals.without_space +=

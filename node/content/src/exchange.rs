@@ -8,17 +8,17 @@
 //! that was sent. So nothing queues up behind a slow link.
 
 mod download;
+mod needs;
 mod status;
-mod wishes;
 
 use crate::catalog::{Catalog, Content, Held, Mode};
 use crate::spec::Id;
 use crate::wire::{Frame, Get, Have};
 use download::{Downloads, Requests};
+use needs::{Need, Needs};
 use peat_node_core::ids::ConnId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
-use wishes::{Wish, Wishes};
 
 pub(crate) use download::Arrived;
 pub use status::{State, Status};
@@ -27,7 +27,7 @@ pub use status::{State, Status};
 const MAX_HOPS: u8 = 8;
 
 /// Most wants on one connection: those of the node itself, and as many that it passes on.
-const MAX_WANTS: usize = 2 * wishes::MAX_ACTIVE;
+const MAX_WANTS: usize = 2 * needs::MAX_ACTIVE;
 
 /// Most open gets on one connection.
 const MAX_GETS: usize = 64;
@@ -52,7 +52,7 @@ pub struct Conditions {
 struct Neighbour {
     conditions: Conditions,
     keeps_all: bool,
-    has_raised_doubt: bool,
+    has_reset_confirmations: bool,
     /// Its wants with their hops, and the answers that were sent.
     wants: BTreeMap<Id, (u8, Option<Have>)>,
     /// The wants that it was sent.
@@ -63,8 +63,10 @@ struct Neighbour {
     deferred: BTreeSet<Id>,
     /// Its gets that are not begun.
     gets: VecDeque<Get>,
-    /// Whether it has cancelled the get that is being answered, and how many of the others.
-    cancelled: (bool, usize),
+    /// Whether it has cancelled the get that is being answered.
+    is_answer_cancelled: bool,
+    /// How many of the first `gets` it has cancelled.
+    cancelled_gets: usize,
     requests: Requests,
 }
 
@@ -73,7 +75,7 @@ struct Neighbour {
 struct Asked {
     hops: u8,
     have: Have,
-    is_told_to_fetch: bool,
+    is_fetch_sent: bool,
     /// It sent a wrong piece.
     is_distrusted: bool,
 }
@@ -88,7 +90,7 @@ impl Neighbour {
 pub(crate) struct Exchange {
     pub(crate) catalog: Catalog,
     neighbours: BTreeMap<ConnId, Neighbour>,
-    wishes: Wishes,
+    needs: Needs,
     downloads: Downloads,
     /// For the shell: contents to check, and contents that another node has confirmed.
     pub(crate) unchecked: BTreeSet<Id>,
@@ -97,12 +99,12 @@ pub(crate) struct Exchange {
 
 impl Exchange {
     pub(crate) fn new(catalog: Catalog) -> Self {
-        let (neighbours, wishes, downloads, unchecked, confirmed) = Default::default();
-        Self { catalog, neighbours, wishes, downloads, unchecked, confirmed }
+        let (neighbours, needs, downloads, unchecked, confirmed) = Default::default();
+        Self { catalog, neighbours, needs, downloads, unchecked, confirmed }
     }
 
-    /// Draws the conclusions from changes of the catalog. The shell calls it after every step.
-    pub(crate) fn settle(&mut self, now: Duration) {
+    /// Updates confirmations, checks and needs for the contents that changed. The shell calls it after every step.
+    pub(crate) fn reconcile(&mut self, now: Duration) {
         while let Some(id) = self.catalog.changed.pop_first() {
             let keeps = |neighbour: &Neighbour| neighbour.keeps_all && neighbour.have(id).distance == Some(0);
             if self.catalog.get(id).is_some_and(|found| found.is_unconfirmed) && self.neighbours.values().any(keeps) {
@@ -113,8 +115,8 @@ impl Exchange {
             if content.is_some_and(Content::needs_check) {
                 self.unchecked.insert(id);
             }
-            let wish = content.and_then(|content| Wish::of(content, self.catalog.mode));
-            for id in self.wishes.set(id, wish, now).into_iter().chain([id]) {
+            let need = content.and_then(|content| Need::of(content, self.catalog.mode));
+            for id in self.needs.set(id, need, now).into_iter().chain([id]) {
                 self.touch(id);
             }
         }
@@ -124,7 +126,7 @@ impl Exchange {
     pub(crate) fn tick(&mut self, now: Duration) {
         let neighbours = &self.neighbours;
         let has_source = |id| neighbours.values().any(|neighbour| neighbour.have(id).distance.is_some());
-        for id in self.wishes.tick(now, has_source) {
+        for id in self.needs.tick(now, has_source) {
             self.touch(id);
         }
     }
@@ -144,7 +146,7 @@ impl Exchange {
     /// Reconsiders everything that concerns one neighbour.
     fn refresh(&mut self, conn: ConnId) {
         let wants = self.neighbours.values().flat_map(|neighbour| neighbour.wants.keys().copied());
-        let ids: Vec<Id> = wants.chain(self.wishes.active().map(|(id, _)| id)).collect();
+        let ids: Vec<Id> = wants.chain(self.needs.active().map(|(id, _)| id)).collect();
         let Some(neighbour) = self.neighbours.get_mut(&conn) else { return };
         neighbour.dirty.extend(ids);
         let theirs: Vec<Id> = neighbour.wants.keys().chain(neighbour.asked.keys()).copied().collect();
@@ -172,9 +174,9 @@ impl Exchange {
                 }
                 // It lacks a content that was confirmed, so it may have lost its disk.
                 let is_confirmed = self.catalog.get(id).is_some_and(|found| found.is_put && !found.is_unconfirmed);
-                let is_sign = is_confirmed && neighbour.keeps_all && self.catalog.mode == Mode::Wanted;
-                if is_sign && !std::mem::replace(&mut neighbour.has_raised_doubt, true) {
-                    self.catalog.doubt_copies();
+                let may_have_lost_disk = is_confirmed && neighbour.keeps_all && self.catalog.mode == Mode::Wanted;
+                if may_have_lost_disk && !std::mem::replace(&mut neighbour.has_reset_confirmations, true) {
+                    self.catalog.reset_confirmations();
                 }
                 self.touch(id);
             }
@@ -194,7 +196,10 @@ impl Exchange {
             Frame::Fetch(_) => {}
             Frame::Get(_) if neighbour.gets.len() >= MAX_GETS => return Err(Violation("too many gets")),
             Frame::Get(get) => neighbour.gets.push_back(get),
-            Frame::Cancel => neighbour.cancelled = (true, neighbour.gets.len()),
+            Frame::Cancel => {
+                neighbour.is_answer_cancelled = true;
+                neighbour.cancelled_gets = neighbour.gets.len();
+            }
             Frame::Data(bytes) => return neighbour.requests.add(&bytes, now),
             Frame::Missing => {
                 let id = self.downloads.give_up(conn, &mut neighbour.requests).ok_or(Violation("an unasked answer"))?;
@@ -229,7 +234,7 @@ impl Exchange {
             else {
                 continue;
             };
-            let limit = if self.wishes.get(id).is_some() { MAX_WANTS } else { wishes::MAX_ACTIVE };
+            let limit = if self.needs.get(id).is_some() { MAX_WANTS } else { needs::MAX_ACTIVE };
             if neighbour.asked.len() < limit || neighbour.asked.contains_key(&id) {
                 neighbour.asked.entry(id).or_default().hops = hops;
                 frames.push(Frame::Want { id, hops });
@@ -243,7 +248,7 @@ impl Exchange {
                 frames.extend((sent.replace(have) != Some(have)).then_some(Frame::Have(id, have)));
             }
             if self.should_fetch(id, &neighbour) {
-                neighbour.asked.entry(id).or_default().is_told_to_fetch = true;
+                neighbour.asked.entry(id).or_default().is_fetch_sent = true;
                 frames.push(Frame::Fetch(id));
             }
         }
@@ -255,13 +260,13 @@ impl Exchange {
 
     /// The hops of the want that `neighbour` should have.
     fn want(&self, id: Id, neighbour: &Neighbour) -> Option<u8> {
-        let content = self.catalog.get(id).filter(|content| content.priority().is_some())?;
+        let content = self.catalog.get(id).filter(|content| content.is_described())?;
         if !neighbour.conditions.may_read && !neighbour.conditions.may_write {
             return None;
         }
-        let own = self.wishes.get(id).and_then(|wish| match wish {
-            Wish::Confirmation => neighbour.keeps_all.then_some(0),
-            Wish::Content { .. } => Some(if self.wishes.searches_far(id) { MAX_HOPS - 1 } else { 0 }),
+        let own = self.needs.get(id).and_then(|need| match need {
+            Need::Confirmation => neighbour.keeps_all.then_some(0),
+            Need::Content { .. } => Some(if self.needs.searches_far(id) { MAX_HOPS - 1 } else { 0 }),
         });
         let can_pass_on = self.catalog.mode == Mode::Wanted && !content.is_whole() && content.obstacle.is_none();
         let others = self.neighbours.values().filter(|other| can_pass_on && other.conditions.may_read);
@@ -269,7 +274,7 @@ impl Exchange {
     }
 
     fn have(&self, id: Id) -> Have {
-        let Some(content) = self.catalog.get(id).filter(|content| content.priority().is_some()) else {
+        let Some(content) = self.catalog.get(id).filter(|content| content.is_described()) else {
             return Have::default();
         };
         let pieces = content.first_pieces();
@@ -288,27 +293,29 @@ impl Exchange {
         // Only the nearest count, or two nodes could wait for each other. One that fetches it anyway is enough.
         let rank = |neighbour: &Neighbour| {
             let distance = neighbour.have(id).distance?;
-            let is_under_way = distance == 0 || neighbour.keeps_all || neighbour.asked.get(&id)?.is_told_to_fetch;
+            let is_under_way = distance == 0 || neighbour.keeps_all || neighbour.asked.get(&id)?.is_fetch_sent;
             Some((distance, !is_under_way, neighbour.conditions.is_thin))
         };
         let is_best = |own| self.neighbours.values().filter_map(rank).all(|other| own <= other);
-        matches!(self.wishes.get(id), Some(Wish::Content { .. }))
+        matches!(self.needs.get(id), Some(Need::Content { .. }))
             && rank(neighbour).is_some_and(|own| own.1 && is_best(own))
     }
 
     /// The oldest get of a neighbour.
     pub(crate) fn next_get(&mut self, conn: ConnId) -> Option<Get> {
-        let Neighbour { gets, cancelled, .. } = self.neighbours.get_mut(&conn)?;
-        *cancelled = (cancelled.1 > 0, cancelled.1.saturating_sub(1));
-        gets.pop_front()
+        let neighbour = self.neighbours.get_mut(&conn)?;
+        neighbour.is_answer_cancelled = neighbour.cancelled_gets > 0;
+        neighbour.cancelled_gets = neighbour.cancelled_gets.saturating_sub(1);
+        neighbour.gets.pop_front()
     }
 
     /// Whether the neighbour still wants the piece, may have it, and this node has it.
     pub(crate) fn may_serve(&self, conn: ConnId, Get { id, piece, .. }: Get) -> bool {
-        let is_open =
-            |other: &Neighbour| other.conditions.may_read && other.wants.contains_key(&id) && !other.cancelled.0;
+        let is_open = |other: &Neighbour| {
+            other.conditions.may_read && other.wants.contains_key(&id) && !other.is_answer_cancelled
+        };
         self.neighbours.get(&conn).is_some_and(is_open)
-            && self.catalog.get(id).is_some_and(|found| found.priority().is_some() && piece < found.first_pieces())
+            && self.catalog.get(id).is_some_and(|found| found.is_described() && piece < found.first_pieces())
     }
 
     /// A get was answered with [`Frame::Missing`].

@@ -164,8 +164,8 @@ impl Contents {
         self.lease(spec, |content| content.is_requested = true)
     }
 
-    /// Waits at most `limit` until the content of `lease` is whole on this node, and returns whether it is.
-    pub async fn wait(&self, lease: &Lease, limit: Duration) -> bool {
+    /// Waits at most `limit` until the content of `lease` is whole on this node.
+    pub async fn wait(&self, lease: &Lease, limit: Duration) {
         let whole = async {
             loop {
                 let arrived = self.0.arrivals.notified();
@@ -175,7 +175,7 @@ impl Contents {
                 arrived.await;
             }
         };
-        timeout(limit, whole).await.is_ok()
+        let _ = timeout(limit, whole).await;
     }
 
     /// Whether a neighbour keeps all files.
@@ -186,7 +186,7 @@ impl Contents {
     /// Waits until neighbours that keep all files have those that others count on this node for. Gives up after `stall`
     /// without progress. [`Totals::unconfirmed`] then has the rest.
     pub async fn hand_over(&self, stall: Duration) {
-        self.step(|exchange, _| exchange.catalog.doubt_copies());
+        self.step(|exchange, _| exchange.catalog.reset_confirmations());
         let (mut before, mut since) = (None, Instant::now());
         loop {
             let progress = (self.totals().unconfirmed, self.traffic().0);
@@ -235,7 +235,7 @@ impl Contents {
         let (mut state, now) = (self.0.state.lock().unwrap_or_else(PoisonError::into_inner), self.0.started.elapsed());
         let result = change(&mut state, now);
         let State { exchange, wakers, checking } = &mut *state;
-        exchange.settle(now);
+        exchange.reconcile(now);
         // Under the lock, so that a put of the same content comes before or after it.
         for id in exchange.catalog.removed.drain(..) {
             match self.0.disk.remove(id) {

@@ -87,7 +87,7 @@ def put(node: Node, name: str, content: Content, content_type: str, query: Mappi
         headers["content-length"] = str(memoryview(content).nbytes)
         content = io.BytesIO(content)
     with closing(chunks(content)) as body:
-        return decode(node.read_json(node.send("PUT", target, headers, body, patience=MAX_SILENCE)))
+        return decode(node.read_json(node.send("PUT", target, headers, body, extra_timeout=MAX_SILENCE)))
 
 
 def get(
@@ -106,7 +106,7 @@ def get(
         remaining = max(deadline - time.monotonic(), 0)
         target = f"{path(name)}?wait={math.ceil(1000 * min(remaining, WAIT))}ms"
         headers = {"range": f"bytes={offset}-{end - 1}"} | ({"if-match": f'"{sha256}"'} if sha256 else {})
-        with node.send("GET", target, headers, timeout=remaining + WAIT, patience=WAIT) as response:
+        with node.send("GET", target, headers, timeout=remaining + WAIT, extra_timeout=WAIT) as response:
             if response.status == 200:
                 raise Error("UNKNOWN", "not the answer of a node: it ignores the range")
             state = response.headers["peat-file-state"]

@@ -106,11 +106,11 @@ class Node:
         headers: dict[str, str],
         body: Iterable[bytes] | None = None,
         timeout: float = math.inf,
-        patience: float = 0,
+        extra_timeout: float = 0,
     ) -> http.client.HTTPResponse:
         """Makes a request about files. Only a GET is repeated once the node may have received it.
 
-        `timeout` can shorten that of the client. Each read and write may take `patience` seconds longer.
+        `timeout` can shorten that of the client. Each read and write may take `extra_timeout` seconds longer.
         """
         for name, value in headers.items():
             if not (value.isascii() and value.isprintable()):
@@ -123,7 +123,7 @@ class Node:
                 # The socket stays open until the response is closed too.
                 with self._connect(remaining) as connection, self._transport_errors():
                     calls.attach(connection)
-                    connection.settimeout(remaining + patience)
+                    connection.settimeout(remaining + extra_timeout)
                     client = http.client.HTTPConnection(self._host, self._port)
                     client.sock = connection
                     # A node that refuses a put closes the connection before it has read the body.

@@ -1,6 +1,6 @@
 //! Which piece a node requests from which neighbour, and the pieces that are under way.
 
-use super::wishes::Wish;
+use super::needs::Need;
 use super::{Exchange, MAX_GETS, Neighbour, Violation};
 use crate::catalog::{Content, Held, Obstacle};
 use crate::disk::Checked;
@@ -117,9 +117,9 @@ impl Exchange {
         if !neighbour.requests.has_room() || neighbour.requests.is_stalled(now) {
             return gets;
         }
-        let wishes =
-            self.wishes.active().filter(|(id, wish)| *wish != Wish::Confirmation && neighbour.have(*id).pieces > 0);
-        for id in wishes.map(|(id, _)| id).collect::<Vec<_>>() {
+        let needs =
+            self.needs.active().filter(|(id, need)| *need != Need::Confirmation && neighbour.have(*id).pieces > 0);
+        for id in needs.map(|(id, _)| id).collect::<Vec<_>>() {
             while neighbour.requests.has_room()
                 && let Some((spec, piece)) = self.next_piece(id, neighbour, now)
                 && self.catalog.admit(id)
@@ -142,7 +142,7 @@ impl Exchange {
         let open = neighbour.requests.open.iter().skip(neighbour.requests.cancelled);
         let Some(lowest) = open.map(|(id, _)| priority(*id)).min() else { return false };
         let mut higher =
-            self.wishes.active().take_while(|(id, wish)| *wish != Wish::Confirmation && priority(*id) > lowest);
+            self.needs.active().take_while(|(id, need)| *need != Need::Confirmation && priority(*id) > lowest);
         let is_held_up = higher.any(|(id, _)| self.next_piece(id, neighbour, now).is_some());
         if is_held_up {
             neighbour.requests.cancelled = neighbour.requests.open.len();

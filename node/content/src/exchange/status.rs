@@ -57,7 +57,7 @@ impl Exchange {
             None if self.neighbours.values().any(|other| other.have(id).pieces > content.first_pieces()) => {
                 State::Fetching
             }
-            None if !self.neighbours.is_empty() && self.wishes.is_fresh(id, now) => State::Fetching,
+            None if !self.neighbours.is_empty() && self.needs.is_fresh(id, now) => State::Fetching,
             None => State::Searching,
         };
         let bytes_here = match &content.held {

@@ -92,10 +92,10 @@ impl World {
     fn step(&mut self) {
         self.now += STEP;
         for (node, _) in &mut self.nodes {
-            node.settle(self.now);
+            node.reconcile(self.now);
             std::mem::take(&mut node.unchecked).into_iter().for_each(|id| node.checked(id, Checked::Whole));
             node.tick(self.now);
-            node.settle(self.now);
+            node.reconcile(self.now);
         }
         for (from, to) in self.pipes.keys().copied().collect::<Vec<_>>() {
             self.deliver(from, to);
@@ -117,14 +117,14 @@ impl World {
                     node.distrust(conn(from), spec.id());
                 }
             }
-            node.settle(self.now);
+            node.reconcile(self.now);
         }
     }
 
     fn send(&mut self, from: usize, to: usize) {
         let ((node, behaviour), pipe) = (&mut self.nodes[from], self.pipes.get_mut(&(from, to)).unwrap());
         pipe.frames.extend(node.frames(conn(to), self.now));
-        node.settle(self.now);
+        node.reconcile(self.now);
         let length = |node: &Exchange, get: Get| node.catalog.get(get.id).unwrap().spec.piece_bytes(get.piece);
         let begin = || node.next_get(conn(to)).map(|get| (get, length(node, get) - get.offset as usize));
         let Some((get, left)) = pipe.answer.take().or_else(begin).filter(|_| *behaviour != Behaviour::Silent) else {
@@ -224,7 +224,7 @@ fn urgent_file_overtakes_and_files_that_nobody_has_block_nothing() {
     assert!(world.nodes[1].0.status(&large, STEP).bytes_here - before < 10 * SLICE as u64, "open gets give way too");
     world.run(40);
     assert_eq!([large, urgent].map(|file| world.state(1, file)), [State::Fetching, State::Here]);
-    (0..2 * wishes::MAX_ACTIVE as u8).for_each(|number| world.put(spec(number, 1), Priority::Critical, &[]));
+    (0..2 * needs::MAX_ACTIVE as u8).for_each(|number| world.put(spec(number, 1), Priority::Critical, &[]));
     world.run(400);
     assert_eq!(world.state(1, large), State::Here);
 }
@@ -298,7 +298,7 @@ fn every_wanted_file_arrives_in_any_mesh_whose_links_come_and_go() {
 #[test]
 fn keeper_that_has_lost_its_disk_voids_all_confirmations() {
     let mut world = World::new(&[Mode::Wanted, Mode::All], &[(0, 1)]);
-    let files: Vec<_> = (0..3 * wishes::MAX_ACTIVE as u8).map(|number| spec(number, 5)).collect();
+    let files: Vec<_> = (0..3 * needs::MAX_ACTIVE as u8).map(|number| spec(number, 5)).collect();
     files.iter().for_each(|file| world.put(*file, Priority::Routine, &[0]));
     let unconfirmed = |world: &mut World| {
         world.run(10);

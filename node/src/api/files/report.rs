@@ -1,4 +1,4 @@
-//! What callers are told about a file: its state, its progress, and errors.
+//! The state, progress and errors of a file, as the API reports them.
 
 use crate::handle::{File, FileError};
 use connectrpc::ConnectError;

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Most wishes that neighbours know of.
+/// Most needs for which wants are sent at a time.
 pub(super) const MAX_ACTIVE: usize = if cfg!(test) { 8 } else { 1024 };
 
 /// How long a node asks only its neighbours. Those that keep all files need a moment to find a new one themselves.
@@ -16,31 +16,31 @@ const NEAR_TIME: Duration = Duration::from_secs(1);
 /// How long answers may take, before a node says that it finds no source.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
 
-/// How long a wish without a source keeps its place while others wait.
+/// How long a need without a source keeps its place while others wait.
 const TURN: Duration = Duration::from_secs(120);
 
 /// What a node needs for a content. The least comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Wish {
+pub(super) enum Need {
     /// Its pieces.
     Content { priority: Reverse<Priority>, is_unasked: bool, size: u64 },
     /// A node that keeps a copy.
     Confirmation,
 }
 
-impl Wish {
+impl Need {
     pub(super) fn of(content: &Content, mode: Mode) -> Option<Self> {
         let priority = Reverse(content.priority()?);
         if content.is_whole() {
             return content.is_unconfirmed.then_some(Self::Confirmation);
         }
-        let wish = Self::Content { priority, is_unasked: !content.is_requested, size: content.spec.size };
-        (content.is_wanted(mode) && content.obstacle.is_none()).then_some(wish)
+        let need = Self::Content { priority, is_unasked: !content.is_requested, size: content.spec.size };
+        (content.is_wanted(mode) && content.obstacle.is_none()).then_some(need)
     }
 }
 
-/// The round in which a wish last lost its place (0: never), and the wish.
-type Rank = (u64, Wish, Id);
+/// The round in which a need last lost its place (0: never), and the need.
+type Rank = (u64, Need, Id);
 
 #[derive(Debug)]
 struct Entry {
@@ -51,33 +51,33 @@ struct Entry {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Wishes {
+pub(super) struct Needs {
     entries: BTreeMap<Id, Entry>,
     active: BTreeSet<Rank>,
     waiting: BTreeSet<Rank>,
     round: u64,
 }
 
-impl Wishes {
+impl Needs {
     /// Returns the contents that became active or ceased to be.
-    pub(super) fn set(&mut self, id: Id, wish: Option<Wish>, now: Duration) -> Vec<Id> {
-        if self.entries.get(&id).map(|entry| entry.rank.1) == wish {
+    pub(super) fn set(&mut self, id: Id, need: Option<Need>, now: Duration) -> Vec<Id> {
+        if self.entries.get(&id).map(|entry| entry.rank.1) == need {
             return Vec::new();
         }
-        self.move_to(id, wish.map(|wish| (0, wish, id)), now);
+        self.move_to(id, need.map(|need| (0, need, id)), now);
         self.balance(now)
     }
 
-    /// Widens the search for wishes without a source, and lets others have their turn. Returns the contents concerned.
+    /// Widens the search for needs without a source, and lets others have their turn. Returns the contents concerned.
     pub(super) fn tick(&mut self, now: Duration, has_source: impl Fn(Id) -> bool) -> Vec<Id> {
         let mut changed = Vec::new();
         self.round += 1;
-        for (_, wish, id) in self.active.clone() {
+        for (_, need, id) in self.active.clone() {
             let Some(entry) = self.entries.get_mut(&id) else { continue };
             if has_source(id) {
                 entry.since = now;
             } else if now >= entry.since + TURN && !self.waiting.is_empty() {
-                self.move_to(id, Some((self.round, wish, id)), now);
+                self.move_to(id, Some((self.round, need, id)), now);
                 changed.push(id);
             } else if now >= entry.since + NEAR_TIME && !std::mem::replace(&mut entry.searches_far, true) {
                 changed.push(id);
@@ -87,8 +87,8 @@ impl Wishes {
         changed
     }
 
-    /// The wish for a content, if it is active.
-    pub(super) fn get(&self, id: Id) -> Option<Wish> {
+    /// The need for a content, if it is active.
+    pub(super) fn get(&self, id: Id) -> Option<Need> {
         self.entries.get(&id).filter(|entry| self.active.contains(&entry.rank)).map(|entry| entry.rank.1)
     }
 
@@ -105,8 +105,8 @@ impl Wishes {
     }
 
     /// The most urgent first.
-    pub(super) fn active(&self) -> impl Iterator<Item = (Id, Wish)> {
-        self.active.iter().map(|(_, wish, id)| (*id, *wish))
+    pub(super) fn active(&self) -> impl Iterator<Item = (Id, Need)> {
+        self.active.iter().map(|(_, need, id)| (*id, *need))
     }
 
     fn move_to(&mut self, id: Id, rank: Option<Rank>, now: Duration) {
