@@ -48,8 +48,12 @@ type Reply = (Response<ConnectRpcBody>, Option<BoxStream<'static, io::Result<Byt
 
 /// Whether a request is about files.
 pub(super) fn is_for<B>(request: &Request<B>) -> bool {
-    registry::is_for(request)
-        || request.uri().path().strip_prefix(PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    registry::is_for(request) || is_under(request, PATH)
+}
+
+/// Whether a request is for `path` or a path below it.
+fn is_under<B>(request: &Request<B>, path: &str) -> bool {
+    request.uri().path().strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Answers requests about files. Cheap to clone.
@@ -232,7 +236,11 @@ fn empty(status: StatusCode) -> Response<ConnectRpcBody> {
 
 fn json(value: &impl serde::Serialize) -> Result<Reply, ConnectError> {
     let text = serde_json::to_string(value).map_err(|error| super::status::internal(&error.to_string()))? + "\n";
+    Ok((json_response(text), None))
+}
+
+fn json_response(text: String) -> Response<ConnectRpcBody> {
     let mut response = Response::new(ConnectRpcBody::Full(Full::from(text)));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    Ok((response, None))
+    response
 }

@@ -2,15 +2,14 @@
 //!
 //! See <https://github.com/opencontainers/distribution-spec/blob/main/spec.md#pull>. It serves no other files.
 
-use super::{FileApi, Reply, WAIT, json};
+use super::{FileApi, Reply, WAIT, is_under, json, json_response};
 use crate::handle::{FileError, file_key};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use connectrpc::{ConnectError, ConnectRpcBody, ErrorCode};
-use http::header::{AUTHORIZATION, CONTENT_TYPE, ETAG, WWW_AUTHENTICATE};
+use http::header::{AUTHORIZATION, ETAG, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
-use http_body_util::Full;
 use peat_content::State;
 use peat_images::{Entry, Reference, Repository, Version};
 use peat_node_core::ids::Key;
@@ -19,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Whether a request is for the registry.
 pub(in crate::api) fn is_for<B>(request: &Request<B>) -> bool {
-    request.uri().path().strip_prefix("/v2").is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    is_under(request, "/v2")
 }
 
 /// Takes the password of `docker login` as a token of the API.
@@ -43,9 +42,8 @@ pub(in crate::api) fn refuse(error: &ConnectError) -> Response<ConnectRpcBody> {
         _ => ("UNAVAILABLE", error.http_status()),
     };
     let body = json!({ "errors": [{ "code": code, "message": error.message }] });
-    let mut response = Response::new(ConnectRpcBody::Full(Full::from(body.to_string())));
+    let mut response = json_response(body.to_string());
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     if status == StatusCode::UNAUTHORIZED {
         response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static(r#"Basic realm="peat""#));
     }
