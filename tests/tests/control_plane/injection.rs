@@ -140,6 +140,8 @@ async fn failed_injection_warns_and_annotates_pod() -> Result<()> {
 async fn pods_with_resources_stay_valid_and_in_their_class() -> Result<()> {
     let harness = Harness::with_labels("inject", &[RESTRICTED]).await?;
     harness.create_ready_mesh("harbour", json!({})).await?;
+    // Kubernetes 1.33 drops the resources of a pod, unless its feature gate is set.
+    let may_drop_resources = harness.client.apiserver_version().await?.git_version.starts_with("v1.33.");
     let even = json!({ "limits": { "cpu": "1", "memory": "64Mi" } });
     let small = json!({ "requests": { "cpu": "5m", "memory": "8Mi" } });
     for (name, of_pod, of_container, class) in [
@@ -153,8 +155,8 @@ async fn pods_with_resources_stay_valid_and_in_their_class() -> Result<()> {
         pod["spec"]["containers"][0]["resources"] = of_container;
         let created = harness.create_pod(&pod).await.with_context(|| name.to_owned())?;
         assert!(is_injected(&created.pod), "{name}: {:?}", created.warnings);
-        // Kubernetes 1.33 drops the resources of a pod, unless its feature gate is set.
-        if json!(created.pod)["spec"]["resources"].is_null() == pod["spec"]["resources"].is_null() {
+        let has_dropped = !pod["spec"]["resources"].is_null() && json!(created.pod)["spec"]["resources"].is_null();
+        if !(may_drop_resources && has_dropped) {
             assert_eq!(created.pod.status.and_then(|status| status.qos_class).as_deref(), Some(class), "{name}");
         }
     }
