@@ -20,6 +20,7 @@ pub(crate) use access::check_files;
 pub use metrics::ApiMetrics;
 pub use server::ListenError;
 
+use crate::attachments::Sender;
 use crate::config::{ApiConfig, Listen};
 use crate::handle::NodeHandle;
 use access::{Acceptor, Access};
@@ -77,6 +78,7 @@ impl Api {
         config: &ApiConfig,
         node_id: String,
         handle: NodeHandle,
+        sender: Option<Sender>,
         metrics: Arc<ApiMetrics>,
     ) -> Result<Self, ApiError> {
         metrics.set_exposed(config.is_exposed);
@@ -85,7 +87,8 @@ impl Api {
         let files = FileApi::new(handle.clone(), config.has_registry, shutdown.clone());
         let gate = StartupGate::new(handle.clone(), shutdown.clone());
         let descriptors = Arc::new(DescriptorPool::decode(DESCRIPTOR_SET).map_err(ReflectionError::from)?);
-        let services = Services::new(handle, node_id, config.document_limit, Arc::clone(&metrics), shutdown.clone());
+        let services =
+            Services::new(handle, node_id, sender, config.document_limit, Arc::clone(&metrics), shutdown.clone());
         let services = services.router(Arc::clone(&descriptors))?;
         let fields = Arc::new(UnknownFields::new(descriptors));
         // A document within a JSON request is an escaped string: every quote takes two bytes.

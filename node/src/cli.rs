@@ -9,11 +9,13 @@
 //! 4. for the log level, `RUST_LOG`
 //! 5. the key `data-dir` of the file that `--config` names
 
+mod attachments;
 mod commands;
 mod file;
 mod flags;
 mod unsupported;
 
+pub use attachments::AttachmentFlags;
 pub use commands::{
     ClientArgs, CollectionArgs, Command, DocCommand, DocumentArgs, Format, ImportArgs, KeyArgs, ListArgs, PutArgs,
     RestoreArgs, SalvageArgs,
@@ -23,7 +25,7 @@ pub use flags::{
     AgentFlags, ApiFlags, DocumentFlags, FileFlags, ManagedFlags, MeshFlags, NodeFlags, RawArgs, UnmanagedFlags,
 };
 pub use peat_cli::config::UsageError;
-pub use unsupported::{AttachmentFlags, NatsFlags, PodDiscoveryFlags, UnsupportedFlags};
+pub use unsupported::{NatsFlags, PodDiscoveryFlags, UnsupportedFlags};
 
 use clap::{Arg, ArgAction, CommandFactory as _, Parser};
 use peat_cli::config::{self, Layers, Loaded};

@@ -5,6 +5,7 @@
 mod address;
 mod agent_sync;
 mod api;
+mod attachments;
 mod discovery;
 mod error;
 mod files;
@@ -17,6 +18,7 @@ mod value;
 pub use address::Relay;
 pub(crate) use address::{is_dialable, is_relay_url, parse_peer_address, parse_relay_url};
 pub use api::{AccessConfig, ApiConfig, Listen};
+pub use attachments::AttachmentConfig;
 pub use discovery::{Discovery, DnsService};
 pub use error::ConfigError;
 pub use join::Join;
@@ -73,6 +75,8 @@ pub struct Config {
     pub admin_listen: Option<SocketAddr>,
     /// The content of files. None: `--files none`.
     pub files: Option<peat_content::Config>,
+    /// Attachments.
+    pub attachments: AttachmentConfig,
     /// Quotas on puts.
     pub quotas: QuotaLimits,
     /// Encryption of documents.
@@ -140,7 +144,7 @@ impl Config {
     }
 
     fn parse(flags: &RawArgs) -> Result<Self, ConfigError> {
-        let RawArgs { node, api, documents, files, mesh, unmanaged, agent, managed, unsupported } = flags;
+        let RawArgs { node, api, documents, files, attachments, mesh, unmanaged, agent, managed, unsupported } = flags;
         let mut warnings = unsupported::check(unsupported)?;
         let document_limit = number(flags::MAX_DOCUMENT_BYTES, &documents.max_document_bytes)?;
         let api = ApiConfig::parse(api, document_limit, &mut warnings)?;
@@ -166,6 +170,8 @@ impl Config {
             warnings.push(text.to_owned());
         }
 
+        let attachments = AttachmentConfig::parse(attachments, &mut warnings)?;
+
         Ok(Self {
             kinds: kinds(&documents.latest_collections)?,
             agent_sync: agent_sync::parse(agent, node_id.as_deref(), &mut warnings)?,
@@ -177,7 +183,8 @@ impl Config {
             mode,
             mesh,
             admin_listen,
-            files: files::parse(files, api.has_registry, &mut warnings)?,
+            files: files::parse(files, api.has_registry, attachments.is_on(), &mut warnings)?,
+            attachments,
             quotas: quotas(documents)?,
             document_cipher: document_encryption(&documents.encryption_key, &documents.encryption_key_file)?,
             gc: GcConfig::parse(documents, &mut warnings)?,

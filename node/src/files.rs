@@ -1,5 +1,6 @@
 //! Passes the descriptions of files from the store to the node's [`Contents`].
 
+use crate::attachments::is_attachment;
 use crate::changes::{Change, CollectionFilter, FeedError, FeedEvent, FeedSource};
 use futures::TryStreamExt as _;
 use peat_cli::output::ErrorChain;
@@ -58,7 +59,8 @@ async fn follow(
                 let claim = json.and_then(|json| Description::parse(&json).ok()).map(|description| Claim {
                     spec: description.content,
                     priority: description.priority,
-                    is_target: description.is_for(node_id, endpoint),
+                    // The inbox fetches these, and keeps a copy of its own.
+                    is_target: description.is_for(node_id, endpoint) && !is_attachment(key.doc_id()),
                 });
                 contents.describe(key.doc_id(), claim);
                 gone.remove(key.doc_id());

@@ -5,6 +5,7 @@ mod access_policy;
 pub mod admin;
 mod agent_sync;
 pub mod api;
+pub mod attachments;
 pub mod changes;
 mod checkpoint;
 pub mod cli;

@@ -11,6 +11,7 @@ pub use error::RunError;
 use crate::access_policy;
 use crate::admin::{self, AdminState};
 use crate::api::{self, Api};
+use crate::attachments::{self, Sender};
 use crate::command_policy;
 use crate::config::{Config, IdentitySource, Listen};
 use crate::handle::NodeHandle;
@@ -84,8 +85,8 @@ pub struct Node {
     admin: Option<AdminServer>,
     mesh: Mesh,
     watchdog: Watchdog,
-    /// Stops agent sync when dropped: before the rest, so that it writes nothing while the node drains.
-    agent_sync_guard: DropGuard,
+    /// Stops agent sync and attachments when dropped: before the rest, so that they write nothing while the node drains.
+    writers_guard: DropGuard,
     /// Stops all other tasks when dropped.
     guard: DropGuard,
     /// Time between SIGTERM and SIGKILL.
@@ -121,7 +122,8 @@ impl Node {
             Some(node_id) => node_id.clone(),
             None => load_or_generate_node_id(&config.data_dir)?,
         };
-        let api = Api::start(&config.api, node_id.clone(), handle.clone(), Arc::clone(&metrics.calls))?;
+        let sender = Sender::new(&config.attachments, &handle);
+        let api = Api::start(&config.api, node_id.clone(), handle.clone(), sender.clone(), Arc::clone(&metrics.calls))?;
         let version = env!("CARGO_PKG_VERSION");
         info!(endpoint = %identity.id(), version, listen = ?api.addresses(), "peat-node starts");
         let stop = CancellationToken::new();
@@ -146,15 +148,16 @@ impl Node {
             let release = handle.clone().release_after_first_sync(config.first_sync_timeout, mesh.is_managed());
             tokio::spawn(stop.clone().run_until_cancelled_owned(release));
         }
-        let stop_agent_sync = stop.child_token();
+        let stop_writers = stop.child_token();
+        attachments::start(&config.attachments, sender, (&handle, &node_id), &config.data_dir, &stop_writers);
         if let Some(agent) = &config.agent_sync {
             let node =
                 SyncedNode { documents: handle.clone(), id: &node_id, document_limit: config.api.document_limit };
-            peat_uds::start(agent, node, &metrics.agent_sync, &stop_agent_sync)?;
+            peat_uds::start(agent, node, &metrics.agent_sync, &stop_writers)?;
         }
-        let (agent_sync_guard, grace) = (stop_agent_sync.drop_guard(), config.grace_period);
+        let (writers_guard, grace) = (stop_writers.drop_guard(), config.grace_period);
         let abort = CancellationToken::new();
-        Ok(Self { handle, api, admin, mesh, watchdog, agent_sync_guard, guard, grace, abort })
+        Ok(Self { handle, api, admin, mesh, watchdog, writers_guard, guard, grace, abort })
     }
 
     /// The node's handle.
@@ -188,8 +191,8 @@ impl Node {
     /// Shuts down in order: running calls finish, a peer gets the documents that only this node has, and connections
     /// are closed.
     pub async fn shut_down(self) {
-        let Self { handle, api, admin, mesh, watchdog: _, agent_sync_guard, guard, grace, abort } = self;
-        drop(agent_sync_guard);
+        let Self { handle, api, admin, mesh, watchdog: _, writers_guard, guard, grace, abort } = self;
+        drop(writers_guard);
         handle.set_stopping();
         let (for_calls, for_peers) = (calls_timeout(grace), drain_timeout(grace));
         info!(

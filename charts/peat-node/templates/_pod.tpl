@@ -54,12 +54,23 @@ Of the scope, it needs `.Values` and `.Release`, and `.Chart` unless image.tag o
 {{- end -}}
 {{- end -}}
 {{- end -}}
-{{- /* The node warns that it does not have attachments. */ -}}
-{{- with (.Values.attachment).roots -}}
-{{- $_ := set $env "PEAT_NODE_ATTACHMENT_ROOT" (toJson .) -}}
+{{- with .Values.attachment -}}
+{{- $roots := list -}}
+{{- if kindIs "map" .roots -}}
+{{- range $name, $folder := .roots -}}
+{{- $roots = append $roots (printf "%s=%s" $name $folder) -}}
 {{- end -}}
-{{- with (.Values.attachment).inbox -}}
-{{- $_ := set $env "PEAT_NODE_ATTACHMENT_INBOX" . -}}
+{{- else if .roots -}}
+{{- $roots = toStrings .roots -}}
+{{- end -}}
+{{- if $roots -}}
+{{- $_ := set $env "PEAT_NODE_ATTACHMENT_ROOT" (join "," $roots) -}}
+{{- end -}}
+{{- if or $roots .inbox -}}
+{{- range $name, $value := omit . "roots" "extraVolumes" "extraVolumeMounts" -}}
+{{- $_ := set $env (printf "PEAT_NODE_ATTACHMENT_%s" (snakecase $name | upper)) (ternary (int64 $value) $value (kindIs "float64" $value)) -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 {{- if hasPrefix "unix://" .Values.listen -}}
 {{- /* The containers of a pod may run as any user. Only this pod mounts the volume. */ -}}

@@ -75,6 +75,16 @@ numbers! {
     QUOTA_PUT_RATE: "quota-put-rate", Count, 1..=UNLIMITED, 0;
     FILES_MAX_BYTES: "files-max-bytes", Bytes, 65_536..=UNLIMITED, 0;
     FILES_RATE: "files-rate", Bytes, 100..=UNLIMITED, 0;
+    ATTACHMENT_FILE_BYTES: "attachment-max-file-bytes", Bytes, 0..=UNLIMITED, 256 << 20;
+    BUNDLE_BYTES: "attachment-max-bundle-bytes", Bytes, 0..=UNLIMITED, 1 << 30;
+    BUNDLE_FILES: "attachment-max-files-per-bundle", Count, 0..=UNLIMITED, 64;
+    BUNDLE_NODES: "attachment-max-node-list-len", Count, 0..=UNLIMITED, 256;
+    UNFINISHED_BUNDLES: "attachment-max-concurrent-distributions", Count, 0..=UNLIMITED, 4;
+    KNOWN_BUNDLES: "attachment-max-known-bundles", Count, 0..=UNLIMITED, 4096;
+    BUNDLE_RETENTION: "attachment-handle-retention-secs", Seconds, 0..=u32::MAX as u64, 86_400;
+    ATTACHMENT_GRACE: "attachment-discovery-grace-secs", Seconds, 0..=u32::MAX as u64, 30;
+    INBOX_POLL: "attachment-inbox-poll-secs", Seconds, 0..=u32::MAX as u64, 1;
+    OUTBOX_POLL: "attachment-outbox-poll-secs", Seconds, 0..=u32::MAX as u64, 2;
     TOMBSTONE_TTL: "tombstone-ttl-hours", Hours, 1..=87_600, 168;
     GC_INTERVAL: "gc-interval-secs", Seconds, 1..=86_400, 300;
     GC_BATCH_SIZE: "gc-batch-size", Count, 1..=65_536, 1000;
@@ -141,7 +151,7 @@ pub fn forms() -> impl Iterator<Item = (&'static str, Form)> {
         (Form::OneOf(&FILES_MODE.words), &[FILES_MODE.flag]),
         (Form::OneOf(&LOG_FORMAT.words), &[LOG_FORMAT.flag]),
         (Form::OneOf(&AGENT_STATUS_COLLECTION.words), &[AGENT_STATUS_COLLECTION.flag]),
-        (Boolean, &["auto-sync", "metered", "registry"]),
+        (Boolean, &["auto-sync", "metered", "registry", "attachment-outbox-watch", "attachment-queue-when-full"]),
         (Url, &["relay", "otlp-endpoint", "agent-addr"]),
         (File, &FILES),
         (

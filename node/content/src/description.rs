@@ -25,7 +25,8 @@ pub enum Priority {
 }
 
 impl Priority {
-    pub(crate) const ALL: [Self; 5] = [Self::Bulk, Self::Low, Self::Routine, Self::Priority, Self::Critical];
+    /// From the lowest to the highest.
+    pub const ALL: [Self; 5] = [Self::Bulk, Self::Low, Self::Routine, Self::Priority, Self::Critical];
 }
 
 impl FromStr for Priority {
@@ -124,9 +125,8 @@ impl Description {
 
     /// Whether a target names this node.
     pub fn is_for(&self, node_id: &str, endpoint: &PeerId) -> bool {
-        let is_endpoint =
-            |target: &str| target.len() >= SHORT_ID && endpoint.to_string().starts_with(&target.to_ascii_lowercase());
-        self.targets.iter().any(|target| target == "*" || target == node_id || is_endpoint(target))
+        let endpoint = endpoint.to_string();
+        self.targets.iter().any(|target| names_node(target, node_id, &endpoint))
     }
 
     /// The file `name` for applications.
@@ -143,6 +143,13 @@ impl Description {
         let view = serde_json::from_str(&json).ok().filter(|view: &View| view.content == content);
         view.ok_or_else(|| invalid("the encrypted part belongs to other content"))
     }
+}
+
+/// Whether a target of a description names the node with these ids.
+pub fn names_node(target: &str, node_id: &str, endpoint: &str) -> bool {
+    let is_endpoint = target.len() >= SHORT_ID
+        && endpoint.get(..target.len()).is_some_and(|start| start.eq_ignore_ascii_case(target));
+    target == "*" || target == node_id || is_endpoint
 }
 
 fn to_document(value: &impl Serialize) -> Result<Document, DescriptionError> {

@@ -13,7 +13,7 @@ mod spec;
 mod wire;
 
 pub use catalog::{Claim, Mode, Totals};
-pub use description::{Description, DescriptionError, Priority, View};
+pub use description::{Description, DescriptionError, Priority, View, names_node};
 pub use disk::OpenError;
 pub use encryption::ContentKey;
 pub use exchange::{Conditions, State, Status, Violation};

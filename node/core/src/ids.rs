@@ -93,9 +93,12 @@ pub const ADDRESS_COLLECTION: &str = "peat.addresses";
 /// it only by putting or deleting a file.
 pub const FILE_COLLECTION: &str = "peat.files";
 
+/// The collection in which nodes record the attachments that they send and get. Applications cannot write to it.
+pub const RECEIPT_COLLECTION: &str = "peat.receipts";
+
 /// Whether `collection` has documents of the nodes themselves.
 pub fn is_reserved(collection: &str) -> bool {
-    matches!(collection, POLICY_COLLECTION | ADDRESS_COLLECTION | FILE_COLLECTION)
+    matches!(collection, POLICY_COLLECTION | ADDRESS_COLLECTION | FILE_COLLECTION | RECEIPT_COLLECTION)
 }
 
 /// A document key: collection and id, joined by a NUL byte.

@@ -1,5 +1,6 @@
 //! The RPCs of the API: [`sidecar`] and [`node`] implement the generated traits, the other modules one topic each.
 
+mod attachments;
 mod collection_config;
 mod deadline;
 mod documents;
@@ -18,6 +19,7 @@ mod write;
 pub(super) use startup::StartupGate;
 
 use super::metrics::ApiMetrics;
+use crate::attachments::Sender;
 use crate::handle::{NodeHandle, Phase};
 use buffa_descriptor::DescriptorPool;
 use connectrpc::{ConnectError, Router};
@@ -39,6 +41,7 @@ pub(super) struct Services {
     handle: NodeHandle,
     node_id: String,
     documents: Documents,
+    sender: Option<Sender>,
     /// Cancelled when the API stops.
     shutdown: CancellationToken,
 }
@@ -48,12 +51,13 @@ impl Services {
     pub(super) fn new(
         handle: NodeHandle,
         node_id: String,
+        sender: Option<Sender>,
         document_limit: usize,
         metrics: Arc<ApiMetrics>,
         shutdown: CancellationToken,
     ) -> Self {
         let documents = Documents::new(handle.clone(), document_limit, metrics);
-        Self { handle, node_id, documents, shutdown }
+        Self { handle, node_id, documents, sender, shutdown }
     }
 
     /// Routes for both services, health and reflection.
@@ -68,6 +72,12 @@ impl Services {
         let router = NodeExt::register(Arc::clone(&services), router);
         let router = PeatSidecarExt::register(services, router);
         Ok(connectrpc_reflection::install(router, Reflector::from_descriptor_pool(descriptors)?))
+    }
+
+    fn sender(&self) -> Result<&Sender, ConnectError> {
+        let off =
+            || ConnectError::unimplemented("this node sends no attachments: start it with --attachment-root NAME=DIR");
+        self.sender.as_ref().ok_or_else(off)
     }
 
     /// Ends a stream with UNAVAILABLE when the API stops.

@@ -4,7 +4,7 @@
 //! `--print-config` repeats.
 #![allow(missing_docs, reason = "the help texts say it")]
 
-use super::{Secret, UnsupportedFlags};
+use super::{AttachmentFlags, Secret, UnsupportedFlags};
 use clap::Args;
 
 /// All flags of the node, as text.
@@ -18,6 +18,8 @@ pub struct RawArgs {
     pub documents: DocumentFlags,
     #[command(flatten, next_help_heading = "Files")]
     pub files: FileFlags,
+    #[command(flatten, next_help_heading = "Attachments")]
+    pub attachments: AttachmentFlags,
     #[command(flatten, next_help_heading = "Mesh")]
     pub mesh: MeshFlags,
     #[command(flatten, next_help_heading = "Mesh without the operator")]

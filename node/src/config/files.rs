@@ -1,7 +1,7 @@
 //! The flags of files.
 
 use super::ConfigError;
-use super::value::{choice, invalid, limit};
+use super::value::{choice, given, invalid, limit};
 use crate::cli::FileFlags;
 use peat_content::{Config, Mode};
 use peat_names::flags::{FILES_MAX_BYTES, FILES_MODE, FILES_RATE};
@@ -11,9 +11,14 @@ use std::num::NonZeroU64;
 pub(super) fn parse(
     flags: &FileFlags,
     has_registry: bool,
+    has_attachments: bool,
     warnings: &mut Vec<String>,
 ) -> Result<Option<Config>, ConfigError> {
     let mode = choice(FILES_MODE, &flags.files, [None, Some(Mode::Wanted), Some(Mode::All)])?;
+    if mode.is_none() && has_attachments && given(&flags.files).is_some() {
+        return Err(invalid("files", "`none` leaves no place for attachments: use `wanted`, or leave the flag out"));
+    }
+    let mode = mode.or_else(|| has_attachments.then_some(Mode::Wanted));
     let (max_bytes, rate) = (limit(FILES_MAX_BYTES, &flags.files_max_bytes)?, limit(FILES_RATE, &flags.files_rate)?);
     if mode.is_none() && has_registry {
         return Err(invalid("registry", "needs `--files wanted` or `--files all`"));

@@ -148,10 +148,18 @@ fn decimal_socket_mode_is_refused() {
 }
 
 #[test]
-fn unsupported_features_are_refused_or_cause_a_warning() {
+fn unsupported_features_are_refused() {
     assert!(refusal(&["--nats-url", "nats://x"]).starts_with("--nats-url is not available"));
-    let warnings = read(&["--attachment-root", "a=/b"]).unwrap().warnings;
-    assert!(warnings.iter().any(|line| line.contains("attachments")), "{warnings:?}");
+}
+
+#[test]
+fn attachments_turn_files_on_and_wrong_roots_only_warn() {
+    let config = read(&["--attachment-root", r#"a=/,b=/no/folder,a=/tmp,{"c":"/"}"#, "--allow-empty-key"]).unwrap();
+    assert_eq!(config.attachments.roots.keys().collect::<Vec<_>>(), ["a", "b"]);
+    let warnings = config.warnings.iter().filter(|line| line.starts_with("--attachment-root"));
+    assert_eq!((warnings.count(), config.files.unwrap().mode), (3, peat_content::Mode::Wanted));
+    assert!(refusal(&["--attachment-inbox", "/in", "--files", "none"]).contains("attachments"));
+    assert!(refusal(&["--attachment-default-priority", "soon"]).contains("`bulk`"));
 }
 
 #[test]

@@ -24,9 +24,6 @@ pub(super) fn check(flags: &UnsupportedFlags) -> Result<Vec<String>, ConfigError
     if flags.pod_discovery.is_set() {
         warnings.push("discovery of pods by labels is not available in this version: its flags are ignored".to_owned());
     }
-    if flags.attachments.is_set() {
-        warnings.push("attachments are not available in this version: their flags are ignored".to_owned());
-    }
     Ok(warnings)
 }
 
@@ -52,10 +49,9 @@ mod tests {
             assert!(check_args(args).unwrap_err().contains(flag), "{args:?}");
         }
         for (args, warnings) in [
-            (&["--attachment-root", "a=/b", "--attachment-max-file-bytes", "1", "--attachment-outbox-watch"][..], 1),
-            (&["--blob-stall-timeout-secs", "30"], 1),
+            (&["--blob-stall-timeout-secs", "30"][..], 0),
             (&["--discovery-namespace", "coast", "--discovery-label-selector", "app=x"], 1),
-            (&["--enable-kubernetes-discovery=false", "--nats-url", "", "--attachment-inbox", ""], 0),
+            (&["--enable-kubernetes-discovery=false", "--nats-url", ""], 0),
             (&["--allocator-stats-interval-secs", "60"], 0),
         ] {
             assert_eq!(check_args(args).unwrap().len(), warnings, "{args:?}");
@@ -64,15 +60,11 @@ mod tests {
 
     #[test]
     fn flags_of_earlier_nodes_are_known() {
-        let flags = "attachment-max-bundle-bytes attachment-max-files-per-bundle attachment-max-node-list-len \
-                     attachment-max-concurrent-distributions attachment-default-priority \
-                     attachment-discovery-grace-secs attachment-handle-retention-secs attachment-max-known-bundles \
-                     attachment-inbox-poll-secs attachment-outbox-poll-secs discovery-interval-secs discovery-service \
+        let flags = "discovery-interval-secs discovery-service \
                      discovery-namespace discovery-label-selector discovery-annotation-prefix";
         for flag in flags.split_whitespace() {
             assert!(check_args(&[&format!("--{flag}"), "1"]).is_ok(), "--{flag}");
         }
-        assert!(check_args(&["--attachment-queue-when-full"]).is_ok());
         assert!(check_args(&["--no-such-flag", "1"]).is_err());
     }
 }

@@ -10,7 +10,7 @@ use peat_node_core::docs::row::{RowError, RowView, Version};
 use peat_node_core::docs::rules::RuleError;
 use peat_node_core::docs::{Document, Kind, encrypted};
 use peat_node_core::event::{Condition, Edit, Reply, RequestError, WriteConcern, WriteOptions};
-use peat_node_core::ids::{Collection, Key, is_reserved};
+use peat_node_core::ids::{Collection, Key, RECEIPT_COLLECTION, is_reserved};
 use peat_store::backup::Encoder;
 use peat_store::encryption::documents::{Content, DocumentCipher};
 use peat_store::{Incarnation, Position, Row, Seq, StoreError, StoreId};
@@ -155,7 +155,9 @@ impl NodeHandle {
             None => edit,
         };
         let options @ WriteOptions { condition, ttl } = options.into();
-        if !backend.document_cipher.is_enabled() || is_reserved(key.collection()) {
+        // Nodes without the key need the other reserved collections.
+        let is_plain = is_reserved(key.collection()) && key.collection() != RECEIPT_COLLECTION;
+        if !backend.document_cipher.is_enabled() || is_plain {
             return self.submit(key, edit, options).await;
         }
         loop {

@@ -76,7 +76,7 @@ impl NodeHandle {
     /// Ends a put. Returns when content and description are durable.
     pub(crate) async fn put_file(&self, key: Key, upload: Upload, new: NewFile) -> Result<File, FileError> {
         let (view, _lease) = upload.finish(new.content_type.clone(), new.sha256).await?;
-        self.describe(key, view, new).await
+        self.describe_file(key, view, new).await
     }
 
     /// A put of the bytes that the file has already. None unless it is here, with the hash of `new` and the present key.
@@ -86,10 +86,11 @@ impl NodeHandle {
         let found = self.file(key).await.ok().filter(|file| file.status.state == State::Here);
         let Some(view) = found.and_then(|file| file.view).filter(is_same) else { return Ok(None) };
         let _lease = contents.request(view.content);
-        self.describe(key.clone(), View { content_type: new.content_type.clone(), ..view }, new).await.map(Some)
+        self.describe_file(key.clone(), View { content_type: new.content_type.clone(), ..view }, new).await.map(Some)
     }
 
-    async fn describe(&self, key: Key, view: View, new: NewFile) -> Result<File, FileError> {
+    /// Writes the description of a content that is here.
+    pub(crate) async fn describe_file(&self, key: Key, view: View, new: NewFile) -> Result<File, FileError> {
         let mut description = Description::new(&key, &view, &self.backend()?.document_cipher)?;
         (description.priority, description.targets) = (new.priority, new.targets);
         let options = WriteOptions { condition: Condition::Always, ttl: new.ttl };

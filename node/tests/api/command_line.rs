@@ -244,7 +244,7 @@ fn completions_and_man_pages_cover_subcommands() {
     for shell in ["bash", "zsh", "fish"] {
         let script = ok(NO_API, &["completions", shell]);
         assert!(script.contains("data-dir") && script.contains("keep-existing"), "{shell}: {script}");
-        assert!(!script.contains("attachment"), "{shell}: hidden flags are completed");
+        assert!(!script.contains("nats-url"), "{shell}: hidden flags are completed");
     }
     let folder = tempfile::tempdir().unwrap();
     let pages = folder.path().join("share/man1");

@@ -39,7 +39,7 @@ fn unknown_variable_is_named_with_the_nearest_one() {
 }
 
 /// Flags that `--help` does not show, and flags of features that are not implemented. Clients may set their variables.
-const HIDDEN_FLAGS: [&str; 27] = [
+const HIDDEN_FLAGS: [&str; 12] = [
     "rights-file",
     "nats-url",
     "nats-mapping",
@@ -47,21 +47,6 @@ const HIDDEN_FLAGS: [&str; 27] = [
     "disable-mdns",
     "allocator-stats-interval-secs",
     "blob-stall-timeout-secs",
-    "attachment-root",
-    "attachment-max-file-bytes",
-    "attachment-max-bundle-bytes",
-    "attachment-max-files-per-bundle",
-    "attachment-max-node-list-len",
-    "attachment-max-concurrent-distributions",
-    "attachment-queue-when-full",
-    "attachment-default-priority",
-    "attachment-discovery-grace-secs",
-    "attachment-handle-retention-secs",
-    "attachment-max-known-bundles",
-    "attachment-inbox",
-    "attachment-inbox-poll-secs",
-    "attachment-outbox-watch",
-    "attachment-outbox-poll-secs",
     "enable-kubernetes-discovery",
     "discovery-namespace",
     "discovery-label-selector",

@@ -35,7 +35,7 @@ impl StartingNode {
         let config = Config::read(peat_node::cli::parse(args, |_| None).unwrap()).unwrap();
         let handle = NodeHandle::starting(PeerId([7; 32]));
         let calls = Arc::new(ApiMetrics::default());
-        let api = peat_node::api::Api::start(&config.api, "aurora".into(), handle.clone(), calls).unwrap();
+        let api = peat_node::api::Api::start(&config.api, "aurora".into(), handle.clone(), None, calls).unwrap();
         let Listen::Tcp(tcp) = api.addresses()[0] else { panic!("no TCP listener") };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

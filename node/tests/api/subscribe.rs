@@ -215,7 +215,7 @@ async fn paused_subscriber_gets_ten_thousand_writes_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn attachment_subscriptions_are_unimplemented() {
+async fn attachment_subscriptions_are_unimplemented_without_a_root() {
     let api = Api::start(&[]).await;
     for protocol in [Protocol::Grpc, Protocol::GrpcWeb, Protocol::Connect] {
         let client = sidecar_client(&api, protocol);

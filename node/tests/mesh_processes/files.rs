@@ -1,5 +1,6 @@
 //! Files between processes, through `peat-node file` and plain HTTP.
 
+mod attachments;
 mod encryption;
 mod faults;
 mod http;

@@ -161,12 +161,18 @@ async fn values_of_earlier_chart_are_accepted() -> Result<()> {
     let container = &spec["template"]["spec"]["containers"][0];
     assert_eq!(container["image"], "registry.example/peat-node:v1");
     assert_eq!(variable(container, "PEAT_NODE_HTTP2_KEEPALIVE_TIMEOUT_SECS"), Some("20"));
-    let flags = [values.as_str(), "--set=verbose=true,autoSync=false,attachment.inbox=/inbox"];
+    let flags = [
+        values.as_str(),
+        "--set=verbose=true,autoSync=false,attachment.inbox=/inbox,attachment.roots.a=/a,attachment.roots.b=/b",
+    ];
     let manifests = render("default", &flags).await?;
     let container = &find(&manifests, "StatefulSet", NAME)?["spec"]["template"]["spec"]["containers"][0];
     assert_eq!(variable(container, "PEAT_NODE_LOG_LEVEL"), Some("debug"));
     assert_eq!(variable(container, "PEAT_NODE_AUTO_SYNC"), Some("false"));
     assert_eq!(variable(container, "PEAT_NODE_ATTACHMENT_INBOX"), Some("/inbox"));
+    assert_eq!(variable(container, "PEAT_NODE_ATTACHMENT_ROOT"), Some("a=/a,b=/b"));
+    assert_eq!(variable(container, "PEAT_NODE_ATTACHMENT_MAX_BUNDLE_BYTES"), Some("1073741824"));
+    assert_eq!(variable(container, "PEAT_NODE_ATTACHMENT_MAX_NODE_LIST_LEN"), Some("256"));
     Ok(())
 }
 

@@ -1,12 +1,8 @@
 //! `peat.sidecar.v1.PeatSidecar`.
 
-use super::{Services, collection_config, peers, watch};
-use connectrpc::{ConnectError, RequestContext, Response, ServiceRequest, ServiceResult, ServiceStream};
+use super::{Services, attachments, collection_config, peers, watch};
+use connectrpc::{RequestContext, Response, ServiceRequest, ServiceResult, ServiceStream};
 use peat_proto::sidecar::peat::sidecar::v1::{self as proto, PeatSidecar};
-
-fn attachments_unimplemented<T>() -> ServiceResult<T> {
-    Err(ConnectError::unimplemented("this version of the node does not support attachments"))
-}
 
 type Request<'a, T> = ServiceRequest<'a, T>;
 
@@ -236,32 +232,34 @@ impl PeatSidecar for Services {
     async fn send_attachments(
         &self,
         _: RequestContext,
-        _: Request<'_, proto::SendAttachmentsRequest>,
+        request: Request<'_, proto::SendAttachmentsRequest>,
     ) -> ServiceResult<proto::SendAttachmentsResponse> {
-        attachments_unimplemented()
+        Response::ok(attachments::send(self.sender()?, request.to_owned_message()).await?)
     }
 
     async fn get_attachment_distribution(
         &self,
         _: RequestContext,
-        _: Request<'_, proto::GetAttachmentDistributionRequest>,
+        request: Request<'_, proto::GetAttachmentDistributionRequest>,
     ) -> ServiceResult<proto::GetAttachmentDistributionResponse> {
-        attachments_unimplemented()
+        Response::ok(attachments::get(self.sender()?, request.distribution_id).await?)
     }
 
     async fn cancel_attachment_distribution(
         &self,
         _: RequestContext,
-        _: Request<'_, proto::CancelAttachmentDistributionRequest>,
+        request: Request<'_, proto::CancelAttachmentDistributionRequest>,
     ) -> ServiceResult<proto::CancelAttachmentDistributionResponse> {
-        attachments_unimplemented()
+        let was_cancelled = self.sender()?.cancel(request.distribution_id.to_owned()).await?;
+        Response::ok(proto::CancelAttachmentDistributionResponse { was_cancelled, ..Default::default() })
     }
 
     async fn subscribe_attachment_bundle(
         &self,
         _: RequestContext,
-        _: Request<'_, proto::SubscribeAttachmentBundleRequest>,
+        request: Request<'_, proto::SubscribeAttachmentBundleRequest>,
     ) -> ServiceResult<ServiceStream<proto::AttachmentProgress>> {
-        attachments_unimplemented()
+        let progress = attachments::subscribe(self.sender()?, request.bundle_id.to_owned()).await;
+        Ok(Response::stream(self.until_shutdown(progress)))
     }
 }

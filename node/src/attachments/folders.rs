@@ -1,0 +1,88 @@
+//! Opens files below a root or an inbox, so that no link leads out of it, even one that is made meanwhile. All blocks.
+
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, openat, renameat};
+use nix::sys::stat::{Mode, mkdirat};
+use nix::unistd::{UnlinkatFlags, unlinkat};
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Component, Path};
+
+/// Without `O_NONBLOCK`, opening a named pipe would wait for its other end.
+const FLAGS: OFlag = OFlag::O_NOFOLLOW.union(OFlag::O_NONBLOCK).union(OFlag::O_CLOEXEC);
+
+/// Opens a regular file for reading. Links may lead to other places below `root`.
+pub(super) fn open_below(root: &Path, path: &str) -> io::Result<File> {
+    let root = root.canonicalize()?;
+    let resolved = root.join(path).canonicalize()?;
+    let path = resolved.strip_prefix(&root).map_err(|_| io::Error::other("a link leads out of the root"))?;
+    let (folder, name) = open_parent(&root, path, false)?;
+    open_regular(&folder, name)
+}
+
+/// A file's place in the inbox.
+#[derive(Debug)]
+pub(super) struct Place {
+    folder: File,
+    name: OsString,
+    /// The name of the file until it is whole.
+    temporary: String,
+}
+
+impl Place {
+    /// Creates the folders of `path`. `id` makes the temporary name unique.
+    pub(super) fn new(inbox: &Path, path: &str, id: &str) -> io::Result<Self> {
+        fs::create_dir_all(inbox)?;
+        let (folder, name) = open_parent(inbox, Path::new(path), true)?;
+        Ok(Self { folder, name: name.to_owned(), temporary: format!(".peat-{id}") })
+    }
+
+    /// The file that is there now.
+    pub(super) fn present(&self) -> Option<File> {
+        open_regular(&self.folder, &self.name).ok()
+    }
+
+    /// Replaces what is there by what `fill` writes, at once and durably.
+    pub(super) fn write(&self, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
+        let temporary = self.temporary.as_str();
+        let remove = || unlinkat(&self.folder, temporary, UnlinkatFlags::NoRemoveDir);
+        // That of a node that was killed.
+        let _ = remove();
+        let flags = FLAGS | OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL;
+        let mut file = File::from(openat(&self.folder, temporary, flags, Mode::from_bits_truncate(0o666))?);
+        let written = fill(&mut file).and_then(|()| file.sync_all());
+        let renamed = written.and_then(|()| Ok(renameat(&self.folder, temporary, &self.folder, &*self.name)?));
+        renamed.inspect_err(|_| _ = remove())?;
+        self.folder.sync_all()
+    }
+}
+
+/// Opens the folder of `path` without following a link. Returns it with the last part.
+fn open_parent<'a>(base: &Path, path: &'a Path, creates: bool) -> io::Result<(File, &'a OsStr)> {
+    let is_below = path.components().all(|part| matches!(part, Component::Normal(_)));
+    let name =
+        path.file_name().filter(|_| is_below).ok_or_else(|| io::Error::other("it is no file below the folder"))?;
+    let mut folder = File::open(base)?;
+    for part in path.parent().into_iter().flatten() {
+        if creates && mkdirat(&folder, part, Mode::from_bits_truncate(0o777)).map(|()| true).or_else(exists)? {
+            folder.sync_all()?;
+        }
+        folder = match openat(&folder, part, FLAGS | OFlag::O_DIRECTORY, Mode::empty()) {
+            Err(Errno::ENOTDIR | Errno::ELOOP) => {
+                return Err(io::Error::other("a file or link is in place of a folder"));
+            }
+            opened => opened?.into(),
+        };
+    }
+    Ok((folder, name))
+}
+
+fn exists(error: Errno) -> Result<bool, Errno> {
+    if error == Errno::EEXIST { Ok(false) } else { Err(error) }
+}
+
+fn open_regular(folder: &File, name: &OsStr) -> io::Result<File> {
+    let file = File::from(openat(folder, name, FLAGS, Mode::empty())?);
+    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is not a regular file")) }
+}

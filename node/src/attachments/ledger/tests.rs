@@ -1,0 +1,84 @@
+use super::*;
+use Status::{Completed, Failed, InProgress, Partial, Pending};
+use peat_content::Hash;
+
+const SENT: u64 = 1000;
+const LATE: u64 = SENT + 31;
+const ID: &str = "0000000000-1";
+
+/// A sender with an inbox of its own, which has sent 100 bytes. Nodes are named by a letter, and have an inbox.
+fn ledger(targets: &[&str], nodes: &[(char, Status)]) -> Ledger {
+    let endpoint = |letter: char| letter.to_string().repeat(64);
+    let mut ledger = Ledger::new(endpoint('0'), 30);
+    for (letter, status) in nodes.iter().chain(&[('0', Pending)]) {
+        let json =
+            |status, bytes| serde_json::to_string(&Receipt::new(&format!("ship-{letter}"), status, bytes)).unwrap();
+        ledger.apply(Subject::Inbox { endpoint: &endpoint(*letter) }, Some(&json(Pending, 0)));
+        let receipt = (*status != Pending).then(|| json(*status, if *status == Completed { 100 } else { 20 }));
+        ledger.apply(Subject::Receipt { id: ID, endpoint: &endpoint(*letter) }, receipt.as_deref());
+    }
+    let file = Distribution { id: ID.into(), path: "a".into(), size: 100, sha256: Hash([0; 32]), end: None };
+    let targets = targets.iter().map(|target| (*target).to_owned()).collect();
+    ledger.bundles.insert("b".into(), Bundle { identity: Hash([0; 32]), targets, sent: SENT, files: vec![file] });
+    ledger.apply(Subject::File { id: ID, path: "a" }, Some("{}"));
+    ledger
+}
+
+/// The report after the sender has stored what has ended.
+fn report(ledger: &mut Ledger, now: u64) -> Report {
+    ledger.bundles.extend(ledger.newly_ended(now));
+    ledger.report(&ledger.bundles["b"], &ledger.bundles["b"].files[0], now)
+}
+
+#[test]
+fn receipts_decide_the_status() {
+    for (targets, nodes, early, late) in [
+        (&["*"][..], &[][..], Pending, Pending),
+        (&["*"], &[('a', Pending)], Pending, Pending),
+        (&["*"], &[('a', Completed)], Completed, Completed),
+        (&["*"], &[('a', Completed), ('b', Pending)], InProgress, Completed),
+        (&["*"], &[('a', Completed), ('b', InProgress)], InProgress, InProgress),
+        (&["*"], &[('a', Completed), ('b', Failed)], Partial, Partial),
+        (&["*"], &[('a', Failed), ('b', Pending)], InProgress, InProgress),
+        (&["*"], &[('a', Failed)], Failed, Failed),
+        (&["ship-a", "BBBBBBBBBB"], &[('a', Completed), ('b', Completed), ('c', Failed)], Completed, Completed),
+        (&["ship-a", "ship-b"], &[('a', Completed), ('b', Pending)], InProgress, InProgress),
+        (&["ship-a", "unknown"], &[('a', Completed)], InProgress, Partial),
+        (&["unknown"], &[('a', Pending)], Pending, Failed),
+    ] {
+        let found = [SENT, LATE].map(|now| report(&mut ledger(targets, nodes), now).status);
+        assert_eq!(found, [early, late], "{targets:?} {nodes:?}");
+    }
+}
+
+#[test]
+fn end_is_reported_once_it_is_stored_and_then_stays() {
+    let mut ledger = ledger(&["*"], &[('a', Completed)]);
+    assert_eq!(ledger.report(&ledger.bundles["b"], &ledger.bundles["b"].files[0], SENT).status, InProgress);
+    assert_eq!((ledger.unfinished(), report(&mut ledger, SENT).status, ledger.unfinished()), (1, Completed, 0));
+    let late = serde_json::to_string(&Receipt::new("late", InProgress, 1)).unwrap();
+    ledger.apply(Subject::Receipt { id: ID, endpoint: "cccc" }, Some(&late));
+    let Report { status, bytes, nodes, .. } = report(&mut ledger, LATE);
+    assert_eq!((status, bytes, nodes[1].status), (Completed, 100, InProgress));
+}
+
+#[test]
+fn file_that_is_gone_ends_its_distribution() {
+    for (first, status) in [(Completed, Partial), (InProgress, Failed)] {
+        let mut ledger = ledger(&["ship-a", "ship-b"], &[('a', first), ('b', Pending)]);
+        ledger.apply(Subject::File { id: ID, path: "a" }, None);
+        let report = report(&mut ledger, SENT);
+        assert!(report.status == status && report.error.as_ref().unwrap().contains("deleted"), "{report:?}");
+    }
+}
+
+#[test]
+fn bundle_is_forgotten_after_its_retention_unless_an_inbox_lacks_it() {
+    for (other, is_forgotten) in [(Completed, true), (Pending, false), (Failed, false)] {
+        let mut ledger = ledger(&["*"], &[('a', Completed), ('b', other)]);
+        assert!(report(&mut ledger, LATE).status.is_final());
+        let count = |limit, now| ledger.obsolete(60, limit, now).len();
+        let expected = usize::from(is_forgotten);
+        assert_eq!([count(1, LATE + 60), count(1, LATE + 61), count(0, LATE)], [0, expected, expected], "{other:?}");
+    }
+}

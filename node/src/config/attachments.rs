@@ -1,0 +1,103 @@
+//! The flags of attachments.
+
+use super::ConfigError;
+use super::value::{boolean, given, invalid, list, number, path, seconds};
+use crate::cli::AttachmentFlags;
+use peat_content::Priority;
+use peat_names::flags;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Roots, inbox and limits of attachments.
+#[derive(Debug, Clone)]
+pub struct AttachmentConfig {
+    /// The folders from which callers may send, by name.
+    pub roots: BTreeMap<String, PathBuf>,
+    /// The folder into which the node delivers.
+    pub inbox: Option<PathBuf>,
+    /// Time between two looks for arrivals.
+    pub inbox_interval: Duration,
+    /// Time between two looks at the roots. None: files are sent only by calls.
+    pub outbox_interval: Option<Duration>,
+    /// The priority of requests without one.
+    pub priority: Priority,
+    /// Most bytes of a file.
+    pub max_file_bytes: u64,
+    /// Most bytes of a bundle.
+    pub max_bundle_bytes: u64,
+    /// Most files of a bundle.
+    pub max_files: u64,
+    /// Most nodes that a request names.
+    pub max_nodes: u64,
+    /// Most bundles that have not ended.
+    pub max_unfinished: u64,
+    /// Whether `max_bundles` takes the place of that.
+    pub queues: bool,
+    /// Most bundles that the node remembers.
+    pub max_bundles: u64,
+    /// How long a send waits for nodes to turn up.
+    pub grace: Duration,
+    /// How long a bundle is remembered after its end.
+    pub retention: Duration,
+}
+
+impl AttachmentConfig {
+    pub(super) fn parse(flags: &AttachmentFlags, warnings: &mut Vec<String>) -> Result<Self, ConfigError> {
+        let roots = roots(&flags.attachment_root, warnings);
+        let is_watched = boolean("attachment-outbox-watch", &flags.attachment_outbox_watch, false)?;
+        if is_watched && roots.is_empty() {
+            warnings.push("--attachment-outbox-watch has no effect without --attachment-root".to_owned());
+        }
+        let priority = given(&flags.attachment_default_priority).map(|text| {
+            let unknown = |reason| invalid("attachment-default-priority", format!("`{text}` {reason}"));
+            text.to_lowercase().parse().map_err(unknown)
+        });
+        let outbox_interval = seconds(flags::OUTBOX_POLL, &flags.attachment_outbox_poll_secs)?;
+        Ok(Self {
+            roots,
+            inbox: path(&flags.attachment_inbox),
+            inbox_interval: seconds(flags::INBOX_POLL, &flags.attachment_inbox_poll_secs)?.max(MIN_INTERVAL),
+            outbox_interval: is_watched.then_some(outbox_interval.max(MIN_INTERVAL)),
+            priority: priority.transpose()?.unwrap_or_default(),
+            max_file_bytes: number(flags::ATTACHMENT_FILE_BYTES, &flags.attachment_max_file_bytes)?,
+            max_bundle_bytes: number(flags::BUNDLE_BYTES, &flags.attachment_max_bundle_bytes)?,
+            max_files: number(flags::BUNDLE_FILES, &flags.attachment_max_files_per_bundle)?,
+            max_nodes: number(flags::BUNDLE_NODES, &flags.attachment_max_node_list_len)?,
+            max_unfinished: number(flags::UNFINISHED_BUNDLES, &flags.attachment_max_concurrent_distributions)?,
+            queues: boolean("attachment-queue-when-full", &flags.attachment_queue_when_full, false)?,
+            max_bundles: number(flags::KNOWN_BUNDLES, &flags.attachment_max_known_bundles)?,
+            grace: seconds(flags::ATTACHMENT_GRACE, &flags.attachment_discovery_grace_secs)?,
+            retention: seconds(flags::BUNDLE_RETENTION, &flags.attachment_handle_retention_secs)?,
+        })
+    }
+
+    /// Whether the node sends or receives attachments.
+    pub(super) fn is_on(&self) -> bool {
+        !self.roots.is_empty() || self.inbox.is_some()
+    }
+}
+
+/// What an interval of 0 means.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A wrong root is no error, since earlier releases start with it. A folder may also be mounted later.
+fn roots(texts: &[String], warnings: &mut Vec<String>) -> BTreeMap<String, PathBuf> {
+    let is_name = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
+    let mut roots = BTreeMap::new();
+    for text in list(texts) {
+        match text.split_once('=').filter(|(name, folder)| is_name(name) && !folder.is_empty()) {
+            Some((name, folder)) if !roots.contains_key(name) => {
+                if !std::path::Path::new(folder).is_dir() {
+                    warnings.push(format!("--attachment-root {name}: `{folder}` is not a folder now"));
+                }
+                roots.insert(name.to_owned(), folder.into());
+            }
+            Some((name, _)) => warnings.push(format!("--attachment-root `{text}` is ignored: `{name}` is taken")),
+            None => warnings.push(format!(
+                "--attachment-root `{text}` is ignored: write NAME=DIR, with letters, digits, `_` and `-` in NAME"
+            )),
+        }
+    }
+    roots
+}

@@ -1,0 +1,261 @@
+//! The four calls of attachments, inboxes and outboxes.
+
+use super::{CHUNK, content, info, node};
+use connectrpc::{ConnectError, ErrorCode};
+use peat_cluster::apt;
+use peat_proto::sidecar::peat::sidecar::v1::SubscribeAttachmentBundleRequest;
+use peat_test_kit::node::{KEY, Node, wait_for, wait_until};
+use peat_test_kit::shell::{self, Shell};
+use serde_json::{Value, from_value, json};
+use sha2::{Digest as _, Sha256};
+use std::fs;
+use std::net::TcpListener;
+use std::os::unix::fs::symlink;
+use std::process::Command;
+
+/// A node with the folders `out` and `in`.
+async fn site(peers: &[&Node], flags: &[&str]) -> Node {
+    let mut node = Node::prepare(&["--shared-key", KEY, "--attachment-inbox-poll-secs", "0"]);
+    let folder = node.dir().display().to_string();
+    fs::create_dir(node.dir().join("out")).unwrap();
+    node.add_flags(&[&format!("--attachment-root=outbox={folder}/out"), &format!("--attachment-inbox={folder}/in")]);
+    peers.iter().for_each(|peer| node.add_flags(&["--peer", &peer.address()]));
+    node.add_flags(flags);
+    node.start(&[]).await;
+    node
+}
+
+/// Writes a file into the root, and returns its spec.
+fn offer(node: &Node, path: &str, bytes: &[u8]) -> Value {
+    use base64::Engine as _;
+    let file = node.dir().join("out").join(path);
+    fs::create_dir_all(file.parent().unwrap()).unwrap();
+    fs::write(file, bytes).unwrap();
+    let hash = base64::engine::general_purpose::STANDARD.encode(Sha256::digest(bytes));
+    json!({ "rootName": "outbox", "relativePath": path, "sizeBytes": bytes.len(), "sha256": hash })
+}
+
+fn to_all(files: &[&Value]) -> Value {
+    json!({ "files": files, "scope": { "allNodes": {} } })
+}
+
+fn with(value: &Value, field: &str, new: Value) -> Value {
+    let mut value = value.clone();
+    value[field] = new;
+    value
+}
+
+/// Returns the ids of the distributions.
+async fn send(node: &Node, request: &Value) -> Result<Vec<String>, ConnectError> {
+    let response = node.client().send_attachments(from_value(request.clone()).unwrap()).await?.into_owned();
+    Ok(response.handles.into_iter().map(|handle| handle.distribution_id).collect())
+}
+
+async fn report(node: &Node, id: &str) -> Result<Value, ConnectError> {
+    let request = from_value(json!({ "distributionId": id })).unwrap();
+    Ok(json!(node.client().get_attachment_distribution(request).await?.into_owned()))
+}
+
+async fn cancel(node: &Node, id: &str) -> Result<bool, ConnectError> {
+    let request = from_value(json!({ "distributionId": id })).unwrap();
+    Ok(node.client().cancel_attachment_distribution(request).await?.into_owned().was_cancelled)
+}
+
+async fn wait_for_status(node: &Node, id: &str, status: &str) -> Value {
+    let status = format!("DISTRIBUTION_STATUS_{status}");
+    wait_for(&status, async || report(node, id).await.ok().filter(|report| report["status"] == status)).await
+}
+
+async fn wait_for_inboxes(sender: &Node, count: usize) {
+    let inboxes = async || sender.list("peat.receipts").await.iter().filter(|id| id.starts_with("inbox/")).count();
+    wait_until("the inboxes", async || inboxes().await == count).await;
+}
+
+fn delivered(node: &Node, path: &str) -> Option<Vec<u8>> {
+    fs::read(node.dir().join("in").join(path)).ok()
+}
+
+async fn wait_for_file(node: &Node, path: &str, bytes: &[u8]) {
+    wait_until(path, async || delivered(node, path).as_deref() == Some(bytes)).await;
+}
+
+/// All messages of a subscription.
+async fn subscribe(node: &Node, bundle: &str) -> Result<Vec<Value>, ConnectError> {
+    let request = SubscribeAttachmentBundleRequest { bundle_id: bundle.to_owned(), ..Default::default() };
+    let (mut stream, mut messages) = (node.client().subscribe_attachment_bundle(request).await?, Vec::new());
+    while let Some(message) = stream.message().await? {
+        messages.push(json!(message.to_owned_message()));
+    }
+    Ok(messages)
+}
+
+#[tokio::test]
+async fn bundle_waits_for_a_receiver_outlasts_a_restart_and_crosses_a_node_without_the_key() {
+    let mut sender = site(&[], &["--encryption-key", KEY]).await;
+    let bytes = content(3 * CHUNK, 1);
+    let renamed = with(&offer(&sender, "b", b""), "displayName", json!("../up"));
+    let request = with(&to_all(&[&offer(&sender, "sub/Ø a", &bytes), &renamed]), "bundleId", json!("day/1"));
+    let ids = send(&sender, &request).await.unwrap();
+    assert!(
+        wait_for_status(&sender, &ids[0], "PENDING").await["error"].as_str().unwrap().contains("--attachment-inbox")
+    );
+    sender.kill();
+    fs::remove_dir_all(sender.dir().join("out")).unwrap();
+    sender.start(&[]).await;
+    assert_eq!(send(&sender, &request).await.unwrap(), ids, "nothing is read again");
+    let other = with(&request, "files", json!([renamed]));
+    assert_eq!(send(&sender, &other).await.unwrap_err().code, ErrorCode::AlreadyExists);
+
+    let receive = async {
+        let between = node("wanted", &[&sender], &[]).await;
+        (site(&[&between], &["--encryption-key", KEY]).await, between)
+    };
+    let (messages, (receiver, between)) = tokio::join!(subscribe(&sender, "day/1"), receive);
+    let messages = messages.unwrap();
+    let of_first: Vec<_> = messages.iter().filter(|message| message["distributionId"] == ids[0]).collect();
+    let last = of_first.last().unwrap();
+    assert_eq!(
+        [&of_first[0]["status"], &last["status"]],
+        ["DISTRIBUTION_STATUS_PENDING", "DISTRIBUTION_STATUS_COMPLETED"]
+    );
+    assert_eq!(last["blobToken"], hex::encode(Sha256::digest(&bytes)));
+    assert!(of_first.iter().any(|message| message["changedNode"]["nodeId"] == receiver.id[..10]), "{messages:?}");
+    assert_eq!((delivered(&receiver, "sub/Ø a"), delivered(&sender, "sub/Ø a")), (Some(bytes), None));
+    assert_eq!(delivered(&receiver, &format!("{}.bin", ids[1])), Some(Vec::new()));
+    assert_eq!(subscribe(&sender, "day/1").await.unwrap().len(), 2, "a late subscriber gets each end once");
+    assert!(!cancel(&sender, &ids[0]).await.unwrap());
+    let bundle = between.get("peat.receipts", &format!("bundle/{}/day/1", &sender.id[..10])).await.unwrap();
+    assert!(!bundle.contains(last["blobToken"].as_str().unwrap()), "{bundle}");
+}
+
+#[tokio::test]
+async fn wrong_requests_name_their_field_and_send_nothing() {
+    use ErrorCode::{FailedPrecondition, InvalidArgument, NotFound, ResourceExhausted};
+    let node = site(&[], &["--attachment-max-file-bytes", "10"]).await;
+    let (good, large, out) = (offer(&node, "a", b"a"), offer(&node, "large", &[0; 11]), node.dir().join("out"));
+    symlink(node.data(), out.join("link")).unwrap();
+    symlink("a", out.join("inner")).unwrap();
+    nix::unistd::mkfifo(&out.join("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+    let second = |field, value| to_all(&[&good, &with(&good, field, value)]);
+    let scope = |scope| with(&to_all(&[&good]), "scope", scope);
+    let paths = ["", "/etc/hostname", "../out/a", "link/endpoint.key", "pipe", ".", "none"];
+    let paths = paths.map(|path| (second("relativePath", json!(path)), InvalidArgument, "files[1].relative_path"));
+    for (request, code, text) in paths.into_iter().chain([
+        (json!({}), InvalidArgument, "files is empty"),
+        (to_all(&[&good; 65]), ResourceExhausted, "--attachment-max-files-per-bundle"),
+        (second("sizeBytes", json!(u64::MAX.to_string())), ResourceExhausted, "--attachment-max-bundle-bytes"),
+        (json!({ "files": [{}] }), InvalidArgument, "scope"),
+        (scope(json!({ "nodeList": {} })), InvalidArgument, "node_ids"),
+        (scope(json!({ "nodeList": { "nodeIds": vec!["a"; 257] } })), ResourceExhausted, "node_ids"),
+        (scope(json!({ "formation": {} })), FailedPrecondition, "formation"),
+        (scope(json!({ "capable": {} })), FailedPrecondition, "capable"),
+        (second("sha256", json!("YQ==")), InvalidArgument, "files[1].sha256 has 1 bytes"),
+        (second("sha256", large["sha256"].clone()), InvalidArgument, "files[1].sha256"),
+        (second("rootName", json!("other")), InvalidArgument, "files[1].root_name"),
+        (second("sizeBytes", json!(2)), InvalidArgument, "files[1].size_bytes"),
+        (to_all(&[&good, &large]), ResourceExhausted, "--attachment-max-file-bytes"),
+    ]) {
+        let error = send(&node, &request).await.unwrap_err();
+        assert!(error.code == code && error.to_string().contains(text), "{text}: {error}");
+    }
+    assert_eq!(node.list("peat.files").await, [""; 0]);
+    for error in [report(&node, "x1").await.err(), cancel(&node, "x1").await.err(), subscribe(&node, "x1").await.err()]
+    {
+        assert!(error.is_some_and(|error| error.code == NotFound && error.to_string().contains("x1")));
+    }
+    send(&node, &second("relativePath", json!("./inner"))).await.unwrap();
+}
+
+#[tokio::test]
+async fn cancelled_bundle_frees_its_place_and_its_id() {
+    let mut sender =
+        site(&[], &["--attachment-max-concurrent-distributions=1", "--attachment-max-known-bundles=2"]).await;
+    let [first, second] = ["a", "b"].map(|name| to_all(&[&offer(&sender, name, name.as_bytes())]));
+    let ids = send(&sender, &with(&first, "bundleId", json!("one"))).await.unwrap();
+    assert_eq!(send(&sender, &second).await.unwrap_err().code, ErrorCode::ResourceExhausted);
+    assert_eq!([cancel(&sender, &ids[0]).await.unwrap(), cancel(&sender, &ids[0]).await.unwrap()], [true, false]);
+    wait_for_status(&sender, &ids[0], "CANCELLED").await;
+    send(&sender, &with(&second, "bundleId", json!("one"))).await.unwrap();
+    assert_eq!(report(&sender, &ids[0]).await.unwrap_err().code, ErrorCode::NotFound);
+    sender.kill();
+    sender.start(&["--attachment-queue-when-full"]).await;
+    send(&sender, &second).await.unwrap();
+    assert!(send(&sender, &second).await.unwrap_err().to_string().contains("--attachment-max-known-bundles"));
+    let receiver = site(&[&sender], &[]).await;
+    wait_for_file(&receiver, "b", b"b").await;
+    assert_eq!(delivered(&receiver, "a"), None);
+}
+
+#[tokio::test]
+async fn one_of_two_receivers_fails_and_no_link_leads_out_of_its_inbox() {
+    let sender = site(&[], &["--attachment-discovery-grace-secs=0"]).await;
+    let (good, mut bad) = (site(&[&sender], &["--node-id=aurora"]).await, site(&[&sender], &[]).await);
+    let unnamed = site(&[&sender], &[]).await;
+    wait_for_inboxes(&sender, 4).await;
+    symlink(bad.dir().join("out"), bad.dir().join("in/sub")).unwrap();
+    let to = |ids: &[&str]| {
+        with(&to_all(&[&offer(&sender, "sub/a", b"a")]), "scope", json!({ "nodeList": { "nodeIds": ids } }))
+    };
+    let id = &send(&sender, &to(&["aurora", &bad.id[..10]])).await.unwrap()[0];
+    let partial = wait_for_status(&sender, id, "PARTIAL").await;
+    assert!(partial["error"].as_str().unwrap().contains("link"), "{partial}");
+    assert_eq!([&good, &bad, &unnamed].map(|node| delivered(node, "sub/a").is_some()), [true, false, false]);
+    wait_for_status(&sender, &send(&sender, &to(&["nobody"])).await.unwrap()[0], "FAILED").await;
+
+    bad.kill();
+    fs::remove_file(bad.dir().join("in/sub")).unwrap();
+    bad.start(&[]).await;
+    wait_for_file(&bad, "sub/a", b"a").await;
+}
+
+#[tokio::test]
+async fn outbox_sends_each_version_once_and_waits_for_an_inbox_that_is_away() {
+    let flags =
+        ["--attachment-outbox-watch", "--attachment-outbox-poll-secs=0", "--attachment-handle-retention-secs=0"];
+    let mut sender = site(&[], &[&flags[..], &["--attachment-discovery-grace-secs=0"]].concat()).await;
+    let (mut near, mut ship) = (site(&[&sender], &[]).await, site(&[&sender], &[]).await);
+    wait_for_inboxes(&sender, 3).await;
+    ship.kill();
+    offer(&sender, ".hidden", b"1");
+    symlink(sender.data(), sender.dir().join("out/link")).unwrap();
+    offer(&sender, "taken", b"1");
+    for version in [b"1", b"2"] {
+        offer(&sender, "sub/a", version);
+        wait_for_file(&near, "sub/a", version).await;
+    }
+    wait_for_file(&near, "taken", b"1").await;
+    wait_until("the receipts", async || sender.list("peat.receipts").await.len() == 3 + 3 + 3).await;
+    near.shut_down().await;
+    sender.shut_down().await;
+    fs::remove_file(near.dir().join("in/taken")).unwrap();
+    for node in [&mut sender, &mut near, &mut ship] {
+        node.start(&[]).await;
+    }
+    wait_for_file(&ship, "sub/a", b"2").await;
+    offer(&sender, "last", b"1");
+    wait_for_file(&near, "last", b"1").await;
+    // Only the three inboxes remain.
+    let count = async |collection| near.list(collection).await.len();
+    wait_until("the clean-up", async || (count("peat.files").await, count("peat.receipts").await) == (0, 3)).await;
+    let names = |node: &Node| fs::read_dir(node.dir().join("in")).unwrap().count();
+    assert_eq!((names(&near), names(&ship), delivered(&ship, "sub/a")), (2, 3, Some(b"2".into())));
+}
+
+#[tokio::test]
+async fn commands_of_the_manual_send_a_file() {
+    for tool in ["curl", "jq", "openssl"] {
+        apt::tool(tool).await.unwrap();
+    }
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let sender = site(&[], &["--listen", &format!("tcp://{address}")]).await;
+    let receiver = site(&[&sender], &[]).await;
+    offer(&sender, "report.csv", b"1,2\n");
+    let mut bash = Shell::start(Command::new("bash").current_dir(sender.dir().join("out")));
+    for step in
+        shell::steps(&shell::read("docs/apps/attachments.md").replace("127.0.0.1:50051", &address), "## Send by")
+    {
+        bash.follow(&step).await;
+    }
+    assert_eq!(delivered(&receiver, "report.csv").unwrap(), b"1,2\n");
+    assert!(info(&receiver, &format!("peat.attachments/{}/report.csv", bash.run("printf $ID").trim())).is_some());
+}
