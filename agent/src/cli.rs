@@ -16,6 +16,7 @@ mod order;
 mod output;
 mod results;
 mod rollout;
+mod with_images;
 mod workloads;
 
 pub use args::{

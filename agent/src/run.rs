@@ -12,6 +12,7 @@ use peat_agent::runtime::Runtime;
 use peat_agent::runtime::collector::Collector;
 use peat_agent::runtime::compose::{self, Compose};
 use peat_agent::runtime::docker::{self, Docker, Files, Nfs};
+use peat_agent::runtime::mesh::MeshSource;
 use peat_agent::runtime::vm::{self, Vm};
 use peat_agent::store::Store;
 use peat_agent_core::spec::Kind;
@@ -63,7 +64,13 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     let has_nfs = config.runtimes.storage_nfs_server.is_some();
     let listeners = listeners.registering(Identity { node_id: node_id.clone(), labels: config.mesh.labels(), has_nfs });
     let resync = config.runtimes.resync();
-    let runtimes = runtimes(config.runtimes, &node_id, &folder, &metrics)?;
+    let mesh = mesh_config(config.mesh, node_id.clone());
+    let source = MeshSource {
+        node: mesh.as_ref().map(|mesh| mesh.options.clone()),
+        docker_host: config.runtimes.docker_host.clone(),
+        dir: folder.join("mesh"),
+    };
+    let runtimes = runtimes(config.runtimes, &node_id, &folder, source.into(), &metrics)?;
     let manager = Manager::start(store, runtimes, resync)?;
     let address = listeners.address();
     let api = listeners.serve(Arc::clone(&manager), Arc::clone(&metrics))?;
@@ -71,7 +78,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     if let Some(listener) = metrics_listener {
         tokio::spawn(admin::serve(listener, admin::routes(Monitoring(metrics, Arc::clone(&manager))), stop.clone()));
     }
-    if let Some(config) = mesh_config(config.mesh, node_id) {
+    if let Some(config) = mesh {
         // Its errors name the flags of peat-node's own client.
         let started = mesh::start(config, Arc::clone(&manager), &stop);
         started.map_err(|error| UsageError(UsageError::new(error).0.replace("--api", "--node-api")))?;
@@ -110,7 +117,13 @@ async fn metrics_listener(config: &AgentConfig) -> anyhow::Result<Option<TcpList
     }
 }
 
-fn runtimes(config: RuntimesConfig, node_id: &str, folder: &Path, metrics: &Metrics) -> Result<Runtimes, UsageError> {
+fn runtimes(
+    config: RuntimesConfig,
+    node_id: &str,
+    folder: &Path,
+    mesh: Arc<MeshSource>,
+    metrics: &Metrics,
+) -> Result<Runtimes, UsageError> {
     let node_id = || node_id.to_owned();
     let collector = Arc::new(Collector::new(config.docker_host.clone(), folder.join("images.json")));
     let mut runtimes = Runtimes::new();
@@ -123,6 +136,7 @@ fn runtimes(config: RuntimesConfig, node_id: &str, folder: &Path, metrics: &Metr
             files: Files { dir: folder.join("files"), secrets: config.secrets_dir },
             trial: config.trial_time,
             collector: Arc::clone(&collector),
+            mesh: Arc::clone(&mesh),
             nfs: config.storage_nfs_server.map(|server| Nfs {
                 server,
                 export: config.storage_nfs_export,
@@ -139,6 +153,7 @@ fn runtimes(config: RuntimesConfig, node_id: &str, folder: &Path, metrics: &Metr
                 binary: config.compose_binary,
                 docker_config: compose_docker_config(config.docker_config),
                 collector,
+                mesh: Arc::clone(&mesh),
                 trial: config.trial_time,
                 docker_host: config.docker_host,
                 node_id: node_id(),
@@ -154,6 +169,7 @@ fn runtimes(config: RuntimesConfig, node_id: &str, folder: &Path, metrics: &Metr
                 node_id: node_id(),
                 dir: folder.join("vms"),
                 acceleration: config.vm_acceleration,
+                mesh,
             })),
         );
     }

@@ -4,6 +4,7 @@ pub mod collector;
 pub mod compose;
 pub mod docker;
 mod durable;
+pub mod mesh;
 mod trial;
 pub mod vm;
 

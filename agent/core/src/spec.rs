@@ -5,10 +5,12 @@
 
 mod compose;
 mod compose_memory;
+mod mesh;
 mod options;
 mod parse;
 
 pub use compose::{Compose, MAX_PROJECT_BYTES, ProjectFile, compose_documents};
+pub use mesh::{MeshFile, MeshImage};
 pub use options::{Content, Device, File, Gpus, HealthCheck, Options, Ulimit};
 pub use parse::{SpecError, check_fields, check_revision};
 
@@ -122,13 +124,14 @@ impl Spec {
     /// Whether it has fields that the first release does not know. That release would ignore them, and run the rest.
     pub fn has_new_fields(&self) -> bool {
         match self {
-            Self::Container(Container { options, ports, mounts, .. }) => {
+            Self::Container(Container { image, options, ports, mounts, .. }) => {
                 !is_default(options)
+                    || MeshImage::parse(image).is_some()
                     || ports.iter().any(|port| port.further > 0)
                     || mounts.iter().any(|mount| !mount.options.is_empty())
             }
-            Self::Compose(compose) => !compose.files.is_empty() || compose.take_over,
-            Self::Vm(vm) => vm.uefi,
+            Self::Compose(compose) => !compose.files.is_empty() || compose.take_over || !compose.images.is_empty(),
+            Self::Vm(vm) => vm.uefi || !self.mesh_files().is_empty(),
         }
     }
 
@@ -360,7 +363,7 @@ fn derived_mac(owner: &str, index: usize) -> String {
 /// A disk of a virtual machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disk {
-    /// Absolute, without `..`.
+    /// Absolute and without `..`, or a [`MeshFile`].
     pub path: String,
     /// Such as `vda`.
     pub device: String,

@@ -4,8 +4,10 @@ mod bundle;
 mod fields;
 mod project;
 mod short;
+mod sources;
 
 pub use bundle::FileError;
+pub(super) use sources::Sources;
 
 use super::output::warn;
 use buffa_descriptor::DescriptorPool;
@@ -91,13 +93,21 @@ pub enum WorkloadError {
 /// # Errors
 /// [`ManifestError`]
 pub fn read(path: &str) -> Result<Vec<ApplyWorkloadRequest>, ManifestError> {
+    read_for_mesh(path, None)
+}
+
+/// As [`read`]. With `sources`, disks and large files are named by their hash, and left to the caller to send.
+pub(super) fn read_for_mesh(
+    path: &str,
+    mut sources: Option<&mut Sources>,
+) -> Result<Vec<ApplyWorkloadRequest>, ManifestError> {
     let mut workloads: Vec<ApplyWorkloadRequest> = Vec::new();
     let (mut project_files, mut errors) = (BTreeSet::new(), Vec::new());
     let mut add = |from: &str, folder: &Path, text: io::Result<String>| {
         let text = text.map_err(|source| ManifestError::Read { from: from.to_owned(), source })?;
         // Text copied from a web page has non-breaking blanks, which YAML takes for letters.
         let text = text.replace('\u{a0}', " ");
-        for workload in parse(from, folder, &text, &mut project_files)? {
+        for workload in parse(from, folder, &text, &mut project_files, sources.as_deref_mut())? {
             if workloads.iter().any(|other| other.id == workload.id) {
                 return Err(ManifestError::Workload {
                     from: from.to_owned(),
@@ -135,7 +145,7 @@ pub fn read(path: &str) -> Result<Vec<ApplyWorkloadRequest>, ManifestError> {
 
 /// Checks the text of a manifest that names no files.
 pub(super) fn check(from: &str, text: &str) -> Result<(), ManifestError> {
-    parse(from, Path::new("."), text, &mut BTreeSet::new()).map(drop)
+    parse(from, Path::new("."), text, &mut BTreeSet::new(), None).map(drop)
 }
 
 /// The file itself, or the manifests in a folder by name.
@@ -162,6 +172,7 @@ fn parse(
     folder: &Path,
     text: &str,
     project_files: &mut BTreeSet<PathBuf>,
+    mut sources: Option<&mut Sources>,
 ) -> Result<Vec<ApplyWorkloadRequest>, ManifestError> {
     let content = |source| ManifestError::Content { from: from.to_owned(), source: YamlError::Syntax(source) };
     let protos = DescriptorPool::decode(DESCRIPTOR_SET).map_err(|error| content(serde::de::Error::custom(error)))?;
@@ -184,7 +195,7 @@ fn parse(
         // Null: nothing but comments.
         if let Value::Object(fields) = document {
             let id = fields.get("id").and_then(Value::as_str).unwrap_or_default().to_owned();
-            let workload = complete(fields, folder, project_files);
+            let workload = complete(fields, folder, project_files, sources.as_deref_mut());
             workloads.push(workload.map_err(|source| ManifestError::Workload { from: from.to_owned(), id, source })?);
         }
     }
@@ -196,6 +207,7 @@ fn complete(
     mut fields: Map<String, Value>,
     folder: &Path,
     project_files: &mut BTreeSet<PathBuf>,
+    mut sources: Option<&mut Sources>,
 ) -> Result<ApplyWorkloadRequest, WorkloadError> {
     let mut specs = match fields.remove("spec") {
         Some(Value::Object(specs)) => specs,
@@ -212,11 +224,16 @@ fn complete(
     fields.insert("spec".to_owned(), specs.into());
     let mut request: ApplyWorkloadRequest = serde_json::from_value(fields.into())?;
     let id = WorkloadId::parse(&request.id)?;
+    if let (Some(sources), Some(OneSpec::Vm(vm))) = (&mut sources, &mut request.spec.get_or_insert_default().spec) {
+        sources.add_disks(vm, folder)?;
+    }
     let mut spec = Spec::parse(&id, None, &request.spec)?;
     if let (Some(Value::String(file)), Spec::Compose(parsed)) = (file, &spec)
         && let Some(OneSpec::Compose(compose)) = &mut request.spec.get_or_insert_default().spec
     {
-        let findings = project::complete(compose, &folder.join(file), &parsed.yaml)?;
+        let file = folder.join(file);
+        sources.iter_mut().for_each(|sources| _ = sources.projects.insert(id.to_string(), file.clone()));
+        let findings = project::complete(compose, &file, &parsed.yaml, sources)?;
         for name in findings.unset {
             warn(format_args!(
                 "{id}: the variable {name} is not set: write it into `env` of the manifest, or into .env"
@@ -244,7 +261,7 @@ mod tests {
     use peat_proto::agent::persys::agent::v1::{ContainerSpec, DesiredState, PortMapping, VolumeMount};
 
     fn read_text(text: &str) -> Result<Vec<ApplyWorkloadRequest>, String> {
-        parse("web.yaml", Path::new("."), text, &mut BTreeSet::new())
+        parse("web.yaml", Path::new("."), text, &mut BTreeSet::new(), None)
             .map_err(|error| peat_cli::output::ErrorChain(&error).to_string())
     }
 

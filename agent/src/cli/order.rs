@@ -2,10 +2,11 @@
 
 use super::args::{OrderAction, OrderArgs};
 use super::files::create;
+use super::manifest::Sources;
 use super::output::{print, warn};
 use super::results::{self, Awaited};
 use super::rollout::{self, Target};
-use super::{CommandError, manifest, node};
+use super::{CommandError, manifest, node, with_images};
 use crate::mesh::issue::{Issuer, command};
 use crate::mesh::seal::{AgentKeys, ReplyKey};
 use crate::mesh::survey::Survey;
@@ -24,7 +25,8 @@ use std::path::Path;
 
 /// Writes an order for each workload and target into the mesh, stage by stage.
 pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
-    let (command_type, workloads) = parse(&args)?;
+    let mut sources = args.with_images.then(Sources::default);
+    let (command_type, mut workloads) = parse(&args, sources.as_mut())?;
     let pinned = args.agent_keys.as_deref().map(read_agent_keys).transpose()?.unwrap_or_default();
     let issuer = args.key.as_deref().map(|path| Ok::<_, CommandError>(Issuer::read(issuer_name(path)?, path)?));
     let issuer = issuer.transpose()?;
@@ -41,6 +43,9 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
     // Nothing is sent if one workload cannot be.
     for (target, workload) in stages.iter().flatten().flat_map(|target| workloads.iter().map(move |it| (target, it))) {
         keys_for(workload, target, &args, &pinned)?;
+    }
+    if let Some(sources) = &sources {
+        with_images::put(&client, &mut workloads, sources).await?;
     }
     // All stages have one generation, so that a late stage does not undo an order that somebody has sent meanwhile.
     let valid_for = args.valid_for.or_else(|| reply_key.as_ref().map(|_| args.timeout));
@@ -186,13 +191,18 @@ async fn survey(client: &Client, targets: &[String]) -> Result<Survey, CommandEr
 }
 
 /// The type of the order, and its workloads. One without an id is the machine.
-pub(super) fn parse(args: &OrderArgs) -> Result<(&'static str, Vec<ApplyWorkloadRequest>), CommandError> {
+pub(super) fn parse(
+    args: &OrderArgs,
+    sources: Option<&mut Sources>,
+) -> Result<(&'static str, Vec<ApplyWorkloadRequest>), CommandError> {
     if args.tail.is_some() && args.action != Some(OrderAction::Logs) {
         return Err(CommandError::Usage("--tail is for `order logs`".to_owned()));
     }
     let command_type = match (args.action, &args.filename) {
-        (None, Some(filename)) if args.prefetch => return Ok(("image.prefetch", manifest::read(filename)?)),
-        (None, Some(filename)) => return Ok(("workload.apply", manifest::read(filename)?)),
+        (None, Some(filename)) if args.prefetch => {
+            return Ok(("image.prefetch", manifest::read_for_mesh(filename, sources)?));
+        }
+        (None, Some(filename)) => return Ok(("workload.apply", manifest::read_for_mesh(filename, sources)?)),
         (None, None) => return Err(CommandError::Usage("write `-f FILE`, or an action such as `stop ID`".to_owned())),
         (Some(OrderAction::Start), _) => "workload.start",
         (Some(OrderAction::Stop), _) => "workload.stop",

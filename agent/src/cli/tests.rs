@@ -339,6 +339,7 @@ fn order_names_a_workload_or_the_machine() {
         action,
         id: id.map(str::to_owned),
         filename: None,
+        with_images: false,
         to: vec![vec!["edge-7".to_owned()]],
         wait: false,
         stages: Vec::new(),
@@ -348,7 +349,7 @@ fn order_names_a_workload_or_the_machine() {
         valid_for: None,
         mesh: MeshArgs { node: None, output: Format::Text },
     };
-    let parse = |action, id| order::parse(&args(Some(action), id));
+    let parse = |action, id| order::parse(&args(Some(action), id), None);
     let (command_type, workloads) = parse(OrderAction::Stop, Some("web")).unwrap();
     assert_eq!((command_type, workloads[0].id.as_str()), ("workload.stop", "web"));
     assert_eq!(parse(OrderAction::Drain, None).unwrap().0, "node.drain");
@@ -358,7 +359,7 @@ fn order_names_a_workload_or_the_machine() {
         (Some(OrderAction::Delete), Some("../web")),
         (None, None),
     ] {
-        assert!(matches!(order::parse(&args(action, id)), Err(CommandError::Usage(_))), "{action:?} {id:?}");
+        assert!(matches!(order::parse(&args(action, id), None), Err(CommandError::Usage(_))), "{action:?} {id:?}");
     }
 }
 

@@ -7,12 +7,15 @@ mod model;
 mod output;
 mod program;
 mod project;
+pub(crate) mod sender;
 mod state;
 mod takeover;
 
 use super::collector::Collector;
 use super::docker::usage::Meter;
+use super::mesh::MeshSource;
 use super::{LogOptions, LogStream, OnProgress, Runtime, Usage};
+pub(super) use engine::failure as docker_failure;
 use engine::{Engine, FOLDER};
 use folder::Folder;
 use futures::StreamExt as _;
@@ -23,7 +26,7 @@ use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::Instance;
 use peat_agent_core::record::{Record, Refresh};
-use peat_agent_core::spec::Spec;
+use peat_agent_core::spec::{MeshImage, Spec};
 use program::{CONFIG, ComposeFile, PULL, Program};
 use project::Project;
 use std::collections::BTreeMap;
@@ -51,6 +54,8 @@ pub struct Config {
     pub trial: Duration,
     /// Removes images that are no longer needed.
     pub collector: Arc<Collector>,
+    /// Has the images and files that come through the mesh.
+    pub mesh: Arc<MeshSource>,
 }
 
 /// Runs compose projects.
@@ -86,6 +91,7 @@ impl Compose {
             node: &self.config.node_id,
             trial: self.config.trial,
             folder,
+            mesh_files: self.config.mesh.folder(id),
             taken_over: Vec::new(),
         }
     }
@@ -132,11 +138,13 @@ impl Runtime for Compose {
         let temporary = tempfile::tempdir().map_err(internal)?;
         let staged = Folder::new(temporary.path(), &record.id);
         staged.save_compose_file(&spec.yaml).await?;
-        staged.install(&spec.files).await?;
+        // Compose reads none of the files that come through the mesh before it starts a service.
+        let inline = spec.files.iter().filter(|(_, file)| file.in_mesh.is_none());
+        staged.install(&inline.map(|(path, file)| (path.clone(), file.clone())).collect(), Path::new("")).await?;
         let folder = if spec.files.is_empty() { project.folder.path() } else { staged.path() };
         let file = ComposeFile { spec, name: project.name(record).await?, paths: staged.compose_files(spec), folder };
 
-        let model = Model::parse(&self.program.run(&CONFIG, &file, &[]).await?)?;
+        let model = Model::parse(&self.program.run(&CONFIG, &file, &[]).await?)?.with_images(spec);
         if model.services.is_empty() {
             return Err(Failure::new(Cause::InvalidSpec, "compose.compose_yaml: it has no services"));
         }
@@ -144,6 +152,13 @@ impl Runtime for Compose {
         let is_built =
             |image| model.services.values().any(|other| other.build.is_some() && other.image.as_ref() == Some(image));
         self.config.collector.want(record, model.services.values().filter_map(|it| it.image.clone()).collect()).await;
+        let Config { mesh, collector, .. } = &self.config;
+        for service in model.services.values() {
+            if let Some((name, image)) = service.image.as_ref().and_then(|name| Some((name, MeshImage::parse(name)?))) {
+                collector.pull(name, mesh.load_image(&record.id, image, &service.platform, progress)).await?;
+            }
+        }
+        mesh.fetch_files(record, progress).await?;
         let mut pulls = BTreeMap::new();
         for (name, service) in
             model.services.iter().filter(|(_, it)| it.profiles.is_empty() && it.pull_policy != "never")
@@ -173,6 +188,7 @@ impl Runtime for Compose {
         if let Some(saved) = project.folder.saved().await?.filter(|_| !is_repair) {
             let names: Vec<_> = saved.services.into_values().filter_map(|service| Some(service.image?.0)).collect();
             self.config.collector.deployed(&record.id, names).await;
+            self.config.mesh.deployed(record).await;
         }
         Ok(())
     }
@@ -191,6 +207,7 @@ impl Runtime for Compose {
 
     async fn remove_leftovers(&self, record: &Record) -> Result<(), Failure> {
         self.config.collector.deleted(&record.id).await;
+        self.config.mesh.deleted(&record.id).await;
         Ok(())
     }
 

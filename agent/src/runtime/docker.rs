@@ -21,6 +21,7 @@ mod volumes;
 pub use files::Files;
 
 use super::collector::Collector;
+use super::mesh::MeshSource;
 use super::{LogOptions, LogPart, LogStream, OnProgress, Runtime, Usage, trial};
 use anonymous::AnonymousVolumes;
 use bollard::container::LogOutput;
@@ -36,7 +37,7 @@ use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::{Instance, InstanceState};
 use peat_agent_core::record::{Record, Refresh};
 use peat_agent_core::secrets::with_output;
-use peat_agent_core::spec::Spec;
+use peat_agent_core::spec::{MeshImage, Spec};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -66,6 +67,8 @@ pub struct Config {
     pub trial: Duration,
     /// Removes images that are no longer needed.
     pub collector: Arc<Collector>,
+    /// Has the images and files that come through the mesh.
+    pub mesh: Arc<MeshSource>,
 }
 
 /// An NFS export. Each volume is a folder of it, which must exist.
@@ -103,6 +106,7 @@ pub struct Docker {
     networks: Networks,
     trial: Duration,
     collector: Arc<Collector>,
+    mesh: Arc<MeshSource>,
     meter: Arc<Meter>,
     /// The last list.
     listed: Mutex<BTreeMap<WorkloadId, Listed>>,
@@ -125,6 +129,7 @@ impl Docker {
             networks: Networks::default(),
             trial: config.trial,
             collector: config.collector,
+            mesh: config.mesh,
             meter: Arc::default(),
             listed: Mutex::default(),
         })
@@ -218,7 +223,10 @@ impl Runtime for Docker {
     async fn prepare(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure> {
         let (image, refreshes) = (&spec(record)?.image, record.refresh == Some(Refresh::Pull));
         self.collector.want(record, [image.clone()].into()).await;
-        self.collector.pull(image, self.images.ensure(&self.client, image, refreshes, progress)).await
+        match MeshImage::parse(image) {
+            Some(in_mesh) => self.collector.pull(image, self.mesh.load_image(&record.id, in_mesh, "", progress)).await,
+            None => self.collector.pull(image, self.images.ensure(&self.client, image, refreshes, progress)).await,
+        }
     }
 
     async fn deploy(&self, record: &Record) -> Result<(), Failure> {
@@ -240,6 +248,7 @@ impl Runtime for Docker {
         }
         deployed?;
         self.collector.deployed(&record.id, [spec(record)?.image.clone()]).await;
+        self.mesh.deployed(record).await;
         Ok(())
     }
 
@@ -272,6 +281,7 @@ impl Runtime for Docker {
         takeover::give_back(&self.client, &record.id).await?;
         self.anonymous.remove(&self.client, &record.id).await?;
         self.collector.deleted(&record.id).await;
+        self.mesh.deleted(&record.id).await;
         self.prune(&record.id).await?;
         let volumes = &spec(record)?.volumes;
         let may_remove =
@@ -373,6 +383,7 @@ mod tests {
                 files: Files::default(),
                 trial: Duration::ZERO,
                 collector: Arc::new(Collector::new(host.to_owned(), PathBuf::new())),
+                mesh: Arc::default(),
             };
             assert_eq!(Docker::new(config).is_ok(), is_taken, "{host}");
         }

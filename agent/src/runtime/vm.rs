@@ -18,6 +18,7 @@ mod xml;
 
 pub use host::Acceleration;
 
+use super::mesh::MeshSource;
 use super::{LogOptions, LogStream, OnProgress, Runtime, Usage};
 use domain::{Definition, Machine, REVISION, SPEC_HASH};
 use futures::stream::BoxStream;
@@ -67,6 +68,8 @@ pub struct Config {
     pub dir: PathBuf,
     /// How processors are run.
     pub acceleration: Acceleration,
+    /// Has the images and files that come through the mesh.
+    pub mesh: Arc<MeshSource>,
 }
 
 /// The virtual machines of this agent.
@@ -167,7 +170,8 @@ impl Vm {
         };
         let uuid = domain::uuid(&self.config.node_id, &record.id);
         let old = domains.iter().find(|domain| domain.workload.as_ref() == Some(&record.id));
-        let vm = &vm.on_node(&self.config.node_id, &record.id, old.map_or(&[], |old| &old.definition.macs));
+        let vm = vm.on_node(&self.config.node_id, &record.id, old.map_or(&[], |old| &old.definition.macs));
+        let vm = &disk::with_local_paths(vm, &self.config.mesh.folder(&record.id));
         let is_other = |domain: &&Domain| domain.workload.as_ref() != Some(&record.id);
         let takes_place = |domain: &&Domain| domain.uuid() == uuid || domain.statistics.name == vm.name;
         if let Some(other) = domains.iter().filter(is_other).find(takes_place) {
@@ -301,14 +305,18 @@ impl Runtime for Vm {
         Ok(Some(self.instance(id, &domain, &addresses).await))
     }
 
-    /// Tries KVM, the first time.
-    async fn prepare(&self, _record: &Record, _progress: OnProgress<'_>) -> Result<(), Failure> {
-        self.host().await.map(drop)
+    /// Also tries KVM, the first time.
+    async fn prepare(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure> {
+        self.host().await?;
+        self.config.mesh.fetch_files(record, progress).await
     }
 
     async fn deploy(&self, record: &Record) -> Result<(), Failure> {
         let domains = self.inventory.domains("--state").await?;
-        let Err(failure) = self.install(record, &domains).await else { return Ok(()) };
+        let Err(failure) = self.install(record, &domains).await else {
+            self.config.mesh.deployed(record).await;
+            return Ok(());
+        };
         let old = domains.iter().find(|domain| domain.workload.as_ref() == Some(&record.id));
         let old = old.filter(|old| old.statistics.is_active()).and_then(|old| old.definition.record());
         if let Some(old) = old.filter(|old| old.hash != record.hash) {
@@ -363,6 +371,11 @@ impl Runtime for Vm {
             Some(domain) => self.undefine(domain.uuid()).await,
             None => Ok(()),
         }
+    }
+
+    async fn remove_leftovers(&self, record: &Record) -> Result<(), Failure> {
+        self.config.mesh.deleted(&record.id).await;
+        Ok(())
     }
 
     async fn watch(&self) -> Result<BoxStream<'static, WorkloadId>, Failure> {

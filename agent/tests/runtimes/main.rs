@@ -16,3 +16,4 @@ mod rollouts;
 mod secrets;
 mod takeover;
 mod vm;
+mod with_images;

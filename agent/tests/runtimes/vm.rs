@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result};
 use futures::StreamExt as _;
+use peat_agent::runtime::mesh::MeshSource;
 use peat_agent::runtime::vm::{Acceleration, Config, Vm};
 use peat_agent::runtime::{LogOptions, Runtime as _};
 use peat_agent_core::failure::Cause;
@@ -12,8 +13,10 @@ use peat_agent_core::spec::{self, CloudInit, Disk, DiskFormat, Interface, Kernel
 use peat_cluster::packages::Packages;
 use peat_cluster::{apt, wait_for};
 use peat_test_kit::daemons::Sandbox;
+use peat_test_kit::node::Node;
+use serde_json::Value;
 use std::fs::{File, Permissions, set_permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -116,8 +119,12 @@ impl Libvirt {
     }
 
     fn vm(&self) -> Vm {
+        self.vm_beside(MeshSource::default())
+    }
+
+    fn vm_beside(&self, mesh: MeshSource) -> Vm {
         let (uri, dir) = (self.uri(), self.folder().join("vm"));
-        Vm::new(Config { uri, node_id: "node".to_owned(), dir, acceleration: Acceleration::Auto })
+        Vm::new(Config { uri, node_id: "node".to_owned(), dir, acceleration: Acceleration::Auto, mesh: mesh.into() })
             .with_stop_grace(Duration::from_secs(1))
     }
 
@@ -431,7 +438,45 @@ async fn what_cannot_be_made_is_refused_with_its_cause() {
 
     let uri = format!("qemu:///system?socket={}/nobody", libvirt.folder().display());
     let dir = libvirt.folder().join("vm");
-    let unreachable = Vm::new(Config { uri, node_id: "node".to_owned(), dir, acceleration: Acceleration::Tcg });
+    let unreachable = Vm::new(Config {
+        uri,
+        node_id: "node".to_owned(),
+        dir,
+        acceleration: Acceleration::Tcg,
+        mesh: Default::default(),
+    });
     assert_eq!(unreachable.observe(&id()).await.unwrap_err().cause, Cause::Unreachable);
     assert!(unreachable.watch().await.is_err_and(|failure| failure.cause == Cause::Unreachable));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn guest_boots_from_files_that_came_through_the_mesh() {
+    let Some(libvirt) = Libvirt::start().await else { return };
+    let (node, folder) = (Node::started(&["--files", "wanted"]).await, libvirt.folder());
+    guest(&libvirt);
+    std::fs::write(folder.join("disk"), "sent").unwrap();
+    File::options().write(true).open(folder.join("disk")).unwrap().set_len(64 << 20).unwrap();
+    let manifest = "{id: web, vm: {vcpus: 1, memory_mb: 192, disks: [{path: disk, format: raw}], \
+                    metadata: {boot.kernel: kernel, boot.initrd: ./initrd, boot.cmdline: console=ttyS0 quiet}}}";
+    std::fs::write(folder.join("web.yaml"), manifest).unwrap();
+    let mut order = Command::new(env!("CARGO_BIN_EXE_peat-agent"));
+    order.args(["order", "--to=*", "--output=json", "--node", &node.api_url(), "-f"]).arg(folder.join("web.yaml"));
+    assert!(String::from_utf8_lossy(&order.output().unwrap().stderr).contains("--with-images"));
+    let sent: Value = serde_json::from_str(&peat_test_kit::run(order.arg("--with-images"))).unwrap();
+    let payload: Value = serde_json::from_str(sent["payload_json"].as_str().unwrap()).unwrap();
+    let spec = serde_json::from_value(payload[peat_agent_core::command::STRICT_SPEC].clone()).unwrap();
+    let Ok(Spec::Vm(spec)) = Spec::parse(&id(), None, &spec) else { panic!("{payload}") };
+
+    let options = peat_client::Options { api: Some(node.api_url()), ..Default::default() };
+    let vm = libvirt.vm_beside(MeshSource { node: Some(options), dir: folder.join("mesh"), ..Default::default() });
+    let record = record(Desired::Running, spec);
+    vm.prepare(&record, &drop).await.unwrap();
+    vm.deploy(&record).await.unwrap();
+    assert!(boots(&vm, 1).await.contains("guest: disk=sent"));
+    let copies = std::fs::read_dir(folder.join("mesh/web")).unwrap().map(|entry| entry.unwrap().metadata().unwrap());
+    let disk = copies.into_iter().find(|copy| copy.len() == 64 << 20).unwrap();
+    assert!(disk.blocks() * 512 < 1 << 20, "zeros take no space");
+    vm.remove(&id()).await.unwrap();
+    vm.remove_leftovers(&record).await.unwrap();
+    assert!(!folder.join("mesh/web").exists());
 }

@@ -1,5 +1,6 @@
 //! A compose project with its files, and what can be read from them without compose.
 
+use super::MeshFile;
 use crate::id::WorkloadId;
 use crate::variables::Variables;
 use crate::yaml::{self, YamlError};
@@ -35,6 +36,9 @@ pub struct Compose {
     /// Whether it may replace the containers of a project of its name that belongs to no agent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub take_over: bool,
+    /// By service: the [`super::MeshImage`] that replaces its image and its build.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub images: BTreeMap<String, String>,
 }
 
 /// A file or folder of a project.
@@ -42,8 +46,11 @@ pub struct Compose {
 pub struct ProjectFile {
     /// Its permissions.
     pub mode: u32,
-    /// In base64. None for a folder.
+    /// In base64. None for a folder, and for a file of the mesh.
     content: Option<String>,
+    /// Its content, if that travels through the mesh.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub in_mesh: Option<MeshFile>,
 }
 
 impl ProjectFile {
@@ -52,10 +59,15 @@ impl ProjectFile {
 
     /// A file, or without content a folder.
     pub fn new(mode: u32, content: Option<&[u8]>) -> Self {
-        Self { mode, content: content.map(|content| BASE64.encode(content)) }
+        Self { mode, content: content.map(|content| BASE64.encode(content)), in_mesh: None }
     }
 
-    /// None for a folder.
+    /// A file whose content travels through the mesh.
+    pub const fn of_mesh(mode: u32, file: MeshFile) -> Self {
+        Self { mode, content: None, in_mesh: Some(file) }
+    }
+
+    /// None for a folder, and for a file of the mesh.
     pub fn content(&self) -> Option<Vec<u8>> {
         BASE64.decode(self.content.as_ref()?).ok()
     }

@@ -1,38 +1,55 @@
 //! Reads files and folders below the folder of a compose project, within the limit of an order.
 
+use super::Sources;
 use glob::{MatchOptions, Pattern};
 use peat_agent_core::spec::{MAX_PROJECT_BYTES, ProjectFile};
 use peat_proto::agent::persys::agent::v1 as proto;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 
-/// A file of a project that cannot be sent.
+/// Where files can travel through the mesh, one stays in the order up to this size, and while the order has less than that.
+const SMALL_BYTES: u64 = 16 << 10;
+const SMALL_ORDER_BYTES: usize = 128 << 10;
+
+/// How a file may travel.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    /// In the order, since it is read here.
+    Order,
+    /// In the order unless it is large, since compose may read it.
+    OrderIfSmall,
+    Any,
+}
+
+/// A file of a workload that cannot be sent.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {reason}", path.display())]
 pub struct FileError {
-    path: PathBuf,
-    reason: String,
+    pub(super) path: PathBuf,
+    pub(super) reason: String,
 }
 
 /// The files that are sent with a compose file.
-pub(super) struct Bundle {
+pub(super) struct Bundle<'a> {
     /// The project's folder, without links.
     root: PathBuf,
     pub(super) files: BTreeMap<PathBuf, proto::ProjectFile>,
     bytes: usize,
+    /// Takes the files that travel through the mesh. None: none can.
+    sources: Option<&'a mut Sources>,
 }
 
-impl Bundle {
+impl<'a> Bundle<'a> {
     /// `bytes`: the size of the compose file.
-    pub(super) fn new(folder: &Path, bytes: usize) -> Result<Self, FileError> {
+    pub(super) fn new(folder: &Path, bytes: usize, sources: Option<&'a mut Sources>) -> Result<Self, FileError> {
         let root = folder
             .join(".")
             .canonicalize()
             .map_err(|error| FileError { path: folder.to_owned(), reason: error.to_string() })?;
-        Ok(Self { root, files: BTreeMap::new(), bytes })
+        Ok(Self { root, files: BTreeMap::new(), bytes, sources })
     }
 
     pub(super) fn absolute(&self, path: &Path) -> PathBuf {
@@ -66,7 +83,7 @@ impl Bundle {
 
     /// Adds a file, and returns its content.
     pub(super) fn read(&mut self, path: &Path) -> Result<Vec<u8>, FileError> {
-        if self.add_entry(path)? {
+        if self.add_entry(path, Way::Order)? {
             return Err(self.error(path, "it is a folder, and must be a file"));
         }
         Ok(self.files[path].content.clone())
@@ -74,56 +91,74 @@ impl Bundle {
 
     /// Adds a file, or a folder with all that it has.
     pub(super) fn add(&mut self, path: &Path) -> Result<(), FileError> {
-        self.add_tree(path, &Ignored::default())
+        self.add_tree(path, &Ignored::default(), Way::OrderIfSmall)
     }
 
     /// Adds the context of a build, without what its `.dockerignore` excludes.
     pub(super) fn add_context(&mut self, context: &Path, dockerfile: Option<&Path>) -> Result<(), FileError> {
+        // The image travels instead. Older versions of compose still look for the folder.
+        if self.sources.is_some() {
+            return self.add_entry(context, Way::Any).map(drop);
+        }
         let own = dockerfile.map(|file| file.with_added_extension("dockerignore"));
         let list = own.into_iter().chain([context.join(".dockerignore")]).find(|list| self.has(list));
         let list = list.map(|list| self.read(&list)).transpose()?.unwrap_or_default();
-        self.add_tree(context, &Ignored::parse(context, &String::from_utf8_lossy(&list)))
+        self.add_tree(context, &Ignored::parse(context, &String::from_utf8_lossy(&list)), Way::Any)
     }
 
-    fn add_tree(&mut self, path: &Path, ignored: &Ignored) -> Result<(), FileError> {
+    fn add_tree(&mut self, path: &Path, ignored: &Ignored, way: Way) -> Result<(), FileError> {
         let is_folder = match ignored.has(path) {
             true => {
                 ignored.has_exception_below(path) && self.absolute(path).symlink_metadata().is_ok_and(|it| it.is_dir())
             }
-            false => self.add_entry(path)?,
+            false => self.add_entry(path, way)?,
         };
         if is_folder {
             let names = fs::read_dir(self.absolute(path))
                 .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
-            let names: Vec<_> = names.map_err(|error| self.error(path, error))?;
-            names.iter().try_for_each(|name| self.add_tree(&path.join(name), ignored))?;
+            let names: BTreeSet<_> = names.map_err(|error| self.error(path, error))?;
+            names.iter().try_for_each(|name| self.add_tree(&path.join(name), ignored, Way::Any))?;
         }
         Ok(())
     }
 
     /// Adds one file or folder, and returns whether it is a folder. A link is sent as a copy of its target.
-    fn add_entry(&mut self, path: &Path) -> Result<bool, FileError> {
-        if let Some(known) = self.files.get(path) {
+    fn add_entry(&mut self, path: &Path, way: Way) -> Result<bool, FileError> {
+        if let Some(known) = self.files.get(path).filter(|known| way == Way::Any || known.mesh_file.is_empty()) {
             return Ok(known.is_folder);
         }
-        let file = self.read_entry(path).map_err(|error| self.error(path, error))?;
-        self.bytes += file.path.len() + file.content.len() + ProjectFile::OVERHEAD;
+        let file = self.read_entry(path, way).map_err(|error| self.error(path, error))?;
+        self.bytes += file.path.len() + file.content.len() + file.mesh_file.len() + ProjectFile::OVERHEAD;
         if self.bytes > MAX_PROJECT_BYTES {
-            let reason = "with it the project has more than the 1 MiB that can be sent: put it into an image, or on the \
-                          agent's machine under an absolute path";
+            let reason = match self.sources {
+                Some(_) => "with it the project has more files than an order can list: put them into an image",
+                None => {
+                    "with it the project has more than the 1 MiB that can be sent: use `order --with-images`, or put it \
+                     into an image, or on the agent's machine under an absolute path"
+                }
+            };
             return Err(self.error(path, reason));
         }
-        Ok(self.files.entry(path.to_owned()).or_insert(file).is_folder)
+        let is_folder = file.is_folder;
+        self.files.insert(path.to_owned(), file);
+        Ok(is_folder)
     }
 
-    fn read_entry(&self, path: &Path) -> io::Result<proto::ProjectFile> {
+    fn read_entry(&mut self, path: &Path, way: Way) -> io::Result<proto::ProjectFile> {
         let name = path.to_str().ok_or_else(|| io::Error::other("its name is not UTF-8"))?;
         let target = self.absolute(path).canonicalize()?;
         if !target.starts_with(&self.root) {
             return Err(io::Error::other(format!("it links to {}, and {OUTSIDE}", target.display())));
         }
-        let (metadata, mut content) = (target.metadata()?, Vec::new());
-        if metadata.is_file() {
+        let (metadata, mut content, mut mesh_file) = (target.metadata()?, Vec::new(), String::new());
+        let stays = match way {
+            Way::Order => true,
+            Way::OrderIfSmall => metadata.len() <= 4 * SMALL_BYTES,
+            Way::Any => metadata.len() == 0 || metadata.len() <= SMALL_BYTES && self.bytes < SMALL_ORDER_BYTES,
+        };
+        if let Some(sources) = self.sources.as_mut().filter(|_| metadata.is_file() && !stays) {
+            mesh_file = sources.add(&target)?;
+        } else if metadata.is_file() {
             File::open(target)?.take(MAX_PROJECT_BYTES as u64).read_to_end(&mut content)?;
         } else if !metadata.is_dir() {
             return Err(io::Error::other("it is neither a file nor a folder"));
@@ -131,6 +166,7 @@ impl Bundle {
         Ok(proto::ProjectFile {
             path: if name.is_empty() { "." } else { name }.to_owned(),
             content,
+            mesh_file,
             mode: (metadata.permissions().mode() & 0o777).cast_signed(),
             is_folder: metadata.is_dir(),
             ..Default::default()

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use super::Sources;
 use super::bundle::{Bundle, FileError};
 use peat_agent_core::spec::compose_documents;
 use peat_agent_core::variables::Variables;
@@ -30,9 +31,14 @@ pub(super) struct Findings {
 }
 
 /// Adds files and overrides to the spec of the compose file at `file`, whose text is `yaml`.
-pub(super) fn complete(spec: &mut ComposeSpec, file: &Path, yaml: &str) -> Result<Findings, FileError> {
+pub(super) fn complete(
+    spec: &mut ComposeSpec,
+    file: &Path,
+    yaml: &str,
+    sources: Option<&mut Sources>,
+) -> Result<Findings, FileError> {
     let name = Path::new(file.file_name().unwrap_or_default());
-    let bundle = Bundle::new(file.parent().unwrap_or(file), yaml.len())?;
+    let bundle = Bundle::new(file.parent().unwrap_or(file), yaml.len(), sources)?;
     let mut project = Project { bundle, unset: BTreeSet::new(), builds: BTreeMap::new(), followed: BTreeSet::new() };
     let mut given = Variables(spec.env.clone().into_iter().collect());
     // Compose gets these from the agent.
@@ -59,8 +65,8 @@ pub(super) fn complete(spec: &mut ComposeSpec, file: &Path, yaml: &str) -> Resul
     Ok(Findings { paths, unset })
 }
 
-struct Project {
-    bundle: Bundle,
+struct Project<'a> {
+    bundle: Bundle<'a>,
     unset: BTreeSet<String>,
     /// By service. A later file may change a part of a build.
     builds: BTreeMap<String, Build>,
@@ -84,7 +90,7 @@ struct Scope<'a> {
     depth: usize,
 }
 
-impl Project {
+impl Project<'_> {
     fn with_dot_env(&mut self, variables: Variables, folder: &Path) -> Result<Variables, FileError> {
         let path = folder.join(".env");
         // Python's virtual environments are often folders of this name.

@@ -341,7 +341,7 @@ async fn answer<T>(timeout: Duration, call: impl Future<Output = Result<T, Error
 }
 
 /// The failure for an error of the client.
-pub(super) fn failure(error: Error) -> Failure {
+pub(in crate::runtime) fn failure(error: Error) -> Failure {
     let cause = match error {
         Error::DockerResponseServerError { status_code: 409, .. } => Cause::Conflict,
         Error::DockerResponseServerError { .. } | Error::JsonDataError { .. } => Cause::Internal,

@@ -7,12 +7,12 @@ use nix::errno::Errno;
 use nix::fcntl::{OFlag, openat, renameat};
 use nix::sys::stat::{Mode, fchmod, mkdirat};
 use nix::unistd::{UnlinkatFlags, unlinkat};
-use peat_agent_core::spec::{MAX_PROJECT_BYTES, ProjectFile};
+use peat_agent_core::spec::ProjectFile;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
-use std::path::Path;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 
 pub(super) const LEDGER: &str = ".peat-files.json";
 const TEMPORARY: &str = ".peat-new";
@@ -29,22 +29,53 @@ enum Found {
     Other,
 }
 
+/// The content of a file of the order.
+struct Content {
+    hash: String,
+    bytes: Vec<u8>,
+    /// A file that has the bytes instead.
+    file: Option<PathBuf>,
+}
+
+impl Content {
+    /// None for a folder.
+    fn of(file: &ProjectFile, mesh_files: &Path) -> Option<Self> {
+        match &file.in_mesh {
+            Some(it) => Some(Self { hash: it.sha256.clone(), bytes: Vec::new(), file: Some(mesh_files.join(it.id())) }),
+            None => file.content().map(|bytes| Self { hash: hex::encode(Sha256::digest(&bytes)), bytes, file: None }),
+        }
+    }
+
+    fn write(&self, folder: &File, name: &str, mode: u32) -> io::Result<()> {
+        match &self.file {
+            Some(path) => write(folder, name, File::open(path)?, mode),
+            None => write(folder, name, &self.bytes[..], mode),
+        }
+    }
+}
+
 /// Makes `files` the files of the order in `folder`, with the ledger in `state`. Returns the paths that keep data instead
-/// of a changed file.
-pub(super) fn install(folder: &Path, state: &Path, files: &BTreeMap<String, ProjectFile>) -> io::Result<Vec<String>> {
+/// of a changed file. `mesh_files`: the folder with the contents that have come through the mesh.
+pub(super) fn install(
+    folder: &Path,
+    state: &Path,
+    files: &BTreeMap<String, ProjectFile>,
+    mesh_files: &Path,
+) -> io::Result<Vec<String>> {
     let (root, state) = (File::open(folder)?, File::open(state)?);
     let old: Ledger = match open(&state, LEDGER, OFlag::empty()) {
         Ok(file) => serde_json::from_reader(io::BufReader::new(file)).unwrap_or_default(),
         Err(_) => Ledger::new(),
     };
-    let files: BTreeMap<_, _> = files.iter().map(|(path, file)| (path.clone(), (file.content(), file.mode))).collect();
-    let version = |(content, mode): &(Option<Vec<u8>>, u32)| (content.as_deref().map(hash), *mode);
+    let files: BTreeMap<_, _> =
+        files.iter().map(|(path, file)| (path.clone(), (Content::of(file, mesh_files), file.mode))).collect();
+    let version = |(content, mode): &(Option<Content>, u32)| (content.as_ref().map(|it| it.hash.clone()), *mode);
     let mut new: Ledger = files.iter().map(|(path, file)| (path.clone(), [version(file)].into())).collect();
     // After a crash, a file may have either version.
     let mut both = old.clone();
     new.iter().for_each(|(path, versions)| both.entry(path.clone()).or_default().extend(versions.clone()));
     if both != old {
-        write(&state, LEDGER, &serde_json::to_vec(&both)?, 0o600)?;
+        write(&state, LEDGER, &serde_json::to_vec(&both)?[..], 0o600)?;
     }
     let is_own = |path: &str, found: &str| both[path].iter().any(|(hash, _)| hash.as_deref() == Some(found));
 
@@ -71,7 +102,7 @@ pub(super) fn install(folder: &Path, state: &Path, files: &BTreeMap<String, Proj
     if new.is_empty() {
         _ = unlinkat(&state, LEDGER, UnlinkatFlags::NoRemoveDir);
     } else if new != both {
-        write(&state, LEDGER, &serde_json::to_vec(&new)?, 0o600)?;
+        write(&state, LEDGER, &serde_json::to_vec(&new)?[..], 0o600)?;
     }
     Ok(kept)
 }
@@ -80,7 +111,7 @@ pub(super) fn install(folder: &Path, state: &Path, files: &BTreeMap<String, Proj
 fn place(
     root: &File,
     path: &str,
-    (content, mode): &(Option<Vec<u8>>, u32),
+    (content, mode): &(Option<Content>, u32),
     is_changed: bool,
     is_own: impl Fn(&str) -> bool,
 ) -> io::Result<bool> {
@@ -91,16 +122,16 @@ fn place(
         // Databases set the permissions of their folders.
         (Found::Folder, None) => {}
         (Found::Nothing, None) => _ = create_folder(&parent, name, *mode)?,
-        (Found::File(found), Some(content)) if found == hash(content) => {
+        (Found::File(found), Some(content)) if found == content.hash => {
             if is_changed {
                 fchmod(open(&parent, name, OFlag::empty())?, Mode::from_bits_truncate(*mode))?;
             }
         }
-        (Found::File(found), Some(content)) if is_own(&found) => write(&parent, name, content, *mode)?,
-        (Found::Nothing, Some(content)) => write(&parent, name, content, *mode)?,
+        (Found::File(found), Some(content)) if is_own(&found) => content.write(&parent, name, *mode)?,
+        (Found::Nothing, Some(content)) => content.write(&parent, name, *mode)?,
         // Docker has created an empty folder for a file that was missing.
         (Found::Folder, Some(content)) if unlinkat(&parent, name, UnlinkatFlags::RemoveDir).is_ok() => {
-            write(&parent, name, content, *mode)?;
+            content.write(&parent, name, *mode)?;
         }
         _ => return Ok(false),
     }
@@ -133,9 +164,9 @@ fn find(folder: &File, name: &str) -> io::Result<Found> {
     if !kind.is_file() {
         return Ok(if kind.is_dir() { Found::Folder } else { Found::Other });
     }
-    let mut content = Vec::new();
-    open(folder, name, OFlag::empty())?.take(2 * MAX_PROJECT_BYTES as u64).read_to_end(&mut content)?;
-    Ok(Found::File(hash(&content)))
+    let mut hash = Sha256::new();
+    io::copy(&mut open(folder, name, OFlag::empty())?, &mut hash)?;
+    Ok(Found::File(hex::encode(hash.finalize())))
 }
 
 fn open(folder: &File, name: &str, flags: OFlag) -> nix::Result<File> {
@@ -152,18 +183,14 @@ fn create_folder(parent: &File, name: &str, mode: u32) -> io::Result<File> {
 }
 
 /// Replaces a file durably. After a crash it has the old or the new content.
-fn write(folder: &File, name: &str, content: &[u8], mode: u32) -> io::Result<()> {
+fn write(folder: &File, name: &str, mut content: impl Read, mode: u32) -> io::Result<()> {
     _ = unlinkat(folder, TEMPORARY, UnlinkatFlags::NoRemoveDir);
     let mut file = open(folder, TEMPORARY, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL)?;
-    file.write_all(content)?;
+    io::copy(&mut content, &mut file)?;
     fchmod(&file, Mode::from_bits_truncate(mode))?;
     file.sync_all()?;
     renameat(folder, TEMPORARY, folder, name)?;
     folder.sync_all()
-}
-
-fn hash(content: &[u8]) -> String {
-    hex::encode(Sha256::digest(content))
 }
 
 #[cfg(test)]
@@ -174,7 +201,7 @@ mod tests {
 
     fn install_texts([folder, state]: [&Path; 2], files: &[(&str, &str)]) -> Vec<String> {
         let file = |(path, text): &(&str, &str)| ((*path).to_owned(), ProjectFile::new(0o750, Some(text.as_bytes())));
-        install(folder, state, &files.iter().map(file).collect()).unwrap()
+        install(folder, state, &files.iter().map(file).collect(), Path::new("")).unwrap()
     }
 
     #[test]

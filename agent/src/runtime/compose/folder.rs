@@ -186,10 +186,18 @@ impl Folder {
     }
 
     /// See [`files::install`]. Does nothing if there is no folder.
-    pub(super) async fn install(&self, files: &BTreeMap<String, ProjectFile>) -> Result<Vec<String>, Failure> {
-        let (Self { path, state }, files) = (self.clone(), files.clone());
+    pub(super) async fn install(
+        &self,
+        files: &BTreeMap<String, ProjectFile>,
+        mesh_files: &Path,
+    ) -> Result<Vec<String>, Failure> {
+        let (Self { path, state }, files, mesh_files) = (self.clone(), files.clone(), mesh_files.to_owned());
         let install = move || {
-            if path.exists() && state.exists() { files::install(&path, &state, &files) } else { Ok(Vec::new()) }
+            if path.exists() && state.exists() {
+                files::install(&path, &state, &files, &mesh_files)
+            } else {
+                Ok(Vec::new())
+            }
         };
         let kept = tokio::task::spawn_blocking(install).await.unwrap_or_else(|error| Err(error.into()));
         kept.map_err(|error| self.failure(&error))
@@ -197,7 +205,7 @@ impl Folder {
 
     /// Removes the files of the agent, and the folder unless a service has data in it.
     pub(super) async fn remove(&self) -> Result<(), Failure> {
-        self.install(&BTreeMap::new()).await?;
+        self.install(&BTreeMap::new(), Path::new("")).await?;
         // Remove the record last, so that a crash leaves the workload visible and the removal is repeated.
         let own = [ADDITIONS_FILE, ENDED_FILE, RECORD_FILE].map(|file| self.state.join(file));
         for file in [self.path.join(COMPOSE_FILE)].into_iter().chain(own) {

@@ -33,6 +33,7 @@ pub(super) struct Service {
     pub(super) build: Option<Value>,
     pub(super) profiles: Vec<String>,
     pub(super) pull_policy: String,
+    pub(super) platform: String,
     logging: Value,
     restart: Value,
     deploy: Value,
@@ -49,6 +50,16 @@ impl Model {
         // Without the error, which may quote a secret.
         serde_yaml::from_str(&text)
             .map_err(|_| Failure::new(Cause::Internal, "compose config: its output is no project"))
+    }
+
+    /// With the images that come through the mesh, which are neither built nor pulled.
+    pub(super) fn with_images(mut self, spec: &Compose) -> Self {
+        for (name, service) in &mut self.services {
+            if let Some(image) = spec.images.get(name) {
+                (service.image, service.build, service.pull_policy) = (Some(image.clone()), None, "never".to_owned());
+            }
+        }
+        self
     }
 
     /// Docker's name for a volume of the project.
@@ -86,6 +97,9 @@ impl Model {
             // The agent pulls beforehand, so that `up` needs no registry.
             if service.pulls_again() {
                 added["pull_policy"] = "if_not_present".into();
+            }
+            if let Some(image) = spec.images.get(name) {
+                (added["image"], added["pull_policy"]) = (json!(image), json!(service.pull_policy));
             }
             if service.build.is_some() {
                 added["build"] = json!({ "labels": { BUILT_FOR: folder } });

@@ -17,7 +17,7 @@ use peat_agent_core::instance::Instance;
 use peat_agent_core::record::{Desired, Record};
 use peat_agent_core::secrets;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -30,6 +30,8 @@ pub(super) struct Project<'a> {
     pub(super) node: &'a str,
     pub(super) trial: Duration,
     pub(super) folder: Folder,
+    /// The folder with the contents that have come through the mesh.
+    pub(super) mesh_files: PathBuf,
     /// The containers in another folder that this deployment replaces.
     pub(super) taken_over: Vec<Container>,
 }
@@ -199,8 +201,8 @@ impl Project<'_> {
     /// Writes the files of a record and the agent's override. Also returns the files that were kept.
     async fn install<'a>(&'a self, record: &'a Record) -> Result<(ComposeFile<'a>, Model, Vec<String>), Failure> {
         let mut file = self.file(record).await?;
-        let kept = self.folder.install(&file.spec.files).await?;
-        let model = Model::parse(&self.run(&CONFIG, &file, &[]).await?)?;
+        let kept = self.folder.install(&file.spec.files, &self.mesh_files).await?;
+        let model = Model::parse(&self.run(&CONFIG, &file, &[]).await?)?.with_images(file.spec);
         let additions = model.additions(file.spec, file.folder, self.engine.keeps_all_output().await?);
         file.paths.push(self.folder.save_additions(&additions).await?);
         Ok((file, model, kept))

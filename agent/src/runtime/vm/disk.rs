@@ -3,7 +3,7 @@
 use super::files::{self, exists, remove, rename, write};
 use super::tool::{LONG_DEADLINE, run};
 use peat_agent_core::failure::{Cause, Failure};
-use peat_agent_core::spec::{DiskFormat, Vm, Volume};
+use peat_agent_core::spec::{DiskFormat, MeshFile, Vm, Volume};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use tokio::fs;
@@ -29,6 +29,17 @@ pub(super) struct Drive {
     pub(super) boot_order: Option<usize>,
     /// By it the guest finds a volume, at `/dev/disk/by-id/virtio-<serial>`.
     pub(super) serial: String,
+}
+
+/// Replaces the files of the mesh by their copies in `folder`.
+pub(super) fn with_local_paths(mut vm: Vm, folder: &Path) -> Vm {
+    let boot = vm.kernel.iter_mut().flat_map(|kernel| [&mut kernel.image, &mut kernel.initrd]);
+    for path in boot.chain(vm.disks.iter_mut().map(|disk| &mut disk.path)) {
+        if let Some(file) = MeshFile::parse(path) {
+            *path = folder.join(file.id()).display().to_string();
+        }
+    }
+    vm
 }
 
 /// The disks of the request, then the volumes, then the seed image.

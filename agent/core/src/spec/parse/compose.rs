@@ -3,7 +3,7 @@
 use super::SpecError;
 use super::field::{At as _, base64_or_text, distinct, each, error, missing, number, variables, wrong};
 use crate::id::WorkloadId;
-use crate::spec::{Compose, MAX_PROJECT_BYTES, ProjectFile};
+use crate::spec::{Compose, MAX_PROJECT_BYTES, MeshFile, MeshImage, ProjectFile};
 use crate::yaml::YamlError;
 use peat_proto::agent::persys::agent::v1 as proto;
 use serde::Deserialize as _;
@@ -27,8 +27,12 @@ pub(super) fn parse(id: &WorkloadId, spec: &proto::ComposeSpec) -> Result<Compos
         yaml: yaml(base64_or_text(&spec.compose_yaml)).at("compose_yaml")?,
         env: variables(&spec.env).at("env")?,
         take_over: spec.take_over,
+        images: spec.images.clone().into_iter().collect(),
         ..Compose::default()
     };
+    if let Some((service, image)) = compose.images.iter().find(|(_, image)| MeshImage::parse(image).is_none()) {
+        return Err(wrong(image, "no value: `order --with-images` sets it")).at(format_args!("images[{service}]"));
+    }
     compose.files = files(&spec.files, compose.yaml.len()).at("files")?;
     if spec.overrides.len() > MAX_OVERRIDES {
         return Err(error(format!("write at most {MAX_OVERRIDES}"))).at("overrides");
@@ -44,7 +48,8 @@ pub(super) fn parse(id: &WorkloadId, spec: &proto::ComposeSpec) -> Result<Compos
 }
 
 fn files(files: &[proto::ProjectFile], yaml_bytes: usize) -> Result<BTreeMap<String, ProjectFile>, SpecError> {
-    let size = |file: &proto::ProjectFile| file.path.len() + file.content.len() + ProjectFile::OVERHEAD;
+    let size =
+        |file: &proto::ProjectFile| file.path.len() + file.content.len() + file.mesh_file.len() + ProjectFile::OVERHEAD;
     let bytes = yaml_bytes + files.iter().map(size).sum::<usize>();
     if bytes > MAX_PROJECT_BYTES {
         return Err(error(format!("with the compose file they have {bytes} bytes: send at most {MAX_PROJECT_BYTES}")));
@@ -73,6 +78,11 @@ fn file(file: &proto::ProjectFile) -> Result<(String, ProjectFile), SpecError> {
         0 => 0o644,
         mode => mode,
     };
+    if !file.mesh_file.is_empty() {
+        let found = MeshFile::parse(&file.mesh_file).filter(|_| !file.is_folder && file.content.is_empty());
+        let found = found.ok_or_else(|| error("write `peat:SHA256:SIZE`, and no other content")).at("mesh_file")?;
+        return Ok((path.clone(), ProjectFile::of_mesh(mode, found)));
+    }
     Ok((path.clone(), ProjectFile::new(mode, (!file.is_folder).then_some(&file.content))))
 }
 

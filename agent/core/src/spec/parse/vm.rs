@@ -1,9 +1,9 @@
 //! Parses the spec of a virtual machine.
 
-use super::field::{At as _, MAX_SIZE, base64_or_text, distinct, each, error, name, number, path, text, word, wrong};
+use super::field::{At as _, MAX_SIZE, base64_or_text, distinct, each, error, name, number, text, word, wrong};
 use super::{SpecError, volume};
 use crate::id::WorkloadId;
-use crate::spec::{CloudInit, Disk, DiskFormat, Interface, Kernel, Vm, derived_mac};
+use crate::spec::{CloudInit, Disk, DiskFormat, Interface, Kernel, MeshFile, Vm, derived_mac};
 use peat_proto::agent::persys::agent::v1 as proto;
 use std::collections::BTreeMap;
 
@@ -39,6 +39,9 @@ pub(super) fn parse(id: &WorkloadId, spec: &proto::VMSpec) -> Result<Vm, SpecErr
 fn disks(specs: &[proto::DiskConfig]) -> Result<Vec<Disk>, SpecError> {
     let mut disks = each(specs, disk)?;
     distinct(disks.iter().map(|disk| disk.device.as_str()).filter(|device| !device.is_empty()))?;
+    let sent = disks.iter().filter(|disk| !disk.is_cdrom && !disk.path.starts_with('/'));
+    distinct(sent.map(|disk| disk.path.as_str()))
+        .map_err(|_| error("two disks that are sent have the same content"))?;
     for index in 0..disks.len() {
         if disks[index].device.is_empty() {
             let bus = if disks[index].is_cdrom { "sd" } else { "vd" };
@@ -61,6 +64,10 @@ fn disk(spec: &proto::DiskConfig) -> Result<Disk, SpecError> {
         _ => return Err(wrong(&spec.r#type, "`disk` or `cdrom`")).at("type"),
     };
     let size_gb = number(spec.size_gb, 0..=MAX_SIZE).at("size_gb")?;
+    if size_gb > 0 && !is_cdrom && MeshFile::parse(&spec.path).is_some() {
+        return Err(error("a disk that is sent keeps its size: leave this out, and use `qemu-img resize`"))
+            .at("size_gb");
+    }
     Ok(Disk {
         path: path(&spec.path).at("path")?,
         device: device(&spec.device, is_cdrom).at("device")?,
@@ -71,6 +78,15 @@ fn disk(spec: &proto::DiskConfig) -> Result<Disk, SpecError> {
         is_cdrom,
         is_boot: spec.boot,
     })
+}
+
+/// A path of the agent's machine, or a file of the mesh.
+fn path(text: &str) -> Result<String, SpecError> {
+    match MeshFile::parse(text) {
+        Some(file) => Ok(file.to_string()),
+        None if text.starts_with('/') || text.is_empty() => super::field::path(text),
+        None => Err(wrong(text, "an absolute path without '..', or send the file by `order --with-images`")),
+    }
 }
 
 /// The name of a device, or an empty text. A CD drive cannot be a virtio device.

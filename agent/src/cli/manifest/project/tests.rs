@@ -17,7 +17,7 @@ fn completed(yaml: &str, files: &[&str]) -> Result<(ComposeSpec, Findings), Stri
         if file.contains("->") { symlink(content, path) } else { fs::write(path, content) }.unwrap();
     }
     let mut spec = ComposeSpec::default();
-    let findings = complete(&mut spec, &folder.join("compose.yaml"), yaml).map_err(|error| error.to_string())?;
+    let findings = complete(&mut spec, &folder.join("compose.yaml"), yaml, None).map_err(|error| error.to_string())?;
     Ok((spec, findings))
 }
 

@@ -1,0 +1,51 @@
+//! The files of this machine that `order --with-images` sends through the mesh.
+
+use super::FileError;
+use crate::runtime::mesh::packing;
+use peat_agent_core::spec::MeshFile;
+use peat_proto::agent::persys::agent::v1::VMSpec;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+/// Where the things are that workloads name.
+#[derive(Debug, Default)]
+pub(in crate::cli) struct Sources {
+    pub(in crate::cli) files: BTreeMap<MeshFile, PathBuf>,
+    /// The compose file of each workload that has one.
+    pub(in crate::cli) projects: BTreeMap<String, PathBuf>,
+}
+
+impl Sources {
+    /// Returns the name of the file in a spec.
+    pub(super) fn add(&mut self, path: &Path) -> io::Result<String> {
+        let file = packing::describe(path)?;
+        let name = file.to_string();
+        self.files.insert(file, path.to_owned());
+        Ok(name)
+    }
+
+    /// Adds the disks, kernel and initrd with relative paths, which begin in `folder`.
+    pub(super) fn add_disks(&mut self, vm: &mut VMSpec, folder: &Path) -> Result<(), FileError> {
+        let boot = vm.metadata.iter_mut().filter(|(key, _)| ["boot.kernel", "boot.initrd"].contains(&key.as_str()));
+        for text in vm.disks.iter_mut().map(|disk| &mut disk.path).chain(boot.map(|(_, path)| path)) {
+            if !text.is_empty() && !text.starts_with('/') && MeshFile::parse(text).is_none() {
+                let path = folder.join(&text);
+                let added = check_disk(&path).and_then(|()| self.add(&path));
+                *text = added.map_err(|error| FileError { path, reason: error.to_string() })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// In the header of qcow2, the bytes 8 to 15 are the place of the name of a backing file.
+fn check_disk(path: &Path) -> io::Result<()> {
+    let mut header = Vec::new();
+    File::open(path)?.take(16).read_to_end(&mut header)?;
+    if header.starts_with(b"QFI\xfb") && header.iter().skip(8).any(|byte| *byte != 0) {
+        return Err(io::Error::other("it has a backing file: make one disk of both by `qemu-img convert -O qcow2`"));
+    }
+    Ok(())
+}

@@ -1,0 +1,182 @@
+//! `order --with-images`: puts the images and large files of workloads into the mesh, and names them there by their hash.
+
+use super::CommandError;
+use super::manifest::Sources;
+use crate::runtime::compose::sender::service_images;
+use crate::runtime::mesh::{FILES, packing};
+use peat_agent_core::id::WorkloadId;
+use peat_agent_core::spec::{MeshImage, Spec};
+use peat_client::Client;
+use peat_client::files::PutOptions;
+use peat_images::{Archive, Reference, Version};
+use peat_proto::agent::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
+use peat_proto::agent::persys::agent::v1::ApplyWorkloadRequest;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+/// Returns when the node has all that `workloads` need. A revision that was made from a spec follows it.
+pub(super) async fn put(
+    client: &Client,
+    workloads: &mut [ApplyWorkloadRequest],
+    sources: &Sources,
+) -> Result<(), CommandError> {
+    // A put that cannot succeed finds a node that stores no files before the long part.
+    let wrong_hash = PutOptions { sha256: Some("0".repeat(64)), ..PutOptions::default() };
+    let refusal = client.put_file(&format!("{FILES}probe"), &wrong_hash, futures::stream::empty()).await.err();
+    refusal.filter(|error| error.code != connectrpc::ErrorCode::InvalidArgument).map_or(Ok(()), Err)?;
+
+    let mut images = Images { client, done: BTreeMap::new() };
+    for workload in workloads {
+        let before = parse(workload)?;
+        match (&mut workload.spec.get_or_insert_default().spec, &before) {
+            (Some(OneSpec::Container(container)), _) => container.image = images.put(&container.image, "").await?,
+            (Some(OneSpec::Compose(compose)), Spec::Compose(spec)) => {
+                let mut inline = tempfile::Builder::new().suffix(".yaml").tempfile()?;
+                inline.write_all(spec.yaml.as_bytes())?;
+                let path = sources.projects.get(&workload.id).map_or_else(|| inline.path(), PathBuf::as_path);
+                let found =
+                    service_images(spec, path, |services| note(format_args!("building {}", services.join(", "))));
+                for (service, image) in found.await.map_err(failed(&workload.id))? {
+                    compose.images.insert(service, images.put(&image.name, &image.platform).await?);
+                }
+            }
+            _ => {}
+        }
+        if workload.revision_id == before.hash().revision() {
+            workload.revision_id = parse(workload)?.hash().revision();
+        }
+    }
+    put_files(client, sources).await
+}
+
+fn parse(workload: &ApplyWorkloadRequest) -> Result<Spec, CommandError> {
+    let id = WorkloadId::parse(&workload.id).map_err(failed(&workload.id))?;
+    Spec::parse(&id, None, &workload.spec).map_err(failed(&workload.id))
+}
+
+async fn put_files(client: &Client, sources: &Sources) -> Result<(), CommandError> {
+    let known = client.list_files(FILES).await?.into_iter().filter(|file| file.state == "here");
+    let known: BTreeSet<_> = known.map(|file| file.name).collect();
+    let files = sources.files.iter().map(|(file, path)| (format!("{FILES}{}", file.id()), file, path));
+    let files: Vec<_> = files.filter(|(name, ..)| !known.contains(name)).collect();
+    if files.is_empty() {
+        return Ok(());
+    }
+    note(format_args!(
+        "compressing {} files of {}",
+        files.len(),
+        megabytes(files.iter().map(|(_, file, _)| file.size).sum())
+    ));
+    let mut bytes = 0;
+    for (name, file, path) in files {
+        let packed = File::open(path).and_then(|plain| packing::pack(plain, file)).map_err(failed(path.display()))?;
+        let stored = client.put_file(&name, &PutOptions::default(), packing::stream(packed)).await;
+        if stored.is_err() && packing::describe(path).map_err(failed(path.display()))? != *file {
+            return Err(failed(path.display())("it changed while it was read: nothing was sent"));
+        }
+        bytes += stored?.size;
+    }
+    note(format_args!("put them into the mesh, {}", megabytes(bytes)));
+    Ok(())
+}
+
+struct Images<'a> {
+    client: &'a Client,
+    /// The name in the mesh, by name and platform.
+    done: BTreeMap<(String, String), String>,
+}
+
+impl Images<'_> {
+    /// Puts an image of this machine's Docker, and returns its name in the mesh.
+    async fn put(&mut self, name: &str, platform: &str) -> Result<String, CommandError> {
+        let key = (name.to_owned(), platform.to_owned());
+        if MeshImage::parse(name).is_some() || self.done.contains_key(&key) {
+            return Ok(self.done.get(&key).map_or(name, String::as_str).to_owned());
+        }
+        let reference: Reference = name.parse().map_err(failed(name))?;
+        let (label, digest) = match &reference.version {
+            // Any node can move a tag of the mesh, but no digest.
+            Version::Digest(hex) if !self.client.list_files(&(reference.path() + hex)).await?.is_empty() => {
+                ("sha256", hex.clone())
+            }
+            Version::Digest(_) => ("sha256", self.put_saved(name, platform, &reference).await?),
+            Version::Tag(tag) => (tag.as_str(), self.put_saved(name, platform, &reference).await?),
+        };
+        let in_mesh = MeshImage { repository: &reference.repository.to_string(), label, digest: &digest }.to_string();
+        Ok(self.done.entry(key).or_insert(in_mesh).clone())
+    }
+
+    /// Returns the hash of the manifest.
+    async fn put_saved(&self, name: &str, platform: &str, reference: &Reference) -> Result<String, CommandError> {
+        let (id, platform) = local_image(name, platform).map_err(failed(name))?;
+        note(format_args!("compressing {name} for {platform}"));
+        let mut archive = save(&id).map_err(failed(name))?;
+        let image =
+            archive.images().map_err(failed(name))?.pop().ok_or_else(|| failed(name)("Docker has saved no image"))?;
+        let pinned = reference.with_digest(&image.manifest.sha256);
+        let known = self.client.list_files(&pinned.path()).await?.into_iter().filter(|file| file.state == "here");
+        let known: BTreeSet<_> = known.map(|file| file.sha256).collect();
+        for blob in image.blobs.iter().chain([&image.manifest]).filter(|blob| !known.contains(&blob.sha256)) {
+            let (size, sha256, content_type) =
+                (Some(blob.size), Some(blob.sha256.clone()), Some(blob.media_type.clone()));
+            let options = PutOptions { size, sha256, content_type, ..PutOptions::default() };
+            let content = packing::stream(File::open(&blob.path).map_err(failed(name))?);
+            self.client.put_file(&(pinned.path() + &blob.sha256), &options, content).await?;
+        }
+        note(format_args!("put {pinned} into the mesh, {}", megabytes(image.blobs.iter().map(|blob| blob.size).sum())));
+        Ok(image.manifest.sha256)
+    }
+}
+
+/// The id and the platform of an image. It is pulled unless Docker has it for the platform that is asked for.
+fn local_image(name: &str, platform: &str) -> io::Result<(String, String)> {
+    let default = std::env::var("DOCKER_DEFAULT_PLATFORM").unwrap_or_default();
+    let platform = if platform.is_empty() { &default } else { platform };
+    let inspect = || {
+        let format = "--format={{.Id}} {{.Os}}/{{.Architecture}}";
+        let output = Command::new("docker").args(["image", "inspect", format, name]).output().map_err(no_docker)?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        let found = text.trim().split_once(' ').map(|(id, platform)| (id.to_owned(), platform.to_owned()));
+        let is_right =
+            |found: &str| platform.split('/').nth(1).is_none_or(|wanted| found.ends_with(&format!("/{wanted}")));
+        io::Result::Ok(found.filter(|(_, found)| is_right(found)))
+    };
+    if let Some(found) = inspect()? {
+        return Ok(found);
+    }
+    let flag = (!platform.is_empty()).then(|| format!("--platform={platform}"));
+    Command::new("docker").arg("pull").args(flag).arg(name).stdout(io::stderr()).status().map_err(no_docker)?;
+    let lacks = format!("nothing was sent: Docker on this machine has no such image {platform}");
+    inspect()?.ok_or_else(|| io::Error::other(lacks.trim_end()))
+}
+
+fn save(id: &str) -> io::Result<Archive> {
+    let mut docker = Command::new("docker").args(["save", id]).stdout(Stdio::piped()).spawn().map_err(no_docker)?;
+    let mut output = docker.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+    let archive = Archive::unpack(&mut output);
+    io::copy(&mut output, &mut io::sink())?;
+    if docker.wait()?.success() { archive } else { Err(io::Error::other("`docker save` failed")) }
+}
+
+fn no_docker(error: io::Error) -> io::Error {
+    io::Error::other(format!(
+        "start docker: {error}. Without Docker, use `peat-node image put`, and name the image by its digest"
+    ))
+}
+
+fn failed<E: Display>(subject: impl Display) -> impl Fn(E) -> CommandError {
+    move |error| CommandError::Failed(format!("{subject}: {error}"))
+}
+
+fn megabytes(bytes: u64) -> String {
+    format!("{:.1} MB", bytes as f64 / 1e6)
+}
+
+/// Standard output is for the orders.
+fn note(text: std::fmt::Arguments<'_>) {
+    let _ = writeln!(io::stderr(), "{text}");
+}

@@ -1,0 +1,189 @@
+//! Fetches the images and files of a workload from the local node of the mesh.
+//!
+//! Each workload has a folder with the files of its present and its previous revision, so that repairs and rollbacks
+//! need no link.
+
+mod images;
+pub(crate) mod packing;
+
+use super::{OnProgress, durable};
+use connectrpc::ErrorCode;
+use packing::Verified;
+use peat_agent_core::failure::{Cause, Failure};
+use peat_agent_core::id::WorkloadId;
+use peat_agent_core::record::Record;
+use peat_agent_core::spec::MeshFile;
+use peat_client::files::{Download, Fetched};
+use peat_client::{CallError, Client, Options};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead as _, Seek as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::fs;
+use tokio::runtime::Handle;
+
+/// The folder of the files of workloads in the mesh.
+pub(crate) const FILES: &str = "workloads/";
+
+/// How often the progress of a fetch changes. Each change is reported to all nodes, and a fetch may take days.
+const PROGRESS_STEPS: u64 = 50;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The node of the mesh as a source of images and files. The default has no node.
+#[derive(Debug, Default)]
+pub struct MeshSource {
+    /// How to reach the node.
+    pub node: Option<Options>,
+    /// As in `DOCKER_HOST`.
+    pub docker_host: String,
+    /// Has a folder for each workload.
+    pub dir: PathBuf,
+}
+
+/// A file to fetch.
+#[derive(Debug, Clone)]
+struct Wanted {
+    /// The last part of its name in the mesh, and its name on disk.
+    id: String,
+    /// For people.
+    label: String,
+    /// What it must be. It is [`packing::pack`]ed unless `id` is its hash.
+    content: MeshFile,
+}
+
+impl MeshSource {
+    /// The folder in which each file of a workload has its [`MeshFile::id`].
+    pub(super) fn folder(&self, id: &WorkloadId) -> PathBuf {
+        self.dir.join(id.as_str())
+    }
+
+    /// Waits for the files of a record, however long the link takes.
+    pub(super) async fn fetch_files(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure> {
+        let files = record.intent.spec.mesh_files().into_iter();
+        let wanted = files.map(|(label, content)| Wanted { id: content.id(), label, content });
+        self.fetch(FILES, wanted.collect(), &self.folder(&record.id), &|text| {
+            progress(format!("fetching files: {text}"))
+        })
+        .await
+    }
+
+    /// Removes the files that neither a deployed record nor its previous revision has. At worst one stays.
+    pub(super) async fn deployed(&self, record: &Record) {
+        let Ok(mut entries) = fs::read_dir(self.folder(&record.id)).await else { return };
+        let revisions = [&record.intent].into_iter().chain(record.previous.as_deref());
+        let kept: BTreeSet<_> = revisions.flat_map(|it| it.spec.mesh_files()).map(|(_, file)| file.id()).collect();
+        while let Ok(Some(entry)) = entries.next_entry().await {
+            if !kept.contains(&*entry.file_name().to_string_lossy()) {
+                let _ = fs::remove_file(entry.path()).await;
+            }
+        }
+    }
+
+    /// Removes the files of a deleted workload.
+    pub(super) async fn deleted(&self, id: &WorkloadId) {
+        if self.dir.is_absolute() {
+            let _ = fs::remove_dir_all(self.folder(id)).await;
+        }
+    }
+
+    /// Copies files below `prefix` into `folder`, unless they are there.
+    async fn fetch(
+        &self,
+        prefix: &str,
+        wanted: Vec<Wanted>,
+        folder: &Path,
+        progress: OnProgress<'_>,
+    ) -> Result<(), Failure> {
+        let mut missing: BTreeMap<_, _> =
+            wanted.into_iter().map(|file| (format!("{prefix}{}", file.id), file)).collect();
+        missing.retain(|_, file| !folder.join(&file.id).exists());
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let node = self
+            .node
+            .as_ref()
+            .ok_or_else(|| unavailable("it comes through the mesh, and the agent has no --node-api"))?;
+        let client = Client::new(node).map_err(|error| unavailable(error.to_string()))?;
+        // QEMU's user must be able to pass.
+        let created = fs::DirBuilder::new().recursive(true).mode(0o711).create(folder).await;
+        created.map_err(|error| durable::failure(folder.display(), &error))?;
+        let (mut done, mut reported) = (0, None);
+        loop {
+            let listed = client.list_files(prefix).await.map_err(refused)?;
+            let (mut here, mut rest, mut searching) = (0, 0, None);
+            let mut undescribed: BTreeSet<_> = missing.keys().cloned().collect();
+            for info in listed.into_iter().filter(|info| undescribed.remove(&info.name)) {
+                let is_asked_for = ["fetching", "searching"].contains(&info.state.as_str());
+                if !is_asked_for
+                    && let Fetched::Here(download) =
+                        client.get_file(&info.name, Duration::ZERO, None).await.map_err(refused)?
+                    && let Some(file) = missing.remove(&info.name)
+                {
+                    save(download, file, folder).await?;
+                    done += info.size;
+                    continue;
+                }
+                (here, rest) = (here + info.bytes_here, rest + info.size);
+                searching = searching.or_else(|| (info.state == "searching").then_some(info.name));
+            }
+            if missing.is_empty() {
+                return Ok(());
+            }
+            let obstacle = match (undescribed.first(), searching) {
+                (Some(name), _) => format!("; the mesh has no {} yet", missing[name].label),
+                (None, Some(name)) => format!("; no node in reach has {}", missing[&name].label),
+                (None, None) => String::new(),
+            };
+            let (here, all) = (done + here, done + rest);
+            let state = Some((here * PROGRESS_STEPS / all.max(1), all, obstacle.clone()));
+            if std::mem::replace(&mut reported, state.clone()) != state {
+                progress(format!("{:.1} of {:.1} MB{obstacle}", here as f64 / 1e6, all as f64 / 1e6));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+fn unavailable(reason: impl Into<String>) -> Failure {
+    Failure::new(Cause::ImageMissing, reason)
+}
+
+fn refused(error: CallError) -> Failure {
+    let cause = if error.code == ErrorCode::ResourceExhausted { Cause::NoSpace } else { Cause::ImageMissing };
+    Failure::new(cause, format!("fetch from the node of the mesh: {error}"))
+}
+
+/// Writes a file, which gets its name when it is whole, checked and durable. Blocks of zeros take no space.
+async fn save(mut download: Download, file: Wanted, folder: &Path) -> Result<(), Failure> {
+    let (runtime, folder, label) = (Handle::current(), folder.to_owned(), file.label.clone());
+    let write = move || {
+        let received =
+            packing::Parts::new(|| Ok(runtime.block_on(download.next()).map_err(io::Error::other)?.map(Vec::from)));
+        let is_packed = file.id != file.content.sha256;
+        let plain: Box<dyn io::Read> =
+            if is_packed { Box::new(packing::unpack(received, &file.content)?) } else { Box::new(received) };
+        let mut plain = io::BufReader::with_capacity(1 << 16, Verified::new(plain, file.content.clone()));
+        let mut temporary = tempfile::NamedTempFile::new_in(&folder)?;
+        while let block @ [_, ..] = plain.fill_buf()? {
+            let count = block.len();
+            if block.iter().all(|byte| *byte == 0) {
+                temporary.seek_relative(count as i64)?
+            } else {
+                temporary.write_all(block)?
+            }
+            plain.consume(count);
+        }
+        let size = temporary.stream_position()?;
+        temporary.as_file().set_len(size)?;
+        temporary.as_file().sync_all()?;
+        // Another fetch may have been faster, and a guest may already use that file.
+        match temporary.persist_noclobber(folder.join(file.id)) {
+            Err(failed) if failed.error.kind() != io::ErrorKind::AlreadyExists => Err(failed.error),
+            _ => std::fs::File::open(folder)?.sync_all(),
+        }
+    };
+    let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
+    written.map_err(|error| durable::failure(format!("fetch {label} from the mesh"), &error))
+}
