@@ -219,22 +219,24 @@ export class PeatSidecarClient {
     return this.#node.call("/peat.sidecar.v1.PeatSidecar/ListCollectionConfigs", request, options);
   }
 
-  /** Not available in this version: UNIMPLEMENTED. */
+  /** Sends files below an `--attachment-root` to the inboxes of other nodes: all of them, or none if one is
+   * refused. It returns when they are stored on this node. Without a root, this and the next three calls are
+   * UNIMPLEMENTED. */
   sendAttachments(request: SendAttachmentsRequest = {}, options: CallOptions = {}): Promise<SendAttachmentsResponse> {
     return this.#node.call("/peat.sidecar.v1.PeatSidecar/SendAttachments", request, options);
   }
 
-  /** Not available in this version: UNIMPLEMENTED. */
+  /** The status of a file that this node has sent. */
   getAttachmentDistribution(request: GetAttachmentDistributionRequest = {}, options: CallOptions = {}): Promise<GetAttachmentDistributionResponse> {
     return this.#node.call("/peat.sidecar.v1.PeatSidecar/GetAttachmentDistribution", request, options);
   }
 
-  /** Not available in this version: UNIMPLEMENTED. */
+  /** Withdraws a file from the nodes that do not have it yet. */
   cancelAttachmentDistribution(request: CancelAttachmentDistributionRequest = {}, options: CallOptions = {}): Promise<CancelAttachmentDistributionResponse> {
     return this.#node.call("/peat.sidecar.v1.PeatSidecar/CancelAttachmentDistribution", request, options);
   }
 
-  /** Not available in this version: UNIMPLEMENTED. */
+  /** The status of each file of a bundle, and then every change. It ends when all have a final status. */
   subscribeAttachmentBundle(request: SubscribeAttachmentBundleRequest = {}, options: CallOptions = {}): AsyncGenerator<AttachmentProgress, void> {
     return this.#node.stream("/peat.sidecar.v1.PeatSidecar/SubscribeAttachmentBundle", request, options);
   }
@@ -669,8 +671,8 @@ export interface PeerInfo {
 }
 
 export interface PutDocumentRequest {
-  /** 1 to 255 bytes of UTF-8 without control characters and `:`. `peat.collections` and `peat.addresses` are
-   * reserved. */
+  /** 1 to 255 bytes of UTF-8 without control characters and `:`. `peat.collections`, `peat.addresses`,
+   * `peat.files` and `peat.receipts` are reserved. */
   collection?: string;
   /** 1 to 1,024 bytes of UTF-8 without NUL. */
   docId?: string;
@@ -1046,17 +1048,22 @@ export interface MergeRule {
   kind?: MergeRuleKind;
 }
 
-/** Not available in this version. */
+/** A file to send. */
 export interface FileSpec {
+  /** The NAME of an `--attachment-root`. */
   rootName?: string;
+  /** Not absolute, and without `..`. Links may not lead out of the root. */
   relativePath?: string;
+  /** The size that the file must have. */
   sizeBytes?: string;
+  /** The hash that it must have: 32 raw bytes, in JSON as base64. */
   sha256?: string;
   contentType?: string;
+  /** Its path in an inbox, in place of `relative_path`. */
   displayName?: string;
 }
 
-/** Not available in this version. */
+/** The receivers of files. */
 export interface DistributionScopeSpec {
   allNodes?: AllNodesScope;
   nodeList?: NodeListScope;
@@ -1064,86 +1071,94 @@ export interface DistributionScopeSpec {
   capable?: CapableScope;
 }
 
-/** Not available in this version. */
+/** Every other node with an inbox. */
 export type AllNodesScope = Record<string, never>;
 
-/** Not available in this version. */
+/** These nodes. */
 export interface NodeListScope {
+  /** Node ids, endpoint ids, or at least the first ten digits of these. */
   nodeIds?: string[];
 }
 
-/** Not available in this version. */
+/** Refused with FAILED_PRECONDITION. */
 export interface FormationScope {
   formationId?: string;
 }
 
-/** Not available in this version. */
+/** Refused with FAILED_PRECONDITION. */
 export type CapableScope = Record<string, never>;
 
-/** Not available in this version. */
+/** A bundle of files. */
 export interface SendAttachmentsRequest {
   files?: FileSpec[];
   scope?: DistributionScopeSpec;
   priority?: AttachmentPriority;
+  /** A repeated request gets the same handles, unless the bundle has failed or was cancelled. Default: a
+   * random id. */
   bundleId?: string;
 }
 
-/** Not available in this version. */
+/** The handles of a bundle. */
 export interface SendAttachmentsResponse {
   bundleId?: string;
   handles?: AttachmentHandle[];
 }
 
-/** Not available in this version. */
+/** One file of a bundle: a distribution. */
 export interface AttachmentHandle {
   fileIndex?: number;
+  /** The SHA-256 of the file in hex. */
   blobToken?: string;
   distributionId?: string;
 }
 
-/** Not available in this version. */
+/** Names a distribution. */
 export interface GetAttachmentDistributionRequest {
   distributionId?: string;
 }
 
-/** Not available in this version. */
+/** The state of a distribution. */
 export interface GetAttachmentDistributionResponse {
   status?: DistributionStatus;
+  /** The mean of the receivers. */
   bytesTransferred?: string;
   bytesTotal?: string;
   perNode?: NodeTransferState[];
+  /** Why it is pending, or why a receiver has failed. */
   error?: string;
 }
 
-/** Not available in this version. */
+/** The state of a distribution at one receiver, as it has reported it. */
 export interface NodeTransferState {
   nodeId?: string;
   status?: DistributionStatus;
   bytesTransferred?: string;
 }
 
-/** Not available in this version. */
+/** Names a distribution. */
 export interface CancelAttachmentDistributionRequest {
   distributionId?: string;
 }
 
-/** Not available in this version. */
+/** The result of a cancellation. */
 export interface CancelAttachmentDistributionResponse {
+  /** False if its status was final already. */
   wasCancelled?: boolean;
 }
 
-/** Not available in this version. */
+/** Names a bundle. */
 export interface SubscribeAttachmentBundleRequest {
   bundleId?: string;
 }
 
-/** Not available in this version. */
+/** The state of one distribution of a bundle. */
 export interface AttachmentProgress {
   distributionId?: string;
   blobToken?: string;
   status?: DistributionStatus;
   bytesTransferred?: string;
   bytesTotal?: string;
+  /** A receiver whose state has changed since the last message. */
   changedNode?: NodeTransferState;
   error?: string;
 }
@@ -1264,7 +1279,7 @@ export type DeletionPolicy =
   | "DELETION_POLICY_IMPLICIT_TTL"
   | "DELETION_POLICY_IMMUTABLE";
 
-/** Not available in this version. */
+/** Nodes fetch files of a higher priority first. Unspecified is `--attachment-default-priority`. */
 export type AttachmentPriority =
   | "ATTACHMENT_PRIORITY_UNSPECIFIED"
   | "ATTACHMENT_PRIORITY_BULK"
@@ -1273,7 +1288,7 @@ export type AttachmentPriority =
   | "ATTACHMENT_PRIORITY_PRIORITY"
   | "ATTACHMENT_PRIORITY_CRITICAL";
 
-/** Not available in this version. */
+/** The last four are final. */
 export type DistributionStatus =
   | "DISTRIBUTION_STATUS_UNSPECIFIED"
   | "DISTRIBUTION_STATUS_PENDING"

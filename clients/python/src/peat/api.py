@@ -602,8 +602,8 @@ class PeerInfo(TypedDict, total=False):
 
 class PutDocumentRequest(TypedDict, total=False):
     collection: str
-    """1 to 255 bytes of UTF-8 without control characters and `:`. `peat.collections` and `peat.addresses` are
-    reserved."""
+    """1 to 255 bytes of UTF-8 without control characters and `:`. `peat.collections`, `peat.addresses`,
+    `peat.files` and `peat.receipts` are reserved."""
     docId: str
     """1 to 1,024 bytes of UTF-8 without NUL."""
     jsonData: str
@@ -1013,17 +1013,22 @@ class MergeRule(TypedDict, total=False):
 
 
 class FileSpec(TypedDict, total=False):
-    """Not available in this version."""
+    """A file to send."""
     rootName: str
+    """The NAME of an `--attachment-root`."""
     relativePath: str
+    """Not absolute, and without `..`. Links may not lead out of the root."""
     sizeBytes: str
+    """The size that the file must have."""
     sha256: str
+    """The hash that it must have: 32 raw bytes, in JSON as base64."""
     contentType: str
     displayName: str
+    """Its path in an inbox, in place of `relative_path`."""
 
 
 class DistributionScopeSpec(TypedDict, total=False):
-    """Not available in this version."""
+    """The receivers of files."""
     allNodes: AllNodesScope
     nodeList: NodeListScope
     formation: FormationScope
@@ -1031,88 +1036,96 @@ class DistributionScopeSpec(TypedDict, total=False):
 
 
 class AllNodesScope(TypedDict, total=False):
-    """Not available in this version."""
+    """Every other node with an inbox."""
 
 
 class NodeListScope(TypedDict, total=False):
-    """Not available in this version."""
+    """These nodes."""
     nodeIds: list[str]
+    """Node ids, endpoint ids, or at least the first ten digits of these."""
 
 
 class FormationScope(TypedDict, total=False):
-    """Not available in this version."""
+    """Refused with FAILED_PRECONDITION."""
     formationId: str
 
 
 class CapableScope(TypedDict, total=False):
-    """Not available in this version."""
+    """Refused with FAILED_PRECONDITION."""
 
 
 class SendAttachmentsRequest(TypedDict, total=False):
-    """Not available in this version."""
+    """A bundle of files."""
     files: list[FileSpec]
     scope: DistributionScopeSpec
     priority: AttachmentPriority
     bundleId: str
+    """A repeated request gets the same handles, unless the bundle has failed or was cancelled. Default: a
+    random id."""
 
 
 class SendAttachmentsResponse(TypedDict, total=False):
-    """Not available in this version."""
+    """The handles of a bundle."""
     bundleId: str
     handles: list[AttachmentHandle]
 
 
 class AttachmentHandle(TypedDict, total=False):
-    """Not available in this version."""
+    """One file of a bundle: a distribution."""
     fileIndex: int
     blobToken: str
+    """The SHA-256 of the file in hex."""
     distributionId: str
 
 
 class GetAttachmentDistributionRequest(TypedDict, total=False):
-    """Not available in this version."""
+    """Names a distribution."""
     distributionId: str
 
 
 class GetAttachmentDistributionResponse(TypedDict, total=False):
-    """Not available in this version."""
+    """The state of a distribution."""
     status: DistributionStatus
     bytesTransferred: str
+    """The mean of the receivers."""
     bytesTotal: str
     perNode: list[NodeTransferState]
     error: str
+    """Why it is pending, or why a receiver has failed."""
 
 
 class NodeTransferState(TypedDict, total=False):
-    """Not available in this version."""
+    """The state of a distribution at one receiver, as it has reported it."""
     nodeId: str
     status: DistributionStatus
     bytesTransferred: str
 
 
 class CancelAttachmentDistributionRequest(TypedDict, total=False):
-    """Not available in this version."""
+    """Names a distribution."""
     distributionId: str
 
 
 class CancelAttachmentDistributionResponse(TypedDict, total=False):
-    """Not available in this version."""
+    """The result of a cancellation."""
     wasCancelled: bool
+    """False if its status was final already."""
 
 
 class SubscribeAttachmentBundleRequest(TypedDict, total=False):
-    """Not available in this version."""
+    """Names a bundle."""
     bundleId: str
 
 
 class AttachmentProgress(TypedDict, total=False):
-    """Not available in this version."""
+    """The state of one distribution of a bundle."""
     distributionId: str
     blobToken: str
     status: DistributionStatus
     bytesTransferred: str
     bytesTotal: str
     changedNode: NodeTransferState
+    """A receiver whose state has changed since the last message."""
     error: str
 
 
@@ -1437,25 +1450,27 @@ class PeatSidecarClient:
     def send_attachments(
         self, request: SendAttachmentsRequest | None = None, *, timeout: float | None = None
     ) -> SendAttachmentsResponse:
-        """Not available in this version: UNIMPLEMENTED."""
+        """Sends files below an `--attachment-root` to the inboxes of other nodes: all of them, or none if one is
+        refused. It returns when they are stored on this node. Without a root, this and the next three calls are
+        UNIMPLEMENTED."""
         return self._caller.call("/peat.sidecar.v1.PeatSidecar/SendAttachments", request or {}, timeout)
 
     def get_attachment_distribution(
         self, request: GetAttachmentDistributionRequest | None = None, *, timeout: float | None = None
     ) -> GetAttachmentDistributionResponse:
-        """Not available in this version: UNIMPLEMENTED."""
+        """The status of a file that this node has sent."""
         return self._caller.call("/peat.sidecar.v1.PeatSidecar/GetAttachmentDistribution", request or {}, timeout)
 
     def cancel_attachment_distribution(
         self, request: CancelAttachmentDistributionRequest | None = None, *, timeout: float | None = None
     ) -> CancelAttachmentDistributionResponse:
-        """Not available in this version: UNIMPLEMENTED."""
+        """Withdraws a file from the nodes that do not have it yet."""
         return self._caller.call("/peat.sidecar.v1.PeatSidecar/CancelAttachmentDistribution", request or {}, timeout)
 
     def subscribe_attachment_bundle(
         self, request: SubscribeAttachmentBundleRequest | None = None
     ) -> Generator[AttachmentProgress, None]:
-        """Not available in this version: UNIMPLEMENTED."""
+        """The status of each file of a bundle, and then every change. It ends when all have a final status."""
         return self._caller.stream("/peat.sidecar.v1.PeatSidecar/SubscribeAttachmentBundle", request or {})
 
 
@@ -1630,23 +1645,25 @@ class AsyncPeatSidecarClient:
     async def send_attachments(
         self, request: SendAttachmentsRequest | None = None, *, timeout: float | None = None
     ) -> SendAttachmentsResponse:
-        """Not available in this version: UNIMPLEMENTED."""
+        """Sends files below an `--attachment-root` to the inboxes of other nodes: all of them, or none if one is
+        refused. It returns when they are stored on this node. Without a root, this and the next three calls are
+        UNIMPLEMENTED."""
         return await self._caller.call("/peat.sidecar.v1.PeatSidecar/SendAttachments", request or {}, timeout)
 
     async def get_attachment_distribution(
         self, request: GetAttachmentDistributionRequest | None = None, *, timeout: float | None = None
     ) -> GetAttachmentDistributionResponse:
-        """Not available in this version: UNIMPLEMENTED."""
+        """The status of a file that this node has sent."""
         return await self._caller.call("/peat.sidecar.v1.PeatSidecar/GetAttachmentDistribution", request or {}, timeout)
 
     async def cancel_attachment_distribution(
         self, request: CancelAttachmentDistributionRequest | None = None, *, timeout: float | None = None
     ) -> CancelAttachmentDistributionResponse:
-        """Not available in this version: UNIMPLEMENTED."""
+        """Withdraws a file from the nodes that do not have it yet."""
         return await self._caller.call("/peat.sidecar.v1.PeatSidecar/CancelAttachmentDistribution", request or {}, timeout)
 
     def subscribe_attachment_bundle(
         self, request: SubscribeAttachmentBundleRequest | None = None
     ) -> AsyncGenerator[AttachmentProgress, None]:
-        """Not available in this version: UNIMPLEMENTED."""
+        """The status of each file of a bundle, and then every change. It ends when all have a final status."""
         return self._caller.stream("/peat.sidecar.v1.PeatSidecar/SubscribeAttachmentBundle", request or {})

@@ -649,7 +649,7 @@ func (DeletionPolicy) EnumDescriptor() ([]byte, []int) {
 	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{10}
 }
 
-// Not available in this version.
+// Nodes fetch files of a higher priority first. Unspecified is `--attachment-default-priority`.
 type AttachmentPriority int32
 
 const (
@@ -708,17 +708,20 @@ func (AttachmentPriority) EnumDescriptor() ([]byte, []int) {
 	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{11}
 }
 
-// Not available in this version.
+// The last four are final.
 type DistributionStatus int32
 
 const (
 	DistributionStatus_DISTRIBUTION_STATUS_UNSPECIFIED DistributionStatus = 0
+	// No receiver has begun.
 	DistributionStatus_DISTRIBUTION_STATUS_PENDING     DistributionStatus = 1
 	DistributionStatus_DISTRIBUTION_STATUS_IN_PROGRESS DistributionStatus = 2
-	DistributionStatus_DISTRIBUTION_STATUS_COMPLETED   DistributionStatus = 3
-	DistributionStatus_DISTRIBUTION_STATUS_PARTIAL     DistributionStatus = 4
-	DistributionStatus_DISTRIBUTION_STATUS_FAILED      DistributionStatus = 5
-	DistributionStatus_DISTRIBUTION_STATUS_CANCELLED   DistributionStatus = 6
+	// The file is in the inboxes.
+	DistributionStatus_DISTRIBUTION_STATUS_COMPLETED DistributionStatus = 3
+	// Some receivers have it, and the others have failed.
+	DistributionStatus_DISTRIBUTION_STATUS_PARTIAL   DistributionStatus = 4
+	DistributionStatus_DISTRIBUTION_STATUS_FAILED    DistributionStatus = 5
+	DistributionStatus_DISTRIBUTION_STATUS_CANCELLED DistributionStatus = 6
 )
 
 // Enum value maps for DistributionStatus.
@@ -1227,7 +1230,8 @@ func (x *PeerInfo) GetConnected() bool {
 
 type PutDocumentRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 255 bytes of UTF-8 without control characters and `:`. `peat.collections` and `peat.addresses` are reserved.
+	// 1 to 255 bytes of UTF-8 without control characters and `:`. `peat.collections`, `peat.addresses`, `peat.files`
+	// and `peat.receipts` are reserved.
 	Collection string `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
 	// 1 to 1,024 bytes of UTF-8 without NUL.
 	DocId string `protobuf:"bytes,2,opt,name=doc_id,json=docId,proto3" json:"doc_id,omitempty"`
@@ -4509,15 +4513,20 @@ func (x *MergeRule) GetKind() MergeRuleKind {
 	return MergeRuleKind_MERGE_RULE_KIND_UNSPECIFIED
 }
 
-// Not available in this version.
+// A file to send.
 type FileSpec struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	RootName      string                 `protobuf:"bytes,1,opt,name=root_name,json=rootName,proto3" json:"root_name,omitempty"`
-	RelativePath  string                 `protobuf:"bytes,2,opt,name=relative_path,json=relativePath,proto3" json:"relative_path,omitempty"`
-	SizeBytes     uint64                 `protobuf:"varint,3,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
-	Sha256        []byte                 `protobuf:"bytes,4,opt,name=sha256,proto3" json:"sha256,omitempty"`
-	ContentType   *string                `protobuf:"bytes,5,opt,name=content_type,json=contentType,proto3,oneof" json:"content_type,omitempty"`
-	DisplayName   *string                `protobuf:"bytes,6,opt,name=display_name,json=displayName,proto3,oneof" json:"display_name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The NAME of an `--attachment-root`.
+	RootName string `protobuf:"bytes,1,opt,name=root_name,json=rootName,proto3" json:"root_name,omitempty"`
+	// Not absolute, and without `..`. Links may not lead out of the root.
+	RelativePath string `protobuf:"bytes,2,opt,name=relative_path,json=relativePath,proto3" json:"relative_path,omitempty"`
+	// The size that the file must have.
+	SizeBytes uint64 `protobuf:"varint,3,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	// The hash that it must have: 32 raw bytes, in JSON as base64.
+	Sha256      []byte  `protobuf:"bytes,4,opt,name=sha256,proto3" json:"sha256,omitempty"`
+	ContentType *string `protobuf:"bytes,5,opt,name=content_type,json=contentType,proto3,oneof" json:"content_type,omitempty"`
+	// Its path in an inbox, in place of `relative_path`.
+	DisplayName   *string `protobuf:"bytes,6,opt,name=display_name,json=displayName,proto3,oneof" json:"display_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4594,7 +4603,7 @@ func (x *FileSpec) GetDisplayName() string {
 	return ""
 }
 
-// Not available in this version.
+// The receivers of files.
 type DistributionScopeSpec struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Scope:
@@ -4709,7 +4718,7 @@ func (*DistributionScopeSpec_Formation) isDistributionScopeSpec_Scope() {}
 
 func (*DistributionScopeSpec_Capable) isDistributionScopeSpec_Scope() {}
 
-// Not available in this version.
+// Every other node with an inbox.
 type AllNodesScope struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -4746,10 +4755,11 @@ func (*AllNodesScope) Descriptor() ([]byte, []int) {
 	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{69}
 }
 
-// Not available in this version.
+// These nodes.
 type NodeListScope struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	NodeIds       []string               `protobuf:"bytes,1,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Node ids, endpoint ids, or at least the first ten digits of these.
+	NodeIds       []string `protobuf:"bytes,1,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4791,7 +4801,7 @@ func (x *NodeListScope) GetNodeIds() []string {
 	return nil
 }
 
-// Not available in this version.
+// Refused with FAILED_PRECONDITION.
 type FormationScope struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	FormationId   string                 `protobuf:"bytes,1,opt,name=formation_id,json=formationId,proto3" json:"formation_id,omitempty"`
@@ -4836,7 +4846,7 @@ func (x *FormationScope) GetFormationId() string {
 	return ""
 }
 
-// Not available in this version.
+// Refused with FAILED_PRECONDITION.
 type CapableScope struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -4873,13 +4883,14 @@ func (*CapableScope) Descriptor() ([]byte, []int) {
 	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{72}
 }
 
-// Not available in this version.
+// A bundle of files.
 type SendAttachmentsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Files         []*FileSpec            `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
-	Scope         *DistributionScopeSpec `protobuf:"bytes,2,opt,name=scope,proto3" json:"scope,omitempty"`
-	Priority      AttachmentPriority     `protobuf:"varint,3,opt,name=priority,proto3,enum=peat.sidecar.v1.AttachmentPriority" json:"priority,omitempty"`
-	BundleId      *string                `protobuf:"bytes,4,opt,name=bundle_id,json=bundleId,proto3,oneof" json:"bundle_id,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Files    []*FileSpec            `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
+	Scope    *DistributionScopeSpec `protobuf:"bytes,2,opt,name=scope,proto3" json:"scope,omitempty"`
+	Priority AttachmentPriority     `protobuf:"varint,3,opt,name=priority,proto3,enum=peat.sidecar.v1.AttachmentPriority" json:"priority,omitempty"`
+	// A repeated request gets the same handles, unless the bundle has failed or was cancelled. Default: a random id.
+	BundleId      *string `protobuf:"bytes,4,opt,name=bundle_id,json=bundleId,proto3,oneof" json:"bundle_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4942,7 +4953,7 @@ func (x *SendAttachmentsRequest) GetBundleId() string {
 	return ""
 }
 
-// Not available in this version.
+// The handles of a bundle.
 type SendAttachmentsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	BundleId      string                 `protobuf:"bytes,1,opt,name=bundle_id,json=bundleId,proto3" json:"bundle_id,omitempty"`
@@ -4995,12 +5006,13 @@ func (x *SendAttachmentsResponse) GetHandles() []*AttachmentHandle {
 	return nil
 }
 
-// Not available in this version.
+// One file of a bundle: a distribution.
 type AttachmentHandle struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	FileIndex      uint32                 `protobuf:"varint,1,opt,name=file_index,json=fileIndex,proto3" json:"file_index,omitempty"`
-	BlobToken      string                 `protobuf:"bytes,2,opt,name=blob_token,json=blobToken,proto3" json:"blob_token,omitempty"`
-	DistributionId string                 `protobuf:"bytes,3,opt,name=distribution_id,json=distributionId,proto3" json:"distribution_id,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	FileIndex uint32                 `protobuf:"varint,1,opt,name=file_index,json=fileIndex,proto3" json:"file_index,omitempty"`
+	// The SHA-256 of the file in hex.
+	BlobToken      string `protobuf:"bytes,2,opt,name=blob_token,json=blobToken,proto3" json:"blob_token,omitempty"`
+	DistributionId string `protobuf:"bytes,3,opt,name=distribution_id,json=distributionId,proto3" json:"distribution_id,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -5056,7 +5068,7 @@ func (x *AttachmentHandle) GetDistributionId() string {
 	return ""
 }
 
-// Not available in this version.
+// Names a distribution.
 type GetAttachmentDistributionRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	DistributionId string                 `protobuf:"bytes,1,opt,name=distribution_id,json=distributionId,proto3" json:"distribution_id,omitempty"`
@@ -5101,16 +5113,18 @@ func (x *GetAttachmentDistributionRequest) GetDistributionId() string {
 	return ""
 }
 
-// Not available in this version.
+// The state of a distribution.
 type GetAttachmentDistributionResponse struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	Status           DistributionStatus     `protobuf:"varint,1,opt,name=status,proto3,enum=peat.sidecar.v1.DistributionStatus" json:"status,omitempty"`
-	BytesTransferred uint64                 `protobuf:"varint,2,opt,name=bytes_transferred,json=bytesTransferred,proto3" json:"bytes_transferred,omitempty"`
-	BytesTotal       uint64                 `protobuf:"varint,3,opt,name=bytes_total,json=bytesTotal,proto3" json:"bytes_total,omitempty"`
-	PerNode          []*NodeTransferState   `protobuf:"bytes,4,rep,name=per_node,json=perNode,proto3" json:"per_node,omitempty"`
-	Error            *string                `protobuf:"bytes,5,opt,name=error,proto3,oneof" json:"error,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Status DistributionStatus     `protobuf:"varint,1,opt,name=status,proto3,enum=peat.sidecar.v1.DistributionStatus" json:"status,omitempty"`
+	// The mean of the receivers.
+	BytesTransferred uint64               `protobuf:"varint,2,opt,name=bytes_transferred,json=bytesTransferred,proto3" json:"bytes_transferred,omitempty"`
+	BytesTotal       uint64               `protobuf:"varint,3,opt,name=bytes_total,json=bytesTotal,proto3" json:"bytes_total,omitempty"`
+	PerNode          []*NodeTransferState `protobuf:"bytes,4,rep,name=per_node,json=perNode,proto3" json:"per_node,omitempty"`
+	// Why it is pending, or why a receiver has failed.
+	Error         *string `protobuf:"bytes,5,opt,name=error,proto3,oneof" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetAttachmentDistributionResponse) Reset() {
@@ -5178,7 +5192,7 @@ func (x *GetAttachmentDistributionResponse) GetError() string {
 	return ""
 }
 
-// Not available in this version.
+// The state of a distribution at one receiver, as it has reported it.
 type NodeTransferState struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	NodeId           string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -5239,7 +5253,7 @@ func (x *NodeTransferState) GetBytesTransferred() uint64 {
 	return 0
 }
 
-// Not available in this version.
+// Names a distribution.
 type CancelAttachmentDistributionRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	DistributionId string                 `protobuf:"bytes,1,opt,name=distribution_id,json=distributionId,proto3" json:"distribution_id,omitempty"`
@@ -5284,10 +5298,11 @@ func (x *CancelAttachmentDistributionRequest) GetDistributionId() string {
 	return ""
 }
 
-// Not available in this version.
+// The result of a cancellation.
 type CancelAttachmentDistributionResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	WasCancelled  bool                   `protobuf:"varint,1,opt,name=was_cancelled,json=wasCancelled,proto3" json:"was_cancelled,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if its status was final already.
+	WasCancelled  bool `protobuf:"varint,1,opt,name=was_cancelled,json=wasCancelled,proto3" json:"was_cancelled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5329,7 +5344,7 @@ func (x *CancelAttachmentDistributionResponse) GetWasCancelled() bool {
 	return false
 }
 
-// Not available in this version.
+// Names a bundle.
 type SubscribeAttachmentBundleRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	BundleId      string                 `protobuf:"bytes,1,opt,name=bundle_id,json=bundleId,proto3" json:"bundle_id,omitempty"`
@@ -5374,7 +5389,7 @@ func (x *SubscribeAttachmentBundleRequest) GetBundleId() string {
 	return ""
 }
 
-// Not available in this version.
+// The state of one distribution of a bundle.
 type AttachmentProgress struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	DistributionId   string                 `protobuf:"bytes,1,opt,name=distribution_id,json=distributionId,proto3" json:"distribution_id,omitempty"`
@@ -5382,10 +5397,11 @@ type AttachmentProgress struct {
 	Status           DistributionStatus     `protobuf:"varint,3,opt,name=status,proto3,enum=peat.sidecar.v1.DistributionStatus" json:"status,omitempty"`
 	BytesTransferred uint64                 `protobuf:"varint,4,opt,name=bytes_transferred,json=bytesTransferred,proto3" json:"bytes_transferred,omitempty"`
 	BytesTotal       uint64                 `protobuf:"varint,5,opt,name=bytes_total,json=bytesTotal,proto3" json:"bytes_total,omitempty"`
-	ChangedNode      *NodeTransferState     `protobuf:"bytes,6,opt,name=changed_node,json=changedNode,proto3,oneof" json:"changed_node,omitempty"`
-	Error            *string                `protobuf:"bytes,7,opt,name=error,proto3,oneof" json:"error,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// A receiver whose state has changed since the last message.
+	ChangedNode   *NodeTransferState `protobuf:"bytes,6,opt,name=changed_node,json=changedNode,proto3,oneof" json:"changed_node,omitempty"`
+	Error         *string            `protobuf:"bytes,7,opt,name=error,proto3,oneof" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AttachmentProgress) Reset() {

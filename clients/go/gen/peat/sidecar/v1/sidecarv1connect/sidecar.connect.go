@@ -167,13 +167,14 @@ type PeatSidecarClient interface {
 	GetCollectionConfig(context.Context, *v1.GetCollectionConfigRequest) (*v1.GetCollectionConfigResponse, error)
 	// Lists the policies that were set, and the collections whose documents the node treats unlike others.
 	ListCollectionConfigs(context.Context, *v1.ListCollectionConfigsRequest) (*v1.ListCollectionConfigsResponse, error)
-	// Not available in this version: UNIMPLEMENTED.
+	// Sends files below an `--attachment-root` to the inboxes of other nodes: all of them, or none if one is refused.
+	// It returns when they are stored on this node. Without a root, this and the next three calls are UNIMPLEMENTED.
 	SendAttachments(context.Context, *v1.SendAttachmentsRequest) (*v1.SendAttachmentsResponse, error)
-	// Not available in this version: UNIMPLEMENTED.
+	// The status of a file that this node has sent.
 	GetAttachmentDistribution(context.Context, *v1.GetAttachmentDistributionRequest) (*v1.GetAttachmentDistributionResponse, error)
-	// Not available in this version: UNIMPLEMENTED.
+	// Withdraws a file from the nodes that do not have it yet.
 	CancelAttachmentDistribution(context.Context, *v1.CancelAttachmentDistributionRequest) (*v1.CancelAttachmentDistributionResponse, error)
-	// Not available in this version: UNIMPLEMENTED.
+	// The status of each file of a bundle, and then every change. It ends when all have a final status.
 	SubscribeAttachmentBundle(context.Context, *v1.SubscribeAttachmentBundleRequest) (*connect.ServerStreamForClient[v1.AttachmentProgress], error)
 }
 
@@ -711,13 +712,14 @@ type PeatSidecarHandler interface {
 	GetCollectionConfig(context.Context, *v1.GetCollectionConfigRequest) (*v1.GetCollectionConfigResponse, error)
 	// Lists the policies that were set, and the collections whose documents the node treats unlike others.
 	ListCollectionConfigs(context.Context, *v1.ListCollectionConfigsRequest) (*v1.ListCollectionConfigsResponse, error)
-	// Not available in this version: UNIMPLEMENTED.
+	// Sends files below an `--attachment-root` to the inboxes of other nodes: all of them, or none if one is refused.
+	// It returns when they are stored on this node. Without a root, this and the next three calls are UNIMPLEMENTED.
 	SendAttachments(context.Context, *v1.SendAttachmentsRequest) (*v1.SendAttachmentsResponse, error)
-	// Not available in this version: UNIMPLEMENTED.
+	// The status of a file that this node has sent.
 	GetAttachmentDistribution(context.Context, *v1.GetAttachmentDistributionRequest) (*v1.GetAttachmentDistributionResponse, error)
-	// Not available in this version: UNIMPLEMENTED.
+	// Withdraws a file from the nodes that do not have it yet.
 	CancelAttachmentDistribution(context.Context, *v1.CancelAttachmentDistributionRequest) (*v1.CancelAttachmentDistributionResponse, error)
-	// Not available in this version: UNIMPLEMENTED.
+	// The status of each file of a bundle, and then every change. It ends when all have a final status.
 	SubscribeAttachmentBundle(context.Context, *v1.SubscribeAttachmentBundleRequest, *connect.ServerStream[v1.AttachmentProgress]) error
 }
 
