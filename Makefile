@@ -42,11 +42,15 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	cargo xtask soak --for $(SOAK)
 
 test-release: export PEAT_RELEASE = $(CURDIR)/target/test-release
+test-release: export PEAT_EARLIER ?= $(CURDIR)/target/4a55359
 test-release: ## makes a release of this build, installs it as the manual says, and runs the suites on its images
 	cargo xtask test --only build
+	test -e "$$PEAT_EARLIER/Cargo.lock" || { mkdir -p "$$PEAT_EARLIER" && git archive 4a55359 | tar -xC "$$PEAT_EARLIER"; }
+	cd "$$PEAT_EARLIER" && { test -e target/debug/peat-node -a -e target/debug/peat-operator || cargo build --locked \
+	  --package peat-node --package peat-operator --target-dir target --config profile.dev.debug=false; }
 	rm -rf "$$PEAT_RELEASE"
 	# Without an engine to talk to, kind gets one of its own, whose network has no way out.
-	DOCKER_HOST=unix:///none cargo test --locked --workspace --features peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods --test release
+	DOCKER_HOST=unix:///none cargo test --locked --workspace --features peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods --test release manual_
 	cargo xtask test --only pods
 	cargo xtask test --only workloads --filter of_the_compose_file
 

@@ -14,6 +14,9 @@ jobs:
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The upgrade begins with an earlier commit.
+          fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: test "$(stat --file-system --format=%T /sys/fs/cgroup)" = cgroup2fs
       # A hosted job may take six hours.

@@ -3,7 +3,9 @@
 //! `make test-release` runs it, as root. The release stays in `PEAT_RELEASE`, for the suites that run its images.
 #![allow(clippy::unwrap_used, reason = "a test suite")]
 
+mod arm64;
 mod site;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -26,7 +28,11 @@ async fn manual_installs_from_a_release() {
     run(Command::new(tools.join("cosign")).arg("generate-key-pair").current_dir(&keys).env("COSIGN_PASSWORD", ""));
     let mut release = Command::new(program("xtask"));
     release.args(["release", "--url=https://git.example/peat", &format!("--repository={REGISTRY}/peat")]);
-    release.arg("--programs").arg(program("peat-node").with_file_name("")).arg("--out").arg(&folder);
+    let programs = std::env::var_os("PEAT_PROGRAMS").unwrap_or_else(|| program("peat-node").with_file_name("").into());
+    for programs in std::env::split_paths(&programs) {
+        release.arg("--programs").arg(programs);
+    }
+    release.arg("--out").arg(&folder);
     run(release.arg("--key").arg(&key).env("COSIGN_PASSWORD", ""));
 
     let mut site = Site::start(&folder, &tools).await;
@@ -51,6 +57,9 @@ async fn manual_installs_from_a_release() {
     assert_eq!(page.matches("```console").count(), by_helm.len() + by_manifests.len() - 2, "a block is not followed");
     site.follow(&sections(&by_helm)).await;
     site.follow(&sections(&by_manifests)).await;
+    let earlier = PathBuf::from(std::env::var_os("PEAT_EARLIER").expect("run `make test-release`"));
+    upgrade::keeps_pods_and_documents(&mut site, &earlier, &sections(&["Upgrade"])[0]).await;
+    site.follow(&sections(&["After Helm"])).await;
     assert!(!site.user.run("kubectl get crd,mutatingwebhookconfigurations,clusterroles").contains("peat"));
 
     site.user.run(&format!("REGISTRY={REGISTRY}/site"));
@@ -83,7 +92,9 @@ fn publish(site: &mut Site, folder: &Path, key: &Path) {
         site.user
             .run(&format!("cosign verify --key cosign.pub --insecure-ignore-tlog {REGISTRY}/peat/{name}:{VERSION}"));
     }
-    let digest = site.user.run("tar -xOf image-peat-node-*.tar index.json | jq -j '.manifests[0].digest'");
+    let digest = site
+        .user
+        .run("tar -xOf image-peat-node-*-$(dpkg --print-architecture).tar index.json | jq -j '.manifests[0].digest'");
     let index = format!("http://{REGISTRY}/v2/peat/peat-node/manifests/{VERSION}");
     let index = site.user.run(&format!("curl -sS -H 'accept: application/vnd.oci.image.index.v1+json' {index}"));
     assert!(index.contains(&digest), "{digest} in {index}");
@@ -110,11 +121,11 @@ fn other_files_install(site: &mut Site) {
     run(
         "ls ~/.local/share/{man/man1/{peat-node,kubectl-peat-check}.1.gz,bash-completion/completions/peat-node,doc/peat-node/LICENSE}",
     );
-    run("grep \"$(cat kubectl-peat-*.tar.gz | sha256sum | cut -c-64)\" krew-peat.yaml");
+    run("grep \"$(cat kubectl-peat-*-$ARCH.tar.gz | sha256sum | cut -c-64)\" krew-peat.yaml");
     run("zgrep -c 'Permission is hereby granted' ~/.local/share/doc/peat-node/third-party-licences.gz");
-    run("jq -e '[.packages[].name] | contains([\"automerge\", \"libc6\"])' image-peat-node-*.spdx.json");
+    run("jq -e '[.packages[].name] | contains([\"automerge\", \"libc6\"])' image-peat-node-*-$ARCH.spdx.json");
     run("ls $(sed -n -E 's/###ZARF_PKG_ARCH###/*/; s/.* (localPath|path): (.*[.]t(ar|gz))$/\\2/p' zarf.yaml)");
-    site.root.run("rpm --install --nodeps --force-debian ./*.rpm && /usr/bin/peat-agent --version");
+    site.root.run("rpm --install --nodeps --force-debian ./*.$(uname -m).rpm && /usr/bin/peat-agent --version");
     site.root.run("ls /usr/share/{man/man1/peat-{node,agent}.1.gz,bash-completion/completions/peat-agent}");
     site.root.run("rpm --erase --nodeps --force-debian peat-node peat-agent && ! test -e /usr/bin/peat-agent");
 }

@@ -55,7 +55,7 @@ pub(crate) struct Site {
     /// Root on the machine, in the same folder.
     pub(crate) root: Shell,
     id: ClusterId,
-    cluster: Cluster,
+    pub(crate) cluster: Cluster,
     /// Ends registry and machine.
     _sandbox: Sandbox,
 }
