@@ -213,3 +213,33 @@ async fn page_asks_for_the_token_of_the_api() {
     enter(TOKEN, "No document yet");
     assert_eq!(page.run("location.search + location.hash"), json!(""), "the token is in the address");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn page_uploads_downloads_and_deletes_files() {
+    const NAME: &str = "<b>Ærø 100%?#.txt";
+    let flags = ["--listen", "tcp://127.0.0.1:0", "--shared-key", KEY, "--files", "wanted", "--files-max-bytes", "1MB"];
+    let harbour = Node::started(&flags).await;
+    let ship = Node::started(&[&flags[..], &["--peer", &harbour.address()]].concat()).await;
+    let Some(mut sender) = Browser::open(&harbour.api_address().to_string()).await else { return };
+    sender.sees("No document yet");
+    let upload = |name: &str, bytes: usize| {
+        let choose = format!("chosen.items.add(new File(['x'.repeat({bytes})], {}))", json!(name));
+        let input = "const input = document.getElementById('chosen-files'), chosen = new DataTransfer()";
+        format!("{{ {input}; {choose}; input.files = chosen.files; input.dispatchEvent(new Event('change')) }}")
+    };
+    sender.run(&upload(NAME, 300_000));
+    [NAME, "here, unconfirmed"].into_iter().for_each(|text| sender.sees(text));
+    sender.run(&upload("large", 1_000_000));
+    sender.sees("--files-max-bytes");
+
+    let mut receiver = Browser::open(&ship.api_address().to_string()).await.unwrap();
+    [NAME, "elsewhere"].into_iter().for_each(|text| receiver.sees(text));
+    let downloads = ship.dir().join("downloads");
+    receiver.send("Browser.setDownloadBehavior", json!({"behavior": "allow", "downloadPath": downloads}));
+    receiver.run("document.querySelector('#file-rows button').click()");
+    let saved =
+        || std::fs::read_dir(&downloads).into_iter().flatten().flatten().flat_map(|file| std::fs::read(file.path()));
+    wait_until("the download", async || saved().any(|bytes| bytes == [b'x'; 300_000])).await;
+    receiver.run("window.confirm = () => true; document.querySelectorAll('#file-rows button')[1].click()");
+    wait_until("the delete", async || harbour.list("peat.files").await.is_empty()).await;
+}
