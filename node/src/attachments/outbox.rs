@@ -1,6 +1,6 @@
 //! Sends each new or changed file below the roots to all nodes.
 
-use super::request::{FileRequest, Request, Scope};
+use super::request::{AttachmentError, FileRequest, Request, Scope};
 use super::sender::Sender;
 use crate::handle::{FileError, HandleError};
 use crate::identity::write_private_file;
@@ -55,6 +55,10 @@ pub(super) async fn run(sender: Sender, data_dir: PathBuf) -> Result<(), FileErr
                 Ok(bundle) => {
                     info!(file = name, distribution = bundle.files[0].id, "a file of the outbox is on its way");
                     unsaved += usize::from(sent.insert(*version));
+                }
+                Err(error @ AttachmentError::Busy { .. }) => {
+                    problems.insert("all further ones".to_owned(), error.to_string());
+                    break;
                 }
                 Err(error) => drop(problems.insert(name, ErrorChain(&error).to_string())),
             }

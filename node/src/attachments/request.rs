@@ -16,6 +16,8 @@ pub(crate) enum AttachmentError {
     Invalid(String),
     #[error("{0}")]
     Limit(String),
+    #[error("{count} bundles have not ended, which is the limit of {flag}: wait for one, or cancel it")]
+    Busy { count: u64, flag: &'static str },
     #[error("scope.{0} is not supported: use all_nodes or node_list")]
     Scope(&'static str),
     #[error("bundle_id `{0}` was used for other files")]

@@ -208,8 +208,8 @@ impl Sender {
             true => (config.max_bundles, "--attachment-max-known-bundles"),
             false => (config.max_unfinished, "--attachment-max-concurrent-distributions"),
         };
-        at_most(ledger.unfinished() + 1, limit, "with this one, the bundles that have not ended would be", flag)?;
-        Ok(None)
+        let count = ledger.unfinished();
+        if count < limit { Ok(None) } else { Err(AttachmentError::Busy { count, flag }) }
     }
 
     /// Stores the content of a file. The lease keeps it until it has a description.

@@ -13,7 +13,7 @@ impl From<AttachmentError> for ConnectError {
         let text = error.to_string();
         match error {
             AttachmentError::Invalid(_) => Self::invalid_argument(text),
-            AttachmentError::Limit(_) => Self::resource_exhausted(text),
+            AttachmentError::Limit(_) | AttachmentError::Busy { .. } => Self::resource_exhausted(text),
             AttachmentError::Scope(_) => Self::failed_precondition(text),
             AttachmentError::Exists(_) => Self::already_exists(text),
             AttachmentError::NotFound { .. } => Self::not_found(text),
