@@ -383,7 +383,7 @@ mod tests {
                 files: Files::default(),
                 trial: Duration::ZERO,
                 collector: Arc::new(Collector::new(host.to_owned(), PathBuf::new())),
-                mesh: Arc::default(),
+                mesh: Arc::new(MeshSource { node: None, docker_host: host.to_owned(), dir: PathBuf::new() }),
             };
             assert_eq!(Docker::new(config).is_ok(), is_taken, "{host}");
         }

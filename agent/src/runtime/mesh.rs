@@ -30,10 +30,10 @@ const PROGRESS_STEPS: u64 = 50;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The node of the mesh as a source of images and files. The default has no node.
-#[derive(Debug, Default)]
+/// The node of the mesh as a source of images and files.
+#[derive(Debug)]
 pub struct MeshSource {
-    /// How to reach the node.
+    /// How to reach the node. None: the agent has none.
     pub node: Option<Options>,
     /// As in `DOCKER_HOST`.
     pub docker_host: String,
@@ -82,9 +82,7 @@ impl MeshSource {
 
     /// Removes the files of a deleted workload.
     pub(super) async fn deleted(&self, id: &WorkloadId) {
-        if self.dir.is_absolute() {
-            let _ = fs::remove_dir_all(self.folder(id)).await;
-        }
+        let _ = fs::remove_dir_all(self.folder(id)).await;
     }
 
     /// Copies files below `prefix` into `folder`, unless they are there.

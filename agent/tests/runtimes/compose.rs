@@ -56,7 +56,7 @@ impl Agent {
             node_id: "node-1".to_owned(),
             trial: Duration::from_secs(2),
             collector: Collector::new(docker.host(), dir.path().join("images.json")).into(),
-            mesh: Default::default(),
+            mesh: crate::no_mesh().into(),
             docker_config: dir.path().join("docker"),
             dir: dir.path().join("compose"),
         };

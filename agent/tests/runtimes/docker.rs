@@ -34,7 +34,7 @@ fn config(daemon: &daemons::Docker) -> Config {
         node_id: "here".to_owned(),
         credentials,
         collector,
-        mesh: Default::default(),
+        mesh: crate::no_mesh().into(),
         nfs: None,
         files: Files { dir: daemon.sandbox.folder().join("files"), secrets: None },
         trial: Duration::from_secs(2),
@@ -637,7 +637,7 @@ async fn docker_that_hangs_or_has_not_started_is_an_error_and_no_absence() {
         credentials: "/there/is/no/file".into(),
         trial: Duration::ZERO,
         collector: Collector::new(String::new(), "/there/is/no/file".into()).into(),
-        mesh: Default::default(),
+        mesh: crate::no_mesh().into(),
         nfs: None,
         files: Files::default(),
     };

@@ -17,3 +17,9 @@ mod secrets;
 mod takeover;
 mod vm;
 mod with_images;
+
+use peat_agent::runtime::mesh::MeshSource;
+
+fn no_mesh() -> MeshSource {
+    MeshSource { node: None, docker_host: String::new(), dir: "/there/is/no/folder".into() }
+}

@@ -119,7 +119,7 @@ impl Libvirt {
     }
 
     fn vm(&self) -> Vm {
-        self.vm_beside(MeshSource::default())
+        self.vm_beside(crate::no_mesh())
     }
 
     fn vm_beside(&self, mesh: MeshSource) -> Vm {
@@ -443,7 +443,7 @@ async fn what_cannot_be_made_is_refused_with_its_cause() {
         node_id: "node".to_owned(),
         dir,
         acceleration: Acceleration::Tcg,
-        mesh: Default::default(),
+        mesh: crate::no_mesh().into(),
     });
     assert_eq!(unreachable.observe(&id()).await.unwrap_err().cause, Cause::Unreachable);
     assert!(unreachable.watch().await.is_err_and(|failure| failure.cause == Cause::Unreachable));
@@ -468,7 +468,7 @@ async fn guest_boots_from_files_that_came_through_the_mesh() {
     let Ok(Spec::Vm(spec)) = Spec::parse(&id(), None, &spec) else { panic!("{payload}") };
 
     let options = peat_client::Options { api: Some(node.api_url()), ..Default::default() };
-    let vm = libvirt.vm_beside(MeshSource { node: Some(options), dir: folder.join("mesh"), ..Default::default() });
+    let vm = libvirt.vm_beside(MeshSource { node: Some(options), dir: folder.join("mesh"), ..crate::no_mesh() });
     let record = record(Desired::Running, spec);
     vm.prepare(&record, &drop).await.unwrap();
     vm.deploy(&record).await.unwrap();
