@@ -9,7 +9,7 @@ mod trial;
 pub mod vm;
 
 use futures::stream::BoxStream;
-use peat_agent_core::failure::Failure;
+use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::Instance;
 use peat_agent_core::record::Record;
@@ -77,6 +77,18 @@ pub trait Runtime: fmt::Debug + Send + Sync {
 
     /// The present usage of all running workloads.
     async fn usage(&self) -> Result<BTreeMap<WorkloadId, Usage>, Failure>;
+}
+
+/// The failure for an error of Docker's client.
+pub(crate) fn docker_failure(error: bollard::errors::Error) -> Failure {
+    use bollard::errors::Error;
+    let cause = match error {
+        Error::DockerResponseServerError { status_code: 409, .. } => Cause::Conflict,
+        Error::DockerResponseServerError { .. } | Error::JsonDataError { .. } => Cause::Internal,
+        Error::RequestTimeoutError => Cause::Timeout,
+        _ => Cause::Unreachable,
+    };
+    Failure::new(cause, format!("docker: {error}"))
 }
 
 /// Whether Docker's reason for a failed start is that a network of the container no longer exists.

@@ -15,7 +15,6 @@ use super::collector::Collector;
 use super::docker::usage::Meter;
 use super::mesh::MeshSource;
 use super::{LogOptions, LogStream, OnProgress, Runtime, Usage};
-pub(super) use engine::failure as docker_failure;
 use engine::{Engine, FOLDER};
 use folder::Folder;
 use futures::StreamExt as _;

@@ -1,5 +1,6 @@
 //! The containers of compose projects, by the API of Docker.
 
+pub(super) use crate::runtime::docker_failure as failure;
 use crate::runtime::trial;
 use bollard::Docker;
 use bollard::errors::Error;
@@ -338,17 +339,6 @@ async fn answer<T>(timeout: Duration, call: impl Future<Output = Result<T, Error
         Ok(result) => result.map_err(failure),
         Err(_) => Err(Failure::new(Cause::Timeout, format!("docker: no answer within {} s", timeout.as_secs()))),
     }
-}
-
-/// The failure for an error of the client.
-pub(in crate::runtime) fn failure(error: Error) -> Failure {
-    let cause = match error {
-        Error::DockerResponseServerError { status_code: 409, .. } => Cause::Conflict,
-        Error::DockerResponseServerError { .. } | Error::JsonDataError { .. } => Cause::Internal,
-        Error::RequestTimeoutError => Cause::Timeout,
-        _ => Cause::Unreachable,
-    };
-    Failure::new(cause, format!("docker: {error}"))
 }
 
 fn start_time(container: ContainerInspectResponse) -> Option<OffsetDateTime> {

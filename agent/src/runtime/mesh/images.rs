@@ -1,8 +1,7 @@
 //! Loads an image of the mesh into Docker. Unlike a pull, that needs no way from Docker to the node.
 
 use super::{MeshSource, Wanted, packing};
-use crate::runtime::compose::docker_failure;
-use crate::runtime::{OnProgress, durable};
+use crate::runtime::{OnProgress, docker_failure, durable};
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::query_parameters::{ImportImageOptions, ListImagesOptions};
