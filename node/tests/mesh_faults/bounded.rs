@@ -26,8 +26,9 @@ const MAX_RECEIVING: u64 = 192 * 1024;
 /// Memory of an idle node without its program, in KiB. Measured: about 5 MiB.
 const MAX_IDLE_ANONYMOUS: u64 = 12 * 1024;
 
-/// Memory of an idle node with its program, in KiB. Measured for the test build: about 28 MiB.
-const MAX_IDLE_RESIDENT: u64 = 40 * 1024;
+/// Memory of an idle node with its program, in KiB. Measured for one test build: 35 to 42 MiB, by how the page
+/// cache holds its file. A release takes 24 MiB.
+const MAX_IDLE_RESIDENT: u64 = 48 * 1024;
 
 /// Pseudo-random text of 1 KiB, which hardly compresses.
 fn text(number: u64) -> String {
@@ -105,7 +106,7 @@ async fn listing_and_streaming_documents_takes_constant_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn idle_node_takes_less_than_40_mib() {
+async fn idle_node_takes_less_than_48_mib() {
     let mut node = node("127.0.0.1");
     node.start(&[]).await;
     assert!(node.list("papers").await.is_empty());
