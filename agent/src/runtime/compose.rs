@@ -139,7 +139,7 @@ impl Runtime for Compose {
         staged.save_compose_file(&spec.yaml).await?;
         // Compose reads none of the files that come through the mesh before it starts a service.
         let inline = spec.files.iter().filter(|(_, file)| file.in_mesh.is_none());
-        staged.install(&inline.map(|(path, file)| (path.clone(), file.clone())).collect(), Path::new("")).await?;
+        staged.install(&inline.map(|(path, file)| (path.clone(), file.clone())).collect(), &project.mesh_files).await?;
         let folder = if spec.files.is_empty() { project.folder.path() } else { staged.path() };
         let file = ComposeFile { spec, name: project.name(record).await?, paths: staged.compose_files(spec), folder };
 

@@ -7,7 +7,7 @@ use nix::errno::Errno;
 use nix::fcntl::{OFlag, openat, renameat};
 use nix::sys::stat::{Mode, fchmod, mkdirat};
 use nix::unistd::{UnlinkatFlags, unlinkat};
-use peat_agent_core::spec::ProjectFile;
+use peat_agent_core::spec::{MAX_PROJECT_BYTES, ProjectFile};
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -77,12 +77,13 @@ pub(super) fn install(
     if both != old {
         write(&state, LEDGER, &serde_json::to_vec(&both)?[..], 0o600)?;
     }
+    let limit = read_limit(mesh_files);
     let is_own = |path: &str, found: &str| both[path].iter().any(|(hash, _)| hash.as_deref() == Some(found));
 
     // Backwards, so that a folder is empty when its turn comes.
     for path in old.keys().rev().filter(|path| *path != ".") {
         let Some((parent, name)) = parent(&root, path, false)? else { continue };
-        match (find(&parent, name)?, files.get(path)) {
+        match (find(&parent, name, limit)?, files.get(path)) {
             (Found::File(found), None | Some((None, _))) if is_own(path, &found) => {
                 unlinkat(&parent, name, UnlinkatFlags::NoRemoveDir)?;
             }
@@ -93,7 +94,7 @@ pub(super) fn install(
     let mut kept = Vec::new();
     for (path, file) in &files {
         let is_changed = old.get(path) != new.get(path);
-        if !place(&root, path, file, is_changed, |found| is_own(path, found))? && is_changed {
+        if !place(&root, path, file, is_changed, limit, |found| is_own(path, found))? && is_changed {
             // It stays changed, so that the next deployment reports it too.
             new.insert(path.clone(), old.get(path).cloned().unwrap_or_default());
             kept.push(path.clone());
@@ -113,10 +114,11 @@ fn place(
     path: &str,
     (content, mode): &(Option<Content>, u32),
     is_changed: bool,
+    limit: u64,
     is_own: impl Fn(&str) -> bool,
 ) -> io::Result<bool> {
     let Some((parent, name)) = parent(root, path, true)? else { return Ok(false) };
-    match (find(&parent, name)?, content) {
+    match (find(&parent, name, limit)?, content) {
         // The project's folder is private, unless a container is to read it.
         (Found::Folder, None) if path == "." => fchmod(root, Mode::from_bits_truncate(mode | 0o700))?,
         // Databases set the permissions of their folders.
@@ -155,7 +157,13 @@ fn parent<'a>(root: &File, path: &'a str, creates: bool) -> io::Result<Option<(F
     Ok(Some((folder, last)))
 }
 
-fn find(folder: &File, name: &str) -> io::Result<Found> {
+/// More bytes than any file of an order has. A longer file is data of a container, and is not read to its end.
+fn read_limit(mesh_files: &Path) -> u64 {
+    let entries = std::fs::read_dir(mesh_files).into_iter().flatten().flatten();
+    entries.flat_map(|entry| entry.metadata()).map(|file| file.len() + 1).fold(2 * MAX_PROJECT_BYTES as u64, u64::max)
+}
+
+fn find(folder: &File, name: &str, limit: u64) -> io::Result<Found> {
     // `O_PATH` opens no device.
     let kind = match open(folder, name, OFlag::O_PATH) {
         Err(Errno::ENOENT) => return Ok(Found::Nothing),
@@ -165,7 +173,7 @@ fn find(folder: &File, name: &str) -> io::Result<Found> {
         return Ok(if kind.is_dir() { Found::Folder } else { Found::Other });
     }
     let mut hash = Sha256::new();
-    io::copy(&mut open(folder, name, OFlag::empty())?, &mut hash)?;
+    io::copy(&mut open(folder, name, OFlag::empty())?.take(limit), &mut hash)?;
     Ok(Found::File(hex::encode(hash.finalize())))
 }
 
@@ -196,6 +204,7 @@ fn write(folder: &File, name: &str, mut content: impl Read, mode: u32) -> io::Re
 #[cfg(test)]
 mod tests {
     use super::*;
+    use peat_agent_core::spec::MeshFile;
     use std::fs;
     use std::os::unix::fs::{PermissionsExt as _, symlink};
 
@@ -223,6 +232,20 @@ mod tests {
         install_texts([root, state.path()], &[]);
         assert_eq!(["data/db", "data/seed", "data/log", "data/new"].map(|path| read(path).unwrap()), ["data"; 4]);
         assert_eq!(fs::read_dir(root).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn large_file_of_the_mesh_is_removed_unless_it_has_grown_which_is_seen_without_reading_it_all() {
+        let [folder, state, mesh] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let content = vec![1; 3 * MAX_PROJECT_BYTES];
+        let file = MeshFile { sha256: hex::encode(Sha256::digest(&content)), size: content.len() as u64 };
+        fs::write(mesh.path().join(file.id()), content).unwrap();
+        let files = ["own", "grown"].map(|path| (path.to_owned(), ProjectFile::of_mesh(0o644, file.clone())));
+        install(folder.path(), state.path(), &files.into(), mesh.path()).unwrap();
+        // A hole, which would take an hour to read.
+        File::options().write(true).open(folder.path().join("grown")).unwrap().set_len(1 << 42).unwrap();
+        install(folder.path(), state.path(), &BTreeMap::new(), mesh.path()).unwrap();
+        assert_eq!(["own", "grown"].map(|path| folder.path().join(path).exists()), [false, true]);
     }
 
     #[test]

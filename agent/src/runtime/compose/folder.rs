@@ -204,8 +204,8 @@ impl Folder {
     }
 
     /// Removes the files of the agent, and the folder unless a service has data in it.
-    pub(super) async fn remove(&self) -> Result<(), Failure> {
-        self.install(&BTreeMap::new(), Path::new("")).await?;
+    pub(super) async fn remove(&self, mesh_files: &Path) -> Result<(), Failure> {
+        self.install(&BTreeMap::new(), mesh_files).await?;
         // Remove the record last, so that a crash leaves the workload visible and the removal is repeated.
         let own = [ADDITIONS_FILE, ENDED_FILE, RECORD_FILE].map(|file| self.state.join(file));
         for file in [self.path.join(COMPOSE_FILE)].into_iter().chain(own) {

@@ -237,7 +237,7 @@ impl Project<'_> {
             }
         }
         self.remove_containers(&names).await?;
-        self.folder.remove().await
+        self.folder.remove(&self.mesh_files).await
     }
 
     async fn containers(&self) -> Result<Vec<Container>, Failure> {
