@@ -120,12 +120,12 @@ impl Images<'_> {
         let pinned = reference.with_digest(&image.manifest.sha256);
         let known = self.client.list_files(&pinned.path()).await?.into_iter().filter(|file| file.state == "here");
         let known: BTreeSet<_> = known.map(|file| file.sha256).collect();
-        for blob in image.blobs.iter().chain([&image.manifest]).filter(|blob| !known.contains(&blob.sha256)) {
+        for (file, blob) in image.files(reference).filter(|(_, blob)| !known.contains(&blob.sha256)) {
             let (size, sha256, content_type) =
                 (Some(blob.size), Some(blob.sha256.clone()), Some(blob.media_type.clone()));
             let options = PutOptions { size, sha256, content_type, ..PutOptions::default() };
             let content = packing::stream(File::open(&blob.path).map_err(failed(name))?);
-            self.client.put_file(&(pinned.path() + &blob.sha256), &options, content).await?;
+            self.client.put_file(&file, &options, content).await?;
         }
         note(format_args!("put {pinned} into the mesh, {}", megabytes(image.blobs.iter().map(|blob| blob.size).sum())));
         Ok(image.manifest.sha256)

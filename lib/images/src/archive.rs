@@ -22,10 +22,10 @@ const GZIP: &[u8] = b"\x1f\x8b";
 const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
 
 /// The largest manifest, as registries have it.
-const MAX_JSON_BYTES: u64 = 4 << 20;
+pub const MAX_JSON_BYTES: u64 = 4 << 20;
 
 /// Most indexes above a manifest.
-const MAX_DEPTH: u32 = 3;
+pub const MAX_DEPTH: u32 = 3;
 
 /// A layer, configuration or manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +49,15 @@ pub struct Image {
     pub manifest: Blob,
     /// All that the manifest refers to, as far as the archive has it.
     pub blobs: Vec<Blob>,
+}
+
+impl Image {
+    /// Its blobs with their names in the mesh, in the repository of `name`. The manifest is the last, so that it never
+    /// stands for a part of an image.
+    pub fn files(&self, name: &Reference) -> impl Iterator<Item = (String, &Blob)> + use<'_> {
+        let folder = name.with_digest(&self.manifest.sha256).path();
+        self.blobs.iter().chain([&self.manifest]).map(move |blob| (format!("{folder}{}", blob.sha256), blob))
+    }
 }
 
 /// An unpacked archive.

@@ -3,5 +3,5 @@
 mod archive;
 mod name;
 
-pub use archive::{Archive, Blob, Image};
+pub use archive::{Archive, Blob, Image, MAX_DEPTH, MAX_JSON_BYTES};
 pub use name::{Entry, FOLDER, Reference, Repository, Version, digest_hex};

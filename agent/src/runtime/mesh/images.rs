@@ -9,7 +9,7 @@ use futures::TryStreamExt as _;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::spec::{MeshFile, MeshImage};
-use peat_images::{Reference, digest_hex};
+use peat_images::{MAX_DEPTH, MAX_JSON_BYTES, Reference, digest_hex};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Cursor, Read};
@@ -18,12 +18,6 @@ use std::time::Duration;
 
 /// Docker answers when it has read the whole archive.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(3600);
-
-/// The largest manifest, as registries have it. Configurations are smaller.
-const MAX_JSON_BYTES: u64 = 4 << 20;
-
-/// Most indexes above a manifest.
-const MAX_DEPTH: usize = 3;
 
 /// The fetch of one image.
 struct Fetch<'a> {

@@ -71,10 +71,8 @@ async fn put_archive(
             return Err(CommandError::Usage(format!("the image is {pinned}, not {name}: give it a NAME with a tag")));
         }
         // The tag comes last, so that it never names a part of an image.
-        for blob in image.blobs.iter().chain([&image.manifest]) {
-            if done.insert(pinned.path() + &blob.sha256) {
-                put_blob(blob, pinned.path() + &blob.sha256).await?;
-            }
+        for (file, blob) in image.files(name).filter(|(file, _)| done.insert(file.clone())) {
+            put_blob(blob, file).await?;
         }
         if *name != pinned {
             put_blob(&image.manifest, name.path()).await?;
