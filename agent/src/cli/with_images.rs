@@ -24,10 +24,12 @@ pub(super) async fn put(
     workloads: &mut [ApplyWorkloadRequest],
     sources: &Sources,
 ) -> Result<(), CommandError> {
-    // A put that cannot succeed finds a node that stores no files before the long part.
+    // Fail before the long part if the node stores no files. Any other node refuses this put only for its hash.
     let wrong_hash = PutOptions { sha256: Some("0".repeat(64)), ..PutOptions::default() };
     let refusal = client.put_file(&format!("{FILES}probe"), &wrong_hash, futures::stream::empty()).await.err();
-    refusal.filter(|error| error.code != connectrpc::ErrorCode::InvalidArgument).map_or(Ok(()), Err)?;
+    if let Some(error) = refusal.filter(|error| error.code != connectrpc::ErrorCode::InvalidArgument) {
+        return Err(error.into());
+    }
 
     let mut images = Images { client, done: BTreeMap::new() };
     for workload in workloads {
@@ -94,8 +96,11 @@ impl Images<'_> {
     /// Puts an image of this machine's Docker, and returns its name in the mesh.
     async fn put(&mut self, name: &str, platform: &str) -> Result<String, CommandError> {
         let key = (name.to_owned(), platform.to_owned());
-        if MeshImage::parse(name).is_some() || self.done.contains_key(&key) {
-            return Ok(self.done.get(&key).map_or(name, String::as_str).to_owned());
+        if MeshImage::parse(name).is_some() {
+            return Ok(name.to_owned());
+        }
+        if let Some(in_mesh) = self.done.get(&key) {
+            return Ok(in_mesh.clone());
         }
         let reference: Reference = name.parse().map_err(failed(name))?;
         let (label, digest) = match &reference.version {

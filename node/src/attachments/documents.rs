@@ -49,7 +49,7 @@ impl Status {
     }
 }
 
-/// A node's report on one distribution. Without one, it announces the node's inbox.
+/// A node's report on one distribution. The announcement of an inbox has the same form, and is always pending.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Receipt {
     /// The node id of its writer.

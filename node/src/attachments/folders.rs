@@ -1,4 +1,6 @@
-//! Opens files below a root or an inbox, so that no link leads out of it, even one that is made meanwhile. All blocks.
+//! Opens files below a root or an inbox, so that no link leads out of it, even one that is made meanwhile.
+//!
+//! All functions block.
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, openat, renameat};
@@ -47,7 +49,7 @@ impl Place {
     pub(super) fn write(&self, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
         let temporary = self.temporary.as_str();
         let remove = || unlinkat(&self.folder, temporary, UnlinkatFlags::NoRemoveDir);
-        // That of a node that was killed.
+        // A node that was killed may have left one.
         let _ = remove();
         let flags = FLAGS | OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL;
         let mut file = File::from(openat(&self.folder, temporary, flags, Mode::from_bits_truncate(0o666))?);

@@ -215,6 +215,7 @@ impl Offer {
                 return Ok((Status::InProgress, status.bytes_here.min(size)));
             }
         }
+        // Fails if the sender has cancelled it meanwhile.
         node.file(&self.key).await?;
         let (place, mut reader, runtime) = (place(), Reader::new(lease, view, 0..size), Handle::current());
         let copy = move |file: &mut std::fs::File| {

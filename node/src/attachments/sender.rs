@@ -123,7 +123,8 @@ impl Sender {
     pub(crate) async fn cancel(&self, distribution: String) -> Result<bool, AttachmentError> {
         let sender = self.clone();
         let cancel = tokio::spawn(async move {
-            let changing = sender.loaded_for_change().await;
+            sender.loaded().await;
+            let changing = sender.0.changing.lock().await;
             sender.store_ends(&changing).await?;
             let found =
                 sender.0.ledger.borrow().find(&distribution).map(|(id, all, at)| (id.to_owned(), all.clone(), at));
@@ -185,11 +186,6 @@ impl Sender {
     async fn loaded(&self) {
         // Never fails: this has the sending end.
         let _ = self.0.ledger.subscribe().wait_for(|ledger| ledger.is_loaded).await;
-    }
-
-    async fn loaded_for_change(&self) -> MutexGuard<'_, ()> {
-        self.loaded().await;
-        self.0.changing.lock().await
     }
 
     /// Returns the bundle that answers a repeated request, or None if the request may be sent.

@@ -10,7 +10,10 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 
-/// Where files can travel through the mesh, one stays in the order up to this size, and while the order has less than that.
+/// With `--with-images`, a file that the compose file names stays in the order up to this size.
+const NAMED_BYTES: u64 = 64 << 10;
+
+/// A file within a folder stays up to this size, while the order has less than [`SMALL_ORDER_BYTES`].
 const SMALL_BYTES: u64 = 16 << 10;
 const SMALL_ORDER_BYTES: usize = 128 << 10;
 
@@ -153,7 +156,7 @@ impl<'a> Bundle<'a> {
         let (metadata, mut content, mut mesh_file) = (target.metadata()?, Vec::new(), String::new());
         let stays = match way {
             Way::Order => true,
-            Way::OrderIfSmall => metadata.len() <= 4 * SMALL_BYTES,
+            Way::OrderIfSmall => metadata.len() <= NAMED_BYTES,
             Way::Any => metadata.len() == 0 || metadata.len() <= SMALL_BYTES && self.bytes < SMALL_ORDER_BYTES,
         };
         if let Some(sources) = self.sources.as_mut().filter(|_| metadata.is_file() && !stays) {
