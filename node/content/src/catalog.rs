@@ -64,6 +64,8 @@ pub(crate) struct Content {
     pub(crate) is_unconfirmed: bool,
     /// A caller or a neighbour has asked for it, and it is not whole yet.
     pub(crate) is_requested: bool,
+    /// The leases that ask for it only as long as they last.
+    pub(crate) waiters: u32,
     pub(crate) obstacle: Option<Obstacle>,
     /// Running puts, reads and writes. Leased content stays.
     pub(crate) leases: u32,
@@ -108,8 +110,12 @@ impl Content {
             && matches!(&self.held, Some(held) if *held == Held::Unchecked || *held == Held::Partial(BTreeSet::new()))
     }
 
+    pub(crate) const fn is_asked_for(&self) -> bool {
+        self.is_requested || self.waiters > 0
+    }
+
     pub(crate) fn is_wanted(&self, mode: Mode) -> bool {
-        self.is_described() && (mode == Mode::All || self.targeted > 0 || self.is_requested)
+        self.is_described() && (mode == Mode::All || self.targeted > 0 || self.is_asked_for())
     }
 
     fn is_kept(&self, mode: Mode) -> bool {
@@ -197,6 +203,7 @@ impl Catalog {
             is_put: false,
             is_unconfirmed: false,
             is_requested: false,
+            waiters: 0,
             obstacle: None,
             leases: 0,
             touched: now,

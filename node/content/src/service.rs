@@ -79,12 +79,16 @@ impl std::fmt::Debug for Contents {
 pub struct Lease {
     contents: Contents,
     id: Id,
+    is_waiter: bool,
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
         self.contents.step(|exchange, now| {
-            exchange.catalog.update(self.id, |content| (content.leases, content.touched) = (content.leases - 1, now));
+            exchange.catalog.update(self.id, |content| {
+                (content.leases, content.touched) = (content.leases - 1, now);
+                content.waiters -= u32::from(self.is_waiter);
+            });
         });
     }
 }
@@ -164,6 +168,13 @@ impl Contents {
         self.lease(spec, |content| content.is_requested = true)
     }
 
+    /// Fetches a content only as long as the lease lasts.
+    pub fn request_while_leased(&self, spec: Spec) -> Lease {
+        let mut lease = self.lease(spec, |content| content.waiters += 1);
+        lease.is_waiter = true;
+        lease
+    }
+
     /// Waits at most `limit` until the content of `lease` is whole on this node.
     pub async fn wait(&self, lease: &Lease, limit: Duration) {
         let whole = async {
@@ -205,7 +216,8 @@ impl Contents {
             content.leases += 1;
             change(content);
         };
-        Lease { id: self.step(|exchange, now| exchange.catalog.upsert(spec, now, change)), contents: self.clone() }
+        let id = self.step(|exchange, now| exchange.catalog.upsert(spec, now, change));
+        Lease { id, contents: self.clone(), is_waiter: false }
     }
 
     async fn measure_disk(&self) -> io::Result<()> {
@@ -265,7 +277,7 @@ impl Contents {
 
     /// Checks a content that is leased for that.
     async fn check(self, spec: Spec) {
-        let lease = Lease { contents: self.clone(), id: spec.id() };
+        let lease = Lease { contents: self.clone(), id: spec.id(), is_waiter: false };
         let checked = self.blocking(move |disk| disk.check(spec)).await;
         self.with_state(|State { exchange, checking, .. }, now| {
             checking.remove(&lease.id);

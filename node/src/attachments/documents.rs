@@ -9,6 +9,7 @@ use peat_node_core::event::{Condition, Edit, WriteOptions};
 use peat_node_core::ids::{Collection, FILE_COLLECTION, Key, RECEIPT_COLLECTION};
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, UNIX_EPOCH};
+use tracing::warn;
 
 /// The folder of distributions among the files.
 const FOLDER: &str = "peat.attachments/";
@@ -107,6 +108,12 @@ impl Distribution {
         let mut file = Self { id, path: parts.join("/"), size, sha256, end: None };
         if name.starts_with('/') || file.key().is_err() {
             file.path = format!("{}.bin", file.id);
+            let name: String = name.chars().take(1024).collect();
+            warn!(
+                ?name,
+                sent_as = file.path,
+                "the name of an attachment is absolute, too long, or has `..` or a control character"
+            );
         }
         file
     }

@@ -37,6 +37,9 @@ impl Place {
     pub(super) fn new(inbox: &Path, path: &str, id: &str) -> io::Result<Self> {
         fs::create_dir_all(inbox)?;
         let (folder, name) = open_parent(inbox, Path::new(path), true)?;
+        if openat(&folder, name, FLAGS | OFlag::O_DIRECTORY, Mode::empty()).is_ok() {
+            return Err(io::Error::other("a folder has its name: move that out of the inbox"));
+        }
         Ok(Self { folder, name: name.to_owned(), temporary: format!(".peat-{id}") })
     }
 
@@ -72,7 +75,10 @@ fn open_parent<'a>(base: &Path, path: &'a Path, creates: bool) -> io::Result<(Fi
         }
         folder = match openat(&folder, part, FLAGS | OFlag::O_DIRECTORY, Mode::empty()) {
             Err(Errno::ENOTDIR | Errno::ELOOP) => {
-                return Err(io::Error::other("a file or link is in place of a folder"));
+                let name = part.display();
+                return Err(io::Error::other(format!(
+                    "`{name}` is a file or link, and must be a folder: move it away"
+                )));
             }
             opened => opened?.into(),
         };

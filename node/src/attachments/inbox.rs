@@ -6,7 +6,7 @@ use crate::changes::{Change, FeedEvent};
 use crate::handle::{FileError, HandleError, NodeHandle};
 use futures::TryStreamExt as _;
 use peat_cli::output::ErrorChain;
-use peat_content::{Description, DescriptionError, Lease, Reader, State, View};
+use peat_content::{Description, DescriptionError, Lease, Reader, Spec, State, View};
 use peat_node_core::ids::Key;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
@@ -43,10 +43,23 @@ struct Offer {
     key: Key,
     path: String,
     written: SystemTime,
+    content: Spec,
     /// Set while the node fetches the content.
     fetch: Option<(View, Lease)>,
     /// When its last receipt was written, or it failed again.
     reported: Option<Instant>,
+}
+
+/// What the other versions of its path mean for a distribution.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Turn {
+    Deliver,
+    /// Another one is on its way.
+    Wait,
+    /// A later one has brought the same content.
+    Delivered,
+    /// A later one has brought other content.
+    Replaced,
 }
 
 struct Inbox {
@@ -95,9 +108,11 @@ impl Inbox {
                     description.is_for(&self.node_id, &self.node.status().endpoint)
                         && !(is_own && description.targets == ["*"])
                 };
-                if json.and_then(|json| Description::parse(&json).ok()).as_ref().is_some_and(is_for_this) {
-                    let offer = Offer { key: key.clone(), path: path.to_owned(), written, fetch: None, reported: None };
-                    self.offers.insert(id.to_owned(), offer);
+                let description = json.and_then(|json| Description::parse(&json).ok()).filter(is_for_this);
+                if let Some(Description { content, .. }) = description {
+                    let (key, path) = (key.clone(), path.to_owned());
+                    self.offers
+                        .insert(id.to_owned(), Offer { key, path, written, content, fetch: None, reported: None });
                 } else {
                     self.offers.remove(id);
                 }
@@ -121,41 +136,67 @@ impl Inbox {
         if self.offers.keys().all(|id| self.receipts.get(id).is_some_and(Receipt::is_done)) {
             return Ok(());
         }
-        // The versions of each path, the latest first.
         let mut order: Vec<_> =
             self.offers.iter().map(|(id, offer)| (offer.path.clone(), offer.written, id.clone())).collect();
         order.sort_unstable_by(|a, b| b.cmp(a));
         for versions in order.chunk_by(|a, b| a.0 == b.0) {
-            let (mut has_later, mut awaits_later) = (false, false);
-            for (.., id) in versions {
-                if !self.receipts.get(id).is_some_and(Receipt::is_done) {
-                    self.advance(id, has_later, awaits_later).await?;
-                }
-                let receipt = self.receipts.get(id);
-                has_later |= receipt.is_some_and(Receipt::is_done);
-                awaits_later |= receipt.is_some_and(|receipt| receipt.status == Status::InProgress);
+            self.advance_path(&versions.iter().map(|(.., id)| id.as_str()).collect::<Vec<_>>()).await?;
+        }
+        Ok(())
+    }
+
+    /// Fetches at most one of the `versions` of a path, which begin with the latest.
+    async fn advance_path(&mut self, versions: &[&str]) -> Result<(), FileError> {
+        // A begun one is finished first if that at most doubles the wait. Else a file that changes often never arrives.
+        let (contents, latest) = (self.node.contents()?, self.offers[versions[0]].content.size);
+        let is_near_end = |offer: &Offer| {
+            let status = contents.status(&offer.content);
+            matches!(status.state, State::Fetching | State::Here)
+                && offer.content.size.saturating_sub(status.bytes_here) <= latest
+        };
+        let begun = versions.iter().find(|id| self.offers[**id].fetch.is_some() && is_near_end(&self.offers[**id]));
+        let (mut under_way, mut has_later, mut in_inbox) = (begun.copied(), false, None);
+        for &id in versions {
+            let content = self.offers[id].content;
+            let turn = match under_way {
+                _ if in_inbox == Some(content) => Turn::Delivered,
+                _ if has_later => Turn::Replaced,
+                Some(other) if other != id => Turn::Wait,
+                _ => Turn::Deliver,
+            };
+            if !self.receipts.get(id).is_some_and(Receipt::is_done) {
+                self.advance(id, turn).await?;
+            }
+            under_way = under_way.or_else(|| self.offers[id].fetch.as_ref().map(|_| id));
+            if let Some(receipt) = self.receipts.get(id).filter(|receipt| receipt.is_done() && !has_later) {
+                (has_later, in_inbox) = (true, (!receipt.replaced).then_some(content));
             }
         }
         Ok(())
     }
 
     /// Takes one distribution a step further, and writes its receipt if that has news.
-    async fn advance(&mut self, id: &str, has_later: bool, awaits_later: bool) -> Result<(), FileError> {
+    async fn advance(&mut self, id: &str, turn: Turn) -> Result<(), FileError> {
         let (Some(offer), before) = (self.offers.get_mut(id), self.receipts.get(id)) else { return Ok(()) };
         let is_within = |time| offer.reported.is_some_and(|reported| reported.elapsed() < time);
         let (is_recent, has_failed) =
             (is_within(PROGRESS_INTERVAL), before.is_some_and(|it| it.status == Status::Failed));
         let failed = |error: String| Receipt { error: Some(error), ..Receipt::new(&self.node_id, Status::Failed, 0) };
-        let receipt = if has_later {
-            Receipt { replaced: true, ..failed("a later file of the same name has arrived first".to_owned()) }
-        } else if offer.fetch.is_none() && (awaits_later || has_failed && is_within(RETRY_PAUSE)) {
-            return Ok(());
-        } else {
-            match offer.deliver(&self.node, &self.folder, id).await {
+        let receipt = match turn {
+            Turn::Wait => {
+                offer.fetch = None;
+                return Ok(());
+            }
+            Turn::Deliver if offer.fetch.is_none() && has_failed && is_within(RETRY_PAUSE) => return Ok(()),
+            Turn::Deliver => match offer.deliver(&self.node, &self.folder, id).await {
                 Ok((status, bytes)) => Receipt::new(&self.node_id, status, bytes),
                 // It was cancelled, as the feed will show.
                 Err(Failure::File(FileError::NotFound)) => return Ok(()),
                 Err(failure) => failed(ErrorChain(&failure).to_string()),
+            },
+            Turn::Delivered => Receipt::new(&self.node_id, Status::Completed, offer.content.size),
+            Turn::Replaced => {
+                Receipt { replaced: true, ..failed("a later file of the same name has arrived first".to_owned()) }
             }
         };
         let tenth = offer.fetch.as_ref().map_or(0, |(view, _)| view.size / 10);
@@ -170,7 +211,7 @@ impl Inbox {
             return Ok(());
         }
         match &receipt.error {
-            Some(error) if !has_later => {
+            Some(error) if !receipt.replaced => {
                 warn!(path = offer.path, error, "cannot deliver an attachment; the node tries again each minute")
             }
             None if receipt.is_done() => {
@@ -201,7 +242,7 @@ impl Offer {
                 if blocking(move || has_content(&place()?, &expected)).await? {
                     return Ok((Status::Completed, view.size));
                 }
-                let lease = node.contents()?.request(view.content);
+                let lease = node.contents()?.request_while_leased(view.content);
                 (view, lease)
             }
         };

@@ -94,11 +94,18 @@ impl Ledger {
 
     /// The state for callers. Its status is final only once that is stored.
     pub(super) fn report(&self, bundle: &Bundle, file: &Distribution, now: u64) -> Report {
-        let report = self.assess(bundle, file, now);
+        let mut report = self.assess(bundle, file, now);
+        // Receipts go with the file, so an inbox without one may well have it.
+        if file.end.is_some() && !self.described.contains(&file.id) {
+            report.nodes.retain(|node| node.status != Status::Pending);
+        }
         match file.end {
             Some((status @ Status::Completed, _)) => Report { status, bytes: file.size, error: None, ..report },
             Some((status @ Status::Cancelled, _)) => Report { status, error: None, ..report },
-            Some((status, _)) => Report { status, ..report },
+            Some((status, _)) => {
+                let late = || Some("it has arrived after this status was final".to_owned());
+                Report { status, error: report.error.or_else(late), ..report }
+            }
             None if report.status.is_final() => Report { status: Status::InProgress, ..report },
             None => report,
         }
@@ -127,11 +134,21 @@ impl Ledger {
         all.sort_unstable_by_key(|(at, ..)| *at);
         let excess = self.bundles.len().saturating_sub(limit as usize);
         let due = all.iter().enumerate().take_while(|(index, (at, ..))| now > at + retention || *index < excess);
-        let is_needed = |bundle: &Bundle| {
-            let mut files = bundle.files.iter().filter(|file| self.described.contains(&file.id));
-            files.any(|file| self.nodes(bundle, file, now).iter().any(|node| !node.is_done))
-        };
+        let is_needed = |bundle: &Bundle| bundle.files.iter().any(|file| self.is_needed(bundle, file, now));
         due.filter(|(_, (.., bundle))| !is_needed(bundle)).map(|(_, (_, id, _))| (*id).clone()).collect()
+    }
+
+    /// The file that ended first among those that are still offered, although all known inboxes are done with them.
+    pub(super) fn oldest_delivered(&self, now: u64) -> Option<&Distribution> {
+        let files = self.bundles.values().flat_map(|bundle| bundle.files.iter().map(move |file| (bundle, file)));
+        let has_receipts =
+            |file: &Distribution| self.described.contains(&file.id) && self.receipts.contains_key(&file.id);
+        let delivered = files.filter(|(bundle, file)| has_receipts(file) && !self.is_needed(bundle, file, now));
+        Some(delivered.filter_map(|(_, file)| Some((file.end?.1, file))).min_by_key(|(at, _)| *at)?.1)
+    }
+
+    fn is_needed(&self, bundle: &Bundle, file: &Distribution, now: u64) -> bool {
+        self.described.contains(&file.id) && self.nodes(bundle, file, now).iter().any(|node| !node.is_done)
     }
 
     /// The state that the receipts show.

@@ -8,7 +8,7 @@ use crate::changes::{Change, FeedEvent};
 use crate::config::AttachmentConfig;
 use crate::handle::{FileError, HandleError, NewFile, NodeHandle};
 use futures::stream::{self, Stream, TryStreamExt as _};
-use peat_content::{Hash, Lease, PutError, View};
+use peat_content::{Hash, Lease, PutError, Upload, View};
 use peat_node_core::docs::lifecycle::Ttl;
 use std::io;
 use std::sync::Arc;
@@ -219,7 +219,7 @@ impl Sender {
         require(size == request.size, format_args!("files[{index}].size_bytes: the file has {size} bytes"))?;
         let field = format!("files[{index}].size_bytes is");
         at_most(size, self.0.config.max_file_bytes, field, "--attachment-max-file-bytes")?;
-        let (mut upload, mut buffer, mut done) = (self.0.node.upload(size)?, vec![0; READ_BYTES], 0);
+        let (mut upload, mut buffer, mut done) = (self.upload(size).await?, vec![0; READ_BYTES], 0);
         while let count @ 1.. = file.read(&mut buffer).await.map_err(unreadable)?
             && done <= size
         {
@@ -234,6 +234,22 @@ impl Sender {
             PutError::WrongHash(_) => AttachmentError::Invalid(format!("files[{index}].sha256: {error}")),
             error => FileError::from(error).into(),
         })
+    }
+
+    /// Begins a put. Where space lacks, files that have been delivered give way. Their status stays.
+    async fn upload(&self, size: u64) -> Result<Upload, FileError> {
+        let Shared { node, ledger, .. } = &*self.0;
+        loop {
+            let upload = node.upload(size);
+            let lacks_space = matches!(upload, Err(FileError::Put(PutError::NoSpace(_))));
+            let delivered = lacks_space.then(|| ledger.borrow().oldest_delivered(now()).cloned()).flatten();
+            let Some(file) = delivered else { return upload };
+            let key = file.key()?;
+            node.delete(key.clone()).await?;
+            // The feeds will say the same, but later.
+            node.contents()?.describe(key.doc_id(), None);
+            ledger.send_modify(|ledger| _ = ledger.described.remove(&file.id));
+        }
     }
 
     /// Writes the bundle first, so that no file travels without a handle.

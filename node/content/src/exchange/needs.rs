@@ -34,7 +34,7 @@ impl Need {
         if content.is_whole() {
             return content.is_unconfirmed.then_some(Self::Confirmation);
         }
-        let need = Self::Content { priority, is_unasked: !content.is_requested, size: content.spec.size };
+        let need = Self::Content { priority, is_unasked: !content.is_asked_for(), size: content.spec.size };
         (content.is_wanted(mode) && content.obstacle.is_none()).then_some(need)
     }
 }

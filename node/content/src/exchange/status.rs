@@ -49,7 +49,7 @@ impl Exchange {
         let state = match content.obstacle {
             _ if content.is_whole() => State::Here,
             Some(Obstacle::Invalid) => State::Invalid,
-            _ if !content.is_wanted(self.catalog.mode) && !content.is_requested => State::Elsewhere,
+            _ if !content.is_wanted(self.catalog.mode) && !content.is_asked_for() => State::Elsewhere,
             Some(Obstacle::Space) if self.catalog.will_fit(spec) => State::Fetching,
             Some(Obstacle::Space) => State::NoSpace,
             Some(Obstacle::Disk(_)) => State::DiskError,

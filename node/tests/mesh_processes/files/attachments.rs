@@ -242,6 +242,48 @@ async fn outbox_sends_each_version_once_and_waits_for_an_inbox_that_is_away() {
 }
 
 #[tokio::test]
+async fn slow_inbox_skips_versions_and_equal_ones_all_complete() {
+    let sender = site(&[], &["--attachment-queue-when-full"]).await;
+    let receiver = site(&[&sender], &["--files-rate=100000"]).await;
+    wait_for_inboxes(&sender, 2).await;
+    let version = async |seed| {
+        send(&sender, &to_all(&[&offer(&sender, "chart", &content(CHUNK, seed))])).await.unwrap().remove(0)
+    };
+    wait_for_status(&sender, &version(0).await, "IN_PROGRESS").await;
+    let mut ids = Vec::new();
+    for seed in [1, 2, 3, 4, 5, 5] {
+        ids.push(version(seed).await);
+    }
+    for id in &ids[4..] {
+        wait_for_status(&sender, id, "COMPLETED").await;
+    }
+    assert_eq!(delivered(&receiver, "chart"), Some(content(CHUNK, 5)));
+    let fetched = super::stored(&receiver).len();
+    assert!(fetched <= 3, "{fetched} of 6 versions");
+}
+
+#[tokio::test]
+async fn delivered_files_give_way_on_the_sender_and_keep_their_status() {
+    let sender = site(&[], &[&format!("--files-max-bytes={}", 5 * CHUNK)]).await;
+    let request = |seed: u64| to_all(&[&offer(&sender, &seed.to_string(), &content(2 * CHUNK, seed))]);
+    let first = [send(&sender, &request(0)).await.unwrap(), send(&sender, &request(1)).await.unwrap()].concat();
+    let refusal = send(&sender, &request(2)).await.unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::ResourceExhausted, "what no inbox has yet stays");
+    let receiver = site(&[&sender], &[]).await;
+    for id in &first {
+        wait_for_status(&sender, id, "COMPLETED").await;
+    }
+    for seed in 2..5 {
+        wait_for_status(&sender, &send(&sender, &request(seed)).await.unwrap()[0], "COMPLETED").await;
+    }
+    wait_for_status(&sender, &first[0], "COMPLETED").await;
+
+    fs::create_dir(receiver.dir().join("in/5")).unwrap();
+    let failed = wait_for_status(&sender, &send(&sender, &request(5)).await.unwrap()[0], "FAILED").await;
+    assert!(failed["error"].as_str().unwrap().contains("a folder has its name"), "{failed}");
+}
+
+#[tokio::test]
 async fn commands_of_the_manual_send_a_file() {
     for tool in ["curl", "jq", "openssl"] {
         apt::tool(tool).await.unwrap();
