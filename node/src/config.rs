@@ -170,7 +170,7 @@ impl Config {
             warnings.push(text.to_owned());
         }
 
-        let attachments = AttachmentConfig::parse(attachments, &mut warnings)?;
+        let attachments = AttachmentConfig::parse(attachments, &mut warnings);
 
         Ok(Self {
             kinds: kinds(&documents.latest_collections)?,

@@ -151,7 +151,7 @@ pub fn forms() -> impl Iterator<Item = (&'static str, Form)> {
         (Form::OneOf(&FILES_MODE.words), &[FILES_MODE.flag]),
         (Form::OneOf(&LOG_FORMAT.words), &[LOG_FORMAT.flag]),
         (Form::OneOf(&AGENT_STATUS_COLLECTION.words), &[AGENT_STATUS_COLLECTION.flag]),
-        (Boolean, &["auto-sync", "metered", "registry", "attachment-outbox-watch", "attachment-queue-when-full"]),
+        (Boolean, &["auto-sync", "metered", "registry"]),
         (Url, &["relay", "otlp-endpoint", "agent-addr"]),
         (File, &FILES),
         (
@@ -176,7 +176,9 @@ pub fn forms() -> impl Iterator<Item = (&'static str, Form)> {
         "agent-tls-key", "agent-tls-ca",
     ];
     let others = OTHERS.into_iter().flat_map(|(form, flags)| flags.iter().map(move |flag| (*flag, form)));
-    NUMBERS.iter().map(|number| (number.flag, Form::Number(*number))).chain(others)
+    // A node only warns of wrong values for attachments.
+    let numbers = NUMBERS.iter().filter(|number| !number.flag.starts_with("attachment-"));
+    numbers.map(|number| (number.flag, Form::Number(*number))).chain(others)
 }
 
 /// Beginnings of the node's variables: the present one, and an older one.

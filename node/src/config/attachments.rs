@@ -1,10 +1,10 @@
 //! The flags of attachments.
 
 use super::ConfigError;
-use super::value::{boolean, given, invalid, list, number, path, seconds};
+use super::value::{boolean, given, invalid, list, number, path};
 use crate::cli::AttachmentFlags;
 use peat_content::Priority;
-use peat_names::flags;
+use peat_names::flags::{self, Number};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -43,9 +43,12 @@ pub struct AttachmentConfig {
 }
 
 impl AttachmentConfig {
-    pub(super) fn parse(flags: &AttachmentFlags, warnings: &mut Vec<String>) -> Result<Self, ConfigError> {
+    /// A wrong value only warns, since earlier releases start with it.
+    pub(super) fn parse(flags: &AttachmentFlags, warnings: &mut Vec<String>) -> Self {
         let roots = roots(&flags.attachment_root, warnings);
-        let is_watched = boolean("attachment-outbox-watch", &flags.attachment_outbox_watch, false)?;
+        let mut switch = |flag, text| or_warn(boolean(flag, text, false), false, warnings);
+        let is_watched = switch("attachment-outbox-watch", &flags.attachment_outbox_watch);
+        let queues = switch("attachment-queue-when-full", &flags.attachment_queue_when_full);
         if is_watched && roots.is_empty() {
             warnings.push("--attachment-outbox-watch has no effect without --attachment-root".to_owned());
         }
@@ -53,23 +56,26 @@ impl AttachmentConfig {
             let unknown = |reason| invalid("attachment-default-priority", format!("`{text}` {reason}"));
             text.to_lowercase().parse().map_err(unknown)
         });
-        let outbox_interval = seconds(flags::OUTBOX_POLL, &flags.attachment_outbox_poll_secs)?;
-        Ok(Self {
+        let priority = or_warn(priority.transpose(), None, warnings).unwrap_or_default();
+        let mut number = |flag: Number, text| or_warn(number(flag, text), flag.default, warnings);
+        let interval = |seconds| Duration::from_secs(seconds).max(MIN_INTERVAL);
+        Self {
             roots,
             inbox: path(&flags.attachment_inbox),
-            inbox_interval: seconds(flags::INBOX_POLL, &flags.attachment_inbox_poll_secs)?.max(MIN_INTERVAL),
-            outbox_interval: is_watched.then_some(outbox_interval.max(MIN_INTERVAL)),
-            priority: priority.transpose()?.unwrap_or_default(),
-            max_file_bytes: number(flags::ATTACHMENT_FILE_BYTES, &flags.attachment_max_file_bytes)?,
-            max_bundle_bytes: number(flags::BUNDLE_BYTES, &flags.attachment_max_bundle_bytes)?,
-            max_files: number(flags::BUNDLE_FILES, &flags.attachment_max_files_per_bundle)?,
-            max_nodes: number(flags::BUNDLE_NODES, &flags.attachment_max_node_list_len)?,
-            max_unfinished: number(flags::UNFINISHED_BUNDLES, &flags.attachment_max_concurrent_distributions)?,
-            queues: boolean("attachment-queue-when-full", &flags.attachment_queue_when_full, false)?,
-            max_bundles: number(flags::KNOWN_BUNDLES, &flags.attachment_max_known_bundles)?,
-            grace: seconds(flags::ATTACHMENT_GRACE, &flags.attachment_discovery_grace_secs)?,
-            retention: seconds(flags::BUNDLE_RETENTION, &flags.attachment_handle_retention_secs)?,
-        })
+            inbox_interval: interval(number(flags::INBOX_POLL, &flags.attachment_inbox_poll_secs)),
+            outbox_interval: is_watched
+                .then(|| interval(number(flags::OUTBOX_POLL, &flags.attachment_outbox_poll_secs))),
+            priority,
+            max_file_bytes: number(flags::ATTACHMENT_FILE_BYTES, &flags.attachment_max_file_bytes),
+            max_bundle_bytes: number(flags::BUNDLE_BYTES, &flags.attachment_max_bundle_bytes),
+            max_files: number(flags::BUNDLE_FILES, &flags.attachment_max_files_per_bundle),
+            max_nodes: number(flags::BUNDLE_NODES, &flags.attachment_max_node_list_len),
+            max_unfinished: number(flags::UNFINISHED_BUNDLES, &flags.attachment_max_concurrent_distributions),
+            queues,
+            max_bundles: number(flags::KNOWN_BUNDLES, &flags.attachment_max_known_bundles),
+            grace: Duration::from_secs(number(flags::ATTACHMENT_GRACE, &flags.attachment_discovery_grace_secs)),
+            retention: Duration::from_secs(number(flags::BUNDLE_RETENTION, &flags.attachment_handle_retention_secs)),
+        }
     }
 
     /// Whether the node sends or receives attachments.
@@ -81,7 +87,11 @@ impl AttachmentConfig {
 /// What an interval of 0 means.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A wrong root is no error, since earlier releases start with it. A folder may also be mounted later.
+fn or_warn<T>(value: Result<T, ConfigError>, default: T, warnings: &mut Vec<String>) -> T {
+    value.inspect_err(|error| warnings.push(format!("{error}; the default holds"))).unwrap_or(default)
+}
+
+/// A folder that is missing may be mounted later.
 fn roots(texts: &[String], warnings: &mut Vec<String>) -> BTreeMap<String, PathBuf> {
     let is_name = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
     let mut roots = BTreeMap::new();

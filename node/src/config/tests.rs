@@ -153,13 +153,15 @@ fn unsupported_features_are_refused() {
 }
 
 #[test]
-fn attachments_turn_files_on_and_wrong_roots_only_warn() {
+fn attachments_turn_files_on_and_wrong_values_only_warn() {
     let config = read(&["--attachment-root", r#"a=/,b=/no/folder,a=/tmp,{"c":"/"}"#, "--allow-empty-key"]).unwrap();
     assert_eq!(config.attachments.roots.keys().collect::<Vec<_>>(), ["a", "b"]);
     let warnings = config.warnings.iter().filter(|line| line.starts_with("--attachment-root"));
     assert_eq!((warnings.count(), config.files.unwrap().mode), (3, peat_content::Mode::Wanted));
     assert!(refusal(&["--attachment-inbox", "/in", "--files", "none"]).contains("attachments"));
-    assert!(refusal(&["--attachment-default-priority", "soon"]).contains("`bulk`"));
+    let config =
+        read(&["--attachment-default-priority=1", "--attachment-max-file-bytes=x", "--allow-empty-key"]).unwrap();
+    assert_eq!(config.warnings.iter().filter(|line| line.ends_with("; the default holds")).count(), 2);
 }
 
 #[test]

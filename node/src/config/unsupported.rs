@@ -4,7 +4,7 @@
 
 use super::ConfigError;
 use super::discovery::INSTEAD_OF_KUBERNETES;
-use super::value::boolean;
+use super::value::{boolean, given};
 use crate::cli::UnsupportedFlags;
 
 /// Returns warnings about ignored flags.
@@ -23,6 +23,9 @@ pub(super) fn check(flags: &UnsupportedFlags) -> Result<Vec<String>, ConfigError
     let mut warnings = Vec::new();
     if flags.pod_discovery.is_set() {
         warnings.push("discovery of pods by labels is not available in this version: its flags are ignored".to_owned());
+    }
+    if given(&flags.blob_stall_timeout_secs).is_some() {
+        warnings.push("--blob-stall-timeout-secs is ignored: a transfer that stalls goes on later".to_owned());
     }
     Ok(warnings)
 }
@@ -49,7 +52,7 @@ mod tests {
             assert!(check_args(args).unwrap_err().contains(flag), "{args:?}");
         }
         for (args, warnings) in [
-            (&["--blob-stall-timeout-secs", "30"][..], 0),
+            (&["--blob-stall-timeout-secs", "30"][..], 1),
             (&["--discovery-namespace", "coast", "--discovery-label-selector", "app=x"], 1),
             (&["--enable-kubernetes-discovery=false", "--nats-url", ""], 0),
             (&["--allocator-stats-interval-secs", "60"], 0),
