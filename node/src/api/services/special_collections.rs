@@ -33,6 +33,8 @@ impl SpecialCollections {
         let is_named = self.0.get(collection)?;
         let is_typed = |field: &String| records::has_field(collection, field);
         if is_named.load(Ordering::Relaxed)
+            // The reports of a fleet have further fields.
+            || document.as_map().contains_key("platform_type")
             || document.as_map().keys().all(is_typed)
             || is_named.swap(true, Ordering::Relaxed)
         {
@@ -60,6 +62,7 @@ mod tests {
         let (special, kinds) = (SpecialCollections::default(), Kinds::default());
         let rules = |collection, json| special.rules(&kinds, collection, &Document::parse(json).unwrap());
         assert_eq!(rules("tracks", r#"{"id":"a","source_platform":"b","latitude":1}"#), None);
+        assert_eq!(rules("platforms", r#"{"platform_type":"peat-agent","workloads":1}"#), None);
         assert_eq!(rules("songs", r#"{"title":"a"}"#), None);
         let (tracks, beacons) =
             (rules("tracks", r#"{"title":"a"}"#).unwrap(), rules("beacons", r#"{"id":1}"#).unwrap());
