@@ -6,17 +6,20 @@ use crate::runtime::compose::sender::service_images;
 use crate::runtime::mesh::{FILES, packing};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::spec::{MeshImage, Spec};
+use peat_cli::output::size;
 use peat_client::Client;
 use peat_client::files::PutOptions;
 use peat_images::{Archive, Reference, Version};
 use peat_proto::agent::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
 use peat_proto::agent::persys::agent::v1::ApplyWorkloadRequest;
+use peat_serve::shutdown::{AbortOn, on_signals};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use tempfile::TempDir;
 
 /// Returns when the node has all that `workloads` need. A revision that was made from a spec follows it.
 pub(super) async fn put(
@@ -31,13 +34,14 @@ pub(super) async fn put(
         return Err(error.into());
     }
 
-    let mut images = Images { client, done: BTreeMap::new() };
+    let temporary = temporary_folder()?;
+    let mut images = Images { client, temporary: temporary.path(), done: BTreeMap::new() };
     for workload in workloads {
         let before = parse(workload)?;
         match (&mut workload.spec.get_or_insert_default().spec, &before) {
             (Some(OneSpec::Container(container)), _) => container.image = images.put(&container.image, "").await?,
             (Some(OneSpec::Compose(compose)), Spec::Compose(spec)) => {
-                let mut inline = tempfile::Builder::new().suffix(".yaml").tempfile()?;
+                let mut inline = tempfile::Builder::new().suffix(".yaml").tempfile_in(&temporary)?;
                 inline.write_all(spec.yaml.as_bytes())?;
                 let path = sources.projects.get(&workload.id).map_or_else(|| inline.path(), PathBuf::as_path);
                 let found =
@@ -53,6 +57,18 @@ pub(super) async fn put(
         }
     }
     put_files(client, sources).await
+}
+
+/// A folder that is also removed when a signal ends the command, whose own thread may be busy then.
+fn temporary_folder() -> io::Result<TempDir> {
+    let (folder, stop) = (tempfile::tempdir()?, on_signals(AbortOn::AnySignal)?.stop);
+    let path = folder.path().to_owned();
+    tokio::spawn(async move {
+        stop.cancelled().await;
+        let _ = std::fs::remove_dir_all(path);
+        std::process::exit(130)
+    });
+    Ok(folder)
 }
 
 fn parse(workload: &ApplyWorkloadRequest) -> Result<Spec, CommandError> {
@@ -71,7 +87,7 @@ async fn put_files(client: &Client, sources: &Sources) -> Result<(), CommandErro
     note(format_args!(
         "compressing {} files of {}",
         files.len(),
-        megabytes(files.iter().map(|(_, file, _)| file.size).sum())
+        size(files.iter().map(|(_, file, _)| file.size).sum())
     ));
     let mut bytes = 0;
     for (name, file, path) in files {
@@ -82,12 +98,13 @@ async fn put_files(client: &Client, sources: &Sources) -> Result<(), CommandErro
         }
         bytes += stored?.size;
     }
-    note(format_args!("put them into the mesh, {}", megabytes(bytes)));
+    note(format_args!("put them into the mesh, {}", size(bytes)));
     Ok(())
 }
 
 struct Images<'a> {
     client: &'a Client,
+    temporary: &'a Path,
     /// The name in the mesh, by name and platform.
     done: BTreeMap<(String, String), String>,
 }
@@ -119,20 +136,19 @@ impl Images<'_> {
     async fn put_saved(&self, name: &str, platform: &str, reference: &Reference) -> Result<String, CommandError> {
         let (id, platform) = local_image(name, platform).map_err(failed(name))?;
         note(format_args!("compressing {name} for {platform}"));
-        let mut archive = save(&id).map_err(failed(name))?;
+        let mut archive = save(&id, self.temporary).map_err(failed(name))?;
         let image =
             archive.images().map_err(failed(name))?.pop().ok_or_else(|| failed(name)("Docker has saved no image"))?;
         let pinned = reference.with_digest(&image.manifest.sha256);
         let known = self.client.list_files(&pinned.path()).await?.into_iter().filter(|file| file.state == "here");
         let known: BTreeSet<_> = known.map(|file| file.sha256).collect();
         for (file, blob) in image.files(reference).filter(|(_, blob)| !known.contains(&blob.sha256)) {
-            let (size, sha256, content_type) =
-                (Some(blob.size), Some(blob.sha256.clone()), Some(blob.media_type.clone()));
-            let options = PutOptions { size, sha256, content_type, ..PutOptions::default() };
+            let (sha256, content_type) = (Some(blob.sha256.clone()), Some(blob.media_type.clone()));
+            let options = PutOptions { size: Some(blob.size), sha256, content_type, ..PutOptions::default() };
             let content = packing::stream(File::open(&blob.path).map_err(failed(name))?);
             self.client.put_file(&file, &options, content).await?;
         }
-        note(format_args!("put {pinned} into the mesh, {}", megabytes(image.blobs.iter().map(|blob| blob.size).sum())));
+        note(format_args!("put {pinned} into the mesh, {}", size(image.blobs.iter().map(|blob| blob.size).sum())));
         Ok(image.manifest.sha256)
     }
 }
@@ -153,32 +169,32 @@ fn local_image(name: &str, platform: &str) -> io::Result<(String, String)> {
     if let Some(found) = inspect()? {
         return Ok(found);
     }
+    let daemon = Command::new("docker").arg("version").stdout(Stdio::null()).status().map_err(no_docker)?;
+    if !daemon.success() {
+        return Err(no_docker(io::Error::other("its daemon does not answer")));
+    }
     let flag = (!platform.is_empty()).then(|| format!("--platform={platform}"));
     Command::new("docker").arg("pull").args(flag).arg(name).stdout(io::stderr()).status().map_err(no_docker)?;
     let lacks = format!("nothing was sent: Docker on this machine has no such image {platform}");
     inspect()?.ok_or_else(|| io::Error::other(lacks.trim_end()))
 }
 
-fn save(id: &str) -> io::Result<Archive> {
+fn save(id: &str, temporary: &Path) -> io::Result<Archive> {
     let mut docker = Command::new("docker").args(["save", id]).stdout(Stdio::piped()).spawn().map_err(no_docker)?;
     let mut output = docker.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
-    let archive = Archive::unpack(&mut output);
+    let archive = Archive::unpack(&mut output, temporary);
     io::copy(&mut output, &mut io::sink())?;
     if docker.wait()?.success() { archive } else { Err(io::Error::other("`docker save` failed")) }
 }
 
 fn no_docker(error: io::Error) -> io::Error {
     io::Error::other(format!(
-        "start docker: {error}. Without Docker, use `peat-node image put`, and name the image by its digest"
+        "run docker: {error}. Without Docker, use `peat-node image put`, and name the image as NAME@sha256:…"
     ))
 }
 
 fn failed<E: Display>(subject: impl Display) -> impl Fn(E) -> CommandError {
     move |error| CommandError::Failed(format!("{subject}: {error}"))
-}
-
-fn megabytes(bytes: u64) -> String {
-    format!("{:.1} MB", bytes as f64 / 1e6)
 }
 
 /// Standard output is for the orders.

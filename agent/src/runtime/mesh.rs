@@ -13,6 +13,7 @@ use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::record::Record;
 use peat_agent_core::spec::MeshFile;
+use peat_cli::output::size;
 use peat_client::files::{Download, Fetched};
 use peat_client::{CallError, Client, Options};
 use std::collections::{BTreeMap, BTreeSet};
@@ -110,13 +111,13 @@ impl MeshSource {
         let (mut done, mut reported) = (0, None);
         loop {
             let listed = client.list_files(prefix).await.map_err(refused)?;
-            let (mut here, mut rest, mut searching) = (0, 0, None);
+            let (mut here, mut rest, mut searching, mut too_large) = (0, 0, None, None);
             let mut undescribed: BTreeSet<_> = missing.keys().cloned().collect();
             for info in listed.into_iter().filter(|info| undescribed.remove(&info.name)) {
-                let is_asked_for = ["fetching", "searching"].contains(&info.state.as_str());
+                // The node goes on with these by itself, also when space comes free.
+                let is_asked_for = ["fetching", "searching", "no-space"].contains(&info.state.as_str());
                 if !is_asked_for
-                    && let Fetched::Here(download) =
-                        client.get_file(&info.name, Duration::ZERO, None).await.map_err(refused)?
+                    && let Some(download) = download(&client, &info.name).await?
                     && let Some(file) = missing.remove(&info.name)
                 {
                     save(download, file, folder).await?;
@@ -124,20 +125,27 @@ impl MeshSource {
                     continue;
                 }
                 (here, rest) = (here + info.bytes_here, rest + info.size);
-                searching = searching.or_else(|| (info.state == "searching").then_some(info.name));
+                match info.state.as_str() {
+                    "searching" => searching = searching.or(Some(info.name)),
+                    "no-space" => too_large = too_large.or(Some(info.name)),
+                    _ => {}
+                }
             }
             if missing.is_empty() {
                 return Ok(());
             }
-            let obstacle = match (undescribed.first(), searching) {
-                (Some(name), _) => format!("; the mesh has no {} yet", missing[name].label),
-                (None, Some(name)) => format!("; no node in reach has {}", missing[&name].label),
-                (None, None) => String::new(),
+            let obstacle = match (too_large, undescribed.first(), searching) {
+                (Some(name), ..) => {
+                    format!("; the node has no space for {}: see its --files-max-bytes and disk", missing[&name].label)
+                }
+                (_, Some(name), _) => format!("; the mesh has no {} yet", missing[name].label),
+                (.., Some(name)) => format!("; no node in reach has {}", missing[&name].label),
+                (None, None, None) => String::new(),
             };
             let (here, all) = (done + here, done + rest);
             let state = Some((here * PROGRESS_STEPS / all.max(1), all, obstacle.clone()));
             if std::mem::replace(&mut reported, state.clone()) != state {
-                progress(format!("{:.1} of {:.1} MB{obstacle}", here as f64 / 1e6, all as f64 / 1e6));
+                progress(format!("{} of {}{obstacle}", size(here), size(all)));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -149,8 +157,16 @@ fn unavailable(reason: impl Into<String>) -> Failure {
 }
 
 fn refused(error: CallError) -> Failure {
-    let cause = if error.code == ErrorCode::ResourceExhausted { Cause::NoSpace } else { Cause::ImageMissing };
-    Failure::new(cause, format!("fetch from the node of the mesh: {error}"))
+    unavailable(format!("fetch from the node of the mesh: {error}"))
+}
+
+/// Makes the node fetch a file. None until it has it.
+async fn download(client: &Client, name: &str) -> Result<Option<Download>, Failure> {
+    match client.get_file(name, Duration::ZERO, None).await {
+        Ok(Fetched::Here(download)) => Ok(Some(download)),
+        Ok(Fetched::Missing(_)) | Err(CallError { code: ErrorCode::ResourceExhausted, .. }) => Ok(None),
+        Err(error) => Err(refused(error)),
+    }
 }
 
 /// Writes a file, which gets its name when it is whole, checked and durable. Blocks of zeros take no space.

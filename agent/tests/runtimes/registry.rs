@@ -64,6 +64,12 @@ async fn docker_runs_an_image_by_tag_and_digest_and_a_second_version_moves_one_l
     assert!(refusal(&mut bash, "docker pull 127.0.0.1:50051/app:1.2").contains("the mesh has no app:1.2"));
     bash.run("docker image prune --all --force && docker pull 127.0.0.1:50051/app:1.3");
     assert!(refusal(&mut bash, "docker push 127.0.0.1:50051/app:1.3").contains("peat-node image put"));
+    bash.run("peat-node image list | awk '$1 == \"app:1.3\" { print $2 }' | xargs peat-node image delete");
+    assert!(!bash.run("peat-node image list").contains("app:1.3"));
+
+    bash.run("mkdir temporary && mkfifo input && { TMPDIR=temporary peat-node image put - <> input & }");
+    peat_test_kit::wait_for("the unpacking", async || bash.try_run("ls -d temporary/.tmp*/.tmp*")).await;
+    assert_eq!(bash.run("kill $!; wait $!; ls -A temporary"), "peat-node: interrupted\n");
 }
 
 #[tokio::test]

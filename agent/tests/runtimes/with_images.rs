@@ -120,6 +120,30 @@ async fn status_names_a_missing_layer_or_platform_and_a_digest_of_the_mesh_needs
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn order_waits_for_space_on_the_node() {
+    let Some(docker) = Docker::own().await else { return };
+    let shore = node(&[]).await;
+    let mut ship = Node::prepare(&["--shared-key", KEY, "--files", "wanted", "--peer", &shore.address()]);
+    ship.start(&["--files-max-bytes=100000"]).await;
+    let flags = ["--compose-enabled=false", "--node-api", &ship.api_url()];
+    let Some(machine) = Machine::start("aurora", &flags).await else { return };
+    let mut bash = shell_at(&docker, &shore);
+    wait_for_agent(&mut bash).await;
+    build(&mut bash, BUSYBOX, "app:1");
+    manifest(&mut bash, "app:1");
+    let order = "peat-agent order -f web.yaml --to aurora --with-images";
+    let refusal = bash.try_run(&format!("DOCKER_HOST=unix:///none {order}")).unwrap_err();
+    assert!(refusal.contains("its daemon does not answer"), "{refusal}");
+    bash.run(order);
+    wait_for("the report", async || bash.try_run("peat-agent fleet | grep 'the node has no space for'")).await;
+    assert!(!bash.run("peat-agent fleet").contains("failed"));
+    ship.shut_down().await;
+    ship.start(&[]).await;
+    wait_for("the container", async || bash.try_run("peat-agent fleet | grep running")).await;
+    assert_eq!(output(&machine).await, "app:1\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn project_comes_with_its_built_image_and_a_large_folder_and_rolls_back_without_them() {
     let (Some(docker), Some(compose)) = (Docker::own().await, or_skip(packages::compose().await)) else { return };
     let node = node(&[]).await;
@@ -158,6 +182,17 @@ async fn project_comes_with_its_built_image_and_a_large_folder_and_rolls_back_wi
     let before = count(&mut bash);
     bash.run(&format!("echo two > code/built && echo more >> site/text && {order} --with-images"));
     assert_eq!((seen().await, count(&mut bash)), ((bash.run(digest), "two\n".to_owned()), before + 1));
+
+    // A context may be anywhere, and without files nothing needs a seal.
+    bash.run(
+        "mkdir deploy && echo '{id: job, compose: {file: compose.yaml}}' > deploy/job.yaml
+         echo 'services: {built: {build: ../code, network_mode: none}}' > deploy/compose.yaml",
+    );
+    bash.run("peat-agent order -f deploy/job.yaml --to aurora --with-images --wait");
+    assert_eq!(machine.run("docker", &["exec", "job-built-1", "cat", "/built"]).await, "two\n");
+    bash.run("peat-agent order delete job --to aurora --wait && echo 'COPY absent /' >> code/Dockerfile");
+    let failure = bash.try_run("peat-agent order -f deploy/job.yaml --to aurora --with-images").unwrap_err();
+    assert!(failure.contains("COPY absent") && failure.contains("the build has failed"), "{failure}");
 
     bash.run("peat-node doc list peat.files | xargs peat-node file delete");
     bash.run("peat-agent order rollback web --to aurora --wait");

@@ -22,6 +22,20 @@ pub fn table_with_gap<const N: usize>(head: [&str; N], rows: &[[String; N]], gap
     rows().map(line).collect()
 }
 
+/// Bytes, such as `1.9 MB`.
+pub fn size(bytes: u64) -> String {
+    with_prefix(bytes, "B")
+}
+
+/// A number in units of 1,000, rounded down to one digit.
+pub fn with_prefix(number: u64, unit: &str) -> String {
+    let prefixes = [("G", 1_000_000_000), ("M", 1_000_000), ("k", 1_000)];
+    match prefixes.into_iter().find(|(_, factor)| number >= *factor) {
+        Some((prefix, factor)) => format!("{}.{} {prefix}{unit}", number / factor, number % factor * 10 / factor),
+        None => format!("{number} {unit}"),
+    }
+}
+
 /// Displays an error with its causes: `a: b: c`.
 #[derive(Debug)]
 pub struct ErrorChain<'a>(pub &'a dyn Error);
@@ -61,6 +75,15 @@ pub fn print_error(program: &str, error: &dyn Error) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sizes_are_rounded_down_to_one_digit() {
+        for (bytes, text) in
+            [(0, "0 B"), (999, "999 B"), (1_000, "1.0 kB"), (1_999_999, "1.9 MB"), (u64::MAX, "18446744073.7 GB")]
+        {
+            assert_eq!(size(bytes), text);
+        }
+    }
 
     #[test]
     fn columns_are_aligned_without_trailing_spaces() {

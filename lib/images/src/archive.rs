@@ -84,23 +84,24 @@ fn invalid(text: impl Into<String>) -> io::Error {
 }
 
 impl Archive {
-    /// Opens a folder, or unpacks a file into the temporary folder.
+    /// Opens a folder, or unpacks a file. `temporary` is a folder for that, which a caller can remove when it is
+    /// interrupted.
     ///
     /// # Errors
     /// Those of the file system, and of [`Archive::unpack`].
-    pub fn open(path: &Path) -> io::Result<Self> {
+    pub fn open(path: &Path, temporary: &Path) -> io::Result<Self> {
         if !path.is_dir() {
-            return Self::unpack(File::open(path)?);
+            return Self::unpack(File::open(path)?, temporary);
         }
-        Ok(Self { root: path.canonicalize()?, work: tempfile::tempdir()?, compressed: BTreeMap::new() })
+        Ok(Self { root: path.canonicalize()?, work: TempDir::new_in(temporary)?, compressed: BTreeMap::new() })
     }
 
     /// Unpacks a tar file, which may be compressed by gzip.
     ///
     /// # Errors
     /// If it is none, or the temporary folder is full.
-    pub fn unpack(tar: impl Read) -> io::Result<Self> {
-        let (mut tar, work) = (BufReader::new(tar), tempfile::tempdir()?);
+    pub fn unpack(tar: impl Read, temporary: &Path) -> io::Result<Self> {
+        let (mut tar, work) = (BufReader::new(tar), TempDir::new_in(temporary)?);
         let is_gzip = tar.fill_buf()?.starts_with(GZIP);
         let tar: Box<dyn Read> = if is_gzip { Box::new(MultiGzDecoder::new(tar)) } else { Box::new(tar) };
         let root = work.path().canonicalize()?.join("archive");
@@ -126,7 +127,10 @@ impl Archive {
         if !self.root.join("manifest.json").exists() {
             return Err(invalid("it has no image: use the output of `docker save` (not `export`), or an OCI layout"));
         }
-        let saved: Vec<Saved> = serde_json::from_value(json("manifest.json")?)?;
+        let saved = Some(json("manifest.json")?).filter(Value::is_array);
+        let saved =
+            saved.ok_or_else(|| invalid("it is in skopeo's format `dir:`: copy the image to `oci:` instead"))?;
+        let saved: Vec<Saved> = serde_json::from_value(saved)?;
         saved.into_iter().map(|saved| self.of_docker(saved)).collect()
     }
 
@@ -229,7 +233,8 @@ impl Archive {
 
     /// A file of the archive. A link must not lead out of it, or a file of this machine would reach the mesh.
     fn file(&self, name: &str) -> io::Result<PathBuf> {
-        let lacks = |error: io::Error| io::Error::new(error.kind(), format!("it lacks {name:?}: save the image again"));
+        let advice = "Docker's containerd store saves only what it has, so pull the image again, and then save it";
+        let lacks = |error: io::Error| io::Error::new(error.kind(), format!("it lacks {name:?}. {advice}"));
         let path = self.root.join(name).canonicalize().map_err(lacks)?;
         let is_inside = path.starts_with(&self.root) && path.is_file();
         if is_inside { Ok(path) } else { Err(invalid(format!("{name:?} is no file inside it"))) }

@@ -115,7 +115,7 @@ pub enum ImageCommand<Api: Args> {
     /// Delete images on all nodes. Layers that other images have stay
     #[command(after_help = "Example:\n  peat-node image delete app:1.1")]
     Delete {
-        /// Names with a tag or a digest
+        /// Names with a tag or a digest, or the digits that `list` shows
         #[arg(value_name = "NAME", required = true)]
         names: Vec<Reference>,
         #[command(flatten)]

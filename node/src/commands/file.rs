@@ -5,12 +5,11 @@ pub(super) mod image;
 mod progress;
 mod put;
 
-use super::link::size;
 use super::output::{Printer, plural};
 use super::{CommandError, connect};
 use crate::cli::{ClientArgs, FileCommand, Format};
 use connectrpc::ErrorCode;
-use peat_cli::output::{printable, table_with_gap};
+use peat_cli::output::{printable, size, table_with_gap};
 use peat_client::files::{FileInfo, check_name};
 use peat_client::{CallError, Client};
 use serde_json::json;

@@ -2,6 +2,7 @@
 
 use super::output::plural;
 use buffa_types::google::protobuf::Duration;
+use peat_cli::output::{size, with_prefix};
 use peat_proto::sidecar::peat::node::v1::{Connection, Peer};
 
 /// One line about the link to a connected peer.
@@ -40,31 +41,9 @@ pub(super) fn outage(connection: &Connection) -> Option<String> {
     connection.silent_for.as_option().map(|time| format!("no answer for {} s", time.seconds))
 }
 
-pub(super) fn size(bytes: u64) -> String {
-    with_prefix(bytes, "B")
-}
-
-/// A number in units of 1,000, rounded down to one digit.
-fn with_prefix(number: u64, unit: &str) -> String {
-    let prefixes = [("G", 1_000_000_000), ("M", 1_000_000), ("k", 1_000)];
-    match prefixes.into_iter().find(|(_, factor)| number >= *factor) {
-        Some((prefix, factor)) => format!("{}.{} {prefix}{unit}", number / factor, number % factor * 10 / factor),
-        None => format!("{number} {unit}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn sizes_are_rounded_down_to_one_digit() {
-        for (bytes, text) in
-            [(0, "0 B"), (999, "999 B"), (1_000, "1.0 kB"), (1_999_999, "1.9 MB"), (u64::MAX, "18446744073.7 GB")]
-        {
-            assert_eq!(size(bytes), text);
-        }
-    }
 
     #[test]
     fn summary_names_an_outage_and_what_waits() {

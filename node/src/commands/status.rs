@@ -1,11 +1,12 @@
 //! `peat-node status`, `drain` and `log-level`.
 
 use super::CommandError;
-use super::link::{self, size};
+use super::link;
 use super::output::{Printer, enum_name};
 use super::sync_state;
 use crate::cli::{ClientArgs, Format};
 use connectrpc::ErrorCode;
+use peat_cli::output::size;
 use peat_proto::sidecar::peat::node::v1 as node;
 use peat_proto::sidecar::peat::sidecar::v1 as proto;
 use serde::Serialize;

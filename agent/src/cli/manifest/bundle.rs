@@ -97,10 +97,15 @@ impl<'a> Bundle<'a> {
         self.add_tree(path, &Ignored::default(), Way::OrderIfSmall)
     }
 
+    /// Whether images are built here and travel through the mesh, so that no context is needed on the machine.
+    pub(super) const fn sends_images(&self) -> bool {
+        self.sources.is_some()
+    }
+
     /// Adds the context of a build, without what its `.dockerignore` excludes.
     pub(super) fn add_context(&mut self, context: &Path, dockerfile: Option<&Path>) -> Result<(), FileError> {
-        // The image travels instead. Older versions of compose still look for the folder.
-        if self.sources.is_some() {
+        // Older versions of compose still look for the folder.
+        if self.sends_images() {
             return self.add_entry(context, Way::Any).map(drop);
         }
         let own = dockerfile.map(|file| file.with_added_extension("dockerignore"));

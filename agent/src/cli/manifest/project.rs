@@ -186,7 +186,7 @@ impl Project<'_> {
             return Ok(());
         }
         let context = self.path_text(or_field(build, "context"), scope)?;
-        let context = context.map(|context| self.local(&context, scope)).transpose()?;
+        let context = context.map(|context| self.context(&context, scope)).transpose()?;
         let default =
             || Build { context: Some(scope.base.to_owned()), dockerfile: "Dockerfile".to_owned(), is_optional };
         let merged = self.builds.entry(name.to_owned()).or_insert_with(default);
@@ -195,17 +195,24 @@ impl Project<'_> {
         let others = &build["additional_contexts"];
         let listed = items(others).filter_map(|entry| Some(text(entry, scope)?.split_once('=')?.1.to_owned()));
         for other in values(others).filter_map(|other| text(other, scope)).chain(listed) {
-            if let Some(path) = self.local(&other, scope)? {
+            if let Some(path) = self.context(&other, scope)? {
                 self.bundle.add_context(&path, None)?;
             }
         }
         Ok(())
     }
 
+    /// The path of a context in the project. One that stays on this machine may be anywhere.
+    fn context(&self, reference: &str, scope: Scope<'_>) -> Result<Option<PathBuf>, FileError> {
+        self.local(reference, scope).or_else(|error| if self.bundle.sends_images() { Ok(None) } else { Err(error) })
+    }
+
     fn add_builds(&mut self) -> Result<(), FileError> {
         for Build { context, dockerfile, is_optional } in std::mem::take(&mut self.builds).into_values() {
             let Some(context) = context.filter(|context| !is_optional || self.bundle.has(context)) else { continue };
-            let dockerfile = self.bundle.resolve(&context, &dockerfile)?.filter(|file| self.bundle.has(file));
+            let dockerfile =
+                if self.bundle.sends_images() { None } else { self.bundle.resolve(&context, &dockerfile)? };
+            let dockerfile = dockerfile.filter(|file| self.bundle.has(file));
             dockerfile.iter().try_for_each(|file| self.bundle.add(file))?;
             self.bundle.add_context(&context, dockerfile.as_deref())?;
         }

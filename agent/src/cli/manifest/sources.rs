@@ -3,7 +3,7 @@
 use super::FileError;
 use crate::runtime::mesh::packing;
 use peat_agent_core::spec::MeshFile;
-use peat_proto::agent::persys::agent::v1::VMSpec;
+use peat_proto::agent::persys::agent::v1::{DiskConfig, VMSpec};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -28,9 +28,17 @@ impl Sources {
 
     /// Adds the disks, kernel and initrd with relative paths, which begin in `folder`.
     pub(super) fn add_disks(&mut self, vm: &mut VMSpec, folder: &Path) -> Result<(), FileError> {
+        let is_relative = |path: &str| !path.is_empty() && !path.starts_with('/') && MeshFile::parse(path).is_none();
+        let is_new =
+            |disk: &&DiskConfig| disk.size_gb > 0 && is_relative(&disk.path) && !folder.join(&disk.path).exists();
+        if let Some(disk) = vm.disks.iter().find(is_new) {
+            let reason =
+                "there is no such file to send. An empty disk of size_gb needs an absolute path on the machine";
+            return Err(FileError { path: folder.join(&disk.path), reason: reason.to_owned() });
+        }
         let boot = vm.metadata.iter_mut().filter(|(key, _)| ["boot.kernel", "boot.initrd"].contains(&key.as_str()));
         for text in vm.disks.iter_mut().map(|disk| &mut disk.path).chain(boot.map(|(_, path)| path)) {
-            if !text.is_empty() && !text.starts_with('/') && MeshFile::parse(text).is_none() {
+            if is_relative(text) {
                 let path = folder.join(&text);
                 let added = check_disk(&path).and_then(|()| self.add(&path));
                 *text = added.map_err(|error| FileError { path, reason: error.to_string() })?;

@@ -139,12 +139,7 @@ impl Program {
 
     /// Runs a task for a file, and returns its output. `services`: all if empty.
     pub(super) async fn run(&self, task: &Task, file: &ComposeFile<'_>, services: &[&str]) -> Result<Vec<u8>, Failure> {
-        let env = &file.spec.env;
-        check_variables(env)?;
-        let mut command = self.command(self.find().await?);
-        command.args(["-p", &file.name]).args(file.paths.iter().flat_map(|path| [Path::new("-f"), path]));
-        command.arg("--project-directory").arg(file.folder);
-        command.args(task.args).args(services).envs(env);
+        let command = self.command_for(task, file, services).await?;
         execute(command, task, &file.spec.variables().0).await.map_err(|failure| {
             // A build prints the output of its steps, and a syntax error quotes the line, also that of an `env_file`.
             let may_quote = task.args == CONFIG.args
@@ -157,6 +152,21 @@ impl Program {
                 None => failure,
             }
         })
+    }
+
+    /// The command that [`Program::run`] would run.
+    pub(super) async fn command_for(
+        &self,
+        task: &Task,
+        file: &ComposeFile<'_>,
+        services: &[&str],
+    ) -> Result<Command, Failure> {
+        check_variables(&file.spec.env)?;
+        let mut command = self.command(self.find().await?);
+        command.args(["-p", &file.name]).args(file.paths.iter().flat_map(|path| [Path::new("-f"), path]));
+        command.arg("--project-directory").arg(file.folder);
+        command.args(task.args).args(services).envs(&file.spec.env);
+        Ok(command)
     }
 
     fn command(&self, name: &str) -> Command {

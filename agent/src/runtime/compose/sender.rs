@@ -8,6 +8,7 @@ use peat_agent_core::spec::Compose;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::process::Stdio;
 
 /// The variables by which compose reaches the user's Docker. Others must not fill the file, since the agent lacks them.
 const SETTINGS: [&str; 8] = [
@@ -55,7 +56,11 @@ pub(crate) async fn service_images(
         std::fs::write(&additions, json!({ "services": names }).to_string()).map_err(internal)?;
         file.paths.push(additions.path().to_owned());
         on_build(&built);
-        program.run(&BUILD, &file, &built).await?;
+        // The user watches the build, and standard output is for the orders.
+        let mut build = program.command_for(&BUILD, &file, &built).await?;
+        if !build.stdin(Stdio::null()).stdout(std::io::stderr()).status().await.map_err(internal)?.success() {
+            return Err(internal("nothing was sent: the build has failed"));
+        }
     }
     Ok(images)
 }

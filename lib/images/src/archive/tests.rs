@@ -1,4 +1,5 @@
 use super::*;
+use std::env::temp_dir;
 
 /// A layout that is being written.
 struct Layout(TempDir);
@@ -27,7 +28,7 @@ impl Layout {
 
     fn read(&self, root: &Value) -> io::Result<Image> {
         fs::write(self.0.path().join("index.json"), json!({ "manifests": [root] }).to_string())?;
-        Ok(Archive::open(self.0.path())?.images()?.remove(0))
+        Ok(Archive::open(self.0.path(), &temp_dir())?.images()?.remove(0))
     }
 }
 
@@ -56,7 +57,7 @@ fn layer_compresses_equally_from_both_formats() {
     fs::remove_file(layout.0.path().join("index.json")).unwrap();
     let saved = json!([{ "Config": layout.path(&layout.add("", "{}")), "RepoTags": ["app:1"], "Layers": [layout.path(&layer)] }]);
     fs::write(layout.0.path().join("manifest.json"), saved.to_string()).unwrap();
-    let image = Archive::open(layout.0.path()).unwrap().images().unwrap().remove(0);
+    let image = Archive::open(layout.0.path(), &temp_dir()).unwrap().images().unwrap().remove(0);
     assert_eq!((&image.blobs[1].sha256, image.names[0].to_string()), (&from_layout.sha256, "app:1".to_owned()));
 }
 
@@ -73,6 +74,11 @@ fn damage_links_and_other_files_are_refused() {
     for wrong in [json!(null), json!({ "digest": 1 }), layout.add("manifest.v1+json", "[1]")] {
         assert_eq!(layout.read(&wrong).unwrap_err().kind(), ErrorKind::InvalidData, "{wrong}");
     }
-    assert!(Archive::unpack(&[7; 1024][..]).unwrap_err().to_string().contains("no whole tar"));
-    assert!(Archive::unpack(io::empty()).unwrap().images().unwrap_err().to_string().contains("docker save"));
+    assert!(Archive::unpack(&[7; 1024][..], &temp_dir()).unwrap_err().to_string().contains("no whole tar"));
+    assert!(
+        Archive::unpack(io::empty(), &temp_dir()).unwrap().images().unwrap_err().to_string().contains("docker save")
+    );
+    let skopeo = TempDir::new().unwrap();
+    fs::write(skopeo.path().join("manifest.json"), r#"{"schemaVersion":2}"#).unwrap();
+    assert!(Archive::open(skopeo.path(), &temp_dir()).unwrap().images().unwrap_err().to_string().contains("`oci:`"));
 }

@@ -3,9 +3,9 @@
 use super::progress::Progress;
 use super::{Failures, about, below, checked};
 use crate::cli::{ClientArgs, Format};
-use crate::commands::link::size;
 use crate::commands::output::{Printer, plural};
 use crate::commands::{CommandError, connect};
+use peat_cli::output::size;
 use peat_client::Client;
 use peat_client::files::{Download, Fetched, Missing};
 use serde_json::json;

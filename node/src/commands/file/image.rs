@@ -3,10 +3,9 @@
 use super::about;
 use super::put::{put, unreadable};
 use crate::cli::{ClientArgs, Format, ImageCommand, SendArgs};
-use crate::commands::link::size;
 use crate::commands::output::Printer;
 use crate::commands::{CommandError, connect};
-use peat_cli::output::table_with_gap;
+use peat_cli::output::{size, table_with_gap};
 use peat_client::Client;
 use peat_client::files::{FileInfo, PutOptions};
 use peat_images::{Archive, Blob, Entry, FOLDER, Reference, Version};
@@ -45,8 +44,12 @@ async fn put_archive(
     if io::stderr().is_terminal() {
         let _ = writeln!(io::stderr(), "reading the archive, and compressing its layers");
     }
+    // A signal drops this, but does not end the thread that reads.
+    let temporary = tempfile::tempdir()?;
+    let work = temporary.path().to_owned();
     let read = move || {
-        let archive = if path == Path::new("-") { Archive::unpack(io::stdin()) } else { Archive::open(&path) };
+        let archive =
+            if path == Path::new("-") { Archive::unpack(io::stdin(), &work) } else { Archive::open(&path, &work) };
         archive.and_then(|mut archive| Ok((archive.images()?, archive))).map_err(unreadable(&path))
     };
     let (mut images, _archive) = tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??;
@@ -128,11 +131,21 @@ async fn list(api: &ClientArgs) -> Result<(), CommandError> {
 
 /// Deletes a tag, and its image unless that has another. A digest deletes the image with all its tags.
 async fn delete(client: &Client, name: &Reference) -> Result<(), CommandError> {
-    let images = images(client, &format!("{FOLDER}{}", name.repository)).await?;
-    let found = images.into_iter().find(|(image, files)| image == name || files.tags.contains(name));
+    // The digits that `list` shows read as the name of a repository.
+    let digits = name.repository.to_string();
+    let is_short = digits.len() >= SHORT && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let images = images(client, &format!("{FOLDER}{}", if is_short { "" } else { &digits })).await?;
+    let has_digits =
+        |image: &Reference| is_short && matches!(&image.version, Version::Digest(all) if all.starts_with(&digits));
+    let mut found =
+        images.into_iter().filter(|(image, files)| image == name || has_digits(image) || files.tags.contains(name));
+    let (found, other) = (found.next(), found.next());
+    if let Some((other, _)) = other {
+        return Err(CommandError::Failed(format!("several images have this digest: name one, such as {other}")));
+    }
     let lacks = || CommandError::Failed(format!("there is no image {name}; `peat-node image list` shows them"));
-    let (image, Files { tags, blobs }) = found.ok_or_else(lacks)?;
-    let names: Vec<String> = if image == *name || tags.len() == 1 {
+    let (_, Files { tags, blobs }) = found.ok_or_else(lacks)?;
+    let names: Vec<String> = if !tags.contains(name) || tags.len() == 1 {
         tags.iter().map(Reference::path).chain(blobs.into_iter().map(|blob| blob.name)).collect()
     } else {
         vec![name.path()]

@@ -1,6 +1,6 @@
 //! The progress of one file, on the last line of the terminal.
 
-use crate::commands::link::size;
+use peat_cli::output::size;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 

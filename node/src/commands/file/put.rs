@@ -3,10 +3,10 @@
 use super::progress::Progress;
 use super::{Failures, about, checked};
 use crate::cli::{ClientArgs, FilePutArgs};
-use crate::commands::link::size;
 use crate::commands::output::Printer;
 use crate::commands::{CommandError, connect};
 use bytes::Bytes;
+use peat_cli::output::size;
 use peat_client::Client;
 use peat_client::files::{FileInfo, PutOptions};
 use serde_json::json;
