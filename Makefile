@@ -38,6 +38,7 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	cargo xtask sim --seeds 1 --gossip --nodes $(NODES)
 	cargo xtask sim --seeds $(SEEDS) --thin --nodes 8
 	cargo xtask sim --seeds $(SEEDS) --mixed --nodes 8
+	cargo xtask sim --seeds $(SEEDS) --parts --nodes 8
 	python3 -B bench/links --node target/debug/peat-node $(LINKS)
 	cargo xtask soak --for $(SOAK)
 

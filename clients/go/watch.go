@@ -61,6 +61,8 @@ type Event struct {
 	Token []byte
 	// IsUnmatched is set if a Deleted document still exists, but has left the query.
 	IsUnmatched bool
+	// IsPartial is set at SnapshotComplete if the node holds only a part of what is watched (--hold).
+	IsPartial bool
 	// Cause is why the node is Lost.
 	Cause error
 }
@@ -233,7 +235,7 @@ func (w *watch) reportConnection(event *Event) bool {
 // report passes an event on. It returns false if the loop was left.
 func (w *watch) report(event *nodev1.WatchEvent) bool {
 	if event.SnapshotComplete {
-		return w.isPartial || w.completeSnapshot(event.Token)
+		return w.isPartial || w.completeSnapshot(event)
 	}
 	// Nodes of earlier releases ignore the prefix.
 	if !strings.HasPrefix(event.DocId, w.request.IdPrefix) {
@@ -262,7 +264,7 @@ func (w *watch) report(event *nodev1.WatchEvent) bool {
 }
 
 // completeSnapshot reports documents as deleted that only earlier snapshots had.
-func (w *watch) completeSnapshot(token []byte) bool {
+func (w *watch) completeSnapshot(end *nodev1.WatchEvent) bool {
 	w.isDoubtful = false
 	for key, snapshot := range w.known {
 		if snapshot == w.snapshot {
@@ -277,5 +279,5 @@ func (w *watch) completeSnapshot(token []byte) bool {
 		return true
 	}
 	w.hasSnapshot = true
-	return w.yield(&Event{Type: SnapshotComplete, Token: token}, nil)
+	return w.yield(&Event{Type: SnapshotComplete, Token: end.Token, IsPartial: end.Partial}, nil)
 }

@@ -172,6 +172,12 @@ pub struct SidecarSpec {
     #[x_kube(validation = schema::duration_between("0s", "24h", "2m"))]
     pub first_sync_timeout: Option<String>,
 
+    /// The documents that pods and stores hold: collections (`charts`), one partition of one (`commands:all`), or one
+    /// partition of all (`*:aurora`). By default they hold everything.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 1024), inner(length(min = 1, max = 1280)))]
+    pub hold: Vec<String>,
+
     /// Compute resources. The default sets requests and limits, so that namespaces with a ResourceQuota admit the pod.
     #[serde(default)]
     pub resources: Resources,
@@ -209,6 +215,7 @@ impl Default for SidecarSpec {
             log_level: default_log_level(),
             api_port: default_api_port(),
             first_sync_timeout: None,
+            hold: Vec::new(),
             resources: Resources::default(),
             env: Vec::new(),
             volumes: Vec::new(),

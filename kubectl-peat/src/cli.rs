@@ -224,6 +224,9 @@ pub struct InviteArgs {
     /// and no secret, so the site need never reach the hub. Repeat the command for a new certificate
     #[arg(long, value_name = "KEY", conflicts_with = "valid_for")]
     pub key: Option<String>,
+    /// What the site holds, as in `peat-node --hold`: for example 'charts,*:aurora' [default: everything]
+    #[arg(long, value_name = "PART", value_delimiter = ',')]
+    pub hold: Vec<String>,
     /// Let the site write orders and collection policies. It is then root on every machine with a workload agent
     #[arg(long)]
     pub may_order: bool,

@@ -15,9 +15,10 @@ use crate::objects::Workload;
 const REMOVED: &str = "(removed)";
 
 /// Annotations whose values are names, numbers or messages of the operator.
-const HARMLESS_ANNOTATIONS: [&str; 14] = [
+const HARMLESS_ANNOTATIONS: [&str; 15] = [
     annotation::INJECT,
     annotation::FIRST_SYNC_TIMEOUT,
+    annotation::HOLD,
     annotation::IMAGE,
     annotation::LOG_LEVEL,
     annotation::API_PORT,

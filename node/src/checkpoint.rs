@@ -74,6 +74,11 @@ fn marked_first_sync(data_dir: &Path) -> FirstSync {
     }
 }
 
+/// The next process begins a first sync again.
+pub(crate) fn repeat_first_sync(data_dir: &Path) -> io::Result<()> {
+    write_private_file(&data_dir.join(FIRST_SYNC_PENDING), &[])
+}
+
 /// Creates, changes or removes the mark of a node that has not had its first sync.
 pub(crate) fn mark_first_sync(data_dir: &Path, view: &NodeView) -> io::Result<()> {
     let path = data_dir.join(FIRST_SYNC_PENDING);

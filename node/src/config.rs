@@ -9,6 +9,7 @@ mod attachments;
 mod discovery;
 mod error;
 mod files;
+mod hold;
 mod join;
 mod keys;
 mod mesh;
@@ -154,6 +155,12 @@ impl Config {
         let key_dir = path(&node.key_dir).unwrap_or_else(|| data_dir.clone());
         let mut mesh = MeshConfig::parse(mesh)?;
         let mode = Mode::parse(managed, unmanaged, &mut mesh.relay, &key_dir)?;
+        let join = if let Mode::Unmanaged(UnmanagedMesh { key: MeshKey::Site(join), .. }) = &mode {
+            Some(&**join)
+        } else {
+            None
+        };
+        mesh.part = hold::parse(&flags.mesh.hold, join, &data_dir)?;
         let (pod_name, discovery) = match &mode {
             Mode::Unmanaged(mode) => (None, Some(&mode.discovery)),
             Mode::Managed(mode) => (Some(mode.pod_name.clone()), None),
@@ -171,6 +178,9 @@ impl Config {
         }
 
         let attachments = AttachmentConfig::parse(attachments, &mut warnings);
+        if attachments.is_on() {
+            hold::check_attachments(&mesh.part.hold)?;
+        }
 
         Ok(Self {
             kinds: kinds(&documents.latest_collections)?,

@@ -45,6 +45,9 @@ pub enum Pending {
     /// There is no peer to acknowledge the documents.
     #[error("no peer is connected that could have what was written last")]
     NoPeer,
+    /// The connected peers hold less than this node.
+    #[error("no connected peer holds all that this node has: see --hold")]
+    NotCovered,
     /// The operator has not named this node's peers, or expects more.
     #[error("the operator has not named a peer that stays yet")]
     PeersUnknown,
@@ -177,7 +180,7 @@ impl Drop for AcknowledgementRequest<'_> {
 
 /// Whether the documents may be lost with this node's disk.
 fn is_only_copy(view: &NodeView) -> bool {
-    let is_connected = view.peers.iter().any(|peer| peer.connected.is_some() && !peer.is_leaving);
+    let is_connected = view.peers.iter().any(|peer| peer.covers && !peer.is_leaving);
     view.stats.rows > 0 && view.stats.replication != Replication::Replicated && !is_connected
 }
 
@@ -185,9 +188,9 @@ fn is_only_copy(view: &NodeView) -> bool {
 ///
 /// A peer that is shutting down counts only if no other is connected: if two such nodes relied on each other, both
 /// copies might be lost. The same holds for a peer that the access policy may keep documents from. In a mesh with an
-/// operator, the node also waits for a peer that stays and may yet connect.
+/// operator, the node also waits for a peer that stays and may yet connect. A peer that holds less never counts.
 fn pending(caller: DrainFor, view: &NodeView, peers_known: bool) -> Option<Pending> {
-    let connected = || view.peers.iter().filter(|peer| peer.connected.is_some());
+    let connected = || view.peers.iter().filter(|peer| peer.covers);
     let rank = |peer: &PeerView| (!peer.is_leaving, peer.shares_all);
     let best_rank = connected().map(rank).max();
     let relevant: Vec<_> = connected().filter(|peer| Some(rank(peer)) == best_rank).collect();
@@ -207,7 +210,9 @@ fn pending(caller: DrainFor, view: &NodeView, peers_known: bool) -> Option<Pendi
         }
     }
     if relevant.is_empty() {
+        let has_other = view.peers.iter().any(|peer| peer.connected.is_some());
         return match view.stats.replication {
+            Replication::Unreplicated | Replication::PeerLeaving if has_other => Some(Pending::NotCovered),
             _ if must_report => Some(Pending::NoPeer),
             Replication::Unreplicated if !candidates.is_empty() => Some(Pending::NoPeer),
             Replication::Unreplicated if !peers_known => Some(Pending::PeersUnknown),
@@ -299,7 +304,8 @@ mod tests {
             is_leaving,
             is_up_to_date: false,
             shares_all: true,
-            files: peat_node_core::access::Permission::ALL,
+            covers: true,
+            access: None,
         }
     }
 
@@ -318,7 +324,12 @@ mod tests {
     fn pods_that_end_together_wait_for_one_that_stays() {
         let pending =
             |peers, peers_known| pending(&NodeView { peers, ..view(Replication::PeerLeaving, true) }, peers_known);
-        let store = PeerView { connected: None, sources: BTreeSet::from([Source::Membership]), ..peer(0, false) };
+        let store = PeerView {
+            connected: None,
+            covers: false,
+            sources: BTreeSet::from([Source::Membership]),
+            ..peer(0, false)
+        };
         assert_eq!(pending(vec![peer(0, true), store], true), Some(Pending::NoPeer));
         assert_eq!(pending(vec![peer(0, true)], false), Some(Pending::PeersUnknown), "a replacement is starting");
         assert_eq!(pending(vec![], false), Some(Pending::PeersUnknown), "the other one has ended");
@@ -335,10 +346,19 @@ mod tests {
     }
 
     #[test]
+    fn peer_that_holds_less_never_counts() {
+        let tablet = || PeerView { covers: false, shares_all: false, ..peer(0, false) };
+        let pending = |replication, peers| pending(&NodeView { peers, ..view(replication, true) }, true);
+        assert_eq!(pending(Replication::Unreplicated, vec![tablet()]), Some(Pending::NotCovered));
+        assert_eq!(pending(Replication::Unreplicated, vec![tablet(), peer(0, false)]), None);
+        assert_eq!(pending(Replication::Replicated, vec![tablet()]), None, "a full peer had everything");
+    }
+
+    #[test]
     fn shutdown_waits_for_candidates_after_the_only_copy_left() {
         let away = |is_leaving| {
             let sources = BTreeSet::from([Source::Membership]);
-            PeerView { connected: None, state: PeerState::Dialing, sources, ..peer(0, is_leaving) }
+            PeerView { connected: None, covers: false, state: PeerState::Dialing, sources, ..peer(0, is_leaving) }
         };
         let pending = |replication, peers| pending(&NodeView { peers, ..view(replication, true) }, true);
         assert_eq!(pending(Replication::PeerLeaving, vec![away(true), away(false)]), Some(Pending::NoPeer));

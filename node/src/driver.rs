@@ -20,7 +20,7 @@ use crate::quota::{QuotaLimits, Quotas};
 use crate::telemetry::traces::SpanTimer;
 use arc_swap::ArcSwapOption;
 use peat_node_core::docs::row;
-use peat_node_core::event::{Reply, RequestError, depends_on_commit};
+use peat_node_core::event::{CloseReason, Reply, RequestError, depends_on_commit};
 use peat_node_core::ids::RequestId;
 use peat_node_core::{Config, Input, MeshEngine, NetworkAction, Now, Outputs};
 use peat_store::{Seq, Store, StoreError};
@@ -130,6 +130,7 @@ struct Driver<N> {
     view: Arc<ArcSwapOption<NodeView>>,
     view_published: Instant,
     is_view_stale: bool,
+    has_met_earlier_release: bool,
     uptime: Uptime,
     /// For timeouts: the queue is asynchronous, and this thread is not.
     runtime: tokio::runtime::Runtime,
@@ -142,7 +143,7 @@ impl<N: Network> Driver<N> {
         let storage = Storage::new(store, Arc::clone(&metrics));
         let mut engine = MeshEngine::new(config);
         let wall = wall_clock();
-        engine.restore(storage.load()?, wall);
+        engine.restore(storage.load(engine.hold())?, wall);
         let now = Instant::now();
         let mut quotas = Quotas::new(quotas, MAX_BATCH, now, Arc::clone(metrics.quotas()));
         quotas.update(storage.store.usage(), now);
@@ -157,6 +158,7 @@ impl<N: Network> Driver<N> {
             view,
             view_published: now,
             is_view_stale: true,
+            has_met_earlier_release: false,
             uptime: Uptime::start(),
             runtime: tokio::runtime::Builder::new_current_thread().enable_time().build()?,
             metrics,
@@ -270,7 +272,14 @@ impl<N: Network> Driver<N> {
         if has_writes {
             self.quotas.update(self.storage.store.usage(), Instant::now());
         }
-        actions.into_iter().for_each(|action| self.network.execute(action));
+        for action in actions {
+            if let NetworkAction::Close { peer, reason: CloseReason::EarlierRelease, .. } = &action
+                && !std::mem::replace(&mut self.has_met_earlier_release, true)
+            {
+                warn!(peer = %peer.short(), "a peer runs an earlier release, which cannot sync with a node that has --hold: upgrade it");
+            }
+            self.network.execute(action);
+        }
         if must_publish || self.view_published.elapsed() >= MAX_VIEW_AGE {
             self.publish_view();
         }

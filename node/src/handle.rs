@@ -17,12 +17,14 @@ use crate::changes::{FeedError, RecentChanges, Subscribers};
 use crate::command_policy::{CommandPolicy, CommandRefused};
 use crate::drain::{Drain, DrainError, DrainFor};
 use crate::driver::{Message, NodeView, Request};
+use crate::hold::Epoch;
 use crate::transport::{ConnectionInfo, ConnectionStats, Contact, TrafficStats};
 use arc_swap::ArcSwapOption;
 use peat_content::Contents;
 use peat_node_core::docs::Kinds;
 use peat_node_core::event::{Address, Reply, RequestError};
-use peat_node_core::ids::PeerId;
+use peat_node_core::hold::{Extent, Hold};
+use peat_node_core::ids::{PeerId, partition_of};
 use peat_node_core::{PeerState, PeerView};
 use peat_store::encryption::documents::{DocumentCipher, EncryptError};
 use peat_store::{Quarantine, Seq, Store, StoreError};
@@ -146,6 +148,8 @@ pub(crate) struct Backend {
     pub(crate) contents: Option<Contents>,
     /// None: everybody may issue commands.
     pub(crate) commands: Option<CommandPolicy>,
+    pub(crate) hold: Arc<Hold>,
+    pub(crate) epoch: Epoch,
     /// How new documents merge.
     pub(crate) kinds: Kinds,
     /// How long tombstones are kept in collections whose policy sets no time.
@@ -335,6 +339,26 @@ impl NodeHandle {
     /// `Starting`.
     pub fn kinds(&self) -> Result<&Kinds, HandleError> {
         Ok(&self.backend()?.kinds)
+    }
+
+    /// What this node holds. Everything until its store is open.
+    pub fn hold(&self) -> &Hold {
+        static ALL: Hold = Hold::ALL;
+        self.backend().map_or(&ALL, |backend| &backend.hold)
+    }
+
+    /// Whether this node holds only some of the documents in `collection` whose ids begin with `id_prefix`.
+    ///
+    /// # Errors
+    /// [`HandleError::Request`] with `NotHeld` if it holds none of them; `Starting`.
+    pub fn holds_part_of(&self, collection: &str, id_prefix: &str) -> Result<bool, HandleError> {
+        match self.backend()?.hold.extent(collection, id_prefix) {
+            Extent::Nothing if id_prefix.contains(':') => {
+                Err(RequestError::NotHeld(format!("{collection}:{}", partition_of(collection, id_prefix))).into())
+            }
+            Extent::Nothing => Err(RequestError::NotHeld(collection.to_owned()).into()),
+            extent => Ok(extent == Extent::Part),
+        }
     }
 
     /// How long tombstones are kept in collections whose policy sets no time.

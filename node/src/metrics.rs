@@ -20,6 +20,7 @@ use crate::transport::TransportMetrics;
 use peat_uds::AgentSyncMetrics;
 use process::ProcessMetrics;
 use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use std::fmt;
@@ -39,6 +40,7 @@ pub struct Metrics {
     pub(crate) membership: Arc<MembershipMetrics>,
     pub(crate) access_policy: Arc<AccessPolicyMetrics>,
     pub(crate) commands: Arc<CommandMetrics>,
+    pub(crate) stray_commands: Counter,
     pub(crate) agent_sync: Arc<AgentSyncMetrics>,
 }
 
@@ -69,6 +71,8 @@ impl Metrics {
         node::register(registry, node);
         files::register(registry, node);
         peers::register(registry, node.peer_details());
+        let help = "Versions of commands whose id keeps them from a target that holds only its part";
+        registry.register("commands_stray", help, self.stray_commands.clone());
         self.calls.register(registry);
         self.spans.register(registry);
         self.driver.register(registry);

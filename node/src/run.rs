@@ -111,7 +111,7 @@ impl Node {
         let handle = NodeHandle::starting(identity.id());
         let waits_for_first_sync = !config.first_sync_timeout.is_zero();
         if waits_for_first_sync {
-            handle.hold();
+            handle.hold_calls();
         }
         let metrics = Arc::new(Metrics::default());
         metrics.set_data_dir(config.data_dir.clone());

@@ -479,10 +479,15 @@ impl PeerRecord {
         self.object.spec.pod_ref.as_ref().is_some_and(|pod| is_store(&mesh, &self.namespace, &pod.name))
     }
 
-    /// Whether the node reaches none of its peers.
-    pub fn is_unlinked(&self) -> bool {
+    /// Whether the node holds less than its mesh.
+    pub fn is_partial(&self) -> bool {
+        self.object.labels().contains_key(label::PARTIAL)
+    }
+
+    /// Whether a condition is false.
+    pub fn is_unmet(&self, kind: &str) -> bool {
         let mut conditions = self.object.status.iter().flat_map(|status| &status.conditions);
-        conditions.any(|condition| condition.type_ == peer::status::condition::LINKED && condition.status == "False")
+        conditions.any(|condition| condition.type_ == kind && condition.status == "False")
     }
 
     /// The registered node of a pod. `None` for external nodes, and before the node registers.

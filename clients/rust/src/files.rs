@@ -72,6 +72,9 @@ pub struct Page {
     /// The parameter `after` for the next page, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// Whether the node holds only some of the descriptions with this prefix.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
 }
 
 /// What a put says about a file.
@@ -202,15 +205,23 @@ impl Client {
     /// # Errors
     /// The node's refusal, or why it did not answer.
     pub async fn list_files(&self, prefix: &str) -> Result<Vec<FileInfo>, CallError> {
-        let (mut files, mut next) = (Vec::new(), Some(String::new()));
+        Ok(self.list_held_files(prefix).await?.files)
+    }
+
+    /// [`Self::list_files`] as one page, which says whether the node holds only a part of them.
+    ///
+    /// # Errors
+    /// The node's refusal, or why it did not answer.
+    pub async fn list_held_files(&self, prefix: &str) -> Result<Page, CallError> {
+        let (mut files, mut next, mut partial) = (Vec::new(), Some(String::new()), false);
         while let Some(after) = next {
             let request = self.request(Method::GET, "", &[("prefix", prefix), ("after", &after)]);
             let page = async { json::<Page>(self.send(request, full_body(Bytes::new())).await?).await };
             let page = self.start_stream(page).await?;
             files.extend(page.files);
-            next = page.next;
+            (next, partial) = (page.next, page.partial);
         }
-        Ok(files)
+        Ok(Page { files, next, partial })
     }
 
     /// Deletes a file on all nodes.

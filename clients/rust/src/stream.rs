@@ -25,7 +25,11 @@ pub enum StreamError {
 
 /// The stored documents; see [`Client::export`].
 #[derive(Debug)]
-pub struct Export(Watch);
+pub struct Export {
+    events: Watch,
+    /// Whether the node holds only a part of the documents. Known after the last one.
+    pub is_partial: bool,
+}
 
 /// Events of documents; see [`Client::watch`].
 #[derive(Debug)]
@@ -45,7 +49,9 @@ impl Client {
     /// # Errors
     /// The error of the call, UNAVAILABLE if the stream does not start in time.
     pub async fn export(&self, collections: Vec<String>) -> Result<Export, CallError> {
-        self.watch(WatchRequest { collections, ..Default::default() }).await.map(Export)
+        self.watch(WatchRequest { collections, ..Default::default() })
+            .await
+            .map(|events| Export { events, is_partial: false })
     }
 
     /// The stored documents, the end of that snapshot, then every change.
@@ -79,7 +85,9 @@ impl Export {
     /// # Errors
     /// [`StreamError`]; documents are missing then.
     pub async fn next(&mut self) -> Result<Option<WatchEvent>, StreamError> {
-        Ok(Some(self.0.next().await?).filter(|event| !event.snapshot_complete))
+        let event = self.events.next().await?;
+        self.is_partial = event.partial;
+        Ok(Some(event).filter(|event| !event.snapshot_complete))
     }
 }
 

@@ -7,7 +7,9 @@
 
 import type { CallOptions, Node as Caller } from "./node.js";
 
-/** Reads and writes many documents in a call, and inspects the node. */
+/** Reads and writes many documents in a call, and inspects the node. A node with --hold answers
+ * FAILED_PRECONDITION for a document that it does not hold, and for a list, digest or watch of a
+ * collection of which it holds nothing. */
 export class NodeClient {
   readonly #node: Caller;
 
@@ -428,10 +430,13 @@ export interface WatchEvent {
   /** For WatchRequest.after. Empty in events of the initial snapshot, from which a stream cannot resume. */
   token?: string;
   /** Marks the end of the initial snapshot: the caller now has every document that was stored when the stream
-   * began. This event has only a token. Sent once, and not in a resumed stream. */
+   * began. This event has only a token and `partial`. Sent once, and not in a resumed stream. */
   snapshotComplete?: boolean;
   /** When the document was last written or deleted, by the clock of the node that did it. */
   written?: string;
+  /** With snapshot_complete: the node holds only a part of what is watched (--hold), and reports no other
+   * documents. */
+  partial?: boolean;
 }
 
 export interface ListRequest {
@@ -469,6 +474,8 @@ export interface ListResponse {
   /** With query or order_by: documents that the node could not decrypt. They count as documents without
    * fields. */
   undecrypted?: string;
+  /** The node holds only some partitions of the range (--hold), so the mesh may have further documents. */
+  partial?: boolean;
 }
 
 export interface ListedDocument {
@@ -493,6 +500,9 @@ export interface DigestResponse {
   digest?: string;
   /** How new documents of the collection merge on this node. */
   kind?: Kind;
+  /** The node holds only some partitions of the collection (--hold). Only a node with the same ones has the
+   * same digest. */
+  partial?: boolean;
 }
 
 export type PeersRequest = Record<string, never>;
@@ -509,6 +519,13 @@ export interface PeersResponse {
   unsentDocuments?: string;
   /** When the oldest of those writes was made. */
   oldestUnsent?: string;
+  /** The entries of --hold. Empty: the node holds everything. */
+  hold?: string[];
+  /** Whether a connected peer holds all that this node holds. */
+  covered?: boolean;
+  /** Documents that the node holds no longer. They stay on its disk until a peer that holds them has
+   * confirmed them. */
+  leftoverDocuments?: string;
 }
 
 export interface AwaitFirstSyncRequest {
@@ -518,6 +535,8 @@ export interface AwaitFirstSyncRequest {
 
 export interface AwaitFirstSyncResponse {
   state?: FirstSync;
+  /** The state is about the part that the node holds (--hold). */
+  partial?: boolean;
 }
 
 /** A peer that this node knows or is connected to. */
@@ -555,6 +574,8 @@ export interface Peer {
   /** Whether two nodes with this endpoint id have taken turns within the last ten minutes: copies of one
    * disk. */
   hasClone?: boolean;
+  /** Whether it is connected, and holds only a part (--hold). */
+  partial?: boolean;
 }
 
 /** An authenticated connection to a peer. */
@@ -708,6 +729,8 @@ export interface ListDocumentsRequest {
 export interface ListDocumentsResponse {
   /** In ascending order of their bytes. */
   docIds?: string[];
+  /** The node holds only some partitions of the collection (--hold), so the mesh may have further documents. */
+  partial?: boolean;
 }
 
 /** A platform, which is a Node under an earlier name. Peat does not act on its fields. It stores them as
@@ -739,6 +762,8 @@ export type GetPlatformsRequest = Record<string, never>;
 export interface GetPlatformsResponse {
   /** In ascending order of their ids. Documents that are encrypted with another key are left out. */
   platforms?: Platform[];
+  /** The node holds only some of them (--hold). */
+  partial?: boolean;
 }
 
 /** A vehicle, sensor or other unit, not a node of the mesh. Peat does not act on its fields. It stores them
@@ -770,6 +795,8 @@ export type GetNodesRequest = Record<string, never>;
 export interface GetNodesResponse {
   /** In ascending order of their ids. Documents that are encrypted with another key are left out. */
   nodes?: Node[];
+  /** The node holds only some of them (--hold). */
+  partial?: boolean;
 }
 
 /** A group of nodes. Peat does not act on its fields. It stores them as keys of the document, with enums as
@@ -798,6 +825,8 @@ export type GetCellsRequest = Record<string, never>;
 export interface GetCellsResponse {
   /** In ascending order of their ids. Documents that are encrypted with another key are left out. */
   cells?: Cell[];
+  /** The node holds only some of them (--hold). */
+  partial?: boolean;
 }
 
 /** An observed object and its position. Peat does not act on its fields. It stores them as keys of the
@@ -835,6 +864,8 @@ export type GetTracksRequest = Record<string, never>;
 export interface GetTracksResponse {
   /** In ascending order of their ids. Documents that are encrypted with another key are left out. */
   tracks?: Track[];
+  /** The node holds only some of them (--hold). */
+  partial?: boolean;
 }
 
 /** A command from one application to another. Peat does not act on its fields. It stores them as keys of
@@ -864,6 +895,8 @@ export type GetCommandsRequest = Record<string, never>;
 export interface GetCommandsResponse {
   /** In ascending order of their ids. Documents that are encrypted with another key are left out. */
   commands?: Command[];
+  /** The node holds only some of them (--hold). */
+  partial?: boolean;
 }
 
 export interface SubscribeRequest {

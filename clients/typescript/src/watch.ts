@@ -46,6 +46,8 @@ export interface Deleted {
 export interface SnapshotComplete {
   type: "snapshotComplete";
   token: string;
+  /** The node holds only a part of what is watched (`--hold`). */
+  partial?: true;
 }
 
 export type Event<T = Json> = Upserted<T> | Deleted | SnapshotComplete;
@@ -169,7 +171,7 @@ class Reader {
         this.#known.delete(key);
         yield { type: "deleted", collection, id, token: "" };
       }
-      if (!this.#isComplete) yield { type: "snapshotComplete", token };
+      if (!this.#isComplete) yield { type: "snapshotComplete", token, ...(message.partial && { partial: true }) };
       this.#isComplete = true;
       return;
     }

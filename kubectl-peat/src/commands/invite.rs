@@ -5,6 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, PostParams};
 use peat_crds::mesh::federation::{ExposeSpec, ServiceType};
+use peat_crds::names::hold;
 use peat_crds::peer::site::{InvitationSpec, SiteSpec, SiteType};
 use peat_crds::peer::{MeshRef, PeerPhase, PeerType};
 use peat_crds::{PeatMesh, PeatPeer, PeatPeerSpec};
@@ -29,6 +30,8 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
             "{name:?} is no name of a site: use up to {MAX_NAME} lower-case letters, digits, dashes and dots"
         )));
     }
+    let hold: Vec<String> = peat_cli::value::list(&args.hold).map(str::to_owned).collect();
+    hold::entries(hold.iter().map(String::as_str)).map_err(|error| Error::Usage(format!("--hold: {error}")))?;
     let (site, secret) = site_spec(&args)?;
     let mut mesh = cluster.mesh(args.mesh.as_deref()).await?;
     let key = mesh_key(&mesh);
@@ -54,7 +57,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     };
     let hub = hub(&mesh).ok_or_else(|| Error::No(format!("PeatMesh {key} is not ready: see kubectl peat check")))?;
     let is_cluster = args.kind == SiteKind::Cluster;
-    let text = Invitation { hub, name: name.clone(), is_cluster, secret, certificate }.to_text();
+    let text = Invitation { hub, name: name.clone(), is_cluster, secret, certificate, hold }.to_text();
     let not_after = site.invitation.as_ref().map(|invitation| &invitation.not_after);
     output::print(format, &json!({ "site": name, "invitation": text, "notAfter": not_after }), || text)?;
     let command = if is_cluster { "kubectl peat join FILE" } else { "peat-node --join-file FILE" };

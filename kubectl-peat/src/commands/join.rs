@@ -61,13 +61,21 @@ pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> 
         let metadata = json!({"name": key.name, "namespace": key.namespace});
         let mut spec = mesh.spec.clone();
         spec.join = Some(join);
+        if !invitation.hold.is_empty() {
+            spec.sidecar.hold.clone_from(&invitation.hold);
+        }
         let mesh = json!({"apiVersion": "peat.mesh/v1alpha1", "kind": "PeatMesh", "metadata": metadata, "spec": spec});
         write_manifests(path, &[secret, mesh])?;
         return output::line(&format!("PeatMesh {key} joins once {} is applied", path.display()));
     }
     let (meshes, params) = (cluster.within::<PeatMesh>(&key.namespace), PatchParams::apply("kubectl-peat"));
     let relay = join.relay.map(|relay| json!({"url": relay.url, "ca": relay.ca}));
-    let patch = Patch::Merge(json!({"spec": {"join": {"invitationSecretName": name, "relay": relay}}}));
+    let mut spec = json!({"join": {"invitationSecretName": name, "relay": relay}});
+    if !invitation.hold.is_empty() {
+        note(&format!("the invitation sets spec.sidecar.hold to {}: restart running pods", invitation.hold.join(",")));
+        spec["sidecar"] = json!({"hold": invitation.hold});
+    }
+    let patch = Patch::Merge(json!({ "spec": spec }));
     let refused = || Error::api(format!("change PeatMesh {key}"));
     // So that no secret is left behind if the user may not join.
     meshes.patch(&key.name, &PatchParams::default().dry_run(), &patch).await.map_err(refused())?;

@@ -51,6 +51,9 @@ pub struct Invitation {
     /// The site's certificate, if the hub knows its key.
     #[prost(message, optional, tag = "5")]
     pub certificate: Option<Signed>,
+    /// The entries of `--hold` for the site. Empty: it holds everything.
+    #[prost(string, repeated, tag = "6")]
+    pub hold: Vec<String>,
 }
 
 impl std::fmt::Debug for Invitation {

@@ -56,7 +56,7 @@ impl Harbour {
         self.wanted.insert(name.to_owned(), terms);
         assert_eq!(self.sync(), BTreeMap::new());
         let (hub, name) = (self.ledger.hub.clone(), name.to_owned());
-        Invitation { hub, name, is_cluster, secret: vec![secret; 32], certificate: None }
+        Invitation { hub, name, is_cluster, secret: vec![secret; 32], ..Invitation::default() }
     }
 
     fn remove(&mut self, name: &str) -> Terms {

@@ -136,6 +136,8 @@ pub enum Form {
     OneOf(&'static [&'static str]),
     /// An address with `http://` or `https://`.
     Url,
+    /// A list of [`crate::hold`].
+    Hold,
     /// Path of an existing file.
     File,
     /// None: only for meshes without the operator.
@@ -146,13 +148,14 @@ pub enum Form {
 
 /// The flags whose values can be checked without running a node. A test of the node compares them with its parser.
 pub fn forms() -> impl Iterator<Item = (&'static str, Form)> {
-    const OTHERS: [(Form, &[&str]); 9] = [
+    const OTHERS: [(Form, &[&str]); 10] = [
         (Form::OneOf(&API_AUTH.words), &[API_AUTH.flag]),
         (Form::OneOf(&FILES_MODE.words), &[FILES_MODE.flag]),
         (Form::OneOf(&LOG_FORMAT.words), &[LOG_FORMAT.flag]),
         (Form::OneOf(&AGENT_STATUS_COLLECTION.words), &[AGENT_STATUS_COLLECTION.flag]),
         (Boolean, &["auto-sync", "metered", "registry"]),
         (Url, &["relay", "otlp-endpoint", "agent-addr"]),
+        (Form::Hold, &["hold"]),
         (File, &FILES),
         (
             Unmanaged,

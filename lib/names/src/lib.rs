@@ -1,6 +1,7 @@
 //! Names that operator, node, chart and tests must agree on.
 
 pub mod flags;
+pub mod hold;
 mod join;
 
 pub use join::join_message;
@@ -35,6 +36,8 @@ pub mod annotation {
     pub const STORE_VOLUME: &str = "peat.mesh/store-volume";
     /// Overrides how long applications wait for the first sync, such as `2m`. `0s`: they do not wait.
     pub const FIRST_SYNC_TIMEOUT: &str = "peat.mesh/first-sync-timeout";
+    /// What the pod's node holds, such as `charts,*:aurora`: at most what `spec.sidecar.hold` of the mesh has.
+    pub const HOLD: &str = "peat.mesh/hold";
     /// Set by the operator: hash of the injected sidecar.
     pub const INJECTED: &str = "peat.mesh/injected";
     /// Set by the operator: why the pod has no sidecar, or how its sidecar differs from the usual one.
@@ -61,6 +64,8 @@ pub mod label {
     /// On injected pods, PeatPeers and ConfigMaps: UID of the mesh. (A name can exceed the 63 characters of a label
     /// value.)
     pub const MESH_UID: &str = "peat.mesh/mesh-uid";
+    /// On the PeatPeer of a pod that holds less than its mesh.
+    pub const PARTIAL: &str = "peat.mesh/partial";
     /// On the pods of `spec.persistence` and their claims: name of their StatefulSet.
     pub const STORE: &str = "peat.mesh/store";
     /// On a Kubernetes node: its zone.
@@ -181,6 +186,8 @@ pub mod env {
     pub const GRACE_PERIOD: &str = "PEAT_NODE_GRACE_PERIOD_SECS";
     /// Seconds for which the API of a new node waits for the first sync. Images of earlier releases ignore it.
     pub const FIRST_SYNC_TIMEOUT: &str = "PEAT_NODE_FIRST_SYNC_TIMEOUT_SECS";
+    /// What a node holds. Images of earlier releases ignore it.
+    pub const HOLD: &str = "PEAT_NODE_HOLD";
 
     /// Which files a node keeps. `spec.sidecar.env` sets it, and stores then keep all.
     pub const FILES: &str = "PEAT_NODE_FILES";
@@ -232,6 +239,26 @@ pub mod command {
     pub const COMMANDS: &str = "commands";
     /// The collection of desired workloads. The id of a document is `AGENT:WORKLOAD`.
     pub const DESIRED: &str = "desired";
+
+    /// The partition of commands and files that are for no single site.
+    pub const EVERYBODY: &str = "all";
+
+    /// The partition that every site holds in which `target` names an agent.
+    pub fn partition_for(target: &str) -> &str {
+        if target == "*" || target.starts_with("label:") {
+            EVERYBODY
+        } else {
+            target.split(':').next().unwrap_or(target)
+        }
+    }
+
+    /// The id of a command for `target`. `unique` has no `:`, and so is in [`EVERYBODY`] by itself.
+    pub fn id_for(target: &str, unique: &str) -> String {
+        match partition_for(target) {
+            EVERYBODY | "" => unique.to_owned(),
+            partition => format!("{partition}:{unique}"),
+        }
+    }
 
     /// The agent that a document of [`DESIRED`] is for.
     pub fn desired_target(id: &str) -> Option<&str> {

@@ -2,6 +2,7 @@
 
 use crate::description::Priority;
 use crate::spec::{Id, Spec};
+use peat_node_core::ids::{FILE_COLLECTION, partition_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -74,12 +75,29 @@ pub(crate) struct Content {
     /// The number of its descriptions by priority, and of those that name this node.
     descriptions: [u32; Priority::ALL.len()],
     targeted: u32,
+    /// The number of its descriptions by partition.
+    partitions: Vec<(Box<str>, u32)>,
 }
 
 impl Content {
     /// The highest priority of its descriptions. None if it has none.
     pub(crate) fn priority(&self) -> Option<Priority> {
         Priority::ALL.into_iter().rfind(|priority| self.descriptions[*priority as usize] > 0)
+    }
+
+    /// The partitions of its descriptions.
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = &str> {
+        self.partitions.iter().map(|(name, _)| &**name)
+    }
+
+    /// The file `name` has got this content (1), or lost it (-1).
+    fn count_partition(&mut self, name: &str, change: i32) {
+        let partition = partition_of(FILE_COLLECTION, name);
+        match self.partitions.binary_search_by(|(other, _)| (**other).cmp(partition)) {
+            Ok(at) if self.partitions[at].1 == 1 && change < 0 => drop(self.partitions.remove(at)),
+            Ok(at) => self.partitions[at].1 = self.partitions[at].1.saturating_add_signed(change),
+            Err(at) => self.partitions.insert(at, (partition.into(), 1)),
+        }
     }
 
     /// Whether any file has this content.
@@ -209,6 +227,7 @@ impl Catalog {
             touched: now,
             descriptions: Default::default(),
             targeted: 0,
+            partitions: Vec::new(),
         });
         content.touched = now;
         self.update(id, change);
@@ -222,6 +241,7 @@ impl Catalog {
                 let id = self.upsert(spec, now, |content| {
                     content.descriptions[priority as usize] += 1;
                     content.targeted += u32::from(is_target);
+                    content.count_partition(name, 1);
                 });
                 self.names.insert(name.into(), (id, priority, is_target))
             }
@@ -231,6 +251,7 @@ impl Catalog {
         self.update(id, |content| {
             content.descriptions[priority as usize] -= 1;
             content.targeted -= u32::from(was_target);
+            content.count_partition(name, -1);
             content.touched = now;
         });
     }
@@ -332,6 +353,16 @@ impl Catalog {
             totals.unconfirmed += u64::from(content.is_whole() && content.is_unconfirmed);
         }
         totals
+    }
+
+    pub(crate) fn unconfirmed(&self) -> impl Iterator<Item = &Content> {
+        self.contents.values().filter(|content| content.is_unconfirmed)
+    }
+
+    /// The names of the files of which this may be the only copy.
+    pub(crate) fn unconfirmed_names(&self) -> impl Iterator<Item = &str> {
+        let is_unconfirmed = |id| self.get(id).is_some_and(|content| content.is_unconfirmed);
+        self.names.iter().filter(move |(_, (id, ..))| is_unconfirmed(*id)).map(|(name, _)| &**name)
     }
 
     fn ids(&self, is_in: impl Fn(&Content) -> bool) -> Vec<Id> {

@@ -16,7 +16,10 @@ use crate::spec::Id;
 use crate::wire::{Frame, Get, Have};
 use download::{Downloads, Requests};
 use needs::{Need, Needs};
-use peat_node_core::ids::ConnId;
+use peat_names::command::EVERYBODY;
+use peat_node_core::access::Permission;
+use peat_node_core::ids::{ConnId, FILE_COLLECTION};
+use peat_node_core::sync::terms::Access;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -38,12 +41,10 @@ const MAX_GETS: usize = 64;
 pub struct Violation(pub(crate) &'static str);
 
 /// What the rest of the node knows about a neighbour.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Conditions {
-    /// Whether it may read descriptions, and so content.
-    pub may_read: bool,
-    /// Whether it may write descriptions.
-    pub may_write: bool,
+    /// The descriptions that it holds and may read or write. Content follows them. None: no files pass.
+    pub access: Option<Access>,
     /// Whether the link is slow or metered.
     pub is_thin: bool,
 }
@@ -81,6 +82,15 @@ struct Asked {
 }
 
 impl Neighbour {
+    fn permission(&self, partition: &str) -> Permission {
+        self.conditions.access.as_ref().map_or(Permission::NONE, |access| access.at(FILE_COLLECTION, partition))
+    }
+
+    /// Whether it may read a description of the content.
+    fn may_read(&self, content: Option<&Content>) -> bool {
+        content.is_some_and(|content| content.partitions().any(|partition| self.permission(partition).read))
+    }
+
     fn have(&self, id: Id) -> Have {
         self.asked.get(&id).filter(|asked| !asked.is_distrusted).map(|asked| asked.have).unwrap_or_default()
     }
@@ -137,8 +147,8 @@ impl Exchange {
 
     /// A connection has begun, or its conditions may have changed.
     pub(crate) fn set_conditions(&mut self, conn: ConnId, conditions: Conditions) {
-        let before = std::mem::replace(&mut self.neighbours.entry(conn).or_default().conditions, conditions);
-        if (before.may_read, before.may_write) != (conditions.may_read, conditions.may_write) {
+        let known = &mut self.neighbours.entry(conn).or_default().conditions;
+        if std::mem::replace(known, conditions).access != known.access {
             self.refresh(conn);
         }
     }
@@ -190,7 +200,7 @@ impl Exchange {
                 asked.have = have;
                 self.catalog.changed.insert(id);
             }
-            Frame::Fetch(id) if neighbour.conditions.may_read => {
+            Frame::Fetch(id) if neighbour.may_read(self.catalog.get(id)) => {
                 self.catalog.update(id, |content| (content.is_requested, content.touched) = (true, now));
             }
             Frame::Fetch(_) => {}
@@ -243,8 +253,9 @@ impl Exchange {
             }
         }
         for id in dirty {
+            let may_read = neighbour.may_read(self.catalog.get(id));
             if let Some((_, sent)) = neighbour.wants.get_mut(&id) {
-                let have = if neighbour.conditions.may_read { self.have(id) } else { Have::default() };
+                let have = if may_read { self.have(id) } else { Have::default() };
                 frames.extend((sent.replace(have) != Some(have)).then_some(Frame::Have(id, have)));
             }
             if self.should_fetch(id, &neighbour) {
@@ -261,7 +272,7 @@ impl Exchange {
     /// The hops of the want that `neighbour` should have.
     fn want(&self, id: Id, neighbour: &Neighbour) -> Option<u8> {
         let content = self.catalog.get(id).filter(|content| content.is_described())?;
-        if !neighbour.conditions.may_read && !neighbour.conditions.may_write {
+        if content.partitions().all(|partition| neighbour.permission(partition) == Permission::NONE) {
             return None;
         }
         let own = self.needs.get(id).and_then(|need| match need {
@@ -269,7 +280,7 @@ impl Exchange {
             Need::Content { .. } => Some(if self.needs.searches_far(id) { MAX_HOPS - 1 } else { 0 }),
         });
         let can_pass_on = self.catalog.mode == Mode::Wanted && !content.is_whole() && content.obstacle.is_none();
-        let others = self.neighbours.values().filter(|other| can_pass_on && other.conditions.may_read);
+        let others = self.neighbours.values().filter(|other| can_pass_on && other.may_read(Some(content)));
         own.max(others.filter_map(|other| other.wants.get(&id)?.0.checked_sub(1)).max())
     }
 
@@ -312,7 +323,7 @@ impl Exchange {
     /// Whether the neighbour still wants the piece, may have it, and this node has it.
     pub(crate) fn may_serve(&self, conn: ConnId, Get { id, piece, .. }: Get) -> bool {
         let is_open = |other: &Neighbour| {
-            other.conditions.may_read && other.wants.contains_key(&id) && !other.is_answer_cancelled
+            other.may_read(self.catalog.get(id)) && other.wants.contains_key(&id) && !other.is_answer_cancelled
         };
         self.neighbours.get(&conn).is_some_and(is_open)
             && self.catalog.get(id).is_some_and(|found| found.is_described() && piece < found.first_pieces())
@@ -331,7 +342,11 @@ impl Exchange {
     }
 
     pub(crate) fn has_keeper(&self) -> bool {
-        self.neighbours.values().any(|neighbour| neighbour.keeps_all && neighbour.conditions.may_read)
+        let may_keep = |neighbour: &Neighbour| {
+            neighbour.permission(EVERYBODY).read
+                || self.catalog.unconfirmed().any(|content| neighbour.may_read(Some(content)))
+        };
+        self.neighbours.values().any(|neighbour| neighbour.keeps_all && may_keep(neighbour))
     }
 }
 

@@ -148,6 +148,11 @@ impl Contents {
         self.step(|exchange, _| exchange.catalog.names().map(str::to_owned).collect())
     }
 
+    /// Those of which this may be the only copy.
+    pub fn unconfirmed_names(&self) -> Vec<String> {
+        self.step(|exchange, _| exchange.catalog.unconfirmed_names().map(str::to_owned).collect())
+    }
+
     /// Where a content is.
     pub fn status(&self, spec: &Spec) -> Status {
         self.step(|exchange, now| exchange.status(spec, now))

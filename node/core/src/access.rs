@@ -7,16 +7,18 @@
 //! Reading and writing are decided separately. If lines name the collection for this right, they decide, in any order;
 //! otherwise the lines of the collection `*` do. So a named collection is open only to the peers named with it.
 //!
+//! `collection:partition` grants one [partition](crate::hold), and names the collection. `$site` is the peer's site.
+//!
 //! [`AccessPolicy`] holds these rules. [`Permissions`] is their result for one peer, which neighbours send each other.
 
 mod border;
 mod parse;
 
-use crate::ids::{POLICY_COLLECTION, PeerId};
+use crate::ids::{OTHER, POLICY_COLLECTION, PeerId};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use border::{Border, MAX_LISTED, ORDER_COLLECTIONS, Origin, Place};
-pub use parse::{AccessPolicyError, AccessPolicyWarning, MAX_COLLECTIONS, MAX_LINES};
+pub use parse::{AccessPolicyError, AccessPolicyWarning, MAX_COLLECTIONS, MAX_LINES, MAX_PARTITIONS};
 
 /// Access to one collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,6 +38,9 @@ impl Permission {
 
 /// Most collections that [`Permissions`] name: those of a policy file, and those of a [`Border`].
 pub const MAX_NAMED: usize = MAX_COLLECTIONS + ORDER_COLLECTIONS.len() + 2 * MAX_LISTED;
+
+/// In a rule, the partition with the name of the peer's site.
+const SITE: &str = "$site";
 
 /// A name by which a rule may refer to a peer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,13 +72,20 @@ impl Peers {
 struct Rules {
     named: BTreeMap<Box<str>, Peers>,
     rest: Peers,
+    /// Further peers for single partitions. Their collections are among `named`.
+    partitions: BTreeMap<Box<str>, Self>,
 }
 
 impl Rules {
-    const ALL: Self = Self { named: BTreeMap::new(), rest: Peers::All };
+    const ALL: Self = Self { named: BTreeMap::new(), rest: Peers::All, partitions: BTreeMap::new() };
 
-    fn of(&self, collection: &str) -> &Peers {
-        self.named.get(collection).unwrap_or(&self.rest)
+    /// Whether the peer with these names has the right in `collection`, by the lines for all of it or for `partitions`.
+    fn grant(&self, names: &[PeerName], collection: &str, partitions: &[&str]) -> bool {
+        let is_named = self.named.contains_key(collection);
+        let has = |rules: &Self| {
+            if is_named { rules.named.get(collection) } else { Some(&rules.rest) }.is_some_and(|peers| peers.has(names))
+        };
+        has(self) || partitions.iter().filter_map(|partition| self.partitions.get(*partition)).any(has)
     }
 }
 
@@ -102,15 +114,33 @@ impl AccessPolicy {
             Origin::OwnSite => (border.place.clone(), Some(PeerName::OwnSite)),
             Origin::Other { place, .. } => (Some(place.clone()), None),
         };
-        let any_site = matches!(place, Some(Place::Site(_))).then_some(PeerName::AnySite);
-        let names = [Some(PeerName::Id(*peer)), place.map(PeerName::Place), any_site, own_site];
+        let site = match &place {
+            Some(Place::Site(name)) => Some(&**name),
+            Some(Place::Hub) | None => None,
+        };
+        let any_site = site.map(|_| PeerName::AnySite);
+        // A site of that name does not own what is for everybody.
+        let site = site.filter(|name| *name != peat_names::command::EVERYBODY);
+        let names = [Some(PeerName::Id(*peer)), place.clone().map(PeerName::Place), any_site, own_site];
         let names: Vec<PeerName> = names.into_iter().flatten().collect();
-        let of = |read: &Peers, write: &Peers| Permission { read: read.has(&names), write: write.has(&names) };
-        let named = self.read.named.keys().chain(self.write.named.keys()).map(|name| &**name);
-        let named = named.map(|name| (name, of(self.read.of(name), self.write.of(name))));
-        let policies = of(&Peers::All, self.write.of(POLICY_COLLECTION));
-        let rest = of(&self.read.rest, &self.write.rest);
-        border.restrict(Permissions::new(rest, named.chain([(POLICY_COLLECTION, policies)])), origin)
+        let table = |partitions: &[&str]| {
+            let of = |collection: &str| Permission {
+                read: collection == POLICY_COLLECTION || self.read.grant(&names, collection, partitions),
+                // All nodes need the same policies, so a partition gives no right to them.
+                write: self.write.grant(
+                    &names,
+                    collection,
+                    if collection == POLICY_COLLECTION { &[] } else { partitions },
+                ),
+            };
+            let named = self.read.named.keys().chain(self.write.named.keys()).map(|name| &**name);
+            let named = named.chain([POLICY_COLLECTION]).map(|name| (name, of(name)));
+            border.restrict(Permissions::new(of(OTHER), named), origin)
+        };
+        let partitions = self.read.partitions.keys().chain(self.write.partitions.keys());
+        let partitions = partitions.filter_map(|name| if &**name == SITE { site } else { Some(&**name) });
+        let rules_for = |name| if Some(name) == site { [name, SITE] } else { [name; 2] };
+        table(&[]).with_partitions(partitions.map(|name| (name, table(&rules_for(name)))))
     }
 
     /// Number of collections that the rules name.
@@ -125,23 +155,43 @@ pub struct Permissions {
     rest: Permission,
     /// Only entries that differ from `rest`, so that equal permissions are equal values.
     named: BTreeMap<Box<str>, Permission>,
+    /// The partitions in which the peer may do more.
+    partitions: BTreeMap<Box<str>, Self>,
 }
 
 impl Permissions {
     /// Read and write for all collections.
-    pub const ALL: Self = Self { rest: Permission::ALL, named: BTreeMap::new() };
+    pub const ALL: Self = Self { rest: Permission::ALL, named: BTreeMap::new(), partitions: BTreeMap::new() };
     /// No access to any collection.
-    pub const NONE: Self = Self { rest: Permission::NONE, named: BTreeMap::new() };
+    pub const NONE: Self = Self { rest: Permission::NONE, named: BTreeMap::new(), partitions: BTreeMap::new() };
 
     /// `rest` applies to all collections that are not in `named`. Of duplicate names the last one counts.
     pub fn new<'a>(rest: Permission, named: impl IntoIterator<Item = (&'a str, Permission)>) -> Self {
         let mut named: BTreeMap<Box<str>, Permission> =
             named.into_iter().map(|(name, permission)| (name.into(), permission)).collect();
         named.retain(|_, permission| *permission != rest);
-        Self { rest, named }
+        Self { rest, named, partitions: BTreeMap::new() }
     }
 
-    /// Access to `collection`.
+    /// These permissions, with others in `partitions` and in no further ones.
+    #[must_use]
+    pub fn with_partitions<'a>(self, partitions: impl IntoIterator<Item = (&'a str, Self)>) -> Self {
+        let whole = Self { partitions: BTreeMap::new(), ..self };
+        let differing = partitions.into_iter().filter(|(_, own)| *own != whole);
+        Self { partitions: differing.map(|(name, own)| (name.into(), own)).collect(), ..whole }
+    }
+
+    /// Access to one partition of `collection`.
+    pub fn at(&self, collection: &str, partition: &str) -> Permission {
+        self.partitions.get(partition).unwrap_or(self).of(collection)
+    }
+
+    /// Partitions with permissions of their own.
+    pub fn partitions(&self) -> impl Iterator<Item = (&str, &Self)> {
+        self.partitions.iter().map(|(name, own)| (&**name, own))
+    }
+
+    /// Access to all of `collection`.
     pub fn of(&self, collection: &str) -> Permission {
         self.named.get(collection).copied().unwrap_or(self.rest)
     }

@@ -14,7 +14,7 @@ impl PendingRows<'_> {
     /// The row of `key` after the commit.
     pub(crate) fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, ReadError> {
         match self.outputs.writes.get(key) {
-            Some(write) => Ok(Some(write.row.clone())),
+            Some(write) => Ok(Some(write.row.clone()).filter(|row| !row.is_empty())),
             None => self.rows.read(key),
         }
     }

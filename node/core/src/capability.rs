@@ -20,11 +20,25 @@ pub enum Capability {
     Sites = 6,
     /// It exchanges the content of files, on a stream of their own.
     Files = 7,
+    /// It accepts [`Frame::Terms`](crate::sync::frame::Frame::Terms) and
+    /// [`Frame::ProbeAll`](crate::sync::frame::Frame::ProbeAll).
+    Terms = 8,
+    /// It holds a [part](crate::hold) of the mesh, and is sent nothing until its terms say which.
+    Partial = 9,
 }
 
 impl Capability {
-    const ALL: [Self; 7] =
-        [Self::Pieces, Self::Packing, Self::Metered, Self::Splitting, Self::FirstSync, Self::Sites, Self::Files];
+    const ALL: [Self; 9] = [
+        Self::Pieces,
+        Self::Packing,
+        Self::Metered,
+        Self::Splitting,
+        Self::FirstSync,
+        Self::Sites,
+        Self::Files,
+        Self::Terms,
+        Self::Partial,
+    ];
 }
 
 /// The capabilities of a node, as far as this release knows them.
@@ -32,9 +46,11 @@ impl Capability {
 pub struct Capabilities(u64);
 
 impl Capabilities {
-    /// Those of a node of this release that exchanges no files.
+    /// Those of a node of this release that holds everything and exchanges no files.
     pub fn own(is_metered: bool) -> Self {
-        let always = |capability: &Capability| !matches!(capability, Capability::Metered | Capability::Files);
+        let always = |capability: &Capability| {
+            !matches!(capability, Capability::Metered | Capability::Files | Capability::Partial)
+        };
         Self::of(Capability::ALL.into_iter().filter(always)).with(Capability::Metered, is_metered)
     }
 

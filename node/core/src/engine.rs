@@ -7,6 +7,7 @@ mod compare;
 mod content;
 mod first_sync;
 mod flush;
+mod leftovers;
 mod neighbours;
 mod receive;
 mod stats;
@@ -14,13 +15,15 @@ mod write_concern;
 
 use crate::access::{AccessPolicy, Border};
 use crate::batch::PendingRows;
+use crate::capability::Capability;
 use crate::docs::Kinds;
 use crate::docs::compaction::CompactionLimits;
 use crate::docs::full::FullError;
 use crate::event::{
-    CloseReason, Condition, Input, NetworkAction, Outputs, Priority, Reply, RequestError, StorageFault,
+    CloseReason, Condition, DialFailure, Input, NetworkAction, Outputs, Priority, Reply, RequestError, StorageFault,
 };
-use crate::ids::{ConnId, FILE_COLLECTION, Key, PeerId, RequestId};
+use crate::hold::Hold;
+use crate::ids::{ConnId, Key, PeerId, RequestId};
 use crate::peers::PeerTable;
 use crate::peers::peer_table::Admission;
 use crate::replica::{Changed, MAX_CONTENT, Replica, ReplicaError, RowSummary, Settings};
@@ -34,10 +37,12 @@ use crate::sync::outbox::{Classes, Outbox, Since};
 use crate::sync::recent::Recent;
 use crate::sync::unsent::Unsent;
 use crate::timestamp::{Now, is_unset};
+use leftovers::Leftovers;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use stats::Counters;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use write_concern::Waiters;
 
@@ -78,6 +83,8 @@ pub struct Config {
     pub kinds: Kinds,
     /// Whether this node pays by the byte.
     pub is_metered: bool,
+    /// What this node holds.
+    pub hold: Hold,
 }
 
 impl Config {
@@ -98,6 +105,7 @@ impl Config {
             access_policy: AccessPolicy::default(),
             kinds: Kinds::default(),
             is_metered: false,
+            hold: Hold::ALL,
         }
     }
 }
@@ -121,6 +129,10 @@ pub struct MeshEngine {
     counters: Counters,
     access_policy: AccessPolicy,
     border: Border,
+    hold: Arc<Hold>,
+    leftovers: Leftovers,
+    /// See [`Input::Pin`].
+    pinned: BTreeSet<Key>,
     /// Uptime at the last flush.
     uptime: Duration,
     replication: Replication,
@@ -147,6 +159,11 @@ impl MeshEngine {
         self.replica.corrects_merges = false;
     }
 
+    #[cfg(feature = "sim")]
+    pub(crate) const fn offers_leftovers(&self) -> bool {
+        self.leftovers.are_offered
+    }
+
     /// A node without documents or peers.
     pub fn new(config: Config) -> Self {
         let Config {
@@ -164,12 +181,13 @@ impl MeshEngine {
             access_policy,
             kinds,
             is_metered,
+            hold,
         } = config;
         let settings = Settings { me, actor, cache_bytes, tombstone_ttl, clock_checkpoint, compaction, kinds };
         Self {
             me,
             replica: Replica::new(settings),
-            peers: PeerTable::new(me).metered(is_metered),
+            peers: PeerTable::new(me).metered(is_metered).partial(!hold.is_all()),
             neighbours: BTreeMap::new(),
             rng: ChaCha8Rng::from_seed(seed),
             sync_active,
@@ -178,6 +196,9 @@ impl MeshEngine {
             counters: Counters::default(),
             access_policy,
             border: Border::default(),
+            hold: Arc::new(hold),
+            leftovers: Leftovers::default(),
+            pinned: BTreeSet::new(),
             uptime: Duration::ZERO,
             replication: Replication::Replicated,
             leaving_peers: BTreeSet::new(),
@@ -203,6 +224,9 @@ impl MeshEngine {
                 self.unsent.add(key, written);
             }
         }
+        let is_unsent = |(_, written): &(&Key, Duration)| self.unsent_since.is_some_and(|since| since <= *written);
+        let deleted = rows.iter().filter_map(RowSummary::deleted_outside).filter(is_unsent);
+        let deleted: Vec<_> = deleted.map(|(key, written)| (key.clone(), written)).collect();
         self.replica.restore(rows, wall);
         let root = self.replica.index.root();
         self.replication = if root == 0 || self.replicated_digest == Some(root) {
@@ -211,6 +235,15 @@ impl MeshEngine {
         } else {
             Replication::Unreplicated
         };
+        deleted.iter().for_each(|(key, written)| self.unsent.add(key, *written));
+        let has_others = !self.hold.is_all() && self.replica.index.keys().any(|key| !self.hold.has(key));
+        self.leftovers.are_offered = has_others || !deleted.is_empty();
+        self.count_leftovers();
+    }
+
+    /// What this node holds.
+    pub fn hold(&self) -> &Hold {
+        &self.hold
     }
 
     /// Wall time that has certainly passed. The next process continues from it, so that it trusts a clock that is still
@@ -227,6 +260,9 @@ impl MeshEngine {
                 neighbour.one_way.unmark_merged(key);
                 neighbour.request_visible(key);
             }
+        }
+        if !keys.is_empty() {
+            self.count_leftovers();
         }
     }
 
@@ -251,6 +287,13 @@ impl MeshEngine {
                 self.is_leaving = true;
                 self.neighbours.values_mut().for_each(Neighbour::announce_shutdown);
             }
+            Input::Write { request, key, .. }
+            | Input::AwaitConcern { request, key, .. }
+            | Input::ReadConflicts { request, key }
+                if !self.hold.has(&key) =>
+            {
+                batch.outputs.answers.push((request, Err(RequestError::not_held(&key))));
+            }
             Input::Write { request, key, edit, mut options } => {
                 if options.condition == Condition::Initial && self.first_sync.is_done() {
                     options.condition = Condition::Absent;
@@ -266,9 +309,14 @@ impl MeshEngine {
                 Err(error) => self.finish_write(request, &key, Err(error), uptime, batch.outputs),
             },
             Input::Expire { keys } => {
-                // A later `Expire` repeats documents that cannot be read now.
-                keys.iter().for_each(|key| self.replica.expire(key, batch).unwrap_or_default());
+                // A later `Expire` repeats documents that cannot be read now. A leftover tombstone must reach a holder.
+                let held = keys.iter().filter(|key| self.hold.has(key));
+                held.for_each(|key| self.replica.expire(key, batch).unwrap_or_default());
             }
+            Input::Pin { keys } => self.pinned = keys,
+            // Anybody can announce a peer, so its handshake counts for more.
+            Input::PeerIsPartial { peer, .. } if self.neighbours.contains_key(&peer) => {}
+            Input::PeerIsPartial { peer, is_partial } => self.peers.set_partial(peer, is_partial),
             Input::AddCandidate { source, peer, addresses } => {
                 self.peers.add_candidate(source, peer, addresses, uptime)
             }
@@ -293,6 +341,15 @@ impl MeshEngine {
             Input::ExpectPeers(are_expected) => self.first_sync.expects_peers = are_expected,
             Input::NetworkChanged => self.peers.network_changed(uptime),
             Input::LinkMeasured { conn, peer, link } => self.on_link(conn, peer, link, uptime),
+            // Such a peer would take a part for the whole, in its first sync and when it stops.
+            Input::Connected { conn, peer, capabilities, .. }
+                if !self.hold.is_all() && !capabilities.has(Capability::Terms) =>
+            {
+                let reason = "it runs an earlier release, which cannot sync with a node that has --hold: upgrade it";
+                let failure = DialFailure::Refused(reason.to_owned());
+                self.peers.dial_failed(peer, failure, uptime, &mut self.rng, &mut batch.outputs.answers);
+                batch.outputs.actions.push(NetworkAction::Close { conn, peer, reason: CloseReason::EarlierRelease });
+            }
             Input::Connected { conn, peer, direction, version, capabilities, link, origin } => {
                 match self.peers.on_connected(conn, peer, direction, uptime, &mut batch.outputs.answers) {
                     Admission::Rejected(reason) => {
@@ -304,6 +361,7 @@ impl MeshEngine {
                             batch.outputs.actions.push(NetworkAction::Close { conn, peer, reason });
                         }
                         self.peers.remember_link(peer, &link);
+                        self.peers.set_partial(peer, capabilities.has(Capability::Partial));
                         // A connection that is replaced was lost, unless both nodes dialled at once.
                         self.keep_unfinished(peer, true, uptime);
                         let unfinished = self.absent.take(&peer, uptime);
@@ -369,6 +427,11 @@ impl MeshEngine {
             !is_reverted
         });
         self.first_sync.stage = self.first_sync.committed;
+        self.count_leftovers();
+        // A disk that fails is not given one batch of leftovers after the other.
+        if !std::mem::take(&mut self.leftovers.acknowledged).is_empty() {
+            self.neighbours.values_mut().for_each(Neighbour::restart_acks);
+        }
         for (peer, neighbour) in &mut self.neighbours {
             // The frames of the batch were dropped, in both directions.
             self.unsent.lost(*peer, self.uptime);
@@ -401,7 +464,8 @@ impl MeshEngine {
             None
         };
         let expiry = self.replica.next_expiry().map(|after| self.uptime.saturating_add(after));
-        self.peers.deadline().into_iter().chain(sync).chain(self.waiters.deadline()).chain(expiry).min()
+        let drops = (!self.leftovers.acknowledged.is_empty()).then_some(self.uptime);
+        [self.peers.deadline(), sync, self.waiters.deadline(), expiry, drops].into_iter().flatten().min()
     }
 
     /// Every peer, connected or not.
@@ -420,8 +484,9 @@ impl MeshEngine {
                 unacknowledged: neighbour.unacknowledged(),
                 is_leaving,
                 is_up_to_date: neighbour.is_up_to_date(self.uptime),
-                shares_all: neighbour.flow.is_all(),
-                files: neighbour.flow.peer_permissions().of(FILE_COLLECTION),
+                covers: self.is_covered_by(neighbour),
+                shares_all: self.shares_all_with(neighbour),
+                access: (!neighbour.awaits_terms).then(|| neighbour.flow.access()),
                 ..view
             }
         });

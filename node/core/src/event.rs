@@ -133,6 +133,10 @@ pub enum Input {
     Expire { keys: Vec<Key> },
     /// `source` names `peer` as a dial candidate. The addresses replace its earlier ones.
     AddCandidate { source: Source, peer: PeerId, addresses: Vec<Address> },
+    /// Discovery says whether `peer` holds only a part. Reported before its `AddCandidate`.
+    PeerIsPartial { peer: PeerId, is_partial: bool },
+    /// These rows stay as long as the process runs, even if they are not held. Reported before the first connection.
+    Pin { keys: BTreeSet<Key> },
     /// `source` no longer names `peer`. A live connection stays.
     RemoveCandidate { source: Source, peer: PeerId },
     /// `ConnectPeer`: adds a candidate and lifts a ban. Answered when it is connected, or when the next dial fails.
@@ -259,7 +263,7 @@ pub enum History {
 /// A row to write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Write {
-    /// The encoded row; see [`crate::docs::row`].
+    /// The encoded row; see [`crate::docs::row`]. Empty: the row is removed, as if it had never been there.
     pub row: Vec<u8>,
     /// The change of its history, if any.
     pub history: Option<History>,
@@ -320,6 +324,8 @@ pub enum CloseReason {
     Revoked,
     /// The peer sent an undecodable frame.
     Malformed,
+    /// This node holds a part, and the peer runs a release that cannot know which.
+    EarlierRelease,
 }
 
 /// The answer to a successful request.
@@ -352,6 +358,9 @@ pub enum RequestError {
     /// The policy of the collection forbids deletes.
     #[error("collection {0} is IMMUTABLE: its documents can be changed but not deleted")]
     Immutable(String),
+    /// The document is outside the part that this node holds, so it cannot say whether there is one.
+    #[error("this node does not hold `{}`: add that to --hold, or ask a node that holds it", .0.escape_debug())]
+    NotHeld(String),
     /// The peer is this node.
     #[error("endpoint_id is this node's own")]
     OwnEndpoint,
@@ -421,6 +430,13 @@ pub const MAX_DOCUMENT_BYTES: usize = 2 << 20;
 /// What to do about a document over `limit`, as the end of an error.
 pub const fn limit_advice(limit: usize) -> &'static str {
     if limit < MAX_DOCUMENT_BYTES { " (--max-document-bytes)" } else { ", the highest possible: split the document" }
+}
+
+impl RequestError {
+    /// [`Self::NotHeld`], with the entry that would hold `key`.
+    pub fn not_held(key: &Key) -> Self {
+        Self::NotHeld(format!("{}:{}", key.collection(), key.partition()))
+    }
 }
 
 fn current(version: &Option<Version>) -> String {

@@ -1,5 +1,6 @@
 //! Identities of peers, connections and documents. Constructors validate, so every value is well-formed.
 
+use peat_names::command::{COMMANDS, EVERYBODY};
 use sha2::{Digest as _, Sha256};
 use std::fmt;
 use std::sync::Arc;
@@ -101,6 +102,18 @@ pub fn is_reserved(collection: &str) -> bool {
     matches!(collection, POLICY_COLLECTION | ADDRESS_COLLECTION | FILE_COLLECTION | RECEIPT_COLLECTION)
 }
 
+/// Stands for the collections, or the partitions, that are not named. No name has a `:`.
+pub(crate) const OTHER: &str = ":";
+
+/// The [partition](crate::hold) of a document.
+pub fn partition_of<'a>(collection: &str, doc_id: &'a str) -> &'a str {
+    match doc_id.split_once(':') {
+        Some((partition, _)) if collection != FILE_COLLECTION || !partition.contains('/') => partition,
+        _ if collection == COMMANDS || collection == FILE_COLLECTION => EVERYBODY,
+        _ => doc_id,
+    }
+}
+
 /// A document key: collection and id, joined by a NUL byte.
 ///
 /// Byte order equals the order of (collection, id), because collection names contain no control characters.
@@ -159,6 +172,11 @@ impl Key {
         Self { text: Arc::from(""), leaf }
     }
 
+    /// A bound that sorts before every key whose bytes begin with `text`, and after all that are less.
+    pub(crate) fn bound(text: &str) -> Self {
+        Self { text: text.into(), leaf: 0 }
+    }
+
     /// Common prefix of the keys of all documents in `collection`.
     pub fn prefix(collection: &Collection) -> Vec<u8> {
         let mut prefix = collection.as_str().as_bytes().to_vec();
@@ -174,6 +192,11 @@ impl Key {
     /// The document's id.
     pub fn doc_id(&self) -> &str {
         self.text.split_once('\0').map_or("", |(_, id)| id)
+    }
+
+    /// The document's [partition](crate::hold).
+    pub fn partition(&self) -> &str {
+        self.text.split_once('\0').map_or("", |(collection, id)| partition_of(collection, id))
     }
 }
 

@@ -20,6 +20,7 @@
 //! - [`event`] lists all inputs and outputs, and [`ids`] the names of peers, connections and documents.
 //! - [`peers`] is the peer table, which decides whom to dial.
 //! - [`link`] derives timers and sizes from the round trip and rate to a neighbour.
+//! - [`hold`] is the part of the mesh that a node holds.
 //! - [`access`] has the permissions of peers, and [`policy`] the deletion, expiry and priority of documents.
 //! - `sim` runs a whole mesh in one thread, with virtual time and a failing network.
 #![warn(clippy::wildcard_enum_match_arm, clippy::iter_over_hash_type)]
@@ -30,6 +31,7 @@ pub mod capability;
 pub mod docs;
 mod engine;
 pub mod event;
+pub mod hold;
 pub mod ids;
 pub mod link;
 pub mod peers;

@@ -61,6 +61,16 @@ fn neighbours_with_files_exchange_only_permitted_documents() {
 }
 
 #[test]
+fn parts_that_differ_and_change_converge_and_lose_nothing() {
+    let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 3, 8], |nodes| vec![nodes as usize]);
+    for nodes in nodes {
+        every_seed(20, |seed| Scenario::with_parts(seed, nodes));
+    }
+    let report = run(&Scenario::with_parts(1, 8)).unwrap();
+    assert!(report.dropped > 20 && report.deleted > 0, "{report:?}");
+}
+
+#[test]
 fn nodes_on_thin_links_converge_with_pieces_half_received() {
     let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 6], |nodes| vec![nodes as usize]);
     for nodes in nodes {

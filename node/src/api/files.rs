@@ -21,6 +21,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Bytes};
 use peat_client::files::{PATH, Page};
 use peat_content::{DescriptionError, Reader, State};
+use peat_node_core::ids::FILE_COLLECTION;
 use peat_node_core::ids::Key;
 use percent_encoding::percent_decode_str;
 use query::Query;
@@ -137,7 +138,8 @@ impl FileApi {
         let files = self.node.list_files(query.text("prefix"), query.text("after"), limit + 1).await?;
         let next = files.get(limit).map(|_| files[limit - 1].0.doc_id().to_owned());
         let files = files.iter().take(limit).map(|(key, file)| report::info(key, file.as_ref().ok())).collect();
-        json(&Page { files, next })
+        let partial = self.node.holds_part_of(FILE_COLLECTION, query.text("prefix"))?;
+        json(&Page { files, next, partial })
     }
 
     async fn put(

@@ -62,7 +62,7 @@ fn request_error(error: &RequestError) -> ConnectError {
         RequestError::Storage { fault, .. } => storage_error(*fault, text),
         RequestError::Revoked(_) | RequestError::Refused { .. } => ConnectError::permission_denied(text),
         RequestError::Conflict { .. } | RequestError::Deleted => ConnectError::aborted(text),
-        RequestError::Immutable(_) | RequestError::Encrypted | RequestError::Rule(_) => {
+        RequestError::Immutable(_) | RequestError::NotHeld(_) | RequestError::Encrypted | RequestError::Rule(_) => {
             ConnectError::failed_precondition(text)
         }
         RequestError::OverLimit { .. }

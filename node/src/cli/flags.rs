@@ -224,6 +224,11 @@ pub struct MeshFlags {
     /// applications. It may change while the node runs [default: everybody may]
     #[arg(long, value_name = "FILE")]
     pub command_issuers_file: Option<String>,
+    /// Hold only these documents: a collection (`charts`), one partition of it (`commands:all`), or one partition of
+    /// every collection (`*:aurora`). A partition is an id up to its first `:`. Separate up to 1024 by commas, or repeat
+    /// the flag [default: all, or what the invitation names]
+    #[arg(long, value_name = "PART", value_delimiter = ',')]
+    pub hold: Vec<String>,
     /// The links of this node are paid by the byte: it and its peers send less while idle, and notice a failure later.
     /// Slow links need no flag [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]

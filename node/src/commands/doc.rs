@@ -4,7 +4,7 @@ mod condition;
 mod list;
 
 use super::CommandError;
-use super::output::{Printer, document_value, enum_name};
+use super::output::{Printer, document_value, enum_name, note_partial};
 use crate::cli::{ClientArgs, CollectionArgs, DocCommand, DocumentArgs, PutArgs};
 use connectrpc::ErrorCode;
 use peat_cli::output::printable;
@@ -130,6 +130,9 @@ async fn digest(args: CollectionArgs) -> Result<(), CommandError> {
         fields.extend(effective.expires_after_secs.map(|seconds| ("expiresAfterSecs", json!(seconds))));
         fields.push(("tombstoneTtlSecs", json!(effective.tombstone_ttl_secs)));
     }
+    if response.partial {
+        note_partial();
+    }
     Printer::new(args.api.output).fields(&fields)
 }
 
@@ -153,8 +156,11 @@ async fn watch(api: &ClientArgs, collections: Vec<String>, query_eq: &[String]) 
     // The node also reports changes of documents that never matched.
     let mut matching = HashSet::new();
     loop {
-        let node::WatchEvent { collection, doc_id, change_type, json_data, snapshot_complete, .. } =
+        let node::WatchEvent { collection, doc_id, change_type, json_data, snapshot_complete, partial, .. } =
             events.next().await?;
+        if partial {
+            note_partial();
+        }
         let key = (collection.clone(), doc_id.clone());
         let has_matched = matching.remove(&key);
         if has_query && json_data.is_some() {

@@ -1,7 +1,7 @@
 //! `peat-node export`: documents as lines of JSON.
 
 use super::CommandError;
-use super::output::Progress;
+use super::output::{Progress, note_partial};
 use crate::cli::ClientArgs;
 use peat_client::lines::write_line;
 use std::io::{self, BufWriter, Write as _};
@@ -19,5 +19,8 @@ pub(super) async fn export(api: &ClientArgs, collections: Vec<String>) -> Result
     }
     out.flush()?;
     progress.finish();
+    if documents.is_partial {
+        note_partial();
+    }
     Ok(())
 }

@@ -60,9 +60,18 @@ impl Failures {
     }
 }
 
+/// The files whose names begin with `prefix`, with a note if the mesh may have others.
+async fn held(client: &Client, prefix: &str) -> Result<Vec<FileInfo>, CommandError> {
+    let page = client.list_held_files(prefix).await?;
+    if page.partial {
+        super::output::note_partial();
+    }
+    Ok(page.files)
+}
+
 /// The files whose names begin with `prefix`. There must be one.
 async fn below(client: &Client, prefix: &str) -> Result<Vec<FileInfo>, CommandError> {
-    let files = Some(client.list_files(prefix).await?).filter(|files| !files.is_empty());
+    let files = Some(held(client, prefix).await?).filter(|files| !files.is_empty());
     files.ok_or_else(|| {
         CommandError::Failed(format!("no name begins with `{prefix}`; `peat-node file list` shows them"))
     })
@@ -87,7 +96,7 @@ async fn delete(names: &[String], api: &ClientArgs) -> Result<(), CommandError> 
 }
 
 async fn list(prefix: &str, api: &ClientArgs) -> Result<(), CommandError> {
-    let files = connect(api)?.list_files(prefix).await?;
+    let files = held(&connect(api)?, prefix).await?;
     if matches!(api.output, Format::Json) {
         return files.iter().try_for_each(|file| Printer::new(api.output).line("", || json!(file)));
     }

@@ -125,6 +125,11 @@ impl Progress {
     }
 }
 
+/// Says on standard error that an answer lacks what the node does not hold.
+pub(super) fn note_partial() {
+    let _ = writeln!(io::stderr(), "note: the node holds only a part of these documents: see `peat-node status`");
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

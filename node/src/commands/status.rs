@@ -53,10 +53,16 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
             ("unsent", json!(peers.unsent_documents)),
             ("oldestUnsent", to_json(&peers.oldest_unsent.as_option())),
         ]);
+        fields.extend([
+            ("hold", json!(peers.hold)),
+            ("covered", json!(peers.covered)),
+            ("leftovers", json!(peers.leftover_documents)),
+        ]);
         return printer.fields(&fields);
     }
     fields.push(("firstSync", json!(sync_state::first_sync(peers.first_sync.as_known()))));
     fields.push(("unsent", json!(sync_state::unsent(&peers))));
+    fields.extend(sync_state::part(&peers).into_iter().map(|(name, text)| (name, json!(text))));
     printer.fields(&fields)?;
     if !peers.peers.is_empty() {
         printer.table(&COLUMNS, &peers.peers.iter().map(row).collect::<Vec<_>>())?;

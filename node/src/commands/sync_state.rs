@@ -15,9 +15,15 @@ pub(super) async fn wait(args: &ClientArgs) -> Result<(), CommandError> {
     loop {
         let (wait, options) = client.wait_options(end.saturating_duration_since(Instant::now()));
         let request = AwaitFirstSyncRequest { wait: Some(wait).into(), ..Default::default() };
-        let state = client.call(client.node.await_first_sync_with_options(request, options)).await?.into_owned().state;
+        let answer = client.call(client.node.await_first_sync_with_options(request, options)).await?.into_owned();
+        let state = answer.state;
         if state == FirstSync::FIRST_SYNC_DONE {
-            return Printer::new(args.output).line("the first sync is done", || json!({"firstSync": "done"}));
+            let text = if answer.partial {
+                "the first sync is done, of the part that the node holds"
+            } else {
+                "the first sync is done"
+            };
+            return Printer::new(args.output).line(text, || json!({"firstSync": "done"}));
         } else if Instant::now() >= end {
             let state = first_sync(state.as_known());
             return Err(CommandError::Failed(format!("the first sync is {state}: `peat-node status` lists the peers")));
@@ -43,11 +49,23 @@ pub(super) fn unsent(peers: &PeersResponse) -> String {
     }
 }
 
+/// The lines of the status of a node that holds a part.
+pub(super) fn part(peers: &PeersResponse) -> Vec<(&'static str, String)> {
+    let covered = if peers.covered { "yes" } else { "no connected peer holds all of that" };
+    let mut lines = vec![("holds", peers.hold.join(", ")), ("covered", covered.to_owned())];
+    if peers.leftover_documents > 0 {
+        let documents = plural(peers.leftover_documents, "document waits", "documents wait");
+        lines.push(("leftovers", format!("{documents} for a peer that holds it and accepts it from this node")));
+    }
+    if peers.hold.is_empty() { Vec::new() } else { lines }
+}
+
 /// Whether the peer has the documents of this node.
 pub(super) fn of_peer(peer: &Peer) -> String {
     let is_reachable = peer.connection.as_option().is_some_and(|connection| !connection.silent_for.is_set());
     match peer.last_seen.as_option() {
         _ if peer.has_clone => "has a clone".to_owned(),
+        _ if peer.up_to_date && peer.partial => "up to date in its part".to_owned(),
         _ if peer.up_to_date => "up to date".to_owned(),
         _ if is_reachable => "syncing".to_owned(),
         Some(time) => format!("last seen {}", ago(time, SystemTime::now())),

@@ -6,6 +6,7 @@ use super::discovery::{Discovery, is_discovery_on};
 use super::join::Join;
 use super::value::{boolean, check_name, given, invalid, list, number, parsed, path, read_keys, secret};
 use crate::cli::{ManagedFlags, MeshFlags, UnmanagedFlags};
+use crate::hold::Part;
 use crate::identity::{SharedKey, SharedKeys, is_public_key};
 use peat_names::flags;
 use peat_node_core::event::Address;
@@ -30,6 +31,8 @@ pub struct MeshConfig {
     pub relay: Option<Relay>,
     /// Whether the links of this node are paid by the byte.
     pub is_metered: bool,
+    /// What the node holds.
+    pub part: Part,
 }
 
 impl MeshConfig {
@@ -42,6 +45,8 @@ impl MeshConfig {
             command_issuers_file: path(&flags.command_issuers_file),
             relay: Relay::parse(&flags.relay, &flags.relay_ca)?,
             is_metered: boolean("metered", &flags.metered, false)?,
+            // That needs the invitation.
+            part: Part::default(),
         })
     }
 }

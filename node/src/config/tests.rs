@@ -235,6 +235,7 @@ fn table_of_flags_agrees_with_the_parser_and_the_help() {
                 refuses(&(max + 1).to_string()) && (is_documented || min == 0 || max == i64::MAX as u64)
             }
             Form::Boolean | Form::OneOf(_) | Form::Url => refuses("other"),
+            Form::Hold => refuses("*:"),
             Form::File => arg.get_value_names().unwrap()[0] == "FILE",
             Form::Unmanaged | Form::Unavailable => refuses("true"),
         };

@@ -13,6 +13,8 @@ pub(super) const SERVICE_TYPE: &str = "_peat-sidecar._udp.local.";
 pub(super) const APP_ID: &str = "app_id";
 /// Key of the endpoint id in the TXT record.
 pub(super) const ENDPOINT_ID: &str = "endpoint_id";
+/// Key in the TXT record of a node that holds only a part.
+pub(super) const PARTIAL: &str = "partial";
 
 /// The addresses of this machine at which a UDP port is open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,6 +2,8 @@
 //!
 //! So a node that reaches one peer finds the whole mesh, however far away it is. A node signs its document. The others
 //! ignore a document with any other signature, so nobody can move a node to another address.
+//!
+//! A node that holds only a part reads these documents and has none, so the ring of the mesh has full nodes only.
 
 use super::metrics::Ignored;
 use super::{Context, INITIAL_INTERVAL, jittered};
@@ -125,6 +127,10 @@ impl Gossip {
 
     async fn publish_own(&self, records: &BTreeMap<PeerId, String>) -> Result<(), HandleError> {
         let (local, addresses) = (self.identity.id(), self.transport.addresses());
+        let Ok(key) = Key::new(&self.collection, &local.to_string()) else { return Ok(()) };
+        if !self.context.node.hold().is_all() {
+            return if records.contains_key(&local) { self.context.node.delete(key).await } else { Ok(()) };
+        }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let stored = records.get(&local).and_then(|json| AddressRecord::parse(&local, json));
         let is_current =
@@ -133,9 +139,7 @@ impl Gossip {
             return Ok(());
         }
         let record = json!(AddressRecord::sign(&self.identity, addresses, now)).to_string();
-        let (Ok(document), Ok(key)) = (Document::parse(&record), Key::new(&self.collection, &local.to_string())) else {
-            return Ok(());
-        };
+        let Ok(document) = Document::parse(&record) else { return Ok(()) };
         let options = WriteOptions { condition: Condition::Always, ttl: Ttl::from_secs(LIFETIME) };
         self.context.node.write(key, Edit::Put(document), options).await.map(drop)
     }

@@ -9,14 +9,17 @@
 
 use super::Context;
 use super::announcement::{
-    APP_ID, AnnouncedAddress, Announcement, BoundAddresses, ENDPOINT_ID, LocalNode, SERVICE_TYPE, announced_ports,
+    APP_ID, AnnouncedAddress, Announcement, BoundAddresses, ENDPOINT_ID, LocalNode, PARTIAL, SERVICE_TYPE,
+    announced_ports,
 };
 use super::candidates::{Candidate, CandidateTable};
 use super::metrics::Ignored;
+use crate::driver::Message;
 use mdns_sd::{
     DaemonStatus, EnabledIntf, Error, IfKind, Receiver, ResolvedService, ScopedIp, ServiceDaemon, ServiceEvent,
     ServiceInfo,
 };
+use peat_node_core::Input;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -140,7 +143,8 @@ impl MdnsDiscovery {
     /// Lets the daemon announce this node and answer queries for it.
     fn register(&self, daemon: &ServiceDaemon) -> Result<(), Error> {
         let LocalNode { id, app_id } = &self.context.local;
-        let txt = [(APP_ID, app_id.clone()), (ENDPOINT_ID, id.to_string())];
+        let mut txt = vec![(APP_ID, app_id.clone()), (ENDPOINT_ID, id.to_string())];
+        txt.extend((!self.context.node.hold().is_all()).then(|| (PARTIAL, "1".to_owned())));
         for (number, (port, addresses)) in announced_ports(&self.bound).into_iter().enumerate() {
             // The short id, because a DNS label has at most 63 bytes.
             let name = format!("peat-{}-{number}", id.short());
@@ -176,6 +180,10 @@ impl MdnsDiscovery {
                     if let Err(reason) = added {
                         self.context.metrics.ignored(reason);
                         self.candidates.retain(|name| *name != service.fullname);
+                    } else if let Some(peer) = self.candidates.peer(&service.fullname) {
+                        let hint = Input::PeerIsPartial { peer, is_partial: service.get_property(PARTIAL).is_some() };
+                        // Fails only when the driver has stopped, and with it the node.
+                        let _ = self.context.messages.send(Message::Event(hint)).await;
                     }
                 }
                 ServiceEvent::ServiceRemoved(_, removed) => self.candidates.retain(|name| *name != removed),

@@ -86,6 +86,8 @@ pub(super) fn changes_view(input: &Input) -> bool {
         | Input::Shutdown
         | Input::AccessPolicy(_)
         | Input::Border(_)
+        | Input::PeerIsPartial { .. }
+        | Input::Pin { .. }
         | Input::Tick => false,
         Input::AddCandidate { .. }
         | Input::RemoveCandidate { .. }

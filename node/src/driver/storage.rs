@@ -8,6 +8,7 @@ use super::{CommitState, DriverMetrics};
 use crate::changes::RecentChanges;
 use peat_cli::output::ErrorChain;
 use peat_node_core::event::{RequestError, StorageFault, Write};
+use peat_node_core::hold::Hold;
 use peat_node_core::ids::{Collection, Key};
 use peat_node_core::sync::frame::Frame;
 use peat_node_core::{Input, MeshEngine, ReadError, RowSummary, Rows};
@@ -62,10 +63,10 @@ impl Storage {
     }
 
     /// Every sound row, for the engine's start. The store quarantines the others.
-    pub(super) fn load(&self) -> Result<Vec<RowSummary>, StoreError> {
+    pub(super) fn load(&self, hold: &Hold) -> Result<Vec<RowSummary>, StoreError> {
         let rows = Mutex::new(Vec::new());
         self.store.load(&|key, row| {
-            let read = RowSummary::read(key, row);
+            let read = RowSummary::read(key, row, hold);
             let is_sound = read.is_ok();
             rows.lock().unwrap_or_else(PoisonError::into_inner).extend(read);
             is_sound

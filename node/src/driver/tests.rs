@@ -120,6 +120,8 @@ impl Fixture {
     fn handle(&self) -> NodeHandle {
         let handle = NodeHandle::starting(ME);
         handle.attach(Backend {
+            hold: Arc::default(),
+            epoch: 0,
             contents: None,
             commands: None,
             messages: self.messages.clone(),

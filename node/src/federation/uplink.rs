@@ -1,6 +1,6 @@
 //! The one connection of a site to its hub, and the renewal of the site's certificate.
 //!
-//! A machine makes it itself. In a cluster, each node makes it unless a neighbour ranks before it: stores first, then by
+//! A machine makes it itself. In a cluster, each node makes it unless a neighbour ranks before it: one that holds more, then stores, then by
 //! endpoint id. So documents cross the link once, and another node takes over without the operator.
 
 use super::{Federation, Setup};
@@ -102,7 +102,10 @@ impl<'a> Uplink<'a> {
         let ranks_before = |peer: &PeerDetail| {
             let link = peer.link.as_ref().filter(|link| link.capabilities.has(Capability::Sites))?;
             let svid = link.certificate.as_ref().filter(|svid| svid.origin == Origin::OwnSite)?;
-            Some(rank(svid.spiffe_id.rsplit('/').next()?, peer.view.peer) < own)
+            let ours = self.setup.node.hold();
+            let theirs = peer.view.access.as_ref().map_or(ours, |access| access.hold());
+            let is_before = rank(svid.spiffe_id.rsplit('/').next()?, peer.view.peer) < own;
+            Some(theirs.covers(ours) && (is_before || !ours.covers(theirs)))
         };
         self.started.elapsed() > SETTLING_TIME && !peers.iter().any(|peer| ranks_before(peer) == Some(true))
     }

@@ -80,6 +80,7 @@ impl NodeHandle {
     /// # Errors
     /// As [`NodeHandle::list`].
     pub fn list_contents(&self, collection: &Collection) -> Result<Items<(String, Content)>, HandleError> {
+        self.holds_part_of(collection.as_str(), "")?;
         self.rows(Position::in_collection(collection), |cipher, key, row| {
             Ok(content(cipher, &key, row)?.map(|(content, _)| (key.doc_id().to_owned(), content)))
         })
@@ -113,8 +114,9 @@ impl NodeHandle {
         let cipher = backend.document_cipher.clone();
         let rows = changes::rows(Arc::clone(&backend.store), start);
         let node = self.clone();
-        let rows =
-            rows.try_filter(move |(key, row)| ready(node.backend().is_ok_and(|backend| backend.shows(key, row))));
+        let rows = rows.try_filter(move |(key, row)| {
+            ready(node.backend().is_ok_and(|backend| backend.hold.has(key) && backend.shows(key, row)))
+        });
         let items = rows.filter_map(move |row| {
             let item = row.and_then(|(key, row)| read(&cipher, key, &row));
             ready(item.map_err(HandleError::from).transpose())
@@ -185,7 +187,7 @@ impl NodeHandle {
     /// [`HandleError::Request`] with `Storage`; `Starting` and `Stopped`.
     pub async fn conflicts(&self, key: Key) -> Result<Vec<Conflict>, HandleError> {
         // No issuer has signed the values that lost.
-        if self.backend()?.policy_of(&key).is_some() {
+        if self.backend()?.policy_of(&key).is_some() && self.hold().has(&key) {
             return Ok(Vec::new());
         }
         Ok(match self.request(Request::Conflicts { key }).await? {
@@ -238,7 +240,8 @@ impl NodeHandle {
     /// [`HandleError::Store`]; `Starting`.
     pub fn log_position(&self) -> Result<(StoreId, Seq), HandleError> {
         let backend = self.backend()?;
-        Ok((backend.store.id()?, *backend.committed.borrow()))
+        let id = u128::from_be_bytes(backend.store.id()?) ^ backend.epoch;
+        Ok((id.to_be_bytes(), *backend.committed.borrow()))
     }
 
     /// The incarnation of the store that assigned a sequence number. A restored copy of the store may assign the same
@@ -268,7 +271,11 @@ impl NodeHandle {
             recent: Arc::clone(&backend.recent),
             subscribers: Arc::clone(&self.0.subscribers),
         };
-        Ok(source.follow(after, filter, backend.document_cipher.clone()).map_err(HandleError::from).boxed())
+        let hold = Arc::clone(&backend.hold);
+        let is_held =
+            move |event: &FeedEvent| ready(!matches!(event, FeedEvent::Change(change) if !hold.has(&change.key)));
+        let events = source.follow(after, filter, backend.document_cipher.clone());
+        Ok(events.try_filter(is_held).map_err(HandleError::from).boxed())
     }
 
     /// Whether applications may read a document of [`NodeHandle::changes`] or [`NodeHandle::scan`]. It may verify a
@@ -311,7 +318,10 @@ impl Backend {
     }
 
     /// Reads a row for an application.
-    fn read(&self, key: &Key) -> Result<Option<Row>, StoreError> {
+    fn read(&self, key: &Key) -> Result<Option<Row>, HandleError> {
+        if !self.hold.has(key) {
+            return Err(RequestError::not_held(key).into());
+        }
         Ok(self.store.read(key)?.filter(|row| self.shows(key, row)))
     }
 

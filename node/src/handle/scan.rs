@@ -43,6 +43,7 @@ impl NodeHandle {
         let rest = backend.store.scan(position, &mut |key, _, row| {
             (rows, bytes) = (rows + 1, bytes + row.len());
             match RowView::parse(row) {
+                Ok(_) if !backend.hold.is_all() && !Key::decode(key).is_ok_and(|key| backend.hold.has(&key)) => {}
                 Ok(view) => {
                     let json = match view.envelope() {
                         Some(_) => Key::decode(key).ok().and_then(|key| backend.document_cipher.text(&key, &view)),

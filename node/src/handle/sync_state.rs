@@ -24,7 +24,7 @@ impl NodeHandle {
     }
 
     /// Holds back calls until [`Self::release_after_first_sync`]. Call it before the API starts.
-    pub(crate) fn hold(&self) {
+    pub(crate) fn hold_calls(&self) {
         self.0.is_held.send_replace(true);
     }
 

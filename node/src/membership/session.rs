@@ -124,8 +124,7 @@ pub(super) struct Session {
     requests: mpsc::Sender<JoinRequest>,
     responses: Streaming<JoinResponse>,
     node: NodeHandle,
-    /// The number of connected peers in the last `LinkState`.
-    reported_peers: Option<u32>,
+    reported_link: Option<proto::LinkState>,
     link_state_interval: Interval,
     credentials: Arc<MeshCredentials>,
     turned_away_interval: Interval,
@@ -158,7 +157,7 @@ impl Session {
             requests,
             responses,
             node: node.clone(),
-            reported_peers: None,
+            reported_link: None,
             link_state_interval: interval(LINK_STATE_INTERVAL),
             credentials: Arc::clone(credentials),
             turned_away_interval: interval(TURNED_AWAY_INTERVAL),
@@ -214,14 +213,15 @@ impl Session {
         response.try_into()
     }
 
-    /// Reports the number of connected peers if it has changed.
+    /// Reports the state of the connections if it has changed.
     async fn report_link_state(&mut self) -> Result<(), SessionError> {
         let connected_peers = u32::try_from(self.node.status().connected_peers).unwrap_or(u32::MAX);
-        if self.reported_peers == Some(connected_peers) {
+        let uncovered = !self.node.hold().is_all() && !self.node.view().is_some_and(|view| view.stats.is_covered);
+        let link = proto::LinkState { connected_peers, uncovered };
+        if self.reported_link.replace(link) == Some(link) {
             return Ok(());
         }
-        self.reported_peers = Some(connected_peers);
-        send(&self.requests, Request::Link(proto::LinkState { connected_peers })).await
+        send(&self.requests, Request::Link(link)).await
     }
 
     /// Reports the revoked peers that this node refused. The operator reinstates those that are members again.

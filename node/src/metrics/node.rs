@@ -52,6 +52,13 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
         ),
         ("unsent_age_seconds", "Age of the oldest of those writes", unsent_age.as_secs()),
         ("first_sync_done", "1 once the node has had the documents of the mesh", u64::from(has_first_sync)),
+        ("partial", "1 if the node holds only a part of the mesh", u64::from(!node.hold().is_all())),
+        ("covered", "1 while a connected peer holds all that this node holds", u64::from(stats.is_covered)),
+        (
+            "leftover_documents",
+            "Documents that the node holds no longer, and keeps until a peer that holds them has confirmed them",
+            stats.leftovers as u64,
+        ),
         ("sync_active", "1 while sync is on", u64::from(stats.sync_active)),
         (
             "documents_only_here",

@@ -12,11 +12,13 @@ use crate::driver::{self, Message};
 use crate::expiry;
 use crate::federation::{self, Federation};
 use crate::files;
-use crate::handle::{Backend, NodeHandle};
+use crate::handle::{Backend, NodeHandle, file_key};
+use crate::hold;
 use crate::identity::Identity;
 use crate::membership::Membership;
 use crate::metrics::Metrics;
 use crate::site_state::SiteState;
+use crate::stray_commands;
 use crate::transport::{self, ConnectionStats, Credentials, Keyring, MeshCredentials, Sites, Transport};
 use peat_content::Contents;
 use peat_federation::{Lineage, Standing, TrustError};
@@ -112,6 +114,9 @@ impl Mesh {
         setup.metrics.driver.watch_inputs(messages.downgrade());
         let commands = setup.command_policy()?;
         let authentication = setup.authentication();
+        let (data_dir, part) = (&setup.config.data_dir, &setup.config.mesh.part);
+        let epoch = hold::record(data_dir, part, || checkpoint::repeat_first_sync(data_dir));
+        let epoch = epoch.map_err(|source| RunError::DataDir { path: data_dir.join(hold::FILE), source })?;
         let contents = setup.open_contents().await?;
         let transport = setup.bind_transport(&messages, &authentication, contents.clone()).await?;
         let driver::Running { committed, recent, ended } = setup.start_driver(&messages, queue, &transport).await?;
@@ -120,6 +125,11 @@ impl Mesh {
             let feed = FeedSource { store, committed, recent, subscribers: Arc::default() };
             let names = (setup.node_id.to_owned(), setup.identity.id());
             files::start(contents.clone(), feed, names, setup.stop.child_token()).await;
+            // Content goes with its description, and the only copy must not.
+            let keys = contents.unconfirmed_names().into_iter().flat_map(|name| file_key(&name));
+            let _ = messages
+                .send(Message::Event(Input::Pin { keys: keys.filter(|key| !part.hold.has(key)).collect() }))
+                .await;
         }
         setup.node.traffic().restore(checkpoint::last_seen::read(&setup.config.data_dir));
         // Before any write. A disk that refuses this refuses those too, and the next checkpoint tries again.
@@ -134,12 +144,16 @@ impl Mesh {
             document_cipher: setup.config.document_cipher.clone(),
             contents: contents.clone(),
             commands,
+            hold: Arc::new(part.hold.clone()),
+            epoch,
             kinds: setup.config.kinds.clone(),
             tombstone_ttl: setup.config.gc.tombstone_ttl,
             relay: setup.relay(),
             udp: transport.bound_sockets(),
         });
         setup.start_federation(&authentication, &messages, &transport).await?;
+        let strays = stray_commands::run(setup.node.clone(), setup.metrics.stray_commands.clone());
+        tokio::spawn(setup.stop.child_token().run_until_cancelled_owned(strays));
         transport.listen();
         info!(udp = ?transport.bound_sockets(), "the node accepts connections of peers");
         let discovery = match authentication {
@@ -348,6 +362,7 @@ impl Setup<'_> {
             access_policy,
             kinds: config.kinds.clone(),
             is_metered: config.mesh.is_metered,
+            hold: config.mesh.part.hold.clone(),
         }
     }
 

@@ -7,7 +7,6 @@ use super::streams::Streams;
 use crate::driver::NodeView;
 use arc_swap::ArcSwapOption;
 use peat_content::{Conditions, Contents, Link};
-use peat_node_core::access::Permission;
 use peat_node_core::event::{CloseReason, Direction};
 use peat_node_core::link::PACKET_BYTES;
 use std::sync::Arc;
@@ -60,9 +59,8 @@ impl Link for SharedLink<'_> {
         let view = self.files.view.load();
         let peers = view.as_ref().filter(|view| view.stats.sync_active).map_or(&[][..], |view| &view.peers);
         let index = peers.binary_search_by_key(&connection.peer, |peer| peer.peer);
-        let Permission { read, write } = index.map_or(Permission::NONE, |index| peers[index].files);
         let is_thin = connection.meter.estimate().link(*is_metered).is_thin();
-        Conditions { may_read: read, may_write: write, is_thin }
+        Conditions { access: index.ok().and_then(|index| peers[index].access.clone()), is_thin }
     }
 
     async fn room(&self) -> usize {

@@ -118,6 +118,7 @@ struct Shared {
     endpoints: Endpoints,
     interfaces: Interfaces,
     is_metered: bool,
+    is_partial: bool,
     local_id: PeerId,
     name: String,
     /// Tells this process from others with the same key.
@@ -162,6 +163,7 @@ impl Transport {
             endpoints: Endpoints::bind(identity, config)?,
             interfaces: Interfaces::watch().await,
             is_metered: config.is_metered,
+            is_partial: !config.part.hold.is_all(),
             local_id: identity.id(),
             name: name.to_owned(),
             process: rand::random(),

@@ -51,6 +51,7 @@ impl Shared {
         let exporter = connection.exporter(EXPORTER_LABEL).ok_or(Refusal::Malformed)?;
         let binding = ChannelBinding { role, local: self.local_id, peer: connection.peer, exporter };
         let capabilities = Capabilities::own(self.is_metered).with(Capability::Files, self.files.is_some());
+        let capabilities = capabilities.with(Capability::Partial, self.is_partial);
         let name = self.name.clone();
         let sites = self.credentials.sites();
         let passport = sites.and_then(|sites| sites.passport());

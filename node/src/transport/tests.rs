@@ -46,6 +46,7 @@ impl TestNode {
             command_issuers_file: None,
             relay: None,
             is_metered: false,
+            part: Default::default(),
         };
         let setup = Setup {
             identity: &identity,

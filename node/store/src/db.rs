@@ -199,7 +199,7 @@ impl FjallStore {
         keys.map(|key| key.map(|key| u64::from(codec::document_of_record(&key).is_none()))).sum()
     }
 
-    /// The last sequence number assigned: from the log, or from `meta` if that row was quarantined.
+    /// The last sequence number assigned: from the log, or from `meta` if that row was quarantined or removed.
     pub(crate) fn last_seq(&self) -> fjall::Result<Seq> {
         let noted = self.meta.get(META_LAST)?.and_then(|value| codec::unchecked_seq(&value)).unwrap_or(0);
         let Some(guard) = self.log.last_key_value() else { return Ok(noted) };
@@ -233,10 +233,18 @@ impl FjallStore {
         let mut batch = self.database.batch().durability(Some(durability));
         incarnations.record(self, &mut batch, last + 1);
         let (mut last, mut added, mut removed) = (last, Usage::default(), Usage::default());
+        let mut has_removed = false;
         for (key, write) in writes {
             let before = self.rows.get(key.as_bytes())?;
             let old = before.as_ref().and_then(|value| codec::unchecked_seq(value)).unwrap_or(0);
             removed.add(before.as_ref().map(|value| self.usage(key.as_bytes(), value)).unwrap_or_default());
+            history::write(self, &mut batch, key, write.history.as_ref(), damaged)?;
+            if write.row.is_empty() {
+                batch.remove(&self.rows, key.as_bytes());
+                batch.remove(&self.log, old.to_be_bytes());
+                has_removed = true;
+                continue;
+            }
             added.add(Usage::of_row(&write.row));
             let seq = if write.visible { last + 1 } else { old };
             if write.visible {
@@ -248,7 +256,10 @@ impl FjallStore {
                 batch.insert(&self.log, seq.to_be_bytes(), key.as_bytes());
             }
             batch.insert(&self.rows, key.as_bytes(), self.encode(key.as_bytes(), seq, &write.row)?);
-            history::write(self, &mut batch, key, write.history.as_ref(), damaged)?;
+        }
+        // The log may have lost its last entry, whose number must not be assigned again.
+        if has_removed {
+            batch.insert(&self.meta, META_LAST, last.to_be_bytes());
         }
         reach(FailPoint::BeforeJournal);
         batch.commit()?;

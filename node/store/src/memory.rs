@@ -32,6 +32,10 @@ impl Tables {
                 self.log.insert(seq, key.clone());
             }
             self.rows.insert(key.clone(), Row { seq, bytes: write.row.clone() });
+            if write.row.is_empty() {
+                self.rows.remove(key);
+                self.log.remove(&old);
+            }
             self.write_history(key, write.history.as_ref());
         }
         self.last

@@ -7,6 +7,7 @@ mod dns;
 mod gossip;
 mod lan;
 mod mdns;
+mod parts;
 
 use peat_proto::sidecar::peat::node::v1::{Peer, PeersRequest};
 use peat_test_kit::node::{Node, wait_until};

@@ -5,5 +5,6 @@ mod backup;
 mod files;
 mod full_disk;
 mod in_process;
+mod parts;
 mod released;
 mod two_nodes;

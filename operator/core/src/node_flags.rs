@@ -4,6 +4,7 @@
 //! first. It does not check variables that [`flags::forms`] lacks.
 
 use peat_crds::names::flags::{self, Form, Number, log, value};
+use peat_crds::names::hold;
 
 /// Checks environment variables, given by name and value; the value is empty if it is not known here, and the last one of
 /// a name counts. Returns the first invalid one and what to do about it, without its value, which may be secret.
@@ -50,6 +51,7 @@ fn check_value(form: Form, text: &str, has_file: impl Fn(&str) -> bool) -> Resul
         Form::Boolean => (value::boolean(text).is_some(), "write true or false".to_owned()),
         Form::OneOf(words) => (words.contains(&text), format!("write {}", words.join(" or "))),
         Form::Url => (text.starts_with("http://") || text.starts_with("https://"), "write http://HOST:PORT".to_owned()),
+        Form::Hold => (hold::entries(hold::split(text)).is_ok(), "write entries such as charts,*:aurora".to_owned()),
         Form::File => (has_file(text), "the sidecar has no such file".to_owned()),
         Form::Unmanaged => (is_off, "remove it, it is for meshes without the operator".to_owned()),
         Form::Unavailable => (is_off, "remove it, sidecars do not run with it".to_owned()),

@@ -8,6 +8,7 @@ use peat_operator_core::inject::pod_status::PodStatus;
 use peat_operator_core::mesh::status::{AuthorityState, Observed, WebhookState};
 use peat_operator_core::mesh::{Durability, StorePod, ValidatedMesh, claim_deleted};
 use peat_operator_core::names::{is_store, store_name};
+use peat_operator_core::peer::status::condition::OF_LINKS;
 use peat_operator_core::store::claim_name;
 
 use crate::caches::Caches;
@@ -23,10 +24,12 @@ pub(super) fn observe(
     webhook: WebhookState,
 ) -> Observed {
     let mut known = caches.pod_peers(&mesh.uid.0);
-    let unlinked = known.iter().filter(|record| record.is_unlinked());
-    let unlinked = unlinked.filter_map(|record| caches.pods.get(&record.object.spec.pod_ref.as_ref()?.uid));
-    let unlinked = unlinked.filter(|pod| pod.meta.deletion_timestamp.is_none());
-    let unlinked = unlinked.map(|pod| format!("{}/{}", pod.namespace, pod.name)).collect();
+    let [unlinked, uncovered] = OF_LINKS.map(|condition| {
+        let records = known.iter().filter(|record| record.is_unmet(condition));
+        let pods = records.filter_map(|record| caches.pods.get(&record.object.spec.pod_ref.as_ref()?.uid));
+        let pods = pods.filter(|pod| pod.meta.deletion_timestamp.is_none());
+        pods.map(|pod| format!("{}/{}", pod.namespace, pod.name)).collect()
+    });
     known.retain(|record| !record.is_store());
     let registered = known.iter().filter(|record| record.registered_node().is_some()).count();
     let mut pods = caches.pods.by_index(&mesh.uid.0);
@@ -40,6 +43,7 @@ pub(super) fn observe(
         peers: PeerCounts { known: to_i32(known.len() + without_peer), registered: to_i32(registered) },
         joining: pods.iter().filter_map(|pod| caches.joining_pod(&pod.uid)).collect(),
         unlinked,
+        uncovered,
         refused_config_maps: Vec::new(),
         durability: durability(caches, mesh),
         sidecar_image: mesh.sidecar.image.clone().unwrap_or_else(|| settings.sidecar_image.clone()),

@@ -18,6 +18,7 @@ use super::{Context, Queues, status_interval};
 use crate::authority::mesh::selector;
 use crate::caches::Caches;
 use crate::peers::PodPhase;
+use crate::peers::Role;
 use crate::readiness::Readiness;
 use crate::records::{
     self, DeletedClaimRecord, LimitRangeRecord, MeshRecord, NamespaceRecord, NodeRecord, PeerRecord, PodRecord,
@@ -233,7 +234,16 @@ fn peer_changed(caches: &Caches, queues: &Queues, change: Change<PeerRecord>) {
     if let Some(node) = record.registered_node() {
         let (mesh, pod, id) = (&node.mesh_uid, &node.pod_uid, node.peer.id);
         match &change {
-            Change::Upserted(..) => caches.directory.upsert(mesh, pod.clone(), node.peer.clone(), record.is_store()),
+            Change::Upserted(..) => {
+                let role = if record.is_store() {
+                    Role::Store
+                } else if record.is_partial() {
+                    Role::Partial
+                } else {
+                    Role::Full
+                };
+                caches.directory.upsert(mesh, pod.clone(), node.peer.clone(), role);
+            }
             // A restarted watch reports existing objects first and deleted ones afterwards. Another PeatPeer may have
             // registered the same node in between.
             Change::Removed(_) if caches.is_registered(mesh, pod, &id) => {}

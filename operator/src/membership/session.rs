@@ -18,6 +18,7 @@ use peat_operator_core::discovery::{Peer, Peers, diff};
 use peat_operator_core::identity::{CertificateRequest, renewal_delay};
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::names::{EndpointId, is_store};
+use peat_operator_core::peer::status::condition::OF_LINKS;
 use peat_proto::membership as wire;
 use peat_proto::membership::join_request::Message as Request;
 use peat_proto::membership::join_response::Message as Response;
@@ -76,8 +77,9 @@ pub(super) struct Session {
     /// Hashes of the last trust bundle, and of the place among hub and sites.
     sent_bundle: u64,
     sent_federation: u64,
-    /// When the PeatPeer is to say that the node is not linked. `None` while it is, or has nobody to dial.
-    link_deadline: Option<Instant>,
+    /// When the PeatPeer is to say that each of [`OF_LINKS`] is false. `None` while it is not.
+    link_deadlines: [Option<Instant>; 2],
+    is_uncovered: bool,
     sent_revocations: RevocationCursor,
     /// When to send the revocations since then. `None` if there are none.
     revoke_at: Option<Instant>,
@@ -123,7 +125,8 @@ impl Session {
             sent_expects_peers: expects_peers,
             sent_bundle,
             sent_federation,
-            link_deadline: None,
+            link_deadlines: [None; 2],
+            is_uncovered: false,
             sent_revocations: RevocationCursor::default(),
             revoke_at: None,
             renew_at,
@@ -141,7 +144,8 @@ impl Session {
         let stop = self.context.stop.clone();
         loop {
             self.track_link().await;
-            let link_deadline = self.link_deadline.filter(|deadline| *deadline > Instant::now());
+            let link_deadline =
+                self.link_deadlines.into_iter().flatten().filter(|deadline| *deadline > Instant::now()).min();
             tokio::select! {
                 () = sleep_until(link_deadline.unwrap_or(self.renew_at)), if link_deadline.is_some() => {}
                 () = stop.cancelled() => return Err(JoinError::ShuttingDown),
@@ -176,21 +180,25 @@ impl Session {
         }
     }
 
-    /// Keeps the condition `Linked` of the PeatPeer current. Only this replica knows what the node reports.
+    /// Keeps the conditions `Linked` and `Covered` of the PeatPeer current. Only this replica knows what the node reports.
     ///
     /// A node that connects in time causes no write.
     async fn track_link(&mut self) {
         let Self { context: Context { caches, client, .. }, member, gauges, sent_peers, .. } = self;
         let Some(is_isolated) = gauges.is_isolated else { return };
-        let lacks_link = is_isolated && caches.directory.has_staying(&member.mesh_uid, sent_peers);
-        self.link_deadline = lacks_link.then(|| self.link_deadline.unwrap_or_else(|| Instant::now() + LINK_TIMEOUT));
-        let is_overdue = self.link_deadline.is_some_and(|deadline| deadline <= Instant::now());
+        let lacks = [is_isolated && caches.directory.has_staying(&member.mesh_uid, sent_peers), self.is_uncovered];
+        for (deadline, lacks) in self.link_deadlines.iter_mut().zip(lacks) {
+            *deadline = lacks.then(|| deadline.unwrap_or_else(|| Instant::now() + LINK_TIMEOUT));
+        }
         for record in caches.peers.by_index(&member.subject.pod_uid) {
-            let is_unlinked = is_overdue || lacks_link && record.is_unlinked();
-            if record.is_unlinked() != is_unlinked
-                && let Err(error) = Box::pin(peat_peer::set_unlinked(client, &record.object, is_unlinked)).await
+            let before = OF_LINKS.map(|condition| record.is_unmet(condition));
+            let unmet = std::array::from_fn(|at| {
+                self.link_deadlines[at].is_some_and(|end| before[at] || end <= Instant::now())
+            });
+            if before != unmet
+                && let Err(error) = Box::pin(peat_peer::set_links(client, &record.object, unmet)).await
             {
-                tracing::warn!(peer = record.name, error = %ErrorChain(&error), "cannot write the condition Linked");
+                tracing::warn!(peer = record.name, error = %ErrorChain(&error), "cannot write the conditions of its links");
             }
         }
     }
@@ -262,7 +270,8 @@ impl Session {
         }
         match request {
             Some(Request::Addresses(update)) => self.update_addresses(update).await,
-            Some(Request::Link(wire::LinkState { connected_peers })) => {
+            Some(Request::Link(wire::LinkState { connected_peers, uncovered })) => {
+                self.is_uncovered = uncovered;
                 self.gauges.set_connected_peers(connected_peers);
                 Ok(())
             }

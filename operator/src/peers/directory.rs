@@ -12,7 +12,7 @@ use peat_operator_core::names::EndpointId;
 use tokio::sync::{Notify, watch};
 
 use super::lifecycle::PodPhase;
-use super::mesh_peers::MeshPeers;
+use super::mesh_peers::{MeshPeers, Role};
 use crate::reflector::Uid;
 
 /// Maximum number of revocations kept per mesh. Connected nodes have received the older ones. Nodes that join later
@@ -87,12 +87,12 @@ pub(crate) struct KeyInUse;
 
 impl PeerDirectory {
     /// Adds or updates the registered node of a pod, and cancels the revocation of its key.
-    pub(crate) fn upsert(&self, mesh: &str, pod: Uid, peer: Peer, is_store: bool) {
+    pub(crate) fn upsert(&self, mesh: &str, pod: Uid, peer: Peer, role: Role) {
         self.change(mesh, |mesh| {
             mesh.revocations.retain(|(_, id)| *id != peer.id);
             mesh.peers.update_pod(&pod, |pod| pod.key = Some(peer.id));
             mesh.pods.insert(peer.id, pod);
-            mesh.peers.upsert(peer, is_store);
+            mesh.peers.upsert(peer, role);
         });
     }
 
@@ -250,7 +250,7 @@ mod tests {
 
     fn three_members() -> Arc<PeerDirectory> {
         let directory = Arc::new(PeerDirectory::default());
-        (1..=3).for_each(|byte| directory.upsert("mesh", format!("pod-{byte}"), peer(byte), false));
+        (1..=3).for_each(|byte| directory.upsert("mesh", format!("pod-{byte}"), peer(byte), Role::Full));
         directory
     }
 
@@ -269,7 +269,7 @@ mod tests {
         assert_eq!((expects(false), expects(true)), (false, true));
         directory.set_phase("mesh", "pod-4", PodPhase::Scheduled);
         assert!(expects(false));
-        directory.upsert("mesh", "pod-4".into(), peer(4), true);
+        directory.upsert("mesh", "pod-4".into(), peer(4), Role::Store);
         assert!(!expects(true));
         directory.set_phase("mesh", "pod-4", PodPhase::Stopping);
         assert!(expects(true) && !directory.expects_peers("mesh", id(4), true));
@@ -292,14 +292,14 @@ mod tests {
     fn new_registration_cancels_the_revocation() {
         let directory = three_members();
         directory.remove("mesh", "pod-2", &id(2));
-        directory.upsert("mesh", "pod-2".into(), peer(2), false);
+        directory.upsert("mesh", "pod-2".into(), peer(2), Role::Full);
         assert_eq!(directory.revoked_since("mesh", RevocationCursor::default()).0, []);
     }
 
     #[test]
     fn key_registered_by_another_pod_is_not_revoked() {
         let directory = three_members();
-        directory.upsert("mesh", "pod-4".into(), peer(2), false);
+        directory.upsert("mesh", "pod-4".into(), peer(2), Role::Full);
         directory.remove("mesh", "pod-2", &id(2));
         assert_eq!(directory.revoked_since("mesh", RevocationCursor::default()).0, []);
     }
@@ -345,14 +345,14 @@ mod tests {
         assert_eq!(directory.set_external("b", "mesh", peer(9)), Err(KeyInUse));
         assert_eq!(directory.set_external("a", "another", peer(9)), Ok(()));
         assert_eq!(directory.set_external("b", "mesh", peer(9)), Ok(()));
-        directory.upsert("mesh", "pod-9".into(), Peer { addresses: vec!["10.9.9.9:1".into()], ..peer(9) }, false);
+        directory.upsert("mesh", "pod-9".into(), Peer { addresses: vec!["10.9.9.9:1".into()], ..peer(9) }, Role::Full);
         assert_eq!(directory.peers_for("mesh", id(1), None, 16)[&id(9)].addresses, ["10.9.9.9:1"]);
     }
 
     #[test]
     fn external_nodes_leave_a_place_for_members() {
         let directory = PeerDirectory::default();
-        (1..=40).for_each(|byte| directory.upsert("mesh", byte.to_string(), peer(byte), false));
+        (1..=40).for_each(|byte| directory.upsert("mesh", byte.to_string(), peer(byte), Role::Full));
         (101..=140).for_each(|byte| directory.set_external(&byte.to_string(), "mesh", peer(byte)).unwrap());
         for byte in 1..=40 {
             let peers = directory.peers_for("mesh", id(byte), None, 16);
@@ -367,7 +367,7 @@ mod tests {
             let mut id = [0; 32];
             id[..4].copy_from_slice(&n.to_be_bytes());
             let id = EndpointId(id);
-            directory.upsert("mesh", n.to_string(), Peer { id, ..peer(1) }, false);
+            directory.upsert("mesh", n.to_string(), Peer { id, ..peer(1) }, Role::Full);
             directory.remove("mesh", &n.to_string(), &id);
         }
         let (revoked, _) = directory.revoked_since("mesh", RevocationCursor::default());

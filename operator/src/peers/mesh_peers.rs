@@ -1,6 +1,9 @@
 //! The peers of one mesh: whom each node dials, and which streams a change concerns.
 //!
 //! A pod that comes or goes wakes a bounded number of streams, so that its cost does not depend on the size of the mesh.
+//!
+//! Pods that hold a part stand on rings of their own, since one of them between two full nodes would cut the mesh. Each
+//! also dials [`COVERS`] full nodes, so a change of those wakes them all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,12 +16,29 @@ use tokio::sync::Notify;
 
 use super::lifecycle::{Lifecycles, Pod};
 
+/// Full nodes that a partial one dials, and partial ones.
+const COVERS: usize = 2;
+const PARTIAL_PEERS: usize = 4;
+
+/// What the node of a pod is to its mesh.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// A store of `spec.persistence`.
+    Store,
+    /// A sidecar that holds what the mesh holds.
+    Full,
+    /// A sidecar that holds less.
+    Partial,
+}
+
 /// The peers of a mesh. Each method that changes them wakes the streams whose peers may differ now.
 #[derive(Debug, Default)]
 pub(super) struct MeshPeers {
-    /// Registered nodes in pods.
+    /// Registered nodes in pods that hold what the mesh holds, and those that hold less.
     members: Peers,
     rings: Rings,
+    partial: Peers,
+    partial_rings: Rings,
     /// The members that are stores.
     stores: BTreeSet<EndpointId>,
     lifecycles: Lifecycles,
@@ -39,24 +59,33 @@ impl MeshPeers {
     }
 
     /// Adds or updates a member.
-    pub(super) fn upsert(&mut self, peer: Peer, is_store: bool) {
-        let id = peer.id;
-        if self.members.get(&id) == Some(&peer) && self.stores.contains(&id) == is_store {
+    pub(super) fn upsert(&mut self, peer: Peer, role: Role) {
+        let (id, is_store) = (peer.id, role == Role::Store);
+        let known = if role == Role::Partial { &self.partial } else { &self.members };
+        if known.get(&id) == Some(&peer) && self.stores.contains(&id) == is_store {
             return;
         }
         self.remove(id);
-        self.rings.insert(id, peer.zone.as_deref());
-        self.members.insert(id, peer);
+        let (members, rings) = if role == Role::Partial {
+            (&mut self.partial, &mut self.partial_rings)
+        } else {
+            (&mut self.members, &mut self.rings)
+        };
+        rings.insert(id, peer.zone.as_deref());
+        members.insert(id, peer);
         self.stores.extend(is_store.then_some(id));
         self.wake_around(id);
     }
 
     /// Removes a member.
     pub(super) fn remove(&mut self, id: EndpointId) {
-        if !self.members.contains_key(&id) {
+        if !self.members.contains_key(&id) && !self.partial.contains_key(&id) {
             return;
         }
         self.wake_around(id);
+        if let Some(peer) = self.partial.remove(&id) {
+            self.partial_rings.remove(id, peer.zone.as_deref());
+        }
         if let Some(peer) = self.members.remove(&id) {
             self.rings.remove(id, peer.zone.as_deref());
         }
@@ -85,6 +114,13 @@ impl MeshPeers {
 
     /// Selects the peers that `node` dials: up to `max_members` members, stores and external nodes; at most 16 in total.
     pub(super) fn peers_for(&self, node: EndpointId, zone: Option<&str>, max_members: usize) -> Peers {
+        if self.partial.contains_key(&node) {
+            let full = self.rings.select(&self.members, node, zone, COVERS);
+            let others = self.partial_rings.select(&self.partial, node, zone, max_members.min(PARTIAL_PEERS));
+            let peers =
+                full.iter().chain(&others).filter_map(|id| self.members.get(id).or_else(|| self.partial.get(id)));
+            return peers.map(|peer| (peer.id, peer.clone())).collect();
+        }
         let stores = select_stores(&self.members, &self.stores, &self.lifecycles.stopping, node);
         let places = MAX_PEERS_PER_NODE - stores.len();
         // Leaves at least one place for a member: the first ring keeps the mesh connected.
@@ -117,6 +153,12 @@ impl MeshPeers {
 
     /// Wakes the streams to which it matters that the member `id` has come, stops, or is about to go.
     fn wake_around(&self, id: EndpointId) {
+        if let Some(peer) = self.partial.get(&id) {
+            let is_small = self.partial.len() <= PARTIAL_PEERS + 2;
+            self.wake(self.partial.keys().copied().take(if is_small { usize::MAX } else { 0 }));
+            return self.wake(self.partial_rings.beside(id, peer.zone.as_deref()).chain([id]));
+        }
+        self.wake(self.partial.keys().copied());
         // With one more member, a small mesh gets other neighbours.
         let is_small = self.members.len() <= MAX_PEERS_PER_NODE + 2;
         if is_small || self.stores.contains(&id) || self.external.contains_key(&id) {
@@ -148,7 +190,7 @@ mod tests {
     use super::*;
     use crate::peers::PodPhase;
 
-    /// A mesh of `size` members, two of them stores, and four external nodes. Also returns `size / 4` further nodes.
+    /// A mesh of `size` members, two of them stores and a fifth partial, and four external nodes. Also returns `size / 4` further nodes.
     fn mesh(size: usize, rng: &mut StdRng) -> (MeshPeers, Vec<Peer>) {
         let mut peer = |n: usize| {
             let zone = Some(format!("zone-{}", n % 3));
@@ -163,7 +205,16 @@ mod tests {
     fn join(mesh: &mut MeshPeers, nodes: &[Peer], n: usize) {
         mesh.streams.entry(nodes[n].id).or_default();
         mesh.update_pod(&n.to_string(), |pod| *pod = Pod { phase: PodPhase::Scheduled, key: Some(nodes[n].id) });
-        mesh.upsert(nodes[n].clone(), n < 2);
+        mesh.upsert(
+            nodes[n].clone(),
+            if n < 2 {
+                Role::Store
+            } else if n % 5 == 4 && nodes.len() < 1000 {
+                Role::Partial
+            } else {
+                Role::Full
+            },
+        );
     }
 
     /// Takes a pod one step further in its life.
@@ -173,7 +224,7 @@ mod tests {
             mesh.update_pod(&uid, |pod| *pod = Pod::default());
             mesh.remove(id);
             mesh.streams.remove(&id);
-        } else if mesh.members.contains_key(&id) {
+        } else if mesh.members.contains_key(&id) || mesh.partial.contains_key(&id) {
             mesh.update_pod(&uid, |pod| pod.phase = PodPhase::Stopping);
         } else if mesh.lifecycles.starting.contains(&uid) {
             join(mesh, nodes, n);
@@ -194,16 +245,31 @@ mod tests {
             let (mut mesh, nodes) = mesh(size, &mut rng);
             (2..size.saturating_sub(85)).for_each(|n| step(&mut mesh, &nodes, n));
             let view = |mesh: &MeshPeers, id: EndpointId| {
-                let peers = mesh.peers_for(id, mesh.members[&id].zone.as_deref(), 16);
+                let peers = mesh.peers_for(id, nodes.iter().find(|node| node.id == id).unwrap().zone.as_deref(), 16);
                 (mesh.expects_peers(id, true), mesh.has_staying(&peers), peers)
             };
             let mut sent = BTreeMap::new();
             for number in 0..steps {
                 sent.extend(take_woken(&mesh).into_iter().map(|id| (id, view(&mesh, id))));
-                assert!(mesh.members.keys().all(|id| sent[id] == view(&mesh, *id)), "size {size}, step {number}");
+                assert!(
+                    mesh.members.keys().chain(mesh.partial.keys()).all(|id| sent[id] == view(&mesh, *id)),
+                    "size {size}, step {number}"
+                );
                 step(&mut mesh, &nodes, rng.random_range(0..nodes.len()));
             }
         }
+    }
+
+    #[test]
+    fn full_nodes_dial_only_each_other_and_partial_ones_dial_two_of_them() {
+        let (mesh, _) = mesh(150, &mut StdRng::seed_from_u64(1));
+        let among = |of: &Peers, id: &EndpointId| {
+            mesh.peers_for(*id, Some("zone-0"), 16).keys().filter(|id| of.contains_key(id)).count()
+        };
+        assert!(mesh.members.keys().all(|id| among(&mesh.partial, id) == 0 && among(&mesh.members, id) > 8));
+        assert!(
+            mesh.partial.keys().all(|id| (1..=2).contains(&among(&mesh.members, id)) && among(&mesh.partial, id) > 0)
+        );
     }
 
     #[test]

@@ -9,4 +9,5 @@ mod sessions;
 pub use directory::PeerDirectory;
 pub(crate) use directory::{RevocationCursor, Subscription};
 pub(crate) use lifecycle::PodPhase;
+pub(crate) use mesh_peers::Role;
 pub(crate) use sessions::{CloseReason, KeyConflict, SessionGuard, SessionTable};

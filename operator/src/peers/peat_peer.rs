@@ -6,10 +6,11 @@
 use kube::api::{Api, DeleteParams, ListParams, PostParams, Preconditions};
 use kube::{Client, ResourceExt};
 use peat_crds::PeatPeer;
+use peat_crds::names::{annotation, hold, label};
 use peat_operator_core::discovery::Peer;
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::names::peer_revision;
-use peat_operator_core::peer::status::{condition, registered, unlinked};
+use peat_operator_core::peer::status::{condition, of_links, registered};
 use peat_operator_core::peer::{PodRef, Registration, build};
 
 use crate::error::{is_conflict, is_namespace_terminating, is_not_found};
@@ -20,7 +21,7 @@ use crate::status::{apply_status, now};
 const SPEC_MANAGER: &str = "peat-operator";
 /// Field manager of the status.
 pub(crate) const STATUS_MANAGER: &str = "peat-operator-membership";
-/// Field manager of the condition `Linked`.
+/// Field manager of the conditions `Linked` and `Covered`.
 const LINK_MANAGER: &str = "peat-operator-link";
 /// Attempts to resolve a conflict with the peer controller.
 const ATTEMPTS: usize = 4;
@@ -111,9 +112,9 @@ pub(crate) async fn create_first(
     }
 }
 
-/// Sets the condition `Linked` to false, or removes it.
-pub(crate) async fn set_unlinked(client: &Client, object: &PeatPeer, is_unlinked: bool) -> Result<(), kube::Error> {
-    let conditions = if is_unlinked { unlinked(&now()) } else { Vec::new() };
+/// Sets each of [`condition::OF_LINKS`] to false, or removes it.
+pub(crate) async fn set_links(client: &Client, object: &PeatPeer, unmet: [bool; 2]) -> Result<(), kube::Error> {
+    let conditions = of_links(unmet, object.status.as_ref().map_or(&[], |status| &status.conditions), &now());
     apply_status(client, object, &serde_json::json!({ "conditions": conditions }), LINK_MANAGER).await.map(drop)
 }
 
@@ -160,7 +161,12 @@ impl PeerObjects<'_> {
         let PodRecord { namespace, name, uid, .. } = self.pod;
         let pod = PodRef { namespace: namespace.clone(), name: name.clone(), uid: uid.clone() };
         let params = PostParams { field_manager: Some(SPEC_MANAGER.to_owned()), ..PostParams::default() };
-        match self.api.create(&params, &build(mesh, &pod, revision)).await {
+        let mut object = build(mesh, &pod, revision);
+        let own = self.pod.meta.annotations.as_ref().and_then(|annotations| annotations.get(annotation::HOLD));
+        if own.is_some_and(|own| hold::split(own).all(|entry| entry != hold::ANY)) {
+            object.labels_mut().insert(label::PARTIAL.to_owned(), "true".to_owned());
+        }
+        match self.api.create(&params, &object).await {
             Ok(created) => Ok(Some(created)),
             Err(error) if is_conflict(&error) => Ok(None),
             Err(source) => Err(self.failed("create", source)),
@@ -170,7 +176,8 @@ impl PeerObjects<'_> {
     /// Returns false if the PeatPeer was deleted, or another writer set another key.
     async fn write_status(&self, object: &PeatPeer, registration: Registration) -> Result<bool, PeerObjectError> {
         let mut old = object.status.clone();
-        old.iter_mut().for_each(|old| old.conditions.retain(|other| other.type_ != condition::LINKED));
+        old.iter_mut()
+            .for_each(|old| old.conditions.retain(|other| !condition::OF_LINKS.contains(&other.type_.as_str())));
         let old = old.as_ref();
         let conditions = old.map_or(&[][..], |status| status.conditions.as_slice());
         let status = registered(registration, object.metadata.generation, conditions, &now());

@@ -4,6 +4,7 @@
 mod gateways;
 mod hub_outage;
 mod joining;
+mod parts;
 mod place;
 mod returning;
 mod rights;

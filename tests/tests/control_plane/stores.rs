@@ -140,10 +140,10 @@ async fn mesh_is_not_ready_while_a_pod_reaches_no_peer() -> Result<()> {
     let mesh = harness.create_ready_mesh("harbour", json!({})).await?;
     let (_, _, ferry) = harness.join_new_pod("ferry", &mesh).await?;
     let _tug = harness.join_new_pod("tug", &mesh).await?;
-    ferry.stream.send(Request::Link(LinkState { connected_peers: 0 })).await;
+    ferry.stream.send(Request::Link(LinkState { connected_peers: 0, uncovered: false })).await;
     let message = harness.wait_for_reason("harbour", "Ready", "PodsNotLinked").await?;
     assert!(message.contains("/ferry") && message.contains("11204/UDP"), "{message}");
-    ferry.stream.send(Request::Link(LinkState { connected_peers: 1 })).await;
+    ferry.stream.send(Request::Link(LinkState { connected_peers: 1, uncovered: false })).await;
     assert_eq!(condition(&wait_for_ready_mesh(&harness.api(), "harbour").await?, "PodsLinked"), None);
     harness.namespace.delete().await
 }

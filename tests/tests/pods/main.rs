@@ -6,6 +6,7 @@ mod fleet;
 mod mesh;
 mod node_chart;
 mod operator_outage;
+mod parts;
 mod persistence;
 mod several_nodes;
 mod stateful;

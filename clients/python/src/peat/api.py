@@ -345,9 +345,12 @@ class WatchEvent(TypedDict, total=False):
     """For WatchRequest.after. Empty in events of the initial snapshot, from which a stream cannot resume."""
     snapshotComplete: bool
     """Marks the end of the initial snapshot: the caller now has every document that was stored when the stream
-    began. This event has only a token. Sent once, and not in a resumed stream."""
+    began. This event has only a token and `partial`. Sent once, and not in a resumed stream."""
     written: str
     """When the document was last written or deleted, by the clock of the node that did it."""
+    partial: bool
+    """With snapshot_complete: the node holds only a part of what is watched (--hold), and reports no other
+    documents."""
 
 
 class ListRequest(TypedDict, total=False):
@@ -385,6 +388,8 @@ class ListResponse(TypedDict, total=False):
     undecrypted: str
     """With query or order_by: documents that the node could not decrypt. They count as documents without
     fields."""
+    partial: bool
+    """The node holds only some partitions of the range (--hold), so the mesh may have further documents."""
 
 
 class ListedDocument(TypedDict, total=False):
@@ -409,6 +414,9 @@ class DigestResponse(TypedDict, total=False):
     bytes (32 bits, big endian). Equal on two nodes exactly when their applications read the same documents."""
     kind: Kind
     """How new documents of the collection merge on this node."""
+    partial: bool
+    """The node holds only some partitions of the collection (--hold). Only a node with the same ones has the
+    same digest."""
 
 
 class PeersRequest(TypedDict, total=False):
@@ -427,6 +435,13 @@ class PeersResponse(TypedDict, total=False):
     lost connection or a restart, also those that may not have arrived."""
     oldestUnsent: str
     """When the oldest of those writes was made."""
+    hold: list[str]
+    """The entries of --hold. Empty: the node holds everything."""
+    covered: bool
+    """Whether a connected peer holds all that this node holds."""
+    leftoverDocuments: str
+    """Documents that the node holds no longer. They stay on its disk until a peer that holds them has
+    confirmed them."""
 
 
 class AwaitFirstSyncRequest(TypedDict, total=False):
@@ -436,6 +451,8 @@ class AwaitFirstSyncRequest(TypedDict, total=False):
 
 class AwaitFirstSyncResponse(TypedDict, total=False):
     state: FirstSync
+    partial: bool
+    """The state is about the part that the node holds (--hold)."""
 
 
 class Peer(TypedDict, total=False):
@@ -473,6 +490,8 @@ class Peer(TypedDict, total=False):
     hasClone: bool
     """Whether two nodes with this endpoint id have taken turns within the last ten minutes: copies of one
     disk."""
+    partial: bool
+    """Whether it is connected, and holds only a part (--hold)."""
 
 
 class Connection(TypedDict, total=False):
@@ -642,6 +661,8 @@ class ListDocumentsRequest(TypedDict, total=False):
 class ListDocumentsResponse(TypedDict, total=False):
     docIds: list[str]
     """In ascending order of their bytes."""
+    partial: bool
+    """The node holds only some partitions of the collection (--hold), so the mesh may have further documents."""
 
 
 class Platform(TypedDict, total=False):
@@ -677,6 +698,8 @@ class GetPlatformsRequest(TypedDict, total=False):
 class GetPlatformsResponse(TypedDict, total=False):
     platforms: list[Platform]
     """In ascending order of their ids. Documents that are encrypted with another key are left out."""
+    partial: bool
+    """The node holds only some of them (--hold)."""
 
 
 class Node(TypedDict, total=False):
@@ -712,6 +735,8 @@ class GetNodesRequest(TypedDict, total=False):
 class GetNodesResponse(TypedDict, total=False):
     nodes: list[Node]
     """In ascending order of their ids. Documents that are encrypted with another key are left out."""
+    partial: bool
+    """The node holds only some of them (--hold)."""
 
 
 class Cell(TypedDict, total=False):
@@ -744,6 +769,8 @@ class GetCellsRequest(TypedDict, total=False):
 class GetCellsResponse(TypedDict, total=False):
     cells: list[Cell]
     """In ascending order of their ids. Documents that are encrypted with another key are left out."""
+    partial: bool
+    """The node holds only some of them (--hold)."""
 
 
 class Track(TypedDict, total=False):
@@ -785,6 +812,8 @@ class GetTracksRequest(TypedDict, total=False):
 class GetTracksResponse(TypedDict, total=False):
     tracks: list[Track]
     """In ascending order of their ids. Documents that are encrypted with another key are left out."""
+    partial: bool
+    """The node holds only some of them (--hold)."""
 
 
 class Command(TypedDict, total=False):
@@ -818,6 +847,8 @@ class GetCommandsRequest(TypedDict, total=False):
 class GetCommandsResponse(TypedDict, total=False):
     commands: list[Command]
     """In ascending order of their ids. Documents that are encrypted with another key are left out."""
+    partial: bool
+    """The node holds only some of them (--hold)."""
 
 
 class SubscribeRequest(TypedDict, total=False):
@@ -1130,7 +1161,9 @@ class AttachmentProgress(TypedDict, total=False):
 
 
 class NodeClient:
-    """Reads and writes many documents in a call, and inspects the node."""
+    """Reads and writes many documents in a call, and inspects the node. A node with --hold answers
+    FAILED_PRECONDITION for a document that it does not hold, and for a list, digest or watch of a
+    collection of which it holds nothing."""
 
     def __init__(self, caller: node.Node) -> None:
         self._caller = caller
@@ -1205,7 +1238,9 @@ class NodeClient:
 
 
 class AsyncNodeClient:
-    """Reads and writes many documents in a call, and inspects the node."""
+    """Reads and writes many documents in a call, and inspects the node. A node with --hold answers
+    FAILED_PRECONDITION for a document that it does not hold, and for a list, digest or watch of a
+    collection of which it holds nothing."""
 
     def __init__(self, caller: threads.AsyncNode) -> None:
         self._caller = caller

@@ -49,6 +49,8 @@ class SnapshotComplete:
     """Every document that was stored when the watch began was reported. Comes once at most."""
 
     token: str
+    partial: bool = False
+    """The node holds only a part of what is watched (`--hold`)."""
 
 
 @dataclass(frozen=True)
@@ -191,7 +193,7 @@ class Watch(Iterable[E_co]):
                 yield Deleted(*key, token="")
             if not self._is_complete:
                 self._is_complete = True
-                yield SnapshotComplete(token)
+                yield SnapshotComplete(token, message.get("partial", False))
             return
         key = collection, id = message["collection"], message["docId"]
         # Nodes of earlier releases ignore the prefix.

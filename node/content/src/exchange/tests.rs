@@ -5,12 +5,16 @@ use crate::catalog::Claim;
 use crate::description::Priority;
 use crate::disk::Checked;
 use crate::spec::{CHUNK_BYTES, Hash, Spec};
+use peat_node_core::access::Permissions;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-const OPEN: Conditions = Conditions { may_read: true, may_write: true, is_thin: false };
 const SLICE: usize = 100_000;
 const STEP: Duration = Duration::from_millis(100);
+
+fn with(permissions: Permissions) -> Conditions {
+    Conditions { access: Some(Access::new(permissions.into(), Permissions::ALL.into())), is_thin: false }
+}
 
 fn spec(number: u8, size: usize) -> Spec {
     Spec { size: size as u64, sha256: Hash([number; 32]), root: Hash([number; 32]) }
@@ -47,7 +51,7 @@ impl World {
     fn new(modes: &[Mode], links: &[(usize, usize)]) -> Self {
         let nodes = modes.iter().map(|mode| (Exchange::new(Catalog::new(*mode, u64::MAX / 2)), Behaviour::Honest));
         let mut world = Self { nodes: nodes.collect(), pipes: BTreeMap::new(), received: BTreeMap::new(), now: STEP };
-        links.iter().for_each(|(a, b)| world.connect(*a, *b, OPEN));
+        links.iter().for_each(|(a, b)| world.connect(*a, *b, with(Permissions::ALL)));
         world
     }
 
@@ -55,7 +59,7 @@ impl World {
         for (from, to) in [(a, b), (b, a)] {
             let hello = Frame::Hello { keeps_all: self.nodes[from].0.catalog.mode == Mode::All, rate: 0 };
             self.pipes.insert((from, to), Pipe { frames: [hello].into(), answer: None });
-            self.nodes[from].0.set_conditions(conn(to), conditions);
+            self.nodes[from].0.set_conditions(conn(to), conditions.clone());
         }
     }
 
@@ -170,7 +174,7 @@ fn content_takes_one_path_through_nodes_that_did_not_want_it() {
 #[test]
 fn neighbours_share_the_work_but_a_thin_link_is_spared() {
     let mut world = World::new(&[Mode::All; 4], &[(0, 3), (1, 3)]);
-    world.connect(2, 3, Conditions { is_thin: true, ..OPEN });
+    world.connect(2, 3, Conditions { is_thin: true, ..with(Permissions::ALL) });
     let file = spec(1, 40 * CHUNK_BYTES);
     world.put(file, Priority::Routine, &[0, 1, 2]);
     world.run(20);
@@ -188,7 +192,7 @@ fn wrong_or_silent_neighbour_is_replaced() {
         world.put(file, Priority::Routine, &[0, 1]);
         world.run(5);
         assert!(world.bytes(0, 2) <= 3 * 32 && world.state(2, file) != State::Here);
-        world.connect(1, 2, OPEN);
+        world.connect(1, 2, with(Permissions::ALL));
         world.run(download::STALL_TIME.as_secs() as u32);
         assert_eq!(world.state(2, file), State::Here, "{behaviour:?}");
     }
@@ -207,7 +211,7 @@ fn begun_piece_continues_on_the_next_connection() {
         world.nodes[1].0.status(&file, STEP),
         Status { state: State::Searching, bytes_here: SLICE as u64, is_unconfirmed: false }
     );
-    world.connect(0, 1, OPEN);
+    world.connect(0, 1, with(Permissions::ALL));
     world.run(2);
     assert_eq!((world.state(1, file), world.bytes(0, 1)), (State::Here, CHUNK_BYTES));
 }
@@ -233,14 +237,29 @@ fn urgent_file_overtakes_and_files_that_nobody_has_block_nothing() {
 fn neighbour_that_may_not_read_learns_and_gets_nothing() {
     let mut world = World::new(&[Mode::Wanted, Mode::All], &[(0, 1)]);
     let file = spec(1, 5);
-    world.nodes[0].0.set_conditions(conn(1), Conditions { may_read: false, ..OPEN });
+    world.nodes[0].0.set_conditions(conn(1), with(Permissions::new(Permission { read: false, write: true }, [])));
     world.put(file, Priority::Routine, &[0]);
     world.run(5);
     assert_eq!(world.state(1, file), State::Searching);
     assert!(!world.nodes[0].0.may_serve(conn(1), Get { id: file.id(), piece: 0, offset: 0 }));
-    world.nodes[0].0.set_conditions(conn(1), OPEN);
+    world.nodes[0].0.set_conditions(conn(1), with(Permissions::ALL));
     world.run(1);
     assert_eq!(world.state(1, file), State::Here);
+}
+
+#[test]
+fn site_gets_the_content_of_its_own_partition_only() {
+    let mut world = World::new(&[Mode::All, Mode::All], &[(0, 1)]);
+    let site = with(Permissions::NONE.with_partitions([("aurora", Permissions::ALL)]));
+    world.nodes[0].0.set_conditions(conn(1), site);
+    let files = [("aurora:a", spec(1, 10)), ("borealis:a", spec(2, 10))];
+    for (name, spec) in files {
+        let claim = Claim { spec, priority: Priority::Routine, is_target: false };
+        world.nodes.iter_mut().for_each(|(node, _)| node.catalog.describe(name, Some(claim), STEP));
+        world.nodes[0].0.catalog.update(spec.id(), Content::set_put);
+    }
+    world.run(10);
+    assert_eq!(files.map(|(_, spec)| world.state(1, spec)), [State::Here, State::Searching]);
 }
 
 #[test]
@@ -283,11 +302,11 @@ fn every_wanted_file_arrives_in_any_mesh_whose_links_come_and_go() {
             let (a, b) = links[random.random_range(0..links.len())];
             world.cut(a, b);
             if random.random_bool(0.5) {
-                world.connect(a, b, Conditions { is_thin: random.random(), ..OPEN });
+                world.connect(a, b, Conditions { is_thin: random.random(), ..with(Permissions::ALL) });
             }
         }
         let cut: Vec<_> = links.iter().filter(|link| !world.pipes.contains_key(link)).collect();
-        cut.into_iter().for_each(|(a, b)| world.connect(*a, *b, OPEN));
+        cut.into_iter().for_each(|(a, b)| world.connect(*a, *b, with(Permissions::ALL)));
         // Without turns: all that is wanted can be had.
         world.run(100);
         let missing: Vec<_> = wanted.iter().filter(|(node, file)| world.state(*node, *file) != State::Here).collect();
@@ -308,10 +327,10 @@ fn keeper_that_has_lost_its_disk_voids_all_confirmations() {
     world.cut(0, 1);
     files.iter().for_each(|file| world.nodes[1].0.catalog.remove(file.id()));
     world.nodes[0].1 = Behaviour::Silent;
-    world.connect(0, 1, OPEN);
+    world.connect(0, 1, with(Permissions::ALL));
     assert_eq!(unconfirmed(&mut world), files.len());
     world.cut(0, 1);
     world.nodes[0].1 = Behaviour::Honest;
-    world.connect(0, 1, OPEN);
+    world.connect(0, 1, with(Permissions::ALL));
     assert!(unconfirmed(&mut world) == 0 && world.is_quiet());
 }

@@ -110,6 +110,28 @@ mod tests {
     }
 
     #[test]
+    fn one_line_gives_each_site_its_partition() {
+        let text = "*:$site both site:*\n*:all read site:*\nwages read hub\nlogs:$site write site:*\nlogs:old read *";
+        let (policy, warnings) = AccessPolicy::parse_with_warnings(text).unwrap();
+        let ship = policy.permissions_at(&Border::default(), &PeerId([1; 32]), &site("aurora", false));
+        for (collection, partition, expected) in [
+            ("reports", "aurora", Permission::ALL),
+            ("reports", "borealis", Permission::NONE),
+            ("reports", "$site", Permission::NONE),
+            ("reports", "all", READ),
+            ("commands", "aurora", READ),
+            ("wages", "aurora", WRITE),
+            ("logs", "aurora", WRITE),
+            ("logs", "old", READ),
+            (POLICY_COLLECTION, "aurora", READ),
+        ] {
+            assert_eq!(ship.at(collection, partition), expected, "{collection}:{partition}");
+        }
+        assert_eq!(policy.permissions(&PeerId([1; 32])).at("reports", "aurora"), Permission::NONE);
+        assert_eq!((warnings.len(), AccessPolicy::parse_with_warnings("*:$site both site:*").unwrap().1.len()), (0, 1));
+    }
+
+    #[test]
     fn policy_names_places() {
         let policy = "a read hub\nb read site:aurora\nc read site:*\nd read own-site";
         let readable = |place: Option<Place>, origin: Origin| {

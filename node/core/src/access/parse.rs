@@ -1,11 +1,15 @@
 //! Parser of access policy files.
 
-use super::{AccessPolicy, PeerName, Peers, Place, Rules};
+use super::{AccessPolicy, PeerName, Peers, Place, Rules, SITE};
 use crate::ids::{Collection, NameError, PeerId};
+use peat_names::command::{COMMANDS, EVERYBODY};
+use peat_names::hold::{self, HoldError};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most collections that a file may name. Neighbours exchange them in one frame.
 pub const MAX_COLLECTIONS: usize = 64;
+/// Most partitions that a file may name, with `$site`.
+pub const MAX_PARTITIONS: usize = 64;
 /// Most lines of a file: enough to name some hundred peers for each of several collections.
 pub const MAX_LINES: usize = 2048;
 
@@ -59,6 +63,22 @@ pub enum AccessPolicyError {
         /// The reason.
         source: NameError,
     },
+    /// The first part names a partition in a wrong way.
+    #[error("line {line}: {source}")]
+    Partition {
+        /// The line number.
+        line: usize,
+        /// The reason.
+        source: HoldError,
+    },
+    /// More than [`MAX_PARTITIONS`].
+    #[error(
+        "line {line} names one partition too many: a file names at most {MAX_PARTITIONS}. `$site` stands for all sites"
+    )]
+    Partitions {
+        /// The line with the first partition over the limit.
+        line: usize,
+    },
     /// No rules. The file is more likely still being written than meant to deny everything.
     #[error("there is no rule in it; `* both *` allows everything, `* both nobody` nothing")]
     Empty,
@@ -111,11 +131,19 @@ impl Commas {
 
 /// Peers with one right, by collection; `*` is one of the collections.
 #[derive(Default)]
-struct PeerLists(BTreeMap<Box<str>, Peers>);
+struct PeerLists {
+    collections: BTreeMap<Box<str>, Peers>,
+    partitions: BTreeMap<Box<str>, Self>,
+}
 
 impl PeerLists {
-    fn add(&mut self, collection: &str, peer: &NamedPeer) {
-        let listed = self.0.entry(collection.into()).or_insert_with(|| Peers::Only(BTreeSet::new()));
+    /// `name`: a collection, also with a partition.
+    fn add(&mut self, name: &str, peer: &NamedPeer) {
+        if let Some((collection, partition)) = name.split_once(':') {
+            self.add(collection, &NamedPeer::Nobody);
+            return self.partitions.entry(partition.into()).or_default().add(collection, peer);
+        }
+        let listed = self.collections.entry(name.into()).or_insert_with(|| Peers::Only(BTreeSet::new()));
         match (peer, listed) {
             (NamedPeer::Everybody, listed) => *listed = Peers::All,
             (NamedPeer::One(peer), Peers::Only(peers)) => {
@@ -126,8 +154,9 @@ impl PeerLists {
     }
 
     fn rules(mut self) -> Rules {
-        let rest = self.0.remove(REST).unwrap_or_else(|| Peers::Only(BTreeSet::new()));
-        Rules { named: self.0, rest }
+        let rest = self.collections.remove(REST).unwrap_or_else(|| Peers::Only(BTreeSet::new()));
+        let partitions = self.partitions.into_iter().map(|(name, lists)| (name, lists.rules())).collect();
+        Rules { named: self.collections, rest, partitions }
     }
 }
 
@@ -167,7 +196,7 @@ impl AccessPolicy {
     fn read(text: &str, commas: Commas) -> Result<(Self, Vec<AccessPolicyWarning>), AccessPolicyError> {
         let mut warnings = Vec::new();
         let (mut read, mut write) = (PeerLists::default(), PeerLists::default());
-        let mut collections = BTreeSet::new();
+        let (mut collections, mut partitions) = (BTreeSet::new(), BTreeSet::new());
         if text.lines().count() > MAX_LINES {
             return Err(AccessPolicyError::Lines);
         }
@@ -183,24 +212,34 @@ impl AccessPolicy {
             if commas == Commas::Name {
                 Collection::parse(names).map_err(|source| AccessPolicyError::Name { line, source })?;
             }
-            for collection in commas.collections(names) {
-                collections.insert(collection);
+            for name in commas.collections(names) {
+                collections.insert(name.split(':').next().unwrap_or(name));
+                partitions.extend(name.split_once(':').map(|(_, partition)| partition));
+                if partitions.len() > MAX_PARTITIONS {
+                    return Err(AccessPolicyError::Partitions { line });
+                }
                 if collections.iter().filter(|name| **name != REST).count() > MAX_COLLECTIONS {
                     return Err(AccessPolicyError::Collections { line });
                 }
                 if right != "write" {
-                    read.add(collection, &peer);
+                    read.add(name, &peer);
                 }
                 if right != "read" {
-                    write.add(collection, &peer);
+                    write.add(name, &peer);
                 }
             }
         }
-        if collections.is_empty() {
-            Err(AccessPolicyError::Empty)
-        } else {
-            Ok((Self { read: read.rules(), write: write.rules() }, warnings))
+        let (policy, site) = (Self { read: read.rules(), write: write.rules() }, [PeerName::AnySite]);
+        let reads_commands = |partition| policy.read.grant(&site, COMMANDS, &[partition]);
+        if let Some((line, _)) = (1..).zip(text.lines()).find(|(_, text)| text.contains(SITE))
+            && reads_commands(SITE)
+            && !reads_commands(EVERYBODY)
+        {
+            let reason =
+                "lets sites read their own commands, but not those for all: let them read the partition `all` too";
+            warnings.push(AccessPolicyWarning { line, names: SITE.to_owned(), reason });
         }
+        if collections.is_empty() { Err(AccessPolicyError::Empty) } else { Ok((policy, warnings)) }
     }
 }
 
@@ -237,7 +276,11 @@ fn parts(line: usize, text: &str) -> Result<(&str, &str, NamedPeer), AccessPolic
         return Err(AccessPolicyError::Invisible { line, found });
     }
     for name in Commas::List.collections(collection) {
-        Collection::parse(name).map_err(|source| AccessPolicyError::Name { line, source })?;
+        let (whole, partition) = name.split_once(':').unwrap_or((name, SITE));
+        Collection::parse(whole).map_err(|source| AccessPolicyError::Name { line, source })?;
+        if partition != SITE {
+            hold::entries([name]).map_err(|source| AccessPolicyError::Partition { line, source })?;
+        }
     }
     Ok((collection, right, peer))
 }

@@ -114,7 +114,7 @@ fn parse_error_names_line_and_reason() {
             "line 1: \"12\" is not an endpoint id of 64 hexadecimal digits, `*`, `nobody`, `hub`, `site:NAME`, \
              `site:*` or `own-site`",
         ),
-        ("a:b read *", "line 1: collection has a `:`"),
+        ("a:b:c read *", "line 1: \"a:b:c\" has a second `:`, but a partition is an id up to its first"),
         ("\n# nothing\n", "there is no rule in it; `* both *` allows everything, `* both nobody` nothing"),
     ] {
         assert_eq!(AccessPolicy::parse(file).unwrap_err().to_string(), error);

@@ -1,56 +1,75 @@
-//! Access policies: applies local changes, exchanges permissions with neighbours, and filters what they send.
+//! Terms: applies changes of the access policy, exchanges terms with neighbours, and filters what they send.
 //!
 //! Every key that is named to a neighbour, or requested from it, passes the checks of
 //! [`Neighbour`]. Everything that a neighbour sends passes [`MeshEngine::filter`].
 
-use super::MeshEngine;
-use crate::access::Permissions;
+use super::{MeshEngine, Replication};
 use crate::batch::PendingRows;
 use crate::ids::PeerId;
-use crate::sync::digest::CollectionSet;
 use crate::sync::frame::Frame;
 use crate::sync::neighbour::Neighbour;
 use crate::sync::outbox::Since;
-use std::collections::BTreeSet;
+use crate::sync::terms::Terms;
+use std::sync::Arc;
 use std::time::Duration;
 
 impl MeshEngine {
+    /// The terms of this node for a neighbour.
+    pub(super) fn terms_for(&self, peer: &PeerId, neighbour: &Neighbour) -> Terms {
+        let permissions = self.access_policy.permissions_at(&self.border, peer, &neighbour.origin);
+        Terms { permissions, hold: Arc::clone(&self.hold), has_leftovers: self.leftovers.are_offered }
+    }
+
     /// The access policy or the border changed. That applies immediately.
     pub(super) fn apply_permissions(&mut self, uptime: Duration) {
-        for (peer, neighbour) in &mut self.neighbours {
-            let permissions = self.access_policy.permissions_at(&self.border, peer, &neighbour.origin);
-            if neighbour.set_peer_permissions(permissions) {
-                compare_soon(neighbour, self.me < *peer, uptime);
+        let all = self.neighbours.iter().map(|(peer, neighbour)| (*peer, self.terms_for(peer, neighbour)));
+        for (peer, terms) in all.collect::<Vec<_>>() {
+            if self.neighbours.get_mut(&peer).is_some_and(|neighbour| neighbour.set_our_terms(terms)) {
+                self.on_new_flow(peer, uptime);
             }
         }
-        self.build_partial_trees();
     }
 
-    /// A neighbour sent what this node may read and write there.
-    pub(super) fn on_permissions(&mut self, peer: PeerId, permissions: Permissions, uptime: Duration) {
+    /// A neighbour sent its terms.
+    pub(super) fn on_terms(&mut self, peer: PeerId, terms: Terms, uptime: Duration) {
         let Some(neighbour) = self.neighbours.get_mut(&peer) else { return };
-        if neighbour.set_own_permissions(permissions) {
-            self.unsent.restrict(peer, |key| neighbour.flow.sends(key));
-            compare_soon(neighbour, self.me < peer, uptime);
-            self.build_partial_trees();
+        if !neighbour.set_their_terms(terms) {
+            return;
         }
+        self.unsent.restrict(peer, |key| neighbour.flow.sends(key));
+        // It may be the peer that had everything, and is about to drop some of that.
+        if neighbour.flow.theirs().has_leftovers {
+            self.replication = Replication::Unreplicated;
+        }
+        self.on_new_flow(peer, uptime);
     }
 
-    /// A neighbour sent the fingerprint of its permissions as it knows them.
-    pub(super) fn on_known_permissions(&mut self, peer: PeerId, known: u64) {
+    /// Other documents flow now. Opens a comparison immediately, on the side that opens most of them.
+    fn on_new_flow(&mut self, peer: PeerId, uptime: Duration) {
+        let Some(neighbour) = self.neighbours.get_mut(&peer) else { return };
+        neighbour.restart_first_sync(uptime);
+        if self.me < peer {
+            neighbour.next_root = uptime;
+        }
+        self.prepare_flow(&peer);
+    }
+
+    /// A neighbour sent the fingerprint of this node's terms as it knows them.
+    pub(super) fn on_known_terms(&mut self, peer: PeerId, known: u64) {
         if let Some(neighbour) = self.neighbours.get_mut(&peer) {
-            neighbour.check_known_permissions(known);
+            neighbour.check_known_terms(known);
         }
     }
 
-    /// Builds the digests for comparisons with neighbours that do not share all collections.
-    pub(super) fn build_partial_trees(&mut self) {
-        let scopes = self.neighbours.values().flat_map(|neighbour| neighbour.flow.scopes());
-        let scopes: BTreeSet<CollectionSet> = scopes.cloned().collect();
-        self.replica.index.build_partial_trees(&scopes);
+    /// Builds the digests for comparisons with a neighbour that does not share everything.
+    pub(super) fn prepare_flow(&mut self, peer: &PeerId) {
+        let Some(neighbour) = self.neighbours.get(peer).filter(|neighbour| !neighbour.awaits_terms) else { return };
+        self.replica.index.build_partial_trees(neighbour.flow.scopes());
+        self.replica.index.drop_unused_trees(|| self.neighbours.values().flat_map(|other| other.flow.scopes()));
+        self.offer_collected(peer);
     }
 
-    /// Removes everything from a frame that its sender may not say, because the collection does not flow that way.
+    /// Removes everything from a frame that its sender may not say, because the document does not flow that way.
     pub(super) fn filter(&mut self, peer: PeerId, mut frame: Frame, batch: &PendingRows<'_>) -> Frame {
         let Some(neighbour) = self.neighbours.get_mut(&peer).filter(|neighbour| !neighbour.flow.is_all()) else {
             return frame;
@@ -77,8 +96,9 @@ impl MeshEngine {
             Frame::Ack(acks) => acks.retain(|(key, _)| flow.sends(key)),
             // These name no documents.
             Frame::Root(_) | Frame::Children(_) | Frame::SetPushMode(_) | Frame::PartialRoot(..) => {}
-            Frame::KnownPermissions(_) | Frame::Permissions(_) => {}
+            Frame::KnownPermissions(_) | Frame::Permissions(_) | Frame::Terms(_) => {}
             Frame::Probe(_)
+            | Frame::ProbeAll(_)
             | Frame::ProbeResult(_)
             | Frame::Leave
             | Frame::Clock(_)
@@ -88,13 +108,5 @@ impl MeshEngine {
             Frame::Piece(_) | Frame::PiecesReceived(..) => {}
         }
         frame
-    }
-}
-
-/// Other collections flow now. Opens a comparison immediately, on the side that opens most of them.
-fn compare_soon(neighbour: &mut Neighbour, opens: bool, uptime: Duration) {
-    neighbour.restart_first_sync(uptime);
-    if opens {
-        neighbour.next_root = uptime;
     }
 }

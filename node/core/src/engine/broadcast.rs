@@ -5,6 +5,7 @@ use crate::docs::row::Version;
 use crate::ids::{Key, PeerId};
 use crate::replica::Changed;
 use crate::sync::frame::PushMode;
+use crate::sync::neighbour::Neighbour;
 use std::time::Duration;
 
 impl MeshEngine {
@@ -14,13 +15,21 @@ impl MeshEngine {
         self.absent.add(key, &since, uptime);
         // With lazy push, a neighbour gets an announcement first. If all neighbours have lazy push, a local write would
         // have no copy for half a second: one of them gets the content at once.
+        let (collection, partition) = (key.collection(), key.partition());
+        let gets = |neighbour: &Neighbour| neighbour.flow.sent().is_none_or(|sent| sent.has_in(collection, partition));
+        let mut receivers: Vec<&mut Neighbour> = self
+            .neighbours
+            .iter_mut()
+            .filter(|(peer, it)| Some(**peer) != from && gets(it))
+            .map(|(_, it)| it)
+            .collect();
         if from.is_none()
-            && !self.neighbours.values().any(|neighbour| neighbour.flow.sends(key) && neighbour.push.is_eager())
-            && let Some(neighbour) = self.neighbours.values_mut().find(|neighbour| neighbour.flow.sends(key))
+            && !receivers.iter().any(|neighbour| neighbour.push.is_eager())
+            && let Some(neighbour) = receivers.first_mut()
         {
             neighbour.enqueue(key, since.clone());
         }
-        for (_, neighbour) in self.neighbours.iter_mut().filter(|(peer, _)| Some(**peer) != from) {
+        for neighbour in receivers {
             if neighbour.push.is_eager() || neighbour.outbox.contains(key) {
                 neighbour.enqueue(key, since.clone());
             } else {
@@ -50,10 +59,16 @@ impl MeshEngine {
             return;
         }
         self.counters.docs_redundant += 1;
-        // Only while the faster one still pushes content, so that no node is left with lazy links alone.
+        // Only while the faster one still pushes content, and has all that this one brings, so that no document is left
+        // with lazy links alone.
         let faster = self.first_senders.first_sender(key, version, peer);
         let faster = faster.and_then(|first| self.neighbours.get(&first));
-        if faster.is_some_and(|faster| faster.push.receives_eagerly())
+        let slower = self.neighbours.get(&peer).map(|slower| &slower.flow.theirs().hold);
+        let replaces = |faster: &Neighbour| {
+            let hold = &faster.flow.theirs().hold;
+            faster.covers() || !hold.is_all() && slower.is_some_and(|slower| hold.covers(slower))
+        };
+        if faster.is_some_and(|faster| faster.push.receives_eagerly() && replaces(faster))
             && let Some(neighbour) = self.neighbours.get_mut(&peer)
         {
             neighbour.push.request_mode(PushMode::Lazy);

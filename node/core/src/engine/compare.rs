@@ -4,10 +4,11 @@ use super::MeshEngine;
 use crate::access::Permissions;
 use crate::batch::PendingRows;
 use crate::ids::{Key, PeerId};
-use crate::sync::digest::{Bucket, CollectionSet, Digest, FAN_OUT, Index, IndexView, VersionPrefix, version_prefix};
+use crate::sync::digest::{Bucket, Digest, FAN_OUT, Index, IndexView, VersionPrefix, version_prefix};
 use crate::sync::frame::{ProbeOutcome, fingerprint};
 use crate::sync::neighbour::Neighbour;
 use crate::sync::outbox::Since;
+use crate::sync::scope::Scope;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -27,14 +28,14 @@ impl MeshEngine {
 
     /// A digest of all rows. Its sender permits everything, and assumes that this node does.
     pub(super) fn on_root(&mut self, peer: PeerId, theirs: Digest, uptime: Duration) {
-        self.on_permissions(peer, Permissions::ALL, uptime);
-        self.compare_root(peer, fingerprint(&Permissions::ALL), theirs);
+        self.on_terms(peer, Permissions::ALL.into(), uptime);
+        self.compare_root(peer, fingerprint(&Permissions::ALL.into()), theirs);
     }
 
     /// A digest of the shared rows, from a neighbour that knows its permissions here by the fingerprint `known`.
     pub(super) fn on_partial_root(&mut self, peer: PeerId, known: u64, theirs: Digest) {
         if let Some(neighbour) = self.neighbours.get_mut(&peer) {
-            neighbour.must_send_known_permissions = true;
+            neighbour.must_send_known_terms = true;
         }
         self.compare_root(peer, known, theirs);
     }
@@ -42,8 +43,8 @@ impl MeshEngine {
     fn compare_root(&mut self, peer: PeerId, known: u64, theirs: Digest) {
         let neighbour = self.neighbours.get_mut(&peer).filter(|neighbour| neighbour.can_compare());
         let Some(neighbour) = neighbour else { return };
-        neighbour.check_known_permissions(known);
-        if neighbour.must_send_permissions {
+        neighbour.check_known_terms(known);
+        if neighbour.must_send_terms {
             return;
         }
         let Some(neighbour) = self.neighbours.get(&peer) else { return };
@@ -53,8 +54,8 @@ impl MeshEngine {
             }
         } else if let Some(neighbour) = self.neighbours.get_mut(&peer) {
             neighbour.on_equal_roots();
-            self.unsent.confirm(|key| neighbour.flow.shares(key));
-            if neighbour.flow.is_all() {
+            self.unsent.confirm(neighbour.flow.shared());
+            if self.leftovers.count == 0 {
                 self.mark_replicated(&peer);
             }
         }
@@ -146,12 +147,16 @@ impl MeshEngine {
         theirs
     }
 
-    /// A neighbour asks about buckets that flow from there to here only, or about everything.
-    pub(super) fn on_probe(&mut self, peer: PeerId, buckets: Vec<(Bucket, u64)>) {
-        let Some(neighbour) = self.neighbours.get_mut(&peer) else { return };
-        let inbound = (!neighbour.flow.is_all()).then(|| neighbour.flow.inbound().clone());
+    /// A neighbour asks about buckets that flow from there to here only. If everything is shared, or the probe
+    /// `is_of_all`, it asks about all that flows to here.
+    pub(super) fn on_probe(&mut self, peer: PeerId, buckets: Vec<(Bucket, u64)>, is_of_all: bool) {
+        let Some(neighbour) = self.neighbours.get_mut(&peer).filter(|neighbour| !neighbour.awaits_terms) else {
+            return;
+        };
+        let is_of_all = is_of_all || neighbour.flow.is_all();
+        let inbound = if is_of_all { neighbour.flow.received() } else { Some(neighbour.flow.inbound()) }.cloned();
         // If nothing flows in, the neighbour does not know its permissions yet. It asks again.
-        if inbound.as_ref().is_some_and(CollectionSet::is_empty) {
+        if inbound.as_ref().is_some_and(Scope::is_empty) {
             return;
         }
         if self.is_leaving {
@@ -165,7 +170,7 @@ impl MeshEngine {
                 0 => ProbeOutcome::Empty,
                 _ => ProbeOutcome::Differs,
             };
-            if outcome == ProbeOutcome::Differs && inbound.is_some() && view.is_listable(bucket, MAX_LISTED) {
+            if outcome == ProbeOutcome::Differs && !is_of_all && view.is_listable(bucket, MAX_LISTED) {
                 // The only way to learn of tombstones that the neighbour has collected is to request the documents, as
                 // far as it may read them.
                 view.below(bucket, None).for_each(|(key, _)| neighbour.request_visible(key));
@@ -179,13 +184,14 @@ impl MeshEngine {
         let is_leaving = self.leaving_peers.contains(&peer);
         let Some(neighbour) = self.neighbours.get_mut(&peer) else { return };
         let scope = neighbour.ack_scope().cloned();
-        let view = self.replica.index.view(scope.as_ref());
+        let (view, mut stored) = (self.replica.index.view(scope.as_ref()), Vec::new());
         for (bucket, digest, outcome) in results {
             if !neighbour.one_way.probe_answered(bucket, digest) {
                 continue;
             }
             match outcome {
-                ProbeOutcome::Same => {}
+                ProbeOutcome::Same if self.leftovers.count == 0 => {}
+                ProbeOutcome::Same => stored.extend(view.below(bucket, None).map(|(key, _)| key.clone())),
                 ProbeOutcome::Empty if is_leaving => neighbour.one_way.retry_bucket_later(bucket),
                 ProbeOutcome::Empty if !neighbour.must_ack_everything() => {
                     view.below(bucket, None).for_each(|(key, _)| neighbour.enqueue(key, Since::Start));
@@ -209,6 +215,7 @@ impl MeshEngine {
                 }
             }
         }
+        self.release_leftovers(&peer, stored);
         self.check_replicated(&peer);
     }
 }

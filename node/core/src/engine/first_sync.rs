@@ -3,6 +3,8 @@
 //! It is done when this node has [caught up](crate::sync::catch_up) with a neighbour whose own first sync is done. Other
 //! new nodes prove nothing, since they may be just as empty. A mesh begins when new nodes have reached all peers that
 //! they know or expect, have caught up with each, and each of those says the same.
+//!
+//! Only neighbours that hold all that this node holds can complete its first sync.
 
 use super::MeshEngine;
 use crate::peers::{PeerState, PeerView};
@@ -81,7 +83,8 @@ impl MeshEngine {
                 // The neighbour has seen only wrong roots so far.
                 neighbour.must_send_root |= !neighbour.was_equal;
             }
-            self.first_sync.has_met_mesh |= neighbour.first_sync.has_heard && neighbour.stage() == Some(Stage::Done);
+            self.first_sync.has_met_mesh |=
+                neighbour.first_sync.has_heard && neighbour.covers() && neighbour.stage() == Some(Stage::Done);
             neighbour.ask_if_due(self.first_sync.bulk, uptime);
         }
         let is_caught_up_at =
@@ -90,8 +93,12 @@ impl MeshEngine {
             && !self.first_sync.expects_peers
             && self.neighbours.values().all(|neighbour| neighbour.first_sync.had_caught_up)
             && !self.peers.views().any(|peer| is_missed(&peer));
-        let is_done = self.neighbours.values().any(is_caught_up_at(Stage::Done))
-            || (has_met_all && self.neighbours.values().all(is_caught_up_at(Stage::HasMetAll)));
+        let covering = || self.neighbours.values().filter(|neighbour| neighbour.covers());
+        // A full node among new partial ones begins the mesh by itself. One that is done shows that there was a mesh.
+        let is_first = || self.hold.is_all() && self.neighbours.values().all(|it| it.stage() != Some(Stage::Done));
+        let may_begin = has_met_all && (covering().next().is_some() || is_first());
+        let is_done = covering().any(is_caught_up_at(Stage::Done))
+            || (may_begin && covering().all(is_caught_up_at(Stage::HasMetAll)));
         self.first_sync.stage = match (is_done, has_met_all) {
             (true, _) => Stage::Done,
             (false, true) => Stage::HasMetAll,

@@ -35,6 +35,7 @@ impl MeshEngine {
         for key in self.replica.repair_damaged(batch) {
             self.broadcast(&key, Some(Since::Start), None, now.uptime);
         }
+        self.drop_leftovers(batch);
         self.apply_priorities(batch);
         self.advance_first_sync(now.uptime);
         if !self.sync_active {
@@ -96,13 +97,17 @@ impl MeshEngine {
         let next = self.next_root(peer, &link, now.uptime);
         let Some(neighbour) = self.neighbours.get_mut(peer) else { return };
         neighbour.next_root = next;
+        // The peer then repeats its terms.
+        neighbour.must_send_known_terms |= neighbour.awaits_terms;
         neighbour.must_send_clock |= is_unset(self.replica.wall());
         // A pending root stays pending, however long the window is full.
         neighbour.must_send_root |= neighbour.is_worth_comparing(root, now.uptime);
     }
 
     fn urgent_frame(&mut self, peer: &PeerId, batch: &PendingRows<'_>) -> Option<Frame> {
-        self.neighbours.get(peer).filter(|neighbour| neighbour.has_room(Priority::Urgent))?;
+        self.neighbours
+            .get(peer)
+            .filter(|neighbour| neighbour.has_room(Priority::Urgent) && !neighbour.awaits_terms)?;
         self.ack_frame(peer, Priority::Urgent, batch).or_else(|| self.content_frame(peer, Priority::Urgent, batch))
     }
 
@@ -114,11 +119,11 @@ impl MeshEngine {
         if std::mem::take(&mut neighbour.must_send_clock) {
             return Some(Frame::Clock(u64::try_from(self.replica.wall().as_millis()).unwrap_or(u64::MAX)));
         }
-        if std::mem::take(&mut neighbour.must_send_permissions) {
-            return Some(Frame::Permissions(neighbour.flow.peer_permissions().clone()));
+        if let Some(frame) = neighbour.terms_frame() {
+            return Some(frame);
         }
-        if std::mem::take(&mut neighbour.must_send_known_permissions) {
-            return Some(Frame::KnownPermissions(fingerprint(neighbour.flow.own_permissions())));
+        if neighbour.awaits_terms {
+            return None;
         }
         if let Some(frame) = neighbour.first_sync_frame(self.first_sync.stage) {
             return Some(frame);
@@ -169,11 +174,7 @@ impl MeshEngine {
         neighbour.record_root_sent(root, self.uptime);
         let root = neighbour.first_sync.catch_up.as_ref().map_or(root, |catch_up| catch_up.root_to_send(root));
         let flow = &neighbour.flow;
-        Some(if flow.is_all() {
-            Frame::Root(root)
-        } else {
-            Frame::PartialRoot(fingerprint(flow.own_permissions()), root)
-        })
+        Some(if flow.is_all() { Frame::Root(root) } else { Frame::PartialRoot(fingerprint(flow.theirs()), root) })
     }
 
     /// Requests documents.
@@ -245,7 +246,8 @@ impl MeshEngine {
         let scope = neighbour.ack_scope().cloned();
         let view = self.replica.index.view(scope.as_ref());
         let probes = neighbour.one_way.take_probes(MAX_BUCKETS, |bucket| view.short_digest(bucket));
-        (!probes.is_empty()).then_some(Frame::Probe(probes))
+        let is_of_all = neighbour.must_ack_everything() && scope.is_some();
+        (!probes.is_empty()).then(|| if is_of_all { Frame::ProbeAll(probes) } else { Frame::Probe(probes) })
     }
 
     fn announce_frame(&mut self, peer: &PeerId) -> Option<Frame> {

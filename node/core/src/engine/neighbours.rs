@@ -22,8 +22,7 @@ impl MeshEngine {
     pub(super) fn attach(&mut self, peer: PeerId, mut neighbour: Neighbour, uptime: Duration) {
         neighbour.next_root = self.next_root(&peer, &neighbour.link, uptime);
         neighbour.outbox.set_classes(&self.classes);
-        let permissions = self.access_policy.permissions_at(&self.border, &peer, &neighbour.origin);
-        let is_restricted = neighbour.set_peer_permissions(permissions);
+        neighbour.set_our_terms(self.terms_for(&peer, &neighbour));
         // On a fast link the root is sent before pending documents, so that both sides find at once what they lack.
         neighbour.must_send_root = self.me < peer && neighbour.can_compare();
         neighbour.first_sync.catch_up = (!self.first_sync.is_done()).then(|| CatchUp::new(uptime));
@@ -45,9 +44,7 @@ impl MeshEngine {
         }
         self.neighbours.insert(peer, neighbour);
         self.leaving_peers.remove(&peer);
-        if is_restricted {
-            self.build_partial_trees();
-        }
+        self.prepare_flow(&peer);
     }
 
     /// Removes a neighbour whose connection has ended, and keeps what the next one can continue. `is_lost`: the network

@@ -3,7 +3,7 @@
 //! Handlers only change what is stored or pending. The flush makes the frames, from the state at that moment. A handler
 //! that fails because of the store does nothing more: the next comparison of roots repeats its work.
 
-use super::MeshEngine;
+use super::{MeshEngine, Replication};
 use crate::batch::PendingRows;
 use crate::docs::Kind;
 use crate::docs::row::{Revision, Version};
@@ -52,12 +52,14 @@ impl MeshEngine {
         match frame.map(|frame| self.filter(peer, frame, batch)) {
             Ok(Frame::Root(theirs)) => self.on_root(peer, theirs, now.uptime),
             Ok(Frame::PartialRoot(known, theirs)) => self.on_partial_root(peer, known, theirs),
-            Ok(Frame::Permissions(permissions)) => self.on_permissions(peer, permissions, now.uptime),
-            Ok(Frame::KnownPermissions(known)) => self.on_known_permissions(peer, known),
+            Ok(Frame::Permissions(permissions)) => self.on_terms(peer, permissions.into(), now.uptime),
+            Ok(Frame::Terms(terms)) => self.on_terms(peer, terms, now.uptime),
+            Ok(Frame::KnownPermissions(known)) => self.on_known_terms(peer, known),
             Ok(Frame::Leave) => self.on_leave(peer),
             Ok(Frame::Paused) => {}
             Ok(Frame::Clock(millis)) => self.on_clock(peer, Duration::from_millis(millis), now.uptime, batch),
-            Ok(Frame::Probe(buckets)) => self.on_probe(peer, buckets),
+            Ok(Frame::Probe(buckets)) => self.on_probe(peer, buckets, false),
+            Ok(Frame::ProbeAll(buckets)) => self.on_probe(peer, buckets, true),
             Ok(Frame::ProbeResult(results)) => self.on_probe_result(peer, results),
             Ok(Frame::Children(theirs)) => self.on_children(peer, &theirs, now.uptime),
             Ok(Frame::Keys { bucket, after, upto, rows }) => {
@@ -209,6 +211,10 @@ impl MeshEngine {
             self.record_sender(key, version, peer, merged.changed.is_some());
             if merged.changed.is_some() && self.leaving_peers.contains(&peer) {
                 self.unmark_replicated();
+            }
+            // A peer that holds less may hold even less after its next start.
+            if merged.changed.is_some() && self.neighbours.get(&peer).is_some_and(|neighbour| !neighbour.covers()) {
+                self.replication = Replication::Unreplicated;
             }
             self.broadcast(key, merged.changed, Some(peer), now.uptime);
             // The index has no collected tombstones, and the store has them.

@@ -50,6 +50,10 @@ pub struct Stats {
     pub unsent: UnsentWrites,
     /// Whether one of them may go to no neighbour. Known only while the node drains.
     pub withholds: bool,
+    /// Whether a neighbour holds all that this node holds.
+    pub is_covered: bool,
+    /// Rows that this node holds no longer, and keeps until a neighbour that holds them has acknowledged them.
+    pub leftovers: usize,
     /// Undecodable frames, since start.
     pub frames_malformed: u64,
     /// Skipped frames of kinds that this release does not know, since start.
@@ -91,6 +95,8 @@ impl MeshEngine {
             first_sync: self.first_sync(),
             unsent: self.unsent.count(),
             withholds: self.draining_callers > 0 && self.withholds(),
+            is_covered: self.neighbours.values().any(Neighbour::covers),
+            leftovers: self.leftovers.count,
             frames_malformed: self.counters.frames_malformed,
             frames_unknown: self.counters.frames_unknown,
             merges_failed: self.counters.merges_failed,
@@ -112,9 +118,20 @@ impl MeshEngine {
         !flows().any(|flow| flow.is_all()) && self.unsent.keys().any(|key| !flows().any(|flow| flow.sends(key)))
     }
 
-    /// A neighbour has everything that is here. This does not count if it is shutting down.
+    /// Whether a neighbour holds every row that is here.
+    pub(super) fn is_covered_by(&self, neighbour: &Neighbour) -> bool {
+        neighbour.covers() && (self.leftovers.count == 0 || neighbour.flow.theirs().hold.is_all())
+    }
+
+    /// Whether every row that is here flows to a neighbour.
+    pub(super) fn shares_all_with(&self, neighbour: &Neighbour) -> bool {
+        self.is_covered_by(neighbour) && neighbour.flow.is_unrestricted()
+    }
+
+    /// A neighbour has all that flows to it. That counts if it is everything, and the neighbour is not shutting down.
     pub(super) fn mark_replicated(&mut self, peer: &PeerId) {
-        if !self.leaving_peers.contains(peer) {
+        let shares_all = self.neighbours.get(peer).is_some_and(|neighbour| self.shares_all_with(neighbour));
+        if shares_all && !self.leaving_peers.contains(peer) {
             self.replication = Replication::Replicated;
         }
     }
@@ -122,8 +139,8 @@ impl MeshEngine {
     /// Checks whether a neighbour that was asked to acknowledge everything has done so.
     pub(super) fn check_replicated(&mut self, peer: &PeerId) {
         let has_everything = |neighbour: &Neighbour| neighbour.must_ack_everything() && neighbour.unacknowledged() == 0;
-        if self.neighbours.get(peer).is_some_and(has_everything) {
-            self.unsent.confirm(|_| true);
+        if let Some(neighbour) = self.neighbours.get(peer).filter(|neighbour| has_everything(neighbour)) {
+            self.unsent.confirm(neighbour.flow.sent());
             self.mark_replicated(peer);
         }
     }

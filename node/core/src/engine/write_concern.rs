@@ -201,6 +201,7 @@ impl MeshEngine {
                 neighbour.last_acks.iter_mut().for_each(|last| last.acknowledged(&key, number));
             }
             self.waiters.acknowledged(peer, &key, number, outputs);
+            self.release_leftovers(&peer, [key]);
         }
         self.check_replicated(&peer);
     }

@@ -9,7 +9,6 @@ pub(super) use dialing::SUCCESSORS;
 
 use super::backoff::{Backoff, quiet_delay};
 use super::view::{PeerState, PeerView};
-use crate::access::Permission;
 use crate::event::{Address, CloseReason, DialFailure, Direction, Reply, RequestError, Source};
 use crate::ids::{ConnId, PeerId, RequestId};
 use crate::link::Link;
@@ -124,6 +123,9 @@ pub(crate) struct PeerTable {
     peers: BTreeMap<PeerId, Peer>,
     revoked: BTreeSet<PeerId>,
     is_metered: bool,
+    /// Whether this node holds only a part, and the peers that do.
+    is_partial: bool,
+    partial: BTreeSet<PeerId>,
 }
 
 /// The decision about a new connection.
@@ -138,13 +140,35 @@ pub(crate) enum Admission {
 impl PeerTable {
     /// An empty table of node `me`.
     pub(crate) const fn new(me: PeerId) -> Self {
-        Self { me, peers: BTreeMap::new(), revoked: BTreeSet::new(), is_metered: false }
+        Self {
+            me,
+            peers: BTreeMap::new(),
+            revoked: BTreeSet::new(),
+            is_metered: false,
+            is_partial: false,
+            partial: BTreeSet::new(),
+        }
     }
 
     /// On a metered link, silent peers are dialled more rarely.
     pub(crate) const fn metered(mut self, is_metered: bool) -> Self {
         self.is_metered = is_metered;
         self
+    }
+
+    /// A node that holds a part needs fewer neighbours.
+    pub(crate) const fn partial(mut self, is_partial: bool) -> Self {
+        self.is_partial = is_partial;
+        self
+    }
+
+    /// Whether `peer` holds only a part.
+    pub(crate) fn set_partial(&mut self, peer: PeerId, is_partial: bool) {
+        if is_partial {
+            self.partial.insert(peer)
+        } else {
+            self.partial.remove(&peer)
+        };
     }
 
     /// Remembers the link to `peer`, for the timeouts of later dials.
@@ -418,14 +442,16 @@ impl PeerTable {
             unacknowledged: 0,
             is_leaving: false,
             is_up_to_date: false,
+            covers: false,
             shares_all: false,
-            files: Permission::NONE,
+            access: None,
         })
     }
 
     fn remove_unused(&mut self, peer: PeerId) {
         if self.peers.get(&peer).is_some_and(Peer::can_be_removed) {
             self.peers.remove(&peer);
+            self.partial.remove(&peer);
         }
     }
 }

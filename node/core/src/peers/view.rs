@@ -1,8 +1,8 @@
 //! Peers as the API shows them.
 
-use crate::access::Permission;
 use crate::event::{Address, Direction, Source};
 use crate::ids::{ConnId, PeerId};
+use crate::sync::terms::Access;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -49,8 +49,10 @@ pub struct PeerView {
     pub is_leaving: bool,
     /// Whether it is connected, had the same documents on this connection, and nothing waits to be sent or requested.
     pub is_up_to_date: bool,
-    /// Whether it is connected and may read every document; see [`AccessPolicy`](crate::access::AccessPolicy).
+    /// Whether it is connected and holds every document of this node; see [`crate::hold`].
+    pub covers: bool,
+    /// Whether it does, and may read every document; see [`AccessPolicy`](crate::access::AccessPolicy).
     pub shares_all: bool,
-    /// What it may do with the descriptions of files, while it is connected.
-    pub files: Permission,
+    /// What it holds and may do, while it is connected and that is known.
+    pub access: Option<Access>,
 }

@@ -2,6 +2,7 @@
 
 use super::expiry::deadline;
 use crate::docs::row::{RowError, RowView, State};
+use crate::hold::Hold;
 use crate::ids::Key;
 use crate::sync::digest::Entry;
 use crate::timestamp::Timestamp;
@@ -12,6 +13,8 @@ use std::time::Duration;
 pub struct RowSummary {
     /// None for a collected tombstone.
     pub(super) entry: Option<Entry>,
+    /// The key of a collected tombstone that is not held.
+    unheld: Option<Box<Key>>,
     pub(super) newest: Timestamp,
     /// The same as a write would have it: that of a default differs.
     written: Timestamp,
@@ -20,19 +23,31 @@ pub struct RowSummary {
 }
 
 impl RowSummary {
-    /// Reads the header of the row of `key`.
+    /// Reads the header of the row of `key`, for a node that holds `hold`.
     ///
     /// # Errors
     /// [`RowError`] if the row is damaged. The store quarantines it, and a neighbour sends the document again.
-    pub fn read(key: Key, row: &[u8]) -> Result<Self, RowError> {
+    pub fn read(key: Key, row: &[u8], hold: &Hold) -> Result<Self, RowError> {
         let view = RowView::parse(row)?;
         let deadline = deadline(&view.revision, view.is_live()).map(|deadline| (key.clone(), deadline));
+        let unheld = (view.state == State::Collected && !hold.has(&key)).then(|| Box::new(key.clone()));
         let entry = (view.state != State::Collected).then(|| Entry::new(key, view.version));
-        Ok(Self { entry, newest: view.revision.newest(), written: Timestamp::at(view.revision.written()), deadline })
+        Ok(Self {
+            entry,
+            unheld,
+            newest: view.revision.newest(),
+            written: Timestamp::at(view.revision.written()),
+            deadline,
+        })
     }
 
     /// The key of a replicated row, and the wall time of its last write.
     pub(crate) fn written(&self) -> Option<(&Key, Duration)> {
         Some((self.entry.as_ref()?.key(), self.written.wall()))
+    }
+
+    /// The same of a collected tombstone that is not held.
+    pub(crate) fn deleted_outside(&self) -> Option<(&Key, Duration)> {
+        Some((self.unheld.as_ref()?, self.written.wall()))
     }
 }

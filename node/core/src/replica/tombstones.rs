@@ -103,16 +103,30 @@ impl Replica {
         self.cache.take(key);
         self.index.set(key, None);
         self.has_collected = true;
-        let pending = batch.outputs.writes.remove(key);
-        let visible = pending.as_ref().is_some_and(|write| write.visible);
-        let count = match pending.and_then(|write| write.history) {
-            Some(History::Replace { records, .. }) => records,
-            Some(History::Append { .. }) | None => view.layout.records,
-        };
-        let history = (count > 0).then_some(History::Replace { saved: Vec::new(), records: count });
-        batch
-            .outputs
-            .writes
-            .insert(key.clone(), Write { row: row::encode_collected(&view.revision), history, visible });
+        replace_without_history(key, view, row::encode_collected(&view.revision), batch);
     }
+
+    /// Removes a row that this node holds no longer, with its history. Returns whether there was one.
+    pub(crate) fn drop_row(&mut self, key: &Key, batch: &mut PendingRows<'_>) -> Result<bool, ReplicaError> {
+        let Some(row) = self.index.version(key).map(|_| batch.read(key)).transpose()?.flatten() else {
+            return Ok(false);
+        };
+        replace_without_history(key, &RowView::parse(&row)?, Vec::new(), batch);
+        self.uncache(key);
+        self.expiry.deadlines.set(key, None);
+        self.index.set(key, None);
+        Ok(true)
+    }
+}
+
+/// Writes `row` in place of `before`, and removes the history of that.
+fn replace_without_history(key: &Key, before: &RowView<'_>, row: Vec<u8>, batch: &mut PendingRows<'_>) {
+    let pending = batch.outputs.writes.remove(key);
+    let visible = !row.is_empty() && pending.as_ref().is_some_and(|write| write.visible);
+    let count = match pending.and_then(|write| write.history) {
+        Some(History::Replace { records, .. }) => records,
+        Some(History::Append { .. }) | None => before.layout.records,
+    };
+    let history = (count > 0).then_some(History::Replace { saved: Vec::new(), records: count });
+    batch.outputs.writes.insert(key.clone(), Write { row, history, visible });
 }

@@ -33,7 +33,11 @@ impl MemoryRows {
                 }
                 None => {}
             }
-            self.rows.insert(key, row);
+            if row.is_empty() {
+                self.rows.remove(&key)
+            } else {
+                self.rows.insert(key, row)
+            };
         }
         written
     }

@@ -18,6 +18,8 @@ pub enum ScenarioKind {
     Thin,
     /// [`super::Scenario::mixed`].
     Mixed,
+    /// [`super::Scenario::with_parts`].
+    WithParts,
 }
 
 /// A run that violated an invariant. The text says how to replay it.
@@ -47,6 +49,7 @@ impl fmt::Display for Failure {
             ScenarioKind::WithPolicies => format!(" --failing {failing} --files"),
             ScenarioKind::Thin => format!(" --failing {failing} --thin"),
             ScenarioKind::Mixed => format!(" --failing {failing} --mixed"),
+            ScenarioKind::WithParts => format!(" --failing {failing} --parts"),
             ScenarioKind::Calm => " --calm".to_owned(),
             ScenarioKind::Gossiping => " --gossip".to_owned(),
         };
@@ -152,8 +155,8 @@ pub enum Problem {
         /// Number of tombstones.
         tombstones: usize,
     },
-    /// A document was named to a peer that may not read it, or requested from one that may not write it.
-    #[error("node {node:?} named {key} to {peer:?}, which lacks the permission")]
+    /// A document was named to a peer that may not read it or does not hold it, or requested from one that may not write it.
+    #[error("node {node:?} named {key} to {peer:?}, which lacks the permission or does not hold it")]
     Leak {
         /// The sender.
         node: PeerId,
@@ -189,6 +192,16 @@ pub enum Problem {
         other: PeerId,
         /// One of the documents.
         what: String,
+    },
+    /// A node keeps a row that it does not hold.
+    #[error("node {node:?} still has {key}, which only its neighbour {other:?} holds")]
+    Leftover {
+        /// The node.
+        node: PeerId,
+        /// The neighbour.
+        other: PeerId,
+        /// The document.
+        key: String,
     },
     /// A deleted document is back.
     #[error("deleted document {key} is back on node {node:?}")]

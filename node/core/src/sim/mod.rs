@@ -9,7 +9,7 @@
 //! - nodes that shut down and lose their disks once peers have acknowledged everything;
 //! - tombstones that are collected within seconds, and histories that are compacted after a few writes, while nodes are
 //!   away;
-//! - access policies that differ between nodes and change.
+//! - access policies, and parts that nodes hold, which differ between nodes and change.
 
 mod check;
 mod failure;
@@ -73,6 +73,8 @@ pub struct Scenario {
     pub rate: Option<u64>,
     /// Whether every second node merges as release `4a55359` does.
     pub is_mixed: bool,
+    /// Whether nodes hold different parts, and others after most restarts.
+    pub has_parts: bool,
 }
 
 impl Scenario {
@@ -102,6 +104,7 @@ impl Scenario {
             gossip: false,
             rate: None,
             is_mixed: false,
+            has_parts: false,
         }
     }
 
@@ -110,6 +113,14 @@ impl Scenario {
     pub fn with_policies(seed: u64, nodes: usize) -> Self {
         // Enough writes to compact histories in a small mesh too.
         Self { policy_changes: nodes / 2 + 1, writes: nodes * 24, ..Self::faulty(seed, nodes) }
+    }
+
+    /// [`Scenario::faulty`] with nodes that hold different and changing parts, and in the end everything. Every third
+    /// seed has access policies too.
+    pub fn with_parts(seed: u64, nodes: usize) -> Self {
+        let (policy_changes, shutdowns) = (if seed.is_multiple_of(3) { nodes } else { 0 }, nodes / 2);
+        let faulty = Self { writes: nodes * 40, crashes: nodes * 2, short_lived: 0.3, ..Self::faulty(seed, nodes) };
+        Self { has_parts: true, policy_changes, shutdowns, ..faulty }
     }
 
     /// [`Scenario::faulty`] on links of 9.6 kbit/s. Few frames are lost, because each loss there is repaired only by a
@@ -141,6 +152,8 @@ impl Scenario {
     fn kind(&self) -> ScenarioKind {
         if self.gossip {
             ScenarioKind::Gossiping
+        } else if self.has_parts {
+            ScenarioKind::WithParts
         } else if self.is_mixed {
             ScenarioKind::Mixed
         } else if self.rate.is_some() {
@@ -186,6 +199,8 @@ pub struct Report {
     pub duplicates: u64,
     /// Commits that failed.
     pub failed: u64,
+    /// Rows that nodes dropped because they held them no longer.
+    pub dropped: usize,
     /// Nodes that shut down, and those of them whose disks were removed because a peer had everything.
     pub shutdowns: (usize, usize),
     /// Documents that were deleted for good during the faults.
@@ -223,8 +238,13 @@ impl Run<'_> {
     fn go(mut self) -> Result<Report, Problem> {
         self.world.run_until(self.scenario.fault_time)?;
         self.world.heal();
-        if self.scenario.policy_changes > 0 {
+        if self.scenario.has_parts {
+            self.until(World::is_up)?;
+            self.pass(Duration::from_secs(20))?;
+        }
+        if self.scenario.policy_changes > 0 || self.scenario.has_parts {
             self.check_policies()?;
+            self.world.hold_everything();
         }
         let healed_at = self.world.uptime();
         self.until(|world| world.is_equal())?;

@@ -11,6 +11,7 @@ mod edits;
 mod faults;
 mod gossip;
 mod links;
+mod parts;
 mod recreation;
 mod setup;
 mod short_lived;
@@ -22,6 +23,7 @@ use crate::FirstSync;
 use crate::access::AccessPolicy;
 use crate::engine::MeshEngine;
 use crate::event::{Input, Outputs, PeerAddresses};
+use crate::hold::Hold;
 use crate::ids::{ConnId, Key, PeerId, RequestId};
 use crate::rows::MemoryRows;
 use access_policies::AccessPolicies;
@@ -139,6 +141,8 @@ struct SimNode {
     /// Candidates that it found by gossip.
     found: PeerAddresses,
     access_policy: AccessPolicy,
+    /// That of its present or last process.
+    hold: Hold,
     /// Whether it shuts down and accepts no calls.
     is_leaving: bool,
 }
@@ -150,6 +154,8 @@ pub(super) struct World {
     second_rng: ChaCha8Rng,
     /// For short-lived and recreated documents, and shutdowns.
     third_rng: ChaCha8Rng,
+    /// For what nodes hold. None: they hold everything.
+    parts_rng: Option<ChaCha8Rng>,
     /// The scenario. Some of its faults end before the others.
     scenario: Scenario,
     uptime: Duration,
@@ -164,8 +170,8 @@ pub(super) struct World {
     /// What the partition cuts.
     cut: Cut,
     in_flight: InFlight,
-    /// The first queue bound that was exceeded.
-    overflow: Option<Problem>,
+    /// The first queue bound that was exceeded, or key that was named to a node that does not hold it.
+    violation: Option<Problem>,
     /// Unanswered writes that must survive once acknowledged.
     pending: BTreeMap<RequestId, Written>,
     /// The request that sets the lifetime of tombstones, until it has succeeded.
@@ -187,6 +193,8 @@ pub(super) struct World {
     /// Duplicate frames, and failed commits.
     duplicates: u64,
     failed: u64,
+    /// Rows that nodes dropped because they held them no longer.
+    dropped: usize,
     /// Nodes that shut down, and those of them whose disks were removed.
     shutdowns: (usize, usize),
     short_lived: ShortLived,
@@ -209,14 +217,14 @@ impl World {
         self.next_id
     }
 
-    /// Lets time pass until `end`, or until a queue exceeds its bound.
+    /// Lets time pass until `end`, or until a violation.
     pub(super) fn run_until(&mut self, end: Duration) -> Result<(), Problem> {
         while let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= end) {
             let ((at, number), event) = entry.remove_entry();
             self.uptime = at;
             (at, number, std::mem::discriminant(&event)).hash(&mut self.trace);
             self.step(event);
-            if let Some(problem) = self.overflow.take() {
+            if let Some(problem) = self.violation.take() {
                 return Err(problem);
             }
         }
@@ -315,6 +323,11 @@ impl World {
         self.nodes.iter().find(is_new).map(|node| node.me)
     }
 
+    /// Whether every node runs.
+    pub(super) fn is_up(&self) -> bool {
+        self.nodes.iter().all(|node| node.core.is_some())
+    }
+
     /// Whether no node has an input or a commit pending.
     pub(super) fn is_idle(&self) -> bool {
         self.nodes.iter().all(|node| node.inbox.is_empty() && !node.writing)
@@ -370,6 +383,7 @@ impl World {
             pieces: self.pieces,
             duplicates: self.duplicates,
             failed: self.failed,
+            dropped: self.dropped,
             shutdowns: self.shutdowns,
             deleted: self.short_lived.deleted().len(),
             healed_in: Duration::ZERO,

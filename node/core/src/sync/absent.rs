@@ -5,6 +5,7 @@
 
 use super::outbox::{Outbox, Since};
 use super::pieces::Assembly;
+use super::scope::Scope;
 use crate::ids::{Key, PeerId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,6 +24,8 @@ pub(crate) struct Unfinished {
     pub(crate) outbox: Outbox,
     /// By priority.
     pub(crate) assemblies: [Assembly; 2],
+    /// The part that the peer was sent; none: everything.
+    pub(crate) scope: Option<Scope>,
 }
 
 impl Unfinished {
@@ -65,7 +68,9 @@ impl Absent {
     pub(crate) fn add(&mut self, key: &Key, since: &Since, uptime: Duration) {
         self.0.retain(|_, (left, unfinished)| {
             if uptime < *left + COLLECT_FOR {
-                unfinished.outbox.add(key, since.clone());
+                if unfinished.scope.as_ref().is_none_or(|scope| scope.has(key)) {
+                    unfinished.outbox.add(key, since.clone());
+                }
                 return true;
             }
             unfinished.outbox.clear_queues();

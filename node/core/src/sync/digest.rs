@@ -8,11 +8,12 @@
 //! Source: Merkle trees, as in Dynamo (SOSP 2007), section 4.7.
 
 mod partial;
+mod tree;
 
 use crate::docs::row::Version;
 use crate::ids::Key;
+pub(crate) use partial::IndexView;
 use partial::PartialTrees;
-pub(crate) use partial::{CollectionSet, IndexView};
 use sha2::{Digest as _, Sha256};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -67,6 +68,18 @@ impl Bucket {
         let shift = FAN_OUT_BITS * u32::from(DEPTH - self.level);
         let first = u32::from(self.index) << shift;
         (first as u16, (first + ((1 << shift) - 1)) as u16)
+    }
+
+    /// The bucket above, and the position among its children. Not for the root.
+    pub(crate) const fn parent(self) -> (Self, usize) {
+        let above = Self { level: self.level - 1, index: self.index >> FAN_OUT_BITS };
+        (above, (self.index as usize) % FAN_OUT)
+    }
+
+    /// The keys behind `after`, or from the first of the bucket on.
+    fn start(self, after: Option<&Key>) -> (Bound<TreeKey>, Bound<TreeKey>) {
+        let first = || Bound::Included(TreeKey(Key::lowest(self.leaves().0)));
+        (after.map_or_else(first, |key| Bound::Excluded(TreeKey(key.clone()))), Bound::Unbounded)
     }
 
     fn slot(self) -> usize {
@@ -173,7 +186,7 @@ impl Index {
             None => self.rows.remove(&entry),
         };
         let delta = old.map_or(0, |old| entry_hash(key, &old)) ^ version.map_or(0, |new| entry_hash(key, &new));
-        self.partial_trees.change(key, leaf, delta, [version.is_some().into(), old.is_some().into()]);
+        self.change_partial_trees(key, delta, [version.is_some().into(), old.is_some().into()]);
         for level in 0..=DEPTH {
             let slot = Bucket::of(leaf, level).slot();
             self.digests[slot] ^= delta;
@@ -210,13 +223,8 @@ impl Index {
     }
 
     /// Keys and versions in a bucket, in tree order, starting behind `after`.
-    pub fn below(&self, bucket: Bucket, after: Option<&Key>) -> impl Iterator<Item = (&Key, &Version)> {
-        let (first, last) = bucket.leaves();
-        let start = match after {
-            Some(key) => Bound::Excluded(TreeKey(key.clone())),
-            None => Bound::Included(TreeKey(Key::lowest(first))),
-        };
-        let rows = self.rows.range((start, Bound::Unbounded));
+    pub fn below(&self, bucket: Bucket, after: Option<&Key>) -> impl Iterator<Item = (&Key, &Version)> + use<'_> {
+        let (rows, (_, last)) = (self.rows.range(bucket.start(after)), bucket.leaves());
         rows.take_while(move |(TreeKey(key), _)| key.leaf() <= last).map(|(TreeKey(key), version)| (key, version))
     }
 

@@ -1,153 +1,201 @@
-//! Which collections are replicated between this node and one neighbour, and in which direction.
+//! Which documents are replicated between this node and one neighbour, and in which direction.
 //!
-//! A collection flows to a neighbour that may read it here and lets this node write it there, and likewise back.
-//! Collections that flow both ways are *shared* and compared by digests. If a collection flows one way, the receiver
-//! acknowledges its documents: see [`super::one_way`]. Both sides derive the same sets once they know each other's
-//! permissions.
+//! A document flows to a neighbour that holds it, may read it here, and lets this node write it there; and likewise back.
+//! Those that flow both ways are *shared* and compared by digests. Those that flow one way are acknowledged by their
+//! receiver: see [`super::one_way`]. Both sides derive the same sets once they know each other's [`Terms`].
 
-use super::digest::CollectionSet;
-use crate::access::{Permission, Permissions};
+use super::scope::{Names, Scope};
+use super::terms::{Access, Terms};
+use crate::access::Permissions;
 use crate::ids::Key;
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
-/// The collections that flow on one link.
+/// The documents that flow on one link.
 #[derive(Debug)]
 pub(crate) struct Flow {
-    /// What the neighbour may read and write at this node.
-    peer_permissions: Permissions,
-    /// What this node may read and write at the neighbour, as far as the neighbour has sent that.
-    own_permissions: Permissions,
-    /// None: all collections.
-    shared: Option<CollectionSet>,
-    outbound: CollectionSet,
-    inbound: CollectionSet,
+    /// Those of this node, and those of the neighbour as far as it has sent them.
+    terms: Arc<[Terms; 2]>,
+    is_all: bool,
+    is_plain: bool,
+    covers: bool,
+    shared: Scope,
+    outbound: Scope,
+    inbound: Scope,
+    /// What is shared or outbound, and what is shared or inbound.
+    sent: Scope,
+    received: Scope,
 }
 
 impl Flow {
-    pub(crate) fn new(peer_permissions: Permissions, own_permissions: Permissions) -> Self {
-        let names: BTreeSet<&str> =
-            peer_permissions.named().chain(own_permissions.named()).map(|(name, _)| name).collect();
-        let scope = |is_in: &dyn Fn(Permission, Permission) -> bool| {
-            let named = names.iter().map(|name| (*name, is_in(peer_permissions.of(name), own_permissions.of(name))));
-            CollectionSet::new(is_in(peer_permissions.rest(), own_permissions.rest()), named)
-        };
-        let shared = scope(&|peer, own| flows(peer, own) && flows(own, peer));
-        let outbound = scope(&|peer, own| flows(peer, own) && !flows(own, peer));
-        let inbound = scope(&|peer, own| flows(own, peer) && !flows(peer, own));
-        let is_all = peer_permissions == Permissions::ALL && own_permissions == Permissions::ALL;
-        Self { shared: (!is_all).then_some(shared), outbound, inbound, peer_permissions, own_permissions }
+    pub(crate) fn new(ours: Terms, theirs: Terms) -> Self {
+        let mut names = Names::default();
+        [&ours, &theirs].into_iter().for_each(|terms| terms.add_names(&mut names));
+        let [shared, outbound, inbound] = [(true, true), (true, false), (false, true)].map(|directions| {
+            Scope::new(&names, |name, partition| {
+                (ours.flow_to(&theirs, name, partition), theirs.flow_to(&ours, name, partition)) == directions
+            })
+        });
+        let (sent, received) = (shared.union(&outbound, &names), shared.union(&inbound, &names));
+        let is_plain = ours.are_plain() && theirs.are_plain();
+        let is_all = is_plain && ours.permissions == Permissions::ALL && theirs.permissions == Permissions::ALL;
+        // A site that may have only its own partition holds no more than that, whatever it asks for.
+        let is_confined = ours.hold.is_all() && !ours.are_plain();
+        let covers = theirs.hold.covers(&ours.hold) && !is_confined;
+        Self { terms: Arc::new([ours, theirs]), is_all, is_plain, covers, shared, outbound, inbound, sent, received }
     }
 
-    /// Whether everything is shared, because no access policy restricts it.
+    /// Whether everything is shared, because both nodes hold it and no access policy restricts it.
     pub(crate) const fn is_all(&self) -> bool {
-        self.shared.is_none()
+        self.is_all
     }
 
-    pub(crate) const fn peer_permissions(&self) -> &Permissions {
-        &self.peer_permissions
+    /// Whether the terms of both nodes [are plain](Terms::are_plain).
+    pub(crate) const fn is_plain(&self) -> bool {
+        self.is_plain
     }
 
-    pub(crate) const fn own_permissions(&self) -> &Permissions {
-        &self.own_permissions
+    /// Whether no access policy restricts it.
+    pub(crate) fn is_unrestricted(&self) -> bool {
+        self.ours().permissions == Permissions::ALL && self.theirs().permissions == Permissions::ALL
     }
 
-    /// The collections that both sides compare; none: all.
-    pub(crate) const fn shared(&self) -> Option<&CollectionSet> {
-        self.shared.as_ref()
+    /// Whether the neighbour holds all that this node holds.
+    pub(crate) const fn covers(&self) -> bool {
+        self.covers
     }
 
-    /// The collections that flow to the neighbour only.
-    pub(crate) const fn outbound(&self) -> &CollectionSet {
+    pub(crate) fn access(&self) -> Access {
+        Access(Arc::clone(&self.terms))
+    }
+
+    pub(crate) fn ours(&self) -> &Terms {
+        &self.terms[0]
+    }
+
+    pub(crate) fn theirs(&self) -> &Terms {
+        &self.terms[1]
+    }
+
+    /// What both sides compare; none: everything.
+    pub(crate) fn shared(&self) -> Option<&Scope> {
+        (!self.is_all).then_some(&self.shared)
+    }
+
+    /// What flows to the neighbour only.
+    pub(crate) const fn outbound(&self) -> &Scope {
         &self.outbound
     }
 
-    /// The collections that flow from the neighbour only.
-    pub(crate) const fn inbound(&self) -> &CollectionSet {
+    /// What flows from the neighbour only.
+    pub(crate) const fn inbound(&self) -> &Scope {
         &self.inbound
     }
 
-    /// The sets of collections that need partial trees.
-    pub(crate) fn scopes(&self) -> impl Iterator<Item = &CollectionSet> {
-        let one_way = [&self.outbound, &self.inbound].into_iter().filter(|scope| !scope.is_empty());
-        self.shared.iter().chain(one_way)
+    /// All that flows to the neighbour; none: everything.
+    pub(crate) fn sent(&self) -> Option<&Scope> {
+        (!self.is_all).then_some(&self.sent)
+    }
+
+    /// All that flows from the neighbour; none: everything.
+    pub(crate) fn received(&self) -> Option<&Scope> {
+        (!self.is_all).then_some(&self.received)
+    }
+
+    /// The scopes that need partial trees.
+    pub(crate) fn scopes(&self) -> impl Iterator<Item = &Scope> {
+        [&self.shared, &self.outbound, &self.inbound].into_iter().filter(|_| !self.is_all)
     }
 
     /// Whether `key` is sent to the neighbour.
     pub(crate) fn sends(&self, key: &Key) -> bool {
-        self.is_all() || flows(self.peer_permissions.of(key.collection()), self.own_permissions.of(key.collection()))
+        self.is_all || self.sent.has(key)
     }
 
     /// Whether `key` is accepted and requested from the neighbour.
     pub(crate) fn receives(&self, key: &Key) -> bool {
-        self.is_all() || flows(self.own_permissions.of(key.collection()), self.peer_permissions.of(key.collection()))
+        self.is_all || self.received.has(key)
     }
 
     pub(crate) fn shares(&self, key: &Key) -> bool {
-        self.shared.as_ref().is_none_or(|shared| shared.has(key.collection()))
+        self.is_all || self.shared.has(key)
     }
 
     /// Whether `key` flows to the neighbour only.
     pub(crate) fn sends_only(&self, key: &Key) -> bool {
-        !self.is_all() && self.outbound.has(key.collection())
+        !self.is_all && self.outbound.has(key)
     }
 
     /// Whether `key` flows from the neighbour only.
     pub(crate) fn receives_only(&self, key: &Key) -> bool {
-        !self.is_all() && self.inbound.has(key.collection())
+        !self.is_all && self.inbound.has(key)
     }
 
-    /// Whether the neighbour may read `key` here, whatever it permits this node.
+    /// Whether the neighbour holds `key` and may read it here, whatever it permits this node.
     pub(crate) fn may_read(&self, key: &Key) -> bool {
-        self.is_all() || self.peer_permissions.of(key.collection()).read
+        self.is_all || self.ours().permissions.at(key.collection(), key.partition()).read && self.theirs().hold.has(key)
     }
 
     /// Whether the neighbour's changes of `key` are accepted.
     pub(crate) fn may_write(&self, key: &Key) -> bool {
-        self.is_all() || self.peer_permissions.of(key.collection()).write
+        self.is_all || self.ours().permissions.at(key.collection(), key.partition()).write && self.ours().hold.has(key)
     }
-}
-
-/// Whether a collection flows from a sender to a receiver, given what each of them permits the other.
-const fn flows(by_sender: Permission, by_receiver: Permission) -> bool {
-    by_sender.read && by_receiver.write
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::access::Permission;
+    use crate::hold::Hold;
     use crate::ids::Collection;
+    use crate::sync::digest::{Bucket, Index};
+    use rand::{Rng as _, SeedableRng as _};
+    use rand_chacha::ChaCha8Rng;
 
-    const READ: Permission = Permission { read: true, write: false };
-    const WRITE: Permission = Permission { read: false, write: true };
+    fn keys() -> Vec<Key> {
+        let ids =
+            |name| ["p", "p:1", "q:1", "r:1", "s"].map(|id| Key::new(&Collection::parse(name).unwrap(), id).unwrap());
+        ["c", "d", "e"].map(ids).concat()
+    }
 
-    fn key(collection: &str) -> Key {
-        Key::new(&Collection::parse(collection).unwrap(), "1").unwrap()
+    fn random_terms(rng: &mut ChaCha8Rng) -> Terms {
+        let mut right = || Permission { read: rng.random_bool(0.8), write: rng.random_bool(0.8) };
+        let mut table = || Permissions::new(right(), [("c", right())]);
+        let permissions = table().with_partitions([("p", table())]);
+        let entries = ["c", "d", "*:p", "*:q", "c:r", "d:p"].into_iter().filter(|_| rng.random_bool(0.3));
+        Terms { permissions, hold: Hold::parse(entries).unwrap().into(), has_leftovers: rng.random() }
     }
 
     #[test]
     fn everything_is_shared_without_policies() {
-        let flow = Flow::new(Permissions::ALL, Permissions::ALL);
-        assert!(flow.is_all() && flow.shares(&key("c")) && flow.sends(&key("c")) && flow.receives(&key("c")));
-        assert_eq!((flow.scopes().count(), flow.sends_only(&key("c"))), (0, false));
+        let flow = Flow::new(Permissions::ALL.into(), Permissions::ALL.into());
+        assert!(flow.is_all() && flow.covers() && flow.scopes().count() == 0);
+        assert!(keys().iter().all(|key| flow.shares(key) && flow.sends(key) && !flow.sends_only(key)));
     }
 
     #[test]
-    fn both_sides_derive_the_same_sets() {
-        let rights = [Permission::ALL, READ, WRITE, Permission::NONE];
-        for (rest, a, b) in rights.iter().flat_map(|r| rights.iter().flat_map(move |a| rights.map(|b| (*r, *a, b)))) {
-            let (here, there) =
-                (Permissions::new(rest, [("c", a)]), Permissions::new(Permission::ALL, [("c", b), ("d", a)]));
-            let (one, other) = (Flow::new(here.clone(), there.clone()), Flow::new(there, here));
-            for key in ["c", "d", "e"].map(key) {
-                assert_eq!((one.sends(&key), one.receives(&key)), (other.receives(&key), other.sends(&key)));
-                assert_eq!(one.shares(&key), one.sends(&key) && one.receives(&key));
-                assert_eq!(one.sends_only(&key), one.sends(&key) && !one.receives(&key));
-                assert_eq!(one.receives_only(&key), other.sends_only(&key));
+    fn both_sides_derive_the_same_sets_and_their_trees_have_just_those_rows() {
+        let (rng, mut index) = (&mut ChaCha8Rng::seed_from_u64(1), Index::default());
+        for round in 0..300 {
+            let (here, there) = (random_terms(rng), random_terms(rng));
+            let (one, other) = (Flow::new(here.clone(), there.clone()), Flow::new(there.clone(), here.clone()));
+            index.build_partial_trees(one.scopes());
+            for key in &keys() {
+                index.set(key, rng.random_bool(0.8).then_some([round as u8; 16]));
+                assert_eq!(one.sends(key), here.flow_to(&there, key.collection(), key.partition()));
+                assert_eq!((one.sends(key), one.receives(key)), (other.receives(key), other.sends(key)));
+                assert_eq!(one.shares(key), one.sends(key) && one.receives(key));
+                assert_eq!(one.sends_only(key), one.sends(key) && !one.receives(key));
             }
-            assert_eq!(
-                (one.shared(), one.outbound(), one.inbound()),
-                (other.shared(), other.inbound(), other.outbound())
-            );
+            assert_eq!((one.shared(), one.outbound()), (other.shared(), other.inbound()));
+            for scope in one.scopes().chain(one.sent()).chain(one.received()) {
+                let mut only = Index::default();
+                keys().iter().filter(|key| scope.has(key)).for_each(|key| only.set(key, index.version(key)));
+                let view = index.view(Some(scope));
+                assert_eq!((view.root(), view.count(Bucket::ROOT)), (only.root(), only.count(Bucket::ROOT)));
+                assert_eq!(view.children(Bucket::ROOT), only.children(Bucket::ROOT));
+                assert!(view.below(Bucket::ROOT, None).eq(only.below(Bucket::ROOT, None)));
+            }
+            index.drop_unused_trees(|| one.scopes());
         }
     }
 }

@@ -10,6 +10,7 @@ mod permissions;
 mod wire;
 
 use super::digest::{Bucket, Digest, FAN_OUT, VersionPrefix};
+use super::terms::Terms;
 use crate::access::Permissions;
 use crate::docs::Kind;
 use crate::docs::lifecycle::{Lifecycle, Ttl};
@@ -19,7 +20,7 @@ use crate::ids::{Key, PeerId};
 use crate::timestamp::Timestamp;
 use bytes::{BufMut, Bytes, BytesMut};
 pub(crate) use permissions::fingerprint;
-use permissions::{put_permissions, put_probe, take_outcome, take_permissions, take_probe};
+use permissions::{put_permissions, put_probe, put_terms, take_outcome, take_permissions, take_probe, take_terms};
 use wire::*;
 
 /// Longest frame in bytes. A longer one is rejected before it is read.
@@ -110,6 +111,11 @@ pub enum Frame {
     },
     /// The sender's sync is off: it drops what it receives, until its next [`Frame::FirstSync`]. Needs that capability.
     Paused,
+    /// Takes the place of [`Frame::Permissions`] if the sender holds a part, or permits single partitions. Needs the
+    /// capability `Terms`, like the next.
+    Terms(Terms),
+    /// As [`Frame::Probe`], of all rows that flow to the receiver.
+    ProbeAll(Vec<(Bucket, u64)>),
 }
 
 /// How far a node is with its first sync, as its neighbours need to know it.
@@ -257,6 +263,8 @@ const PIECE: u8 = 19;
 const PIECES_RECEIVED: u8 = 20;
 const FIRST_SYNC: u8 = 21;
 const PAUSED: u8 = 22;
+const TERMS: u8 = 23;
+const PROBE_ALL: u8 = 24;
 
 /// Frames with fewer bytes of documents are not compressed: one small document hardly shrinks.
 const MIN_COMPRESSED: usize = 4 << 10;
@@ -342,8 +350,12 @@ impl Frame {
                 out.put_u8(KNOWN_PERMISSIONS);
                 out.put_u64(*known);
             }
-            Self::Probe(buckets) => {
-                out.put_u8(PROBE);
+            Self::Terms(terms) => {
+                out.put_u8(TERMS);
+                put_terms(&mut out, terms);
+            }
+            Self::Probe(buckets) | Self::ProbeAll(buckets) => {
+                out.put_u8(if matches!(self, Self::Probe(_)) { PROBE } else { PROBE_ALL });
                 put_list(&mut out, buckets, |out, (bucket, digest)| put_probe(out, *bucket, *digest));
             }
             Self::ProbeResult(buckets) => {
@@ -429,6 +441,8 @@ impl Frame {
             PARTIAL_ROOT => Self::PartialRoot(take_u64(input)?, take_u128(input)?),
             KNOWN_PERMISSIONS => Self::KnownPermissions(take_u64(input)?),
             PROBE => Self::Probe(take_list(input, 11, take_probe)?),
+            TERMS => Self::Terms(take_terms(input)?),
+            PROBE_ALL => Self::ProbeAll(take_list(input, 11, take_probe)?),
             PROBE_RESULT => Self::ProbeResult(take_list(input, 12, |input| {
                 let (bucket, digest) = take_probe(input)?;
                 Ok((bucket, digest, take_outcome(input)?))

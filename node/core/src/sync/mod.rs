@@ -7,8 +7,8 @@
 //! - **Catch-up**: [`digest`] keeps a hash tree over (key, version). Two nodes compare it from the root down and
 //!   exchange key lists only where it differs; [`frame`] has the messages. Every answer is computed from the present
 //!   state, so the next comparison of roots, a few seconds later, makes up for any lost message.
-//! - **Access policies**: neighbours that may not have everything compare what they share ([`flow`]). The receiver of
-//!   collections that flow one way acknowledges them ([`one_way`]).
+//! - **Parts and access policies**: neighbours tell each other their [`terms`], and compare what they share ([`flow`]).
+//!   The receiver of documents that flow one way acknowledges them ([`one_way`]).
 //! - **Thin links**: a large document travels in [`pieces`], no document travels twice ([`recent`]), and the outbox
 //!   outlasts a connection ([`absent`]).
 
@@ -24,4 +24,6 @@ pub(crate) mod one_way;
 pub(crate) mod outbox;
 pub(crate) mod pieces;
 pub(crate) mod recent;
+pub(crate) mod scope;
+pub mod terms;
 pub(crate) mod unsent;

@@ -8,7 +8,7 @@ use super::absent::Unfinished;
 use super::broadcast::PushState;
 use super::digest::Bucket;
 use super::flow::Flow;
-use super::frame::{VERSION_2, VERSION_3, fingerprint};
+use super::frame::{VERSION_2, VERSION_3};
 use super::last_ack::LastAck;
 use super::one_way::OneWay;
 use super::outbox::{Outbox, Since};
@@ -27,6 +27,7 @@ use std::time::Duration;
 mod acks;
 mod comparison;
 mod first_sync;
+mod terms;
 
 /// Most bytes that may wait in the transport for one peer: enough to keep a link of 1 Gbit/s and 20 ms round trip busy
 /// between two flushes of the driver, and little enough for a stalled peer. A slower link gets a second's worth.
@@ -93,14 +94,16 @@ pub(crate) struct Neighbour {
     with_gaps: BTreeMap<Key, Version>,
     /// See [`VERSION_3`].
     supports_version_3: bool,
-    /// Which collections flow on this link.
+    /// Which documents flow on this link.
     pub(crate) flow: Flow,
+    /// Whether the peer holds a part and has not said which. What is pending waits, and is filtered then.
+    pub(crate) awaits_terms: bool,
     /// Acknowledgements of documents that flow one way, in either direction.
     pub(crate) one_way: OneWay,
-    /// Whether to send [`Flow::peer_permissions`].
-    pub(crate) must_send_permissions: bool,
-    /// Whether to send the fingerprint of [`Flow::own_permissions`].
-    pub(crate) must_send_known_permissions: bool,
+    /// Whether to send [`Flow::ours`].
+    pub(crate) must_send_terms: bool,
+    /// Whether to send the fingerprint of [`Flow::theirs`].
+    pub(crate) must_send_known_terms: bool,
     /// Whether to send the root digest.
     pub(crate) must_send_root: bool,
     /// Uptime at which this node opens the next comparison of roots.
@@ -122,7 +125,7 @@ impl Neighbour {
         link: Link,
         unfinished: Unfinished,
     ) -> Self {
-        let Unfinished { mut outbox, mut assemblies } = unfinished;
+        let Unfinished { mut outbox, mut assemblies, .. } = unfinished;
         if capabilities.has(Capability::Pieces) {
             assemblies.iter_mut().for_each(Assembly::reconnected);
         } else {
@@ -154,10 +157,11 @@ impl Neighbour {
             supports_version_2: version >= VERSION_2,
             with_gaps: BTreeMap::new(),
             supports_version_3: version >= VERSION_3,
-            flow: Flow::new(Permissions::ALL, Permissions::ALL),
+            flow: Flow::new(Permissions::ALL.into(), Permissions::ALL.into()),
+            awaits_terms: capabilities.has(Capability::Partial),
             one_way: OneWay::default(),
-            must_send_permissions: false,
-            must_send_known_permissions: false,
+            must_send_terms: false,
+            must_send_known_terms: false,
             must_send_root: false,
             next_root: Duration::ZERO,
             comparisons: Comparisons::default(),
@@ -169,7 +173,8 @@ impl Neighbour {
 
     /// What is worth keeping when the connection ends. On a fast link, finding it again costs little.
     pub(crate) fn into_unfinished(self) -> Option<Unfinished> {
-        let unfinished = Unfinished { outbox: self.outbox, assemblies: self.assemblies };
+        let scope = self.flow.sent().filter(|_| !self.flow.is_plain()).cloned();
+        let unfinished = Unfinished { outbox: self.outbox, assemblies: self.assemblies, scope };
         (self.link.is_thin() || unfinished.piece_bytes() > 0).then_some(unfinished)
     }
 
@@ -271,38 +276,11 @@ impl Neighbour {
     /// Returns whether `key` may be sent to the peer. If the peer does not replicate it back, or a caller waits, notes
     /// that an acknowledgement is required.
     fn prepare_to_send(&mut self, key: &Key) -> bool {
-        if self.needs_ack(key) {
+        let sends = self.flow.sends(key);
+        if sends && self.needs_ack(key) {
             self.one_way.require_ack(key);
         }
-        self.flow.sends(key)
-    }
-
-    /// Sets what the peer may read and write at this node. Returns whether that changes anything. A peer that does not
-    /// support restrictions gets no permissions at all: otherwise it would compare all its rows with those that it may
-    /// see, again and again.
-    pub(crate) fn set_peer_permissions(&mut self, permissions: Permissions) -> bool {
-        let permissions =
-            if self.supports_version_3 || permissions == Permissions::ALL { permissions } else { Permissions::NONE };
-        let changes = permissions != *self.flow.peer_permissions();
-        if changes {
-            self.must_send_permissions = self.supports_version_3;
-            self.set_flow(Flow::new(permissions, self.flow.own_permissions().clone()));
-        }
-        changes
-    }
-
-    /// Sets what this node may read and write at the peer. Returns whether that changes anything.
-    pub(crate) fn set_own_permissions(&mut self, permissions: Permissions) -> bool {
-        let changes = self.supports_version_3 && permissions != *self.flow.own_permissions();
-        if changes {
-            self.set_flow(Flow::new(self.flow.peer_permissions().clone(), permissions));
-        }
-        changes
-    }
-
-    /// The peer knows the permissions with this fingerprint as its own.
-    pub(crate) fn check_known_permissions(&mut self, known: u64) {
-        self.must_send_permissions |= self.supports_version_3 && known != fingerprint(self.flow.peer_permissions());
+        sends
     }
 
     /// Queues the announcement of the shutdown, if the peer supports it. Acknowledgements must arrive after it, so all
@@ -311,23 +289,6 @@ impl Neighbour {
         self.must_send_shutdown = self.supports_version_3;
         let [normal, urgent] = &mut self.acks;
         normal.append(urgent);
-    }
-
-    /// Drops what may not flow any more. What flows newly is found by comparisons.
-    fn set_flow(&mut self, flow: Flow) {
-        self.outbox.retain(|key| flow.sends(key));
-        self.ack_requests.iter_mut().for_each(|keys| keys.retain(|key| flow.sends(key)));
-        self.collected.retain(|key, _| flow.sends(key));
-        self.last_acks.iter_mut().for_each(|last| last.retain(|key| flow.sends(key)));
-        self.requests.retain(|key| flow.receives(key));
-        self.acks.iter_mut().for_each(|acks| acks.retain(|key, _| flow.receives(key)));
-        self.push.retain(|key| flow.sends(key), |key| flow.receives(key));
-        self.digests.clear();
-        self.key_lists.clear();
-        self.compare_again();
-        self.one_way.drop_answers();
-        (self.flow, self.was_equal) = (flow, false);
-        self.restart_acks();
     }
 
     /// Whether no documents, requests for documents, key lists or digests wait to be sent.
@@ -348,8 +309,8 @@ impl Neighbour {
             || self.has_ack_requests()
             || self.acks.iter().any(|acks| !acks.is_empty())
             || self.last_acks.iter().any(|last| last.due().is_some())
-            || self.must_send_permissions
-            || self.must_send_known_permissions
+            || self.must_send_terms
+            || self.must_send_known_terms
             || self.must_send_shutdown
             || self.must_send_clock
             || self.assemblies.iter().any(Assembly::must_report)

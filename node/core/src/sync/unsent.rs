@@ -2,7 +2,8 @@
 //!
 //! Counting them needs no acknowledgements: what was sent counts as delivered, unless its connection is then lost.
 
-use crate::ids::{ADDRESS_COLLECTION, Key, PeerId};
+use super::scope::Scope;
+use crate::ids::{ADDRESS_COLLECTION, Key, OTHER, PeerId, partition_of};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -96,12 +97,55 @@ impl Unsent {
         taken
     }
 
-    /// A peer has all documents for which `has` holds.
-    pub(crate) fn confirm(&mut self, has: impl Fn(&Key) -> bool) {
-        self.in_flight.retain(|flight| !has(&flight.key));
-        let confirmed: Vec<Key> = self.documents.keys().filter(|key| has(key)).cloned().collect();
+    /// A peer has all documents of `scope`. None: all documents.
+    pub(crate) fn confirm(&mut self, scope: Option<&Scope>) {
+        let Some(scope) = scope else { return *self = Self::default() };
+        self.in_flight.retain(|flight| !scope.has(&flight.key));
+        let confirmed: Vec<Key> = self.around(scope).into_iter().filter(|key| scope.has(key)).cloned().collect();
         for key in &confirmed {
             self.remove(key);
         }
+    }
+
+    /// The keys of `scope`, and few others: a hub may have a million that none of its tablets holds.
+    fn around(&self, scope: &Scope) -> Vec<&Key> {
+        let from = |text: &str| self.documents.range(Key::bound(text)..).map(|(key, _)| key);
+        let below = |text: String| from(&text).take_while(move |key| key.as_bytes().starts_with(text.as_bytes()));
+        let (mut found, mut next) = (Vec::new(), self.documents.keys().next());
+        while let Some(name) = next.map(Key::collection) {
+            // Commands and files for everybody have ids with no common start.
+            if scope.has_in(name, partition_of(name, "")) || scope.has_in(name, OTHER) {
+                found.extend(below(format!("{name}\0")));
+            } else {
+                for partition in scope.slices().iter().filter_map(|slice| slice.partition.as_deref()) {
+                    found.extend(from(&format!("{name}\0{partition}")).take(1));
+                    found.extend(below(format!("{name}\0{partition}:")));
+                }
+            }
+            next = from(&format!("{name}\x01")).next();
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::Collection;
+    use crate::sync::scope::Names;
+
+    #[test]
+    fn peer_confirms_its_part_without_a_look_at_the_rest() {
+        let names = Names { collections: ["charts"].into(), partitions: ["a", "all"].into() };
+        let scope = Scope::new(&names, |collection, partition| collection == "charts" || partition.starts_with('a'));
+        let own = ["charts/b:1", "commands/0b1f", "logs/a", "logs/a:1", "logs/all:1", "wages/a:"].map(String::from);
+        let mut unsent = Unsent::default();
+        for text in (0..100).flat_map(|n| [format!("logs/a{n}:1"), format!("wages/b:{n}")]).chain(own) {
+            let (collection, id) = text.split_once('/').unwrap();
+            unsent.add(&Key::new(&Collection::parse(collection).unwrap(), id).unwrap(), Duration::ZERO);
+        }
+        assert!(unsent.around(&scope).len() < 12);
+        unsent.confirm(Some(&scope));
+        assert_eq!(unsent.count().documents, 200);
     }
 }

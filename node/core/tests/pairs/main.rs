@@ -16,6 +16,7 @@ mod invalid_changes;
 mod merge_rules;
 mod merges;
 mod node;
+mod parts;
 mod shutdown;
 mod thin_links;
 mod timestamps;

@@ -2,17 +2,20 @@
 
 use bytes::Bytes;
 use peat_node_core::access::AccessPolicy;
-use peat_node_core::capability::Capabilities;
+use peat_node_core::capability::{Capabilities, Capability};
 use peat_node_core::docs::Document;
 use peat_node_core::docs::compaction::CompactionLimits;
 use peat_node_core::docs::full::Conflict;
 use peat_node_core::docs::row::{Revision, RowView, State, Version};
 use peat_node_core::event::{Condition, Direction, Edit, Priority, Reply, RequestError, WriteConcern, WriteOptions};
+use peat_node_core::hold::Hold;
 use peat_node_core::ids::{Collection, ConnId, Key, PeerId, RequestId};
 use peat_node_core::link::Link;
 use peat_node_core::rows::{MemoryRows, Unreadable};
 use peat_node_core::sync::frame::{Frame, VERSION_4};
-use peat_node_core::{Config, Input, MeshEngine, NetworkAction, Now, Outputs, Replication, RowSummary, Stats};
+use peat_node_core::{
+    Config, Input, MeshEngine, NetworkAction, Now, Outputs, PeerView, Replication, RowSummary, Stats,
+};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -39,6 +42,8 @@ pub(crate) struct TestNode {
     pub(crate) version: u16,
     /// The link to the peer.
     pub(crate) link: Link,
+    /// What its next process holds.
+    hold: Hold,
     /// Writes that changed what readers see.
     pub(crate) events: usize,
     /// Counter for the edits of a test.
@@ -110,6 +115,7 @@ impl TestNode {
             sent,
             version,
             link: Link::FAST,
+            hold: Hold::ALL,
             events,
             edits,
             replies,
@@ -121,6 +127,22 @@ impl TestNode {
         let mut node = Self::new(number);
         node.restart();
         node
+    }
+
+    /// Restarts the process with the same store, so that it holds `entries`.
+    pub(crate) fn hold(&mut self, entries: &str) {
+        self.hold = Hold::parse(entries.split_whitespace()).unwrap();
+        self.requests += 1;
+        self.start(self.me.0[0].wrapping_add(self.requests as u8).wrapping_mul(37));
+    }
+
+    /// The documents on its disk, with tombstones, as `collection/id`.
+    pub(crate) fn keys(&self) -> Vec<String> {
+        self.disk.rows.keys().map(|key| format!("{key:?}")).collect()
+    }
+
+    pub(crate) fn peers(&self) -> Vec<PeerView> {
+        self.core.peers()
     }
 
     pub(crate) fn stats(&self) -> Stats {
@@ -331,9 +353,10 @@ impl TestNode {
     }
 
     fn start(&mut self, number: u8) {
-        let rows = self.disk.rows.iter().map(|(key, row)| RowSummary::read(key.clone(), row).unwrap()).collect();
+        let rows =
+            self.disk.rows.iter().map(|(key, row)| RowSummary::read(key.clone(), row, &self.hold).unwrap()).collect();
         let unsent_since = self.stats().unsent.oldest;
-        self.core = MeshEngine::new(Config { unsent_since, ..config(self.me, number) });
+        self.core = MeshEngine::new(Config { unsent_since, hold: self.hold.clone(), ..config(self.me, number) });
         self.core.restore(rows, self.now().wall);
         self.out.clear();
     }
@@ -364,17 +387,17 @@ impl TestNode {
 
     /// Connects to `peer`, from this side only.
     pub(crate) fn connect(&mut self, peer: &Self) {
-        self.handle(vec![self.connected(peer.me, Direction::Out, self.version)]);
+        self.handle(vec![self.connected(peer, Direction::Out, self.version)]);
     }
 
-    fn connected(&self, peer: PeerId, direction: Direction, version: u16) -> Input {
+    fn connected(&self, peer: &Self, direction: Direction, version: u16) -> Input {
         let capabilities = if version >= VERSION_4 { Capabilities::own(false) } else { Capabilities::default() };
         Input::Connected {
             conn: CONN,
-            peer,
+            peer: peer.me,
             direction,
             version,
-            capabilities,
+            capabilities: capabilities.with(Capability::Partial, !peer.hold.is_all()),
             link: self.link,
             origin: Default::default(),
         }
@@ -483,8 +506,8 @@ pub(crate) fn sync_once(a: &mut TestNode, b: &mut TestNode) {
 /// Connects two nodes for at most `turns` rounds. Returns whether they became silent and equal.
 pub(crate) fn exchange(a: &mut TestNode, b: &mut TestNode, turns: usize) -> bool {
     let version = a.version.min(b.version);
-    let mut to_a = Vec::from_iter((!a.is_connected()).then(|| a.connected(b.me, Direction::Out, version)));
-    let mut to_b = Vec::from_iter((!b.is_connected()).then(|| b.connected(a.me, Direction::In, version)));
+    let mut to_a = Vec::from_iter((!a.is_connected()).then(|| a.connected(b, Direction::Out, version)));
+    let mut to_b = Vec::from_iter((!b.is_connected()).then(|| b.connected(a, Direction::In, version)));
     for _ in 0..turns {
         a.handle(std::mem::take(&mut to_a));
         b.handle(std::mem::take(&mut to_b));

@@ -92,11 +92,12 @@ impl Documents {
     }
 
     /// All records of a type, by id. If two collections have the same id, the first one wins. Omits documents that are
-    /// encrypted with another key.
-    pub(super) async fn records<R: Record>(&self) -> Result<Vec<R>, ConnectError> {
+    /// encrypted with another key. Also says whether the node holds only a part of them.
+    pub(super) async fn records<R: Record>(&self) -> Result<(Vec<R>, bool), ConnectError> {
         let _permit = self.readers.acquire().await;
-        let mut found = BTreeMap::new();
+        let (mut found, mut is_partial) = (BTreeMap::new(), false);
         for collection in R::COLLECTIONS {
+            is_partial |= self.handle.holds_part_of(collection, "")?;
             let documents = self.handle.list_contents(&parse_collection(collection)?)?;
             self.for_each(documents, |(id, content): (String, Content)| match content.into_document() {
                 Some(document) => {
@@ -106,7 +107,7 @@ impl Documents {
             })
             .await?;
         }
-        Ok(found.into_values().collect())
+        Ok((found.into_values().collect(), is_partial))
     }
 
     /// Bytes of JSON in a response with several documents: twice the document limit, like the JSON of a `Write` request.

@@ -29,6 +29,7 @@ pub(super) async fn list(
     request: &proto::ListRequest,
 ) -> Result<proto::ListResponse, ConnectError> {
     let mut rest = Some(start(request)?);
+    let partial = documents.handle.holds_part_of(&request.collection, &request.id_prefix)?;
     let mut listing = Listing::new(documents, request)?;
     let (has_query, has_order) = (request.query.is_set(), listing.order_by.is_some());
     let mut scanned = 0;
@@ -48,7 +49,7 @@ pub(super) async fn list(
         }
     }
     let undecrypted = if has_query || has_order { listing.undecrypted } else { 0 };
-    Ok(proto::ListResponse { scanned, undecrypted, ..listing.into_response(rest.as_ref())? })
+    Ok(proto::ListResponse { scanned, undecrypted, partial, ..listing.into_response(rest.as_ref())? })
 }
 
 /// The range of the request, after its page token.

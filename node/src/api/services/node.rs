@@ -73,7 +73,11 @@ impl Node for Services {
         let remaining = call.time_remaining().unwrap_or_default();
         let wait = parse_wait("wait", request.to_owned_message().wait.as_option(), remaining)?;
         let state = peers::to_first_sync(self.handle.await_first_sync(wait).await?).into();
-        Response::ok(proto::AwaitFirstSyncResponse { state, ..Default::default() })
+        Response::ok(proto::AwaitFirstSyncResponse {
+            state,
+            partial: !self.handle.hold().is_all(),
+            ..Default::default()
+        })
     }
 
     async fn drain(

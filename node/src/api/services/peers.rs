@@ -131,6 +131,9 @@ pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
         peers: handle.peer_details().into_iter().map(to_peer).collect(),
         absent_peers: handle.absent_peers().into_iter().map(to_absent).collect(),
         first_sync: stats.map(|stats| to_first_sync(stats.first_sync)).unwrap_or_default().into(),
+        hold: handle.hold().entries(),
+        covered: stats.is_some_and(|stats| stats.is_covered),
+        leftover_documents: stats.map_or(0, |stats| stats.leftovers as u64),
         unsent_documents: unsent.documents as u64,
         oldest_unsent: unsent.oldest.map(|oldest| to_timestamp(UNIX_EPOCH + oldest)).into(),
         ..Default::default()
@@ -149,7 +152,7 @@ pub(super) const fn to_first_sync(state: FirstSync) -> node::FirstSync {
 fn to_peer(detail: PeerDetail) -> node::Peer {
     let backlog_bytes = detail.bytes_under_way();
     let PeerDetail { view, link, next_dial, bytes_spent, contact, has_clone } = detail;
-    let PeerView { peer, addresses, sources, state, failures, last_failure, backlog, is_up_to_date, .. } = view;
+    let PeerView { peer, addresses, sources, state, failures, last_failure, backlog, is_up_to_date, access, .. } = view;
     let up_to_date = is_up_to_date && link.as_ref().is_some_and(|link| link.silent_for.is_none());
     let (state, direction) = match state {
         PeerState::Idle => (node::PeerState::PEER_STATE_IDLE, None),
@@ -171,6 +174,7 @@ fn to_peer(detail: PeerDetail) -> node::Peer {
         up_to_date,
         last_seen: contact.last_seen.map(to_timestamp).into(),
         has_clone,
+        partial: access.is_some_and(|access| !access.hold().is_all()),
         failures,
         last_failure: last_failure.unwrap_or_default(),
         next_dial: next_dial.map(to_timestamp).into(),
@@ -296,7 +300,8 @@ mod tests {
             is_leaving: false,
             is_up_to_date: true,
             shares_all: true,
-            files: peat_node_core::access::Permission::ALL,
+            covers: false,
+            access: None,
         };
         let contact = Contact { name: "ferry".to_owned(), last_seen: Some(at(1_800_000_002)) };
         let detail = PeerDetail { view, link: Some(link), next_dial: None, bytes_spent: 5, contact, has_clone: true };

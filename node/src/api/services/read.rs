@@ -105,6 +105,7 @@ fn to_conflict(Conflict { path, value, author, timestamp }: Conflict) -> proto::
 /// Counts and hashes the documents of a collection, so that nodes can be compared.
 pub(super) async fn digest(documents: &Documents, collection: &str) -> Result<proto::DigestResponse, ConnectError> {
     let collection = parse_collection(collection)?;
+    let partial = documents.handle.holds_part_of(collection.as_str(), "")?;
     let (mut document_count, mut json_bytes, mut hash) = (0, 0, Context::new(&SHA256));
     let mut items = documents.handle.list_documents(&collection, None)?;
     while let Some(item) = items.next().await {
@@ -122,5 +123,5 @@ pub(super) async fn digest(documents: &Documents, collection: &str) -> Result<pr
         Kind::Latest => proto::Kind::KIND_LATEST,
     };
     let digest = hash.finish().as_ref().to_vec();
-    Ok(proto::DigestResponse { document_count, json_bytes, digest, kind: kind.into(), ..Default::default() })
+    Ok(proto::DigestResponse { document_count, json_bytes, digest, kind: kind.into(), partial, ..Default::default() })
 }

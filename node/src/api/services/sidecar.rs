@@ -76,7 +76,8 @@ impl PeatSidecar for Services {
         request: Request<'_, proto::ListDocumentsRequest>,
     ) -> ServiceResult<proto::ListDocumentsResponse> {
         let doc_ids = self.documents.ids(request.collection).await?;
-        Response::ok(proto::ListDocumentsResponse { doc_ids, ..Default::default() })
+        let partial = self.handle.holds_part_of(request.collection, "")?;
+        Response::ok(proto::ListDocumentsResponse { doc_ids, partial, ..Default::default() })
     }
 
     async fn put_platform(
@@ -93,8 +94,8 @@ impl PeatSidecar for Services {
         _: RequestContext,
         _: Request<'_, proto::GetPlatformsRequest>,
     ) -> ServiceResult<proto::GetPlatformsResponse> {
-        let platforms = self.documents.records().await?;
-        Response::ok(proto::GetPlatformsResponse { platforms, ..Default::default() })
+        let (platforms, partial) = self.documents.records().await?;
+        Response::ok(proto::GetPlatformsResponse { platforms, partial, ..Default::default() })
     }
 
     async fn put_node(
@@ -111,8 +112,8 @@ impl PeatSidecar for Services {
         _: RequestContext,
         _: Request<'_, proto::GetNodesRequest>,
     ) -> ServiceResult<proto::GetNodesResponse> {
-        let nodes = self.documents.records().await?;
-        Response::ok(proto::GetNodesResponse { nodes, ..Default::default() })
+        let (nodes, partial) = self.documents.records().await?;
+        Response::ok(proto::GetNodesResponse { nodes, partial, ..Default::default() })
     }
 
     async fn put_cell(
@@ -129,8 +130,8 @@ impl PeatSidecar for Services {
         _: RequestContext,
         _: Request<'_, proto::GetCellsRequest>,
     ) -> ServiceResult<proto::GetCellsResponse> {
-        let cells = self.documents.records().await?;
-        Response::ok(proto::GetCellsResponse { cells, ..Default::default() })
+        let (cells, partial) = self.documents.records().await?;
+        Response::ok(proto::GetCellsResponse { cells, partial, ..Default::default() })
     }
 
     async fn put_track(
@@ -147,8 +148,8 @@ impl PeatSidecar for Services {
         _: RequestContext,
         _: Request<'_, proto::GetTracksRequest>,
     ) -> ServiceResult<proto::GetTracksResponse> {
-        let tracks = self.documents.records().await?;
-        Response::ok(proto::GetTracksResponse { tracks, ..Default::default() })
+        let (tracks, partial) = self.documents.records().await?;
+        Response::ok(proto::GetTracksResponse { tracks, partial, ..Default::default() })
     }
 
     async fn put_command(
@@ -165,8 +166,8 @@ impl PeatSidecar for Services {
         _: RequestContext,
         _: Request<'_, proto::GetCommandsRequest>,
     ) -> ServiceResult<proto::GetCommandsResponse> {
-        let commands = self.documents.records().await?;
-        Response::ok(proto::GetCommandsResponse { commands, ..Default::default() })
+        let (commands, partial) = self.documents.records().await?;
+        Response::ok(proto::GetCommandsResponse { commands, partial, ..Default::default() })
     }
 
     async fn subscribe(

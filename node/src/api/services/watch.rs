@@ -39,6 +39,10 @@ pub(super) fn watch(
 ) -> Result<impl Stream<Item = Result<WatchEvent, ConnectError>> + Send + use<>, ConnectError> {
     let collections = request.collections.iter().map(|name| parse_collection(name)).collect::<Result<Vec<_>, _>>()?;
     let selection = Selection::new(handle, request)?;
+    let mut partial = collections.is_empty() && !handle.hold().is_all();
+    for collection in &collections {
+        partial |= handle.holds_part_of(collection.as_str(), &request.id_prefix)?;
+    }
     let node = handle.clone();
     let incarnation_of = move |seq| node.incarnation(seq);
     let (store, last) = handle.log_position()?;
@@ -73,7 +77,7 @@ pub(super) fn watch(
                 ..Default::default()
             }),
             FeedEvent::SnapshotComplete { resume } => {
-                Some(WatchEvent { snapshot_complete: true, token: token(resume), ..Default::default() })
+                Some(WatchEvent { snapshot_complete: true, partial, token: token(resume), ..Default::default() })
             }
         }))
     }))

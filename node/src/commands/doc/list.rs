@@ -2,7 +2,7 @@
 
 use super::condition::{self, Condition};
 use crate::cli::ListArgs;
-use crate::commands::output::{Printer, document_value, plural};
+use crate::commands::output::{Printer, document_value, note_partial, plural};
 use crate::commands::{CommandError, check_collection, connect};
 use peat_cli::output::printable;
 use peat_client::Client;
@@ -41,6 +41,9 @@ pub(super) async fn list(args: ListArgs) -> Result<(), CommandError> {
             let text =
                 format!("{} documents match, but --order-by gives at most {PAGE}: add --limit", PAGE + page.left_out);
             return Err(CommandError::Failed(text));
+        }
+        if page.partial && request.page_token.is_empty() {
+            note_partial();
         }
         for listed in &page.documents {
             let id = printable(&listed.doc_id);

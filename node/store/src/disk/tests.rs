@@ -500,3 +500,17 @@ pub(crate) fn copy_folder(from: &Path, to: &Path) {
         }
     }
 }
+
+#[test]
+fn removed_row_leaves_nothing_and_its_number_is_not_assigned_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = DiskStore::open(folder.path()).unwrap();
+    let history = Some(History::Append { number: 0, record: b"changes".to_vec() });
+    store.commit(&[(key("a"), Write { history, ..visible(b"row".to_vec()) })].into()).unwrap();
+    let history = Some(History::Replace { saved: Vec::new(), records: 1 });
+    store.commit(&[(key("a"), Write { row: Vec::new(), history, visible: false })].into()).unwrap();
+    assert_eq!((store.usage(), store.log(0, 9, 9).unwrap()), (Usage::default(), Vec::new()));
+    drop(store);
+    let store = DiskStore::open(folder.path()).unwrap();
+    assert_eq!((store.entries().unwrap().count(), store.last_seq()), (0, 1));
+}

@@ -6,7 +6,7 @@ use k8s_openapi::{
     api::core::v1::{EnvVar, ResourceRequirements},
     apimachinery::pkg::api::resource::Quantity,
 };
-use peat_crds::names::{annotation, flags};
+use peat_crds::names::{annotation, flags, hold};
 
 use super::{InjectError, selection::MAX_QUOTED};
 use crate::{
@@ -29,6 +29,8 @@ pub(super) struct Overrides {
     pub(super) env: Vec<EnvVar>,
     /// Seconds for which applications wait for the first sync.
     pub(super) first_sync_timeout: u64,
+    /// What the node holds. Empty: everything.
+    pub(super) hold: Vec<String>,
     /// The volume for store and key.
     pub(super) store_volume: Option<String>,
 }
@@ -52,6 +54,7 @@ impl Overrides {
             first_sync_timeout: reader
                 .parse(annotation::FIRST_SYNC_TIMEOUT, "a duration from 0s to 24h, such as 2m", parse_timeout)?
                 .unwrap_or(mesh.sidecar.first_sync_timeout.as_secs()),
+            hold: reader.hold()?,
             store_volume: reader.parse(annotation::STORE_VOLUME, "the name of a volume", text(is_dns_label))?,
         })
     }
@@ -113,6 +116,19 @@ impl Reader<'_> {
             }
         }
         Ok(merged)
+    }
+
+    /// A pod that held more than its mesh would never get the rest.
+    fn hold(&self) -> Result<Vec<String>, InjectError> {
+        let of_mesh = &self.mesh.sidecar.hold;
+        let all = hold::entries(of_mesh.iter().map(String::as_str)).unwrap_or_default();
+        let parse = |text: &str| {
+            let own = hold::entries(hold::split(text)).ok()?;
+            let is_valid = !own.is_empty() && own.iter().all(|entry| entry.is_within(&all));
+            is_valid.then(|| hold::split(text).map(str::to_owned).collect())
+        };
+        let expected = "up to 1024 entries such as charts,commands:all,*:aurora, within spec.sidecar.hold of the mesh";
+        Ok(self.parse(annotation::HOLD, expected, parse)?.unwrap_or_else(|| of_mesh.clone()))
     }
 
     /// Environment variables, each in a line `NAME=value`.

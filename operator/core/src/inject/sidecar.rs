@@ -30,8 +30,6 @@ const DISK: &str = "ephemeral-storage";
 const ADMIN_PORT_NAME: &str = "peat-admin";
 /// Name of the container port for QUIC.
 const MESH_PORT_NAME: &str = "peat-mesh";
-/// Collection that the startup probe lists. The call waits or fails until the store is open, and needs no peers.
-const PROBED_COLLECTION: &str = "peat-startup-probe";
 /// Interval of the startup probe, in seconds. Applications start after the first success.
 const STARTUP_PERIOD_SECONDS: i32 = 1;
 /// Failures until the kubelet restarts the sidecar: checking a store after a crash may take minutes.
@@ -202,6 +200,9 @@ impl<'a> SidecarTemplate<'a> {
         if overrides.first_sync_timeout > 0 {
             vars.push(value(env::FIRST_SYNC_TIMEOUT, &overrides.first_sync_timeout.to_string()));
         }
+        if !overrides.hold.is_empty() {
+            vars.push(value(env::HOLD, &overrides.hold.join(",")));
+        }
         vars.extend(mesh.sidecar.env.iter().chain(&overrides.env).cloned());
         if has_files(&vars) && self.store_volume().is_none() && vars.iter().all(|var| var.name != env::FILES_MAX_BYTES)
         {
@@ -316,10 +317,10 @@ fn security_context(ids: UserIds) -> SecurityContext {
 /// Succeeds once the store is open and the API serves, which may wait up to `first_sync_timeout` seconds more.
 ///
 /// It runs in the container, because service meshes redirect connections to a proxy that starts after the sidecar. Every
-/// release of the node has this command.
+/// release of the node has this command. It needs no peers.
 fn startup_probe(first_sync_timeout: u64) -> Probe {
     let api = format!("--api=unix://{}", sidecar::SOCKET);
-    let command = ["peat-node", "doc", "list", &api, PROBED_COLLECTION].map(str::to_owned);
+    let command = ["peat-node", "doc", "list", &api, names::hold::PROBED_COLLECTION].map(str::to_owned);
     Probe {
         exec: Some(ExecAction { command: Some(command.into()) }),
         period_seconds: Some(STARTUP_PERIOD_SECONDS),

@@ -15,6 +15,7 @@ fn meshes() -> MeshIndex {
         ("coast", "harbour", "{injection: {allowedNamespaces: {from: All}}}"),
         ("inland", "north", "{}"),
         ("inland", "south", "{sidecar: {image: 'mesh/image:1', logLevel: warn, env: [{name: PEAT_NODE_X, value: y}]}}"),
+        ("sea", "aurora", "{sidecar: {hold: [charts, '*:aurora']}}"),
         ("swamp", "mud", "{discovery: {bootstrapPeers: 99}}"),
         ("marsh", "reed", "{sidecar: {resources: {limits: {cpus: 1}}}}"),
         ("hills", "closed", "{injection: {allowedNamespaces: {from: Selector, selector: {matchLabels: {a: b}}}}}"),
@@ -662,6 +663,23 @@ fn pod_waits_for_the_first_sync_as_its_annotation_says() {
     for invalid in ["true", "-1s", "25h"] {
         assert_eq!(sidecar(invalid), Value::Null, "{invalid}");
     }
+}
+
+#[test]
+fn pod_holds_what_its_mesh_holds_or_a_part_of_that() {
+    let held = |(namespace, mesh): (&str, &str), own: Option<&str>| {
+        let mut pod = pod_requesting(mesh);
+        own.into_iter().for_each(|own| pod["metadata"]["annotations"]["peat.mesh/hold"] = json!(own));
+        let injected = patched(&pod, &mutate_in((namespace, &[], &[]), &pod));
+        let mut variables = injected["spec"]["initContainers"][0]["env"].as_array()?.iter();
+        Some(variables.find(|it| it["name"] == env::HOLD).map_or(Value::Null, |it| it["value"].clone()))
+    };
+    let (full, site) = (("coast", "harbour"), ("sea", "aurora"));
+    assert_eq!(held(full, None), Some(Value::Null));
+    assert_eq!(held(full, Some("charts,\n*:aurora\n")), Some(json!("charts,*:aurora")));
+    assert_eq!(held(site, None), Some(json!("charts,*:aurora")));
+    assert_eq!(held(site, Some("logs:aurora")), Some(json!("logs:aurora")));
+    assert_eq!([held(site, Some("logs")), held(full, Some("logs:*"))], [None, None]);
 }
 
 #[test]

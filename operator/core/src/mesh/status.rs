@@ -27,6 +27,8 @@ pub mod condition {
     pub const PODS_JOINED: &str = "PodsJoined";
     /// Every pod that has peers to dial is connected to one. Present only while it is false.
     pub const PODS_LINKED: &str = "PodsLinked";
+    /// Every pod that holds a part is connected to a node that holds all of that. Present only while it is false.
+    pub const COVERED: &str = "Covered";
     /// Every namespace with pods of the mesh has its ConfigMap. Present only while it is false.
     pub const CONFIG_MAPS_APPLIED: &str = "ConfigMapsApplied";
     /// The documents would outlast all pods.
@@ -83,6 +85,8 @@ pub struct Observed {
     pub joining: Vec<JoiningPod>,
     /// `namespace/name` of the pods that have joined and reach none of their peers.
     pub unlinked: Vec<String>,
+    /// The same of those that hold a part, and reach no node that holds all of it.
+    pub uncovered: Vec<String>,
     /// Why ConfigMaps could not be written, one message for each.
     pub refused_config_maps: Vec<String>,
     /// What keeps the documents.
@@ -101,8 +105,18 @@ pub fn status(
     old: &[Condition],
     now: &Time,
 ) -> PeatMeshStatus {
-    let Observed { authority, webhook, pods, peers, joining, unlinked, refused_config_maps, durability, sidecar_image } =
-        observed;
+    let Observed {
+        authority,
+        webhook,
+        pods,
+        peers,
+        joining,
+        unlinked,
+        uncovered,
+        refused_config_maps,
+        durability,
+        sidecar_image,
+    } = observed;
     let mut conditions = vec![
         accepted(mesh, applied),
         authority_ready(&authority),
@@ -111,6 +125,7 @@ pub fn status(
         pods_joined(&joining, peers.registered, now),
     ];
     conditions.extend(pods_linked(&unlinked));
+    conditions.extend(covered(&uncovered));
     conditions.extend(config_maps_applied(&refused_config_maps));
     conditions.push(durability.condition());
     let conditions = with_ready(conditions, peers.registered > 0);
@@ -275,6 +290,16 @@ fn pods_linked(unlinked: &[String]) -> Option<NewCondition> {
     (!unlinked.is_empty()).then(|| NewCondition::unmet(condition::PODS_LINKED, "PodsNotLinked", message))
 }
 
+fn covered(uncovered: &[String]) -> Option<NewCondition> {
+    let message = format!(
+        "{} pod(s) reach no node that holds all that they hold: {}. Run a pod without peat.mesh/hold, set \
+         spec.persistence, or connect the site to its hub",
+        uncovered.len(),
+        first_few(uncovered),
+    );
+    (!uncovered.is_empty()).then(|| NewCondition::unmet(condition::COVERED, "NoCoveringPeer", message))
+}
+
 fn config_maps_applied(refused: &[String]) -> Option<NewCondition> {
     let message = format!("pods there do not learn of a new certificate of the operator: {}", first_few(refused));
     (!refused.is_empty()).then(|| NewCondition::unmet(condition::CONFIG_MAPS_APPLIED, "ConfigMapRefused", message))
@@ -288,10 +313,10 @@ fn first_few(items: &[String]) -> String {
 /// Adds `Ready`, which has the status of the first condition that is not met.
 ///
 /// A single pod without a sidecar does not keep new pods from joining, so `PodsInjected` does not count. Neither does
-/// `PodsJoined` if a pod has joined, nor `ConfigMapsApplied` or `Durable`.
+/// `PodsJoined` if a pod has joined, nor `Covered`, `ConfigMapsApplied` or `Durable`.
 fn with_ready(mut conditions: Vec<NewCondition>, has_members: bool) -> Vec<NewCondition> {
     let blocks = |c: &&NewCondition| match c.kind {
-        condition::PODS_INJECTED | condition::CONFIG_MAPS_APPLIED | condition::DURABLE => false,
+        condition::PODS_INJECTED | condition::COVERED | condition::CONFIG_MAPS_APPLIED | condition::DURABLE => false,
         condition::PODS_JOINED => !has_members && c.status != ConditionStatus::True,
         _ => c.status != ConditionStatus::True,
     };
@@ -340,6 +365,7 @@ mod tests {
             peers: PeerCounts { known: 3, registered: 2 },
             joining: vec![],
             unlinked: vec![],
+            uncovered: vec![],
             refused_config_maps: vec![],
             durability: Durability { has_pod_volumes: true, ..Durability::default() },
             sidecar_image: "peat-node:test".into(),

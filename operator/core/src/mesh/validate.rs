@@ -13,6 +13,7 @@ use k8s_openapi::{
     apimachinery::pkg::api::resource::Quantity,
 };
 use kube::core::{Selector, SelectorExt as _};
+use peat_crds::names::hold::{self, HoldError};
 use peat_crds::{
     PeatMesh,
     mesh::{
@@ -82,6 +83,9 @@ pub enum ValidateError {
         "spec.sidecar.logLevel has {0:?}: write error, warn, info, debug, trace, or a filter such as info,iroh=debug"
     )]
     LogLevel(String),
+    /// The node would exit because of this entry.
+    #[error("spec.sidecar.hold: {0}")]
+    Hold(HoldError),
     /// The node would exit because of this environment variable.
     #[error("spec.sidecar.env has an invalid {name}: {advice}")]
     Environment {
@@ -103,6 +107,7 @@ impl ValidateError {
             Self::Resource { .. } => "InvalidResources",
             Self::ApiPort(_) => "InvalidAPIPort",
             Self::LogLevel(_) => "InvalidLogLevel",
+            Self::Hold(_) => "InvalidHold",
             Self::Environment { .. } => "InvalidEnvironment",
         }
     }
@@ -163,6 +168,8 @@ pub struct SidecarSettings {
     pub api_port: Option<u16>,
     /// How long applications wait for the first sync.
     pub first_sync_timeout: Duration,
+    /// What nodes hold. Empty: everything.
+    pub hold: Vec<String>,
     /// Requests and limits.
     pub resources: ResourceRequirements,
     /// Additional environment variables.
@@ -277,6 +284,7 @@ fn parse_sidecar(spec: &SidecarSpec) -> Result<SidecarSettings, ValidateError> {
         log_level,
         api_port,
         first_sync_timeout,
+        hold,
         resources,
         env,
         volumes,
@@ -294,6 +302,7 @@ fn parse_sidecar(spec: &SidecarSpec) -> Result<SidecarSettings, ValidateError> {
             Duration::ZERO,
             "0s",
         )?,
+        hold: hold.clone(),
         resources: requirements(resources),
         env: env.iter().map(parse_env).collect(),
         files: volumes.iter().map(parse_volume).collect(),
@@ -365,6 +374,7 @@ pub(crate) fn parse_api_port(text: &str) -> Option<Option<u16>> {
 fn check_sidecar(spec: &SidecarSpec, settings: &SidecarSettings) -> Result<(), ValidateError> {
     check_resources("spec.sidecar", &spec.resources)?;
     node_flags::log_filter(&spec.log_level).map_err(ValidateError::LogLevel)?;
+    hold::entries(spec.hold.iter().map(String::as_str)).map_err(ValidateError::Hold)?;
     node_flags::check(&settings.variables(), |path| settings.may_have_file(path))
         .map_err(|(name, advice)| ValidateError::Environment { name: name.to_owned(), advice })
 }

@@ -17,6 +17,10 @@ pub mod condition {
     pub const READY: &str = "Ready";
     /// The node is connected to a peer. Present only while it is false.
     pub const LINKED: &str = "Linked";
+    /// The node holds a part, and a connected peer holds all of that. Present only while it is false.
+    pub const COVERED: &str = "Covered";
+    /// Those that the node's connections decide.
+    pub const OF_LINKS: [&str; 2] = [LINKED, COVERED];
 }
 
 /// The registration of a node.
@@ -53,10 +57,18 @@ pub fn registered(
     }
 }
 
-/// The condition of a node that reaches none of its peers.
-pub fn unlinked(now: &Time) -> Vec<Condition> {
-    let unmet = NewCondition::unmet(condition::LINKED, "NoConnection", "the node reaches none of its peers");
-    conditions::merge(&[], vec![unmet], None, now)
+/// Those of [`condition::OF_LINKS`] that are `unmet`. `old`: the conditions in the current status.
+pub fn of_links(unmet: [bool; 2], old: &[Condition], now: &Time) -> Vec<Condition> {
+    let all = [
+        NewCondition::unmet(condition::LINKED, "NoConnection", "the node reaches none of its peers"),
+        NewCondition::unmet(condition::COVERED, "NoCoveringPeer", "no connected peer holds all that the node holds"),
+    ];
+    conditions::merge(
+        old,
+        all.into_iter().zip(unmet).filter(|(_, is_unmet)| *is_unmet).map(|(it, _)| it).collect(),
+        None,
+        now,
+    )
 }
 
 /// The status of an external node that the operator announces. Nobody has proved possession of its key.

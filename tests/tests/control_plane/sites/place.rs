@@ -45,7 +45,12 @@ impl<'a> Place<'a> {
 
     /// A hub with `N` running gateways.
     pub(super) async fn hub<const N: usize>(spec: Value) -> Result<(Self, [Node; N])> {
-        let (hub, mut gateways) = (Self::new(spec).await?, std::array::from_fn(|_| Node::prepare(&[])));
+        Self::hub_with(spec, &[]).await
+    }
+
+    /// The same, with flags for the gateways.
+    pub(super) async fn hub_with<const N: usize>(spec: Value, flags: &[&str]) -> Result<(Self, [Node; N])> {
+        let (hub, mut gateways) = (Self::new(spec).await?, std::array::from_fn(|_| Node::prepare(flags)));
         hub.expose(&gateways).await?;
         for (index, gateway) in gateways.iter_mut().enumerate() {
             hub.run_store(index, gateway, LOOPBACK).await?;

@@ -491,6 +491,16 @@ spec:
                     x-kubernetes-validations:
                     - message: write a duration from 0s to 24h in hours, minutes and seconds, such as 2m
                       rule: duration(self) >= duration('0s') && duration(self) <= duration('24h')
+                  hold:
+                    description: |-
+                      The documents that pods and stores hold: collections (`charts`), one partition of one (`commands:all`), or one
+                      partition of all (`*:aurora`). By default they hold everything.
+                    items:
+                      maxLength: 1280
+                      minLength: 1
+                      type: string
+                    maxItems: 1024
+                    type: array
                   image:
                     description: Image of the sidecar. Defaults to the image that the operator is configured with.
                     maxLength: 1024

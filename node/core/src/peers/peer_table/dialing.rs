@@ -4,6 +4,9 @@
 //! ones a node needs only some: it dials any of them until it has [`ENOUGH`] neighbours. From then on it dials only its
 //! successors in a ring of all ids, until [`SUCCESSORS`] of them are connected. The ring holds the mesh together, and
 //! rejoins halves after a partition. Made-up peers take no place in it, because they never connect.
+//!
+//! Neither do partial nodes, since one of them between two full nodes would cut the mesh. They are dialled while a node
+//! has fewer than [`ENOUGH`] neighbours of any kind, and themselves dial [`COVERS`] full ones.
 
 use super::{Peer, PeerTable, State};
 use crate::event::NetworkAction;
@@ -17,6 +20,8 @@ const MAX_DIALS: usize = 32;
 pub(super) const ENOUGH: usize = 8;
 /// Successors in the ring that a node wants among its neighbours.
 pub(in crate::peers) const SUCCESSORS: usize = 4;
+/// Full neighbours that a partial node wants.
+const COVERS: usize = 2;
 
 /// Peers that became due within the same window are dialled in the order of the ring. A retry is due later, so peers
 /// that never answer do not delay the first dial of others. Peers that are needed only for the ring wait this long,
@@ -32,19 +37,24 @@ struct DialBudget {
     all: usize,
     /// The part for peers that were only discovered.
     discovered: usize,
+    /// The same for those that hold only a part.
+    partial: usize,
     /// Discovered peers after this position are not needed.
     end: Option<RingPosition>,
 }
 
 impl DialBudget {
-    fn allows(self, position: RingPosition, entry: &Peer) -> bool {
-        let is_needed = || self.discovered > 0 && self.end.is_none_or(|end| position < end);
+    /// `position`: none for a partial peer.
+    fn allows(self, position: Option<RingPosition>, entry: &Peer) -> bool {
+        let is_in_ring = |position| self.discovered > 0 && self.end.is_none_or(|end| position < end);
+        let is_needed = || position.map_or(self.partial > 0, is_in_ring);
         self.all > 0 && (!entry.is_only_discovered() || is_needed())
     }
 
-    fn spend(&mut self, entry: &Peer) {
+    fn spend(&mut self, position: Option<RingPosition>, entry: &Peer) {
         self.all = self.all.saturating_sub(1);
-        self.discovered = self.discovered.saturating_sub(usize::from(entry.is_only_discovered()));
+        let part = if position.is_some() { &mut self.discovered } else { &mut self.partial };
+        *part = part.saturating_sub(usize::from(entry.is_only_discovered()));
     }
 }
 
@@ -67,7 +77,7 @@ impl PeerTable {
             if entry.banned || addresses.is_empty() {
                 entry.state = State::Idle;
             } else {
-                budget.spend(entry);
+                budget.spend(position, entry);
                 (entry.state, entry.has_untried_address) = (State::Dialing, false);
                 let (timeout, is_configured) = (entry.backoff.dial_timeout(uptime), !entry.is_only_discovered());
                 let repeats = !entry.backoff.is_quiet(uptime);
@@ -101,27 +111,34 @@ impl PeerTable {
         let (connected, end) = self.ring();
         // Every dialled peer may answer, so no more are dialled than needed. This also keeps made-up peers from
         // blocking the configured ones.
-        let discovered = ENOUGH.saturating_sub(connected).max(SUCCESSORS);
-        let mut budget = DialBudget { all: MAX_DIALS, discovered, end };
-        for entry in self.peers.values().filter(|entry| entry.state == State::Dialing) {
-            budget.spend(entry);
+        let discovered = if self.is_partial {
+            COVERS.saturating_sub(connected)
+        } else {
+            ENOUGH.saturating_sub(connected).max(SUCCESSORS)
+        };
+        let others = self.partial.iter().filter(|peer| self.connection(peer).is_some()).take(ENOUGH).count();
+        let mut budget =
+            DialBudget { all: MAX_DIALS, discovered, partial: ENOUGH.saturating_sub(connected + others), end };
+        for (peer, entry) in self.peers.iter().filter(|(_, entry)| entry.state == State::Dialing) {
+            budget.spend(self.position(*peer), entry);
         }
         budget
     }
 
-    fn position(&self, peer: PeerId) -> RingPosition {
-        (peer < self.me, peer)
+    fn position(&self, peer: PeerId) -> Option<RingPosition> {
+        (!self.partial.contains(&peer)).then_some((peer < self.me, peer))
     }
 
-    /// The number of connected peers. If there are [`ENOUGH`], also the position of the last of the [`SUCCESSORS`]
+    /// The number of connected full peers. If there are [`ENOUGH`], also the position of the last of the [`SUCCESSORS`]
     /// connected ones that follow this node.
     fn ring(&self) -> (usize, Option<RingPosition>) {
         let ring = self.peers.range(self.me..).chain(self.peers.range(..self.me));
         let (mut connected, mut last) = (0, None);
-        for (peer, _) in ring.filter(|(_, entry)| matches!(entry.state, State::Connected { .. })) {
+        let ring = ring.filter(|(_, entry)| matches!(entry.state, State::Connected { .. }));
+        for position in ring.filter_map(|(peer, _)| self.position(*peer)) {
             connected += 1;
             if connected == SUCCESSORS {
-                last = Some(self.position(*peer));
+                last = Some(position);
             }
         }
         (connected, last.filter(|_| connected >= ENOUGH))

@@ -18,7 +18,7 @@ use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeSet;
 
 /// The collections that applications write to.
-const COLLECTIONS: [&str; 4] = ["single", "shared", "tracks", "notes"];
+pub(super) const COLLECTIONS: [&str; 4] = ["single", "shared", "tracks", "notes"];
 
 /// The policies, and violations of them.
 #[derive(Debug)]
@@ -100,14 +100,16 @@ impl World {
                     // No line: the default decides.
                     _ => {}
                 }
+                if self.scenario.has_parts && self.access_policies.rng.random_bool(0.3) {
+                    text += &format!("{collection}:a {right} *\n");
+                }
             }
         }
         AccessPolicy::parse(&text).expect("a valid policy")
     }
 
-    fn flow(&self, a: Node, b: Node) -> Flow {
-        let [one, other] = [&self.nodes[a], &self.nodes[b]];
-        Flow::new(one.access_policy.permissions(&other.me), other.access_policy.permissions(&one.me))
+    pub(super) fn flow(&self, a: Node, b: Node) -> Flow {
+        Flow::new(self.terms(a, b), self.terms(b, a))
     }
 
     fn record_possible_flows(&mut self) {
@@ -115,7 +117,7 @@ impl World {
             let (here, there) =
                 (self.nodes[a].access_policy.permissions(&self.nodes[b].me), &self.nodes[b].access_policy);
             let there = there.permissions(&self.nodes[a].me);
-            let flows = COLLECTIONS.into_iter().filter(|name| here.of(name).read && there.of(name).write);
+            let flows = COLLECTIONS.into_iter().filter(|name| here.at(name, "a").read && there.at(name, "a").write);
             self.access_policies.possible.extend(flows.filter(|_| a != b).map(|name| (b, name)));
         }
     }
@@ -137,8 +139,9 @@ impl World {
             let Ok(frame) = Frame::decode(frame.clone()) else { continue };
             let permissions = self.nodes[node].access_policy.permissions(peer);
             let (sent, requested) = named_keys(&frame);
-            let leak = sent.into_iter().find(|key| !permissions.of(key.collection()).read);
-            let leak = leak.or_else(|| requested.into_iter().find(|key| !permissions.of(key.collection()).write));
+            let leak = sent.into_iter().find(|key| !permissions.at(key.collection(), key.partition()).read);
+            let leak = leak
+                .or_else(|| requested.into_iter().find(|key| !permissions.at(key.collection(), key.partition()).write));
             if let Some(key) = leak {
                 let (node, key) = (self.nodes[node].me, format!("{key:?}"));
                 self.access_policies.leaked = Some(Problem::Leak { node, peer: *peer, key });
@@ -148,6 +151,9 @@ impl World {
 
     /// Checks that no document was named without permission, and that no node has one that it could not receive.
     pub(in crate::sim) fn leak(&self) -> Option<Problem> {
+        if !self.access_policies.are_active {
+            return None;
+        }
         let held = self.nodes.iter().enumerate().find_map(|(node, SimNode { me, disk, .. })| {
             let foreign = disk.rows.keys().filter(|key| key.collection() != POLICY_COLLECTION);
             let mut foreign =
@@ -163,7 +169,7 @@ impl World {
     /// Finds two connected nodes of which one lacks what the other must send it.
     pub(in crate::sim) fn unsettled(&mut self) -> Option<Problem> {
         let pairs: BTreeSet<(Node, Node)> = self.conns.values().flat_map(|&(a, b)| [(a, b), (b, a)]).collect();
-        pairs.into_iter().find_map(|(a, b)| self.lacks(a, b))
+        pairs.into_iter().find_map(|(a, b)| self.lacks(a, b).or_else(|| self.leftover(a, b)))
     }
 
     /// What `b` lacks of the documents that `a` sends it.
@@ -210,7 +216,7 @@ impl World {
 }
 
 /// Documents that a frame tells about, and those that it requests or acknowledges.
-fn named_keys(frame: &Frame) -> (Vec<&Key>, Vec<&Key>) {
+pub(super) fn named_keys(frame: &Frame) -> (Vec<&Key>, Vec<&Key>) {
     match frame {
         Frame::Docs(docs) => (docs.iter().map(|(key, _, _)| key).collect(), Vec::new()),
         Frame::Keys { after, upto, rows, .. } => {
@@ -223,7 +229,9 @@ fn named_keys(frame: &Frame) -> (Vec<&Key>, Vec<&Key>) {
         Frame::Root(_) | Frame::Children(_) | Frame::SetPushMode(_) | Frame::Permissions(_) => (Vec::new(), Vec::new()),
         Frame::PartialRoot(..)
         | Frame::KnownPermissions(_)
+        | Frame::Terms(_)
         | Frame::Probe(_)
+        | Frame::ProbeAll(_)
         | Frame::ProbeResult(_)
         | Frame::Leave
         | Frame::Paused

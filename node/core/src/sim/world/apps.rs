@@ -70,13 +70,13 @@ impl World {
         }
         let request = RequestId(self.id());
         let value = request.0;
-        let (kind, shared) = (self.rng.random_range(0..6), self.rng.random_range(0..6));
+        let (kind, shared) = (self.rng.random_range(0..6), self.rng.random_range(0..6_u32));
         let (key, leaf) = match kind {
-            0 => (key("single", &format!("doc-{value}")), "only".to_owned()),
-            1 | 2 => (key("shared", &format!("doc-{shared}")), format!("leaf-{value}")),
-            3 => (key("tracks", &format!("own-{value}")), "only".to_owned()),
-            4 => (key("tracks", &format!("doc-{shared}")), "last".to_owned()),
-            _ => (key("notes", &format!("doc-{shared}")), format!("leaf-{}", value % 3)),
+            0 => (key("single", &self.doc_id("doc", value)), "only".to_owned()),
+            1 | 2 => (key("shared", &self.doc_id("doc", u64::from(shared))), format!("leaf-{value}")),
+            3 => (key("tracks", &self.doc_id("own", value)), "only".to_owned()),
+            4 => (key("tracks", &self.doc_id("doc", u64::from(shared))), "last".to_owned()),
+            _ => (key("notes", &self.doc_id("doc", u64::from(shared))), format!("leaf-{}", value % 3)),
         };
         let shape = self.shape();
         let has_rules =

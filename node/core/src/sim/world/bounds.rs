@@ -82,7 +82,7 @@ impl World {
             exceeds("bytes in flight", in_flight, WINDOW).or_else(|| self.exceeded_statistic(node, outputs, is_due));
         if let Some((queue, holds, most)) = overflow {
             let node = self.nodes[node].me;
-            self.overflow.get_or_insert(Problem::Overflow { node, queue, holds, most });
+            self.violation.get_or_insert(Problem::Overflow { node, queue, holds, most });
         }
     }
 

@@ -147,6 +147,7 @@ impl World {
     fn perform(&mut self, node: Node, outputs: Outputs) {
         let Outputs { writes, actions, answers } = outputs;
         if !writes.is_empty() {
+            self.dropped += writes.values().filter(|write| write.row.is_empty()).count();
             self.nodes[node].disk.commit(writes);
             self.report_outcomes(node);
             // A reverted document may have a deadline of its own.

@@ -50,10 +50,11 @@ impl World {
         if self.nodes[node].core.is_some() {
             return;
         }
+        self.choose_hold(node);
         let (actor, seed) = (self.rng.random(), self.rng.random());
         let peers: Vec<PeerId> = self.nodes[node].peers.iter().map(|&peer| self.nodes[peer].me).collect();
         let wall = now(self.uptime, self.nodes[node].skew).wall;
-        let SimNode { me, boot, core, clock_checkpoint, disk, inbox, access_policy, is_leaving, .. } =
+        let SimNode { me, boot, core, clock_checkpoint, disk, inbox, access_policy, hold, is_leaving, .. } =
             &mut self.nodes[node];
         *boot += 1;
         *is_leaving = false;
@@ -61,6 +62,8 @@ impl World {
             clock_checkpoint: *clock_checkpoint,
             compaction: self.scenario.compaction,
             access_policy: access_policy.clone(),
+            hold: hold.clone(),
+            unsent_since: self.scenario.has_parts.then_some(Duration::ZERO),
             ..Config::new(*me, actor, seed, CACHE, self.scenario.tombstone_ttl)
         };
         let mut fresh = MeshEngine::new(config);
@@ -68,7 +71,7 @@ impl World {
             fresh.merge_as_released();
         }
         let rows =
-            disk.rows.iter().filter_map(|(key, row)| RowSummary::read(key.clone(), row).ok()).collect::<Vec<_>>();
+            disk.rows.iter().filter_map(|(key, row)| RowSummary::read(key.clone(), row, hold).ok()).collect::<Vec<_>>();
         debug_assert_eq!(rows.len(), disk.rows.len(), "the simulated disk damages nothing");
         fresh.restore(rows, wall);
         *core = Some(fresh);

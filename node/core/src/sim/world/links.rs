@@ -6,7 +6,7 @@
 
 use super::{Event, Node, World};
 use crate::access::Origin;
-use crate::capability::Capabilities;
+use crate::capability::{Capabilities, Capability};
 use crate::event::{DialFailure, Direction, Input, NetworkAction};
 use crate::ids::ConnId;
 use crate::link::Link;
@@ -76,6 +76,7 @@ impl World {
     fn deliver(&mut self, from: Node, conn: ConnId, frame: Bytes, queued: Duration) {
         let Some(&(a, b)) = self.conns.get(&conn) else { return };
         let to = if from == a { b } else { a };
+        self.check_held(from, to, &frame);
         if self.is_cut(from, to) || self.rng.random_bool(self.scenario.loss) {
             return;
         }
@@ -97,7 +98,7 @@ impl World {
             return;
         }
         let latency = self.latency();
-        let (me, peer) = (self.nodes[from].me, self.nodes[to].me);
+        let peer = self.nodes[to].me;
         // A handshake needs both directions.
         if self.is_apart(from, to) || self.nodes[to].core.is_none() || self.rng.random_bool(self.scenario.loss) {
             let input = Input::DialFailed { peer, failure: DialFailure::Unreachable("no answer".into()) };
@@ -108,19 +109,17 @@ impl World {
         self.conns.insert(conn, (from, to));
         let their_boot = self.nodes[to].boot;
         let link = self.scenario.rate.map_or(Link::FAST, |rate| Link { rate, ..Link::FAST });
-        let (version, capabilities) = (VERSION_4, Capabilities::own(false));
-        let connected = |peer, direction| Input::Connected {
+        let connected = |other: Node, direction| Input::Connected {
             conn,
-            peer,
+            peer: self.nodes[other].me,
             direction,
-            version,
-            capabilities,
+            version: VERSION_4,
+            capabilities: Capabilities::own(false).with(Capability::Partial, !self.nodes[other].hold.is_all()),
             link,
             origin: Origin::OwnSite,
         };
-        let inbound = connected(me, Direction::In);
+        let (inbound, outbound) = (connected(from, Direction::In), connected(to, Direction::Out));
         self.after(Duration::ZERO, Event::Arrive { node: to, boot: their_boot, input: inbound });
-        let outbound = connected(peer, Direction::Out);
         self.after(latency, Event::Arrive { node: from, boot, input: outbound });
     }
 

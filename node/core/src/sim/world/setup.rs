@@ -8,6 +8,7 @@ use super::short_lived::ShortLived;
 use super::{Event, Node, SWEEP, SimNode, World};
 use crate::access::AccessPolicy;
 use crate::event::PeerAddresses;
+use crate::hold::Hold;
 use crate::ids::PeerId;
 use crate::rows::MemoryRows;
 use crate::sim::{SKEW, Scenario};
@@ -24,6 +25,8 @@ impl World {
         second_rng.set_stream(1);
         let mut third_rng = second_rng.clone();
         third_rng.set_stream(2);
+        let mut parts_rng = rng.clone();
+        parts_rng.set_stream(3);
         let all: Vec<Node> = (0..scenario.nodes).collect();
         let nodes = all
             .iter()
@@ -50,6 +53,7 @@ impl World {
                     peers: peers.into_iter().collect(),
                     found: PeerAddresses::new(),
                     access_policy: AccessPolicy::default(),
+                    hold: Hold::ALL,
                     is_leaving: false,
                 }
             })
@@ -58,6 +62,7 @@ impl World {
             rng,
             second_rng,
             third_rng,
+            parts_rng: scenario.has_parts.then_some(parts_rng),
             scenario: scenario.clone(),
             uptime: Duration::ZERO,
             queue: BTreeMap::new(),
@@ -68,7 +73,7 @@ impl World {
             side: vec![0; scenario.nodes],
             cut: Cut::Both,
             in_flight: InFlight::default(),
-            overflow: None,
+            violation: None,
             pending: BTreeMap::new(),
             tombstone_policy: None,
             kept: Vec::new(),
@@ -82,6 +87,7 @@ impl World {
             busy_until: BTreeMap::new(),
             duplicates: 0,
             failed: 0,
+            dropped: 0,
             shutdowns: (0, 0),
             short_lived: ShortLived::default(),
             trace: DefaultHasher::new(),

@@ -4,6 +4,7 @@
 use super::apps::key;
 use super::recreation::{content, is_recreated};
 use super::{Event, Node, World};
+use crate::docs::row::{RowView, State};
 use crate::event::{Condition, Edit, Input};
 use crate::ids::{Key, RequestId};
 use rand::Rng;
@@ -36,13 +37,23 @@ impl World {
         self.short_lived.deleted()
     }
 
+    /// The disk of `node` is removed. A delete of which it has the only trace, a collected tombstone, goes with it: no peer
+    /// acknowledges those. That needs a node that was away from all other holders for longer than tombstones are kept.
+    pub(super) fn forget_collected_deletes(&mut self, node: Node) {
+        let state = |node: Node, key: &Key| Some(RowView::parse(self.nodes[node].disk.rows.get(key)?).ok()?.state);
+        let knows = |other: Node, key: &Key| matches!(state(other, key), Some(State::Deleted | State::Collected));
+        let is_known = |key: &Key| (0..self.nodes.len()).any(|other| other != node && knows(other, key));
+        let is_lost = |key: &Key| state(node, key) == Some(State::Collected) && !is_known(key);
+        self.short_lived.deleted.retain(|key| !(self.scenario.has_parts && is_lost(key)));
+    }
+
     /// Accompanies some writes with a short-lived document.
     pub(super) fn write_short_lived(&mut self, node: Node) {
         if self.scenario.short_lived <= 0.0 || !self.third_rng.random_bool(self.scenario.short_lived) {
             return;
         }
         let request = RequestId(self.id());
-        let key = key("notes", &format!("brief-{}", request.0));
+        let key = key("notes", &self.doc_id("brief", request.0));
         self.short_lived.writes.insert(request, key.clone());
         self.record_own_write(node, &key);
         let edit = Edit::Put(content(&key));

@@ -35,7 +35,7 @@ impl World {
         }
         let is_busy = self.nodes[node].writing || !self.nodes[node].inbox.is_empty();
         let peers = self.nodes[node].core.as_ref().map(|core| core.peers()).unwrap_or_default();
-        let mut staying = peers.iter().filter(|peer| peer.connected.is_some() && !peer.is_leaving);
+        let mut staying = peers.iter().filter(|peer| peer.covers && !peer.is_leaving);
         // With access policies, a peer may have all that it is allowed to have, and yet not everything.
         let can_go = !is_busy && self.scenario.policy_changes == 0;
         if can_go && staying.any(|peer| peer.backlog == 0 && peer.unacknowledged == 0) {
@@ -57,6 +57,7 @@ impl World {
         let acknowledged: Vec<RequestId> =
             self.awaited.iter().filter(|(_, written)| had_stored(written)).map(|(id, _)| *id).collect();
         acknowledged.iter().for_each(|request| drop(self.awaited.remove(request)));
+        self.forget_collected_deletes(node);
         let SimNode { disk, commits, clock_checkpoint, .. } = &mut self.nodes[node];
         (*disk, *commits, *clock_checkpoint) = (MemoryRows::default(), Commits::new(false), None);
     }

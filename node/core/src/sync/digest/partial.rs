@@ -1,144 +1,145 @@
-//! Digests of some collections only, for a neighbour that does not share all of them.
+//! Digests of a [`Scope`], for a neighbour that does not share everything.
 //!
-//! Neighbours compare digests to see whether they are in sync, so documents that one of them may not see must be in
-//! neither digest. A [`PartialTree`] has the digests and counts for one [`CollectionSet`]; the rows stay in the
-//! [`Index`]. It stores sixteen siblings together, and only where there are rows: 352 bytes for each such group, so
-//! some hundred bytes a row in a sparse tree, and at most 1.5 MB in total.
+//! Neighbours compare digests to see whether they are in sync, so documents that one of them may not see, or does not
+//! hold, must be in neither digest. Each slice of a scope has a [`PartialTree`], and their digests are combined by
+//! exclusive or. So a thousand tablets share the tree of their charts, and a write visits the trees of its partition only.
 
-use super::{Bucket, DEPTH, Digest, FAN_OUT, FAN_OUT_BITS, Index, TreeKey, entry_hash};
+use super::tree::PartialTree;
+use super::{Bucket, DEPTH, Digest, FAN_OUT, Index, TreeKey, entry_hash};
 use crate::docs::row::Version;
 use crate::ids::Key;
+use crate::sync::scope::{CollectionSet, Scope, Slice};
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
-/// Partial trees that are kept although no neighbour needs them now: building one reads every row.
+/// Trees that are kept although no neighbour needs them now: building one may read every row.
 const MAX_SPARE: usize = 16;
 
-/// A set of collections.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct CollectionSet {
-    /// Whether the set contains the collections that `except` does not name.
-    rest: bool,
-    except: BTreeSet<Box<str>>,
-}
-
-impl CollectionSet {
-    /// `rest`: whether the set contains the collections that are not in `named`.
-    pub(crate) fn new<'a>(rest: bool, named: impl IntoIterator<Item = (&'a str, bool)>) -> Self {
-        let except = named.into_iter().filter(|(_, is_in)| *is_in != rest).map(|(name, _)| name.into()).collect();
-        Self { rest, except }
-    }
-
-    pub(crate) fn has(&self, collection: &str) -> bool {
-        self.rest != self.except.contains(collection)
-    }
-
-    /// Whether it contains no collection.
-    pub(crate) fn is_empty(&self) -> bool {
-        !self.rest && self.except.is_empty()
-    }
-}
-
-/// Digests and counts of the children of one bucket.
-#[derive(Debug, Default)]
-struct Siblings {
-    digests: [Digest; FAN_OUT],
-    counts: [u32; FAN_OUT],
-}
-
-/// Digests and counts of the rows in one set of collections.
-#[derive(Debug, Default)]
-pub(super) struct PartialTree {
-    digest: Digest,
-    count: u32,
-    siblings: BTreeMap<Bucket, Box<Siblings>>,
-}
-
-impl PartialTree {
-    fn of(index: &Index, scope: &CollectionSet) -> Self {
-        let mut tree = Self::default();
-        for (TreeKey(key), version) in index.rows.iter().filter(|(TreeKey(key), _)| scope.has(key.collection())) {
-            tree.change(key.leaf(), entry_hash(key, version), [1, 0]);
-        }
-        tree
-    }
-
-    /// Records a changed row in `leaf`. `delta`: how the digests change. `added` and `removed`: numbers of rows.
-    fn change(&mut self, leaf: u16, delta: Digest, [added, removed]: [u32; 2]) {
-        self.digest ^= delta;
-        self.count = self.count + added - removed;
-        for level in 1..=DEPTH {
-            let bucket = Bucket::of(leaf, level);
-            let (parent, at) = bucket.parent();
-            let siblings = self.siblings.entry(parent).or_default();
-            siblings.digests[at] ^= delta;
-            siblings.counts[at] = siblings.counts[at] + added - removed;
-            if siblings.counts == [0; FAN_OUT] {
-                self.siblings.remove(&parent);
-            }
-        }
-    }
-
-    fn digest_and_count(&self, bucket: Bucket) -> (Digest, u32) {
-        if bucket == Bucket::ROOT {
-            return (self.digest, self.count);
-        }
-        let (parent, at) = bucket.parent();
-        self.siblings.get(&parent).map_or((0, 0), |siblings| (siblings.digests[at], siblings.counts[at]))
-    }
-}
+type Trees = BTreeMap<CollectionSet, PartialTree>;
 
 /// All partial trees of an index.
 #[derive(Debug, Default)]
-pub(super) struct PartialTrees(BTreeMap<CollectionSet, PartialTree>);
+pub(super) struct PartialTrees {
+    /// Those of whole collections, and those of single partitions.
+    whole: Trees,
+    partitions: BTreeMap<Box<str>, Trees>,
+    /// Their number now, and when all were in use.
+    count: usize,
+    used: usize,
+    /// The [`place`] of each row, to find the rows of a partition. None until a tree needs that.
+    places: Option<BTreeSet<u64>>,
+}
+
+/// A hash of a partition, whose last two bytes are replaced by a leaf.
+fn place(partition: &str, leaf: u16) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(partition) << u16::BITS | u64::from(leaf)
+}
 
 impl PartialTrees {
-    /// As [`PartialTree::change`], in the trees that contain `key`.
-    pub(super) fn change(&mut self, key: &Key, leaf: u16, delta: Digest, added_removed: [u32; 2]) {
-        for (scope, tree) in &mut self.0 {
-            if scope.has(key.collection()) {
-                tree.change(leaf, delta, added_removed);
-            }
-        }
+    fn get(&self, slice: &Slice) -> Option<&PartialTree> {
+        slice.partition.as_ref().map_or(Some(&self.whole), |name| self.partitions.get(name))?.get(&slice.collections)
+    }
+
+    fn trees_mut(&mut self, slice: &Slice) -> &mut Trees {
+        slice.partition.clone().map_or(&mut self.whole, |name| self.partitions.entry(name).or_default())
     }
 }
 
 impl Index {
-    /// Builds the partial trees of these sets if they are missing. Reads every row for each new one.
-    pub(crate) fn build_partial_trees(&mut self, scopes: &BTreeSet<CollectionSet>) {
-        if self.partial_trees.0.len() + scopes.len() > MAX_SPARE {
-            self.partial_trees.0.retain(|scope, _| scopes.contains(scope));
+    /// As [`PartialTree::change`], in the trees that contain `key`, whose row has changed already.
+    pub(super) fn change_partial_trees(&mut self, key: &Key, delta: Digest, [added, removed]: [u32; 2]) {
+        let PartialTrees { whole, partitions, places, count, .. } = &mut self.partial_trees;
+        if *count == 0 && places.is_none() {
+            return;
         }
-        for scope in scopes {
-            if !self.partial_trees.0.contains_key(scope) {
-                let tree = PartialTree::of(self, scope);
-                self.partial_trees.0.insert(scope.clone(), tree);
-            }
+        let (collection, partition) = (key.collection(), key.partition());
+        let trees = whole.iter_mut().chain(partitions.get_mut(partition).into_iter().flatten());
+        trees.filter(|(set, _)| set.has(collection)).for_each(|(_, tree)| tree.change(key, delta, [added, removed]));
+        if added == removed || places.is_none() {
+            return;
+        }
+        let own = place(partition, key.leaf());
+        let is_there = |(other, _): (&Key, _)| place(other.partition(), other.leaf()) == own;
+        let is_taken = added > 0 || self.below(Bucket::of(key.leaf(), DEPTH), None).any(is_there);
+        if let Some(places) = &mut self.partial_trees.places {
+            if is_taken {
+                places.insert(own)
+            } else {
+                places.remove(&own)
+            };
         }
     }
 
-    /// A view of the rows in `scope`, or of all rows. It is empty if there is no partial tree for the set.
-    pub(crate) fn view<'a>(&'a self, scope: Option<&'a CollectionSet>) -> IndexView<'a> {
-        IndexView { index: self, tree: scope.map(|scope| (scope, self.partial_trees.0.get(scope))) }
+    /// Builds the trees of these scopes if they are missing. One of whole collections reads every row.
+    pub(crate) fn build_partial_trees<'a>(&mut self, scopes: impl Iterator<Item = &'a Scope>) {
+        for slice in scopes.flat_map(Scope::slices) {
+            if self.partial_trees.get(slice).is_some() {
+                continue;
+            }
+            if slice.partition.is_some() && self.partial_trees.places.is_none() {
+                self.partial_trees.places = Some(self.keys().map(|key| place(key.partition(), key.leaf())).collect());
+            }
+            let rows =
+                self.rows_in(slice.partition.as_deref()).filter(|(key, _)| slice.collections.has(key.collection()));
+            let tree = PartialTree::of(rows.map(|(key, version)| (key, entry_hash(key, version))));
+            self.partial_trees.trees_mut(slice).insert(slice.collections.clone(), tree);
+            self.partial_trees.count += 1;
+        }
+    }
+
+    /// The rows of a partition, or all.
+    fn rows_in<'a>(&'a self, partition: Option<&'a str>) -> Box<dyn Iterator<Item = (&'a Key, &'a Version)> + 'a> {
+        let Some((name, places)) = partition.zip(self.partial_trees.places.as_ref()) else {
+            return Box::new(self.below(Bucket::ROOT, None));
+        };
+        let leaves = places.range(place(name, 0)..=place(name, u16::MAX)).map(|place| Bucket::of(*place as u16, DEPTH));
+        Box::new(leaves.flat_map(|leaf| self.below(leaf, None)).filter(move |(key, _)| key.partition() == name))
+    }
+
+    /// Drops the trees that no scope of `in_use` needs, if there may be many of them.
+    pub(crate) fn drop_unused_trees<'a, I: Iterator<Item = &'a Scope>>(&mut self, in_use: impl FnOnce() -> I) {
+        let all = &mut self.partial_trees;
+        if all.count <= all.used + all.used / 4 + MAX_SPARE {
+            return;
+        }
+        let mut kept = PartialTrees { places: all.places.take(), ..PartialTrees::default() };
+        for slice in in_use().flat_map(Scope::slices) {
+            if let Some((collections, tree)) = all.trees_mut(slice).remove_entry(&slice.collections) {
+                kept.trees_mut(slice).insert(collections, tree);
+                kept.count += 1;
+            }
+        }
+        *all = PartialTrees { used: kept.count, ..kept };
+    }
+
+    /// A view of the rows in `scope`, or of all rows. The trees of the scope must have been built.
+    pub(crate) fn view<'a>(&'a self, scope: Option<&'a Scope>) -> IndexView<'a> {
+        IndexView { index: self, scope }
     }
 }
 
-/// An [`Index`] restricted to some collections.
+/// An [`Index`] restricted to a scope.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct IndexView<'a> {
     index: &'a Index,
-    tree: Option<(&'a CollectionSet, Option<&'a PartialTree>)>,
+    scope: Option<&'a Scope>,
 }
 
 impl<'a> IndexView<'a> {
+    fn trees(self) -> impl Iterator<Item = (&'a Slice, &'a PartialTree)> {
+        let slices = self.scope.into_iter().flat_map(Scope::slices);
+        slices.filter_map(|slice| Some((slice, self.index.partial_trees.get(slice)?)))
+    }
+
     fn digest_and_count(&self, bucket: Bucket) -> (Digest, usize) {
-        match self.tree {
-            None => (self.index.digest(bucket), self.index.count(bucket)),
-            Some((_, None)) => (0, 0),
-            Some((_, Some(tree))) => {
-                let (digest, count) = tree.digest_and_count(bucket);
-                (digest, count as usize)
-            }
+        if self.scope.is_none() {
+            return (self.index.digest(bucket), self.index.count(bucket));
         }
+        let (digest, count) = self.trees().fold((0, 0), |(digest, count): (Digest, u32), (slice, tree)| {
+            let (own, rows) = tree.digest_and_count(bucket);
+            (digest ^ own, if slice.is_subtracted { count.wrapping_sub(rows) } else { count.wrapping_add(rows) })
+        });
+        (digest, count as usize)
     }
 
     /// Digest of all rows in the view.
@@ -163,24 +164,33 @@ impl<'a> IndexView<'a> {
         self.digest_and_count(bucket).1
     }
 
+    /// Sets of keys that have those of the view among them, if the trees know them.
+    fn own_keys(self) -> Option<Vec<&'a BTreeSet<TreeKey>>> {
+        self.scope?;
+        self.trees().filter(|(slice, _)| !slice.is_subtracted).map(|(_, tree)| tree.keys.as_ref()).collect()
+    }
+
     /// Whether to list the rows of a bucket instead of comparing further: there are at most `most`, and they are found
     /// without skipping many others.
     pub(crate) fn is_listable(&self, bucket: Bucket, most: usize) -> bool {
-        bucket.level == DEPTH || (self.count(bucket) <= most && self.index.count(bucket) <= most.saturating_mul(64))
+        let is_quick = || self.index.count(bucket) <= most.saturating_mul(64) || self.own_keys().is_some();
+        bucket.level == DEPTH || (self.count(bucket) <= most && is_quick())
     }
 
     /// As [`Index::below`].
-    pub(crate) fn below(self, bucket: Bucket, after: Option<&Key>) -> impl Iterator<Item = (&'a Key, &'a Version)> {
-        let scope = self.tree.map(|(scope, _)| scope);
-        self.index.below(bucket, after).filter(move |(key, _)| scope.is_none_or(|scope| scope.has(key.collection())))
-    }
-}
-
-impl Bucket {
-    /// The bucket above, and the position among its children. Not for the root.
-    pub(crate) const fn parent(self) -> (Self, usize) {
-        let above = Self { level: self.level - 1, index: self.index >> FAN_OUT_BITS };
-        (above, (self.index as usize) % FAN_OUT)
+    pub(crate) fn below(
+        self,
+        bucket: Bucket,
+        after: Option<&Key>,
+    ) -> impl Iterator<Item = (&'a Key, &'a Version)> + use<'a> {
+        let own_keys = self.own_keys();
+        let all = own_keys.is_none().then(|| self.index.below(bucket, after));
+        let within = |keys: &'a BTreeSet<TreeKey>| {
+            keys.range(bucket.start(after)).take_while(move |TreeKey(key)| key.leaf() <= bucket.leaves().1)
+        };
+        let own: BTreeSet<&TreeKey> = own_keys.into_iter().flatten().flat_map(within).collect();
+        let own = own.into_iter().filter_map(move |key| Some((&key.0, self.index.rows.get(key)?)));
+        all.into_iter().flatten().chain(own).filter(move |(key, _)| self.scope.is_none_or(|scope| scope.has(key)))
     }
 }
 
@@ -188,93 +198,64 @@ impl Bucket {
 mod tests {
     use super::*;
     use crate::ids::Collection;
+    use crate::sync::digest::tree::MAX_KEYS;
+    use crate::sync::scope::Names;
 
-    fn key(collection: &str, number: u32) -> Key {
-        Key::new(&Collection::parse(collection).unwrap(), &number.to_string()).unwrap()
+    fn key(collection: &str, id: &str) -> Key {
+        Key::new(&Collection::parse(collection).unwrap(), id).unwrap()
     }
 
-    fn ships() -> CollectionSet {
-        CollectionSet::new(false, [("ships", true), ("notes", false)])
-    }
-
-    fn all_but_notes() -> CollectionSet {
-        CollectionSet::new(true, [("ships", true), ("notes", false)])
-    }
-
-    /// An index with `count` rows in each of three collections.
-    fn filled(count: u32) -> Index {
-        let mut index = Index::default();
-        for (number, collection) in (0..count).flat_map(|n| ["ships", "notes", "tracks"].map(|name| (n, name))) {
-            index.set(&key(collection, number), Some([1; 16]));
-        }
-        index
+    /// All of `charts`, and one partition.
+    fn tablet(site: &str) -> Scope {
+        let names = Names { collections: ["charts"].into(), partitions: [site].into() };
+        Scope::new(&names, |collection, partition| collection == "charts" || partition == site)
     }
 
     #[test]
-    fn partial_tree_equals_an_index_of_its_rows() {
-        let mut only = Index::default();
-        (0..300).for_each(|n| only.set(&key("ships", n), Some([1; 16])));
-        let (mut early, mut late) = (Index::default(), filled(310));
-        early.build_partial_trees(&[ships(), all_but_notes()].into());
-        (0..300).for_each(|n| early.set(&key("ships", n), Some([n as u8; 16])));
-        (0..300).for_each(|n| early.set(&key("ships", n), Some([1; 16])));
-        (0..300).for_each(|n| early.set(&key("notes", n), Some([7; 16])));
-        late.build_partial_trees(&[ships()].into());
-        (300..310).for_each(|n| late.set(&key("ships", n), None));
-        for index in [&early, &late] {
-            let scope = ships();
-            let view = index.view(Some(&scope));
-            assert_eq!((view.root(), view.count(Bucket::ROOT)), (only.root(), 300));
-            let rows = |rows: Vec<(&Key, &Version)>| rows.into_iter().map(|(key, _)| key.clone()).collect::<Vec<_>>();
-            assert_eq!(rows(view.below(Bucket::ROOT, None).collect()), rows(only.below(Bucket::ROOT, None).collect()));
-            for bucket in Bucket::ROOT.children().flat_map(Bucket::children) {
-                assert_eq!(view.children(bucket), only.children(bucket));
-                assert_eq!(
-                    (view.short_digest(bucket), view.count(bucket)),
-                    (only.short_digest(bucket), only.count(bucket))
-                );
+    fn view_equals_an_index_of_its_rows_at_every_level() {
+        let (mut index, mut only, scope) = (Index::default(), Index::default(), tablet("a"));
+        let keys =
+            |number| ["a", "b"].map(|site| ["charts", "logs"].map(|name| key(name, &format!("{site}:{number}"))));
+        for (numbers, version) in [(0..300, Some([1; 16])), (200..400, Some([2; 16])), (100..250, None)] {
+            for key in numbers.flat_map(keys).flatten() {
+                index.set(&key, version);
+                only.set(&key, version.filter(|_| scope.has(&key)));
             }
+            index.build_partial_trees([&scope].into_iter());
         }
-        assert_ne!(early.view(Some(&all_but_notes())).root(), early.root());
-    }
-
-    #[test]
-    fn emptied_partial_tree_takes_no_memory() {
-        let mut index = filled(100);
-        index.build_partial_trees(&[ships()].into());
-        (0..100).for_each(|n| index.set(&key("ships", n), None));
-        assert_eq!(index.view(Some(&ships())).root(), 0);
-        assert!(index.partial_trees.0[&ships()].siblings.is_empty());
-    }
-
-    #[test]
-    fn few_rows_among_many_others_are_not_listed() {
-        let mut index = Index::default();
-        (0..5000).for_each(|n| index.set(&key("notes", n), Some([1; 16])));
-        (0..3).for_each(|n| index.set(&key("ships", n), Some([1; 16])));
-        index.build_partial_trees(&[ships()].into());
-        let scope = ships();
         let view = index.view(Some(&scope));
-        assert!(!view.is_listable(Bucket::ROOT, 16));
-        assert!(view.is_listable(Bucket::new(1, 0).unwrap(), 16) && !index.view(None).is_listable(Bucket::ROOT, 16));
+        assert_eq!((view.root(), view.count(Bucket::ROOT)), (only.root(), 750));
+        for bucket in Bucket::ROOT.children().flat_map(Bucket::children) {
+            assert_eq!((view.children(bucket), view.count(bucket)), (only.children(bucket), only.count(bucket)));
+            assert!(view.below(bucket, None).eq(only.below(bucket, None)));
+        }
     }
 
     #[test]
-    fn sets_of_the_same_collections_are_equal() {
-        assert_eq!(CollectionSet::new(true, [("a", true), ("b", false)]), CollectionSet::new(true, [("b", false)]));
-        assert!(
-            CollectionSet::new(false, [("a", false)]).is_empty()
-                && !CollectionSet::new(false, [("a", true)]).is_empty()
-        );
-        assert!(all_but_notes().has("tracks") && !all_but_notes().has("notes") && !ships().has("tracks"));
+    fn few_rows_among_many_others_are_listed_only_while_their_tree_knows_them() {
+        let (mut index, scope) = (Index::default(), tablet("a"));
+        (0..5000).for_each(|n| index.set(&key("logs", &format!("b:{n}")), Some([1; 16])));
+        index.build_partial_trees([&scope].into_iter());
+        (0..MAX_KEYS).for_each(|n| index.set(&key("logs", &format!("a:{n}")), Some([1; 16])));
+        let view = index.view(Some(&scope));
+        let all: Vec<_> = view.below(Bucket::ROOT, None).collect();
+        assert!(view.is_listable(Bucket::ROOT, 16) && all.len() == MAX_KEYS);
+        assert_eq!(view.below(Bucket::ROOT, Some(all[2].0)).collect::<Vec<_>>(), all[3..]);
+        index.set(&key("logs", "a"), Some([1; 16]));
+        let view = index.view(Some(&scope));
+        assert!(!view.is_listable(Bucket::ROOT, 16) && view.is_listable(Bucket::new(1, 0).unwrap(), 16));
     }
 
     #[test]
-    fn unused_partial_trees_are_dropped() {
-        let mut index = filled(3);
-        for n in 0..40 {
-            index.build_partial_trees(&[CollectionSet::new(false, [(&*format!("c{n}"), true)]), ships()].into());
-            assert!(index.partial_trees.0.len() <= MAX_SPARE && index.partial_trees.0.contains_key(&ships()));
+    fn tablets_share_a_tree_and_unused_ones_are_dropped() {
+        let (mut index, stays) = (Index::default(), tablet("a"));
+        for n in 0..100 {
+            let scopes = [&stays, &tablet(&n.to_string())];
+            index.build_partial_trees(scopes.into_iter());
+            index.drop_unused_trees(|| scopes.into_iter());
+            let trees = &index.partial_trees;
+            assert!(trees.whole.len() == 1 && trees.partitions.len() <= MAX_SPARE + 2);
+            assert!(scopes.iter().flat_map(|scope| scope.slices()).all(|slice| trees.get(slice).is_some()));
         }
     }
 }

@@ -1,17 +1,23 @@
-//! Encoding of permissions, and of buckets that flow one way.
+//! Encoding of terms, and of buckets that flow one way.
 
-use super::wire::{put_bucket, put_list, take_bucket, take_list, take_u8, take_u64};
+use super::wire::{put_bucket, put_list, take_array, take_bucket, take_list, take_u8, take_u64};
 use super::{FrameError, ProbeOutcome};
-use crate::access::{MAX_NAMED, Permission, Permissions};
+use crate::access::{MAX_NAMED, MAX_PARTITIONS, Permission, Permissions};
+use crate::hold::Hold;
 use crate::ids::Collection;
 use crate::sync::digest::Bucket;
+use crate::sync::terms::Terms;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use sha2::{Digest as _, Sha256};
 
-/// Fingerprint by which neighbours refer to permissions: the start of their SHA-256.
-pub(crate) fn fingerprint(permissions: &Permissions) -> u64 {
+/// Fingerprint by which neighbours refer to terms: the start of their SHA-256.
+pub(crate) fn fingerprint(terms: &Terms) -> u64 {
     let mut encoded = BytesMut::new();
-    put_permissions(&mut encoded, permissions);
+    if terms.are_plain() {
+        put_permissions(&mut encoded, &terms.permissions)
+    } else {
+        put_terms(&mut encoded, terms)
+    }
     Sha256::digest(&encoded).iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
@@ -53,6 +59,46 @@ fn take_name(input: &mut Bytes) -> Result<Collection, FrameError> {
     let name = input.split_to(length);
     let name = std::str::from_utf8(&name).map_err(|_| FrameError::Field("collection"))?;
     Collection::parse(name).map_err(|_| FrameError::Field("collection"))
+}
+
+pub(super) fn put_terms(out: &mut BytesMut, Terms { permissions, hold, has_leftovers }: &Terms) {
+    put_permissions(out, permissions);
+    put_list(out, &permissions.partitions().collect::<Vec<_>>(), |out, (partition, own)| {
+        put_text(out, partition);
+        put_permissions(out, own);
+    });
+    put_list(out, &hold.entries(), |out, entry| put_text(out, entry));
+    out.put_u8(u8::from(*has_leftovers));
+}
+
+pub(super) fn take_terms(input: &mut Bytes) -> Result<Terms, FrameError> {
+    let permissions = take_permissions(input)?;
+    let partitions = take_list(input, 7, |input| Ok((take_text(input)?, take_permissions(input)?)))?;
+    if partitions.len() > MAX_PARTITIONS {
+        return Err(FrameError::Field("permissions"));
+    }
+    let permissions = permissions.with_partitions(partitions.iter().map(|(name, own)| (name.as_str(), own.clone())));
+    let entries = take_list(input, 3, take_text)?;
+    let hold = Hold::parse(entries.iter().map(String::as_str)).map_err(|_| FrameError::Field("hold"))?;
+    match take_u8(input)? {
+        flag @ 0..=1 if flag == 0 || !hold.is_all() => {
+            Ok(Terms { permissions, hold: hold.into(), has_leftovers: flag == 1 })
+        }
+        _ => Err(FrameError::Field("hold")),
+    }
+}
+
+fn put_text(out: &mut BytesMut, text: &str) {
+    out.put_u16(text.len() as u16);
+    out.put_slice(text.as_bytes());
+}
+
+fn take_text(input: &mut Bytes) -> Result<String, FrameError> {
+    let length = usize::from(u16::from_be_bytes(take_array(input)?));
+    if input.remaining() < length {
+        return Err(FrameError::Short);
+    }
+    String::from_utf8(input.split_to(length).into()).map_err(|_| FrameError::Field("partition"))
 }
 
 pub(super) fn put_probe(out: &mut BytesMut, bucket: Bucket, digest: u64) {

@@ -33,6 +33,12 @@ fn samples() -> Vec<Frame> {
         Frame::SetPushMode(PushMode::Eager),
         Frame::SetPushMode(PushMode::Lazy),
         Frame::Permissions(Permissions::ALL),
+        Frame::Terms(Terms {
+            permissions: Permissions::NONE.with_partitions([("aurora", Permissions::ALL)]),
+            hold: crate::hold::Hold::parse(["charts", "commands:all", "*:aurora"]).unwrap().into(),
+            has_leftovers: true,
+        }),
+        Frame::ProbeAll(vec![(Bucket::ROOT, 8)]),
         Frame::Permissions(Permissions::new(
             Permission::NONE,
             [("ships", Permission::ALL), ("c", Permission { read: true, write: false })],

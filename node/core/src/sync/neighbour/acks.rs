@@ -7,8 +7,8 @@ use super::Neighbour;
 use crate::docs::row::Version;
 use crate::event::Priority;
 use crate::ids::Key;
-use crate::sync::digest::CollectionSet;
 use crate::sync::last_ack::LastAck;
+use crate::sync::scope::Scope;
 use std::time::Duration;
 
 impl Neighbour {
@@ -25,10 +25,10 @@ impl Neighbour {
     }
 
     /// Whether the peer is asked to acknowledge everything, from the root of the hash tree down: what was sent to it
-    /// says nothing about frames lost with an earlier connection. If it shares only some collections, or does not
-    /// support this, the acknowledgement of the last sent document counts instead.
+    /// says nothing about frames lost with an earlier connection. If it shares only some collections by plain terms,
+    /// holds less than this node, or does not support this, the acknowledgement of the last sent document counts instead.
     pub(crate) const fn must_ack_everything(&self) -> bool {
-        self.is_awaited && self.supports_version_3 && self.flow.is_all()
+        self.is_awaited && self.supports_version_3 && (self.flow.is_all() || !self.flow.is_plain() && self.covers())
     }
 
     /// Whether to request the acknowledgement of `key` directly after its content.
@@ -36,13 +36,13 @@ impl Neighbour {
         self.is_awaited && self.one_way.needs_ack_at_once(key)
     }
 
-    /// The collections that the peer is asked to acknowledge; none: all.
-    pub(crate) fn ack_scope(&self) -> Option<&CollectionSet> {
-        (!self.must_ack_everything()).then(|| self.flow.outbound())
+    /// What the peer is asked to acknowledge; none: everything.
+    pub(crate) fn ack_scope(&self) -> Option<&Scope> {
+        if self.must_ack_everything() { self.flow.sent() } else { Some(self.flow.outbound()) }
     }
 
     /// Starts over, as if the peer had acknowledged nothing.
-    pub(super) fn restart_acks(&mut self) {
+    pub(crate) fn restart_acks(&mut self) {
         self.one_way.restart(self.ack_scope().is_none_or(|out| !out.is_empty()));
         let is_wanted = self.is_awaited && !self.must_ack_everything();
         self.last_acks.iter_mut().for_each(|last| last.set_wanted(is_wanted));
@@ -62,7 +62,7 @@ impl Neighbour {
         }
         self.one_way.unmark_merged(key);
         self.one_way.drop_answers();
-        if self.needs_ack(key) {
+        if self.flow.sends(key) && self.needs_ack(key) {
             self.one_way.require_ack(key);
         }
     }

@@ -29,7 +29,7 @@ pub(super) struct Comparisons {
 impl Neighbour {
     /// Whether digests can be compared with the peer.
     pub(crate) const fn can_compare(&self) -> bool {
-        self.supports_version_3 || self.flow.is_all()
+        !self.awaits_terms && (self.supports_version_3 || self.flow.is_all())
     }
 
     /// Whether a comparison is under way: requests, key lists or digests wait to be sent.

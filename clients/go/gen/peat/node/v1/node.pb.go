@@ -90,7 +90,8 @@ const (
 	FirstSync_FIRST_SYNC_WAITING FirstSync = 2
 	// It has begun to receive the documents of a peer. Meanwhile a watch that names `commands` reports nothing.
 	FirstSync_FIRST_SYNC_RUNNING FirstSync = 3
-	// It has had everything that the mesh had. This stays, also without a connection and after a restart.
+	// It has had everything that the mesh had. This stays, also without a connection and after a restart, unless
+	// the node then holds more than before.
 	FirstSync_FIRST_SYNC_DONE FirstSync = 4
 )
 
@@ -1483,10 +1484,12 @@ type WatchEvent struct {
 	// For WatchRequest.after. Empty in events of the initial snapshot, from which a stream cannot resume.
 	Token []byte `protobuf:"bytes,6,opt,name=token,proto3" json:"token,omitempty"`
 	// Marks the end of the initial snapshot: the caller now has every document that was stored when the stream began.
-	// This event has only a token. Sent once, and not in a resumed stream.
+	// This event has only a token and `partial`. Sent once, and not in a resumed stream.
 	SnapshotComplete bool `protobuf:"varint,7,opt,name=snapshot_complete,json=snapshotComplete,proto3" json:"snapshot_complete,omitempty"`
 	// When the document was last written or deleted, by the clock of the node that did it.
-	Written       *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=written,proto3" json:"written,omitempty"`
+	Written *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=written,proto3" json:"written,omitempty"`
+	// With snapshot_complete: the node holds only a part of what is watched (--hold), and reports no other documents.
+	Partial       bool `protobuf:"varint,9,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1575,6 +1578,13 @@ func (x *WatchEvent) GetWritten() *timestamppb.Timestamp {
 		return x.Written
 	}
 	return nil
+}
+
+func (x *WatchEvent) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 type ListRequest struct {
@@ -1699,7 +1709,9 @@ type ListResponse struct {
 	// With order_by: how many more documents match.
 	LeftOut uint64 `protobuf:"varint,4,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	// With query or order_by: documents that the node could not decrypt. They count as documents without fields.
-	Undecrypted   uint64 `protobuf:"varint,5,opt,name=undecrypted,proto3" json:"undecrypted,omitempty"`
+	Undecrypted uint64 `protobuf:"varint,5,opt,name=undecrypted,proto3" json:"undecrypted,omitempty"`
+	// The node holds only some partitions of the range (--hold), so the mesh may have further documents.
+	Partial       bool `protobuf:"varint,6,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1767,6 +1779,13 @@ func (x *ListResponse) GetUndecrypted() uint64 {
 		return x.Undecrypted
 	}
 	return 0
+}
+
+func (x *ListResponse) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 type ListedDocument struct {
@@ -1885,7 +1904,9 @@ type DigestResponse struct {
 	// big endian). Equal on two nodes exactly when their applications read the same documents.
 	Digest []byte `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
 	// How new documents of the collection merge on this node.
-	Kind          Kind `protobuf:"varint,4,opt,name=kind,proto3,enum=peat.node.v1.Kind" json:"kind,omitempty"`
+	Kind Kind `protobuf:"varint,4,opt,name=kind,proto3,enum=peat.node.v1.Kind" json:"kind,omitempty"`
+	// The node holds only some partitions of the collection (--hold). Only a node with the same ones has the same digest.
+	Partial       bool `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1948,6 +1969,13 @@ func (x *DigestResponse) GetKind() Kind {
 	return Kind_KIND_UNSPECIFIED
 }
 
+func (x *DigestResponse) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
 type PeersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1995,9 +2023,15 @@ type PeersResponse struct {
 	// or a restart, also those that may not have arrived.
 	UnsentDocuments uint64 `protobuf:"varint,4,opt,name=unsent_documents,json=unsentDocuments,proto3" json:"unsent_documents,omitempty"`
 	// When the oldest of those writes was made.
-	OldestUnsent  *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=oldest_unsent,json=oldestUnsent,proto3" json:"oldest_unsent,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OldestUnsent *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=oldest_unsent,json=oldestUnsent,proto3" json:"oldest_unsent,omitempty"`
+	// The entries of --hold. Empty: the node holds everything.
+	Hold []string `protobuf:"bytes,6,rep,name=hold,proto3" json:"hold,omitempty"`
+	// Whether a connected peer holds all that this node holds.
+	Covered bool `protobuf:"varint,7,opt,name=covered,proto3" json:"covered,omitempty"`
+	// Documents that the node holds no longer. They stay on its disk until a peer that holds them has confirmed them.
+	LeftoverDocuments uint64 `protobuf:"varint,8,opt,name=leftover_documents,json=leftoverDocuments,proto3" json:"leftover_documents,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *PeersResponse) Reset() {
@@ -2065,6 +2099,27 @@ func (x *PeersResponse) GetOldestUnsent() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *PeersResponse) GetHold() []string {
+	if x != nil {
+		return x.Hold
+	}
+	return nil
+}
+
+func (x *PeersResponse) GetCovered() bool {
+	if x != nil {
+		return x.Covered
+	}
+	return false
+}
+
+func (x *PeersResponse) GetLeftoverDocuments() uint64 {
+	if x != nil {
+		return x.LeftoverDocuments
+	}
+	return 0
+}
+
 type AwaitFirstSyncRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How long to wait; zero asks for the present state. Absent: nine tenths of the call's deadline.
@@ -2111,8 +2166,10 @@ func (x *AwaitFirstSyncRequest) GetWait() *durationpb.Duration {
 }
 
 type AwaitFirstSyncResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	State         FirstSync              `protobuf:"varint,1,opt,name=state,proto3,enum=peat.node.v1.FirstSync" json:"state,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	State FirstSync              `protobuf:"varint,1,opt,name=state,proto3,enum=peat.node.v1.FirstSync" json:"state,omitempty"`
+	// The state is about the part that the node holds (--hold).
+	Partial       bool `protobuf:"varint,2,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2154,6 +2211,13 @@ func (x *AwaitFirstSyncResponse) GetState() FirstSync {
 	return FirstSync_FIRST_SYNC_UNSPECIFIED
 }
 
+func (x *AwaitFirstSyncResponse) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
 // A peer that this node knows or is connected to.
 type Peer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2186,7 +2250,9 @@ type Peer struct {
 	// When the peer was last connected and answering.
 	LastSeen *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=last_seen,json=lastSeen,proto3" json:"last_seen,omitempty"`
 	// Whether two nodes with this endpoint id have taken turns within the last ten minutes: copies of one disk.
-	HasClone      bool `protobuf:"varint,15,opt,name=has_clone,json=hasClone,proto3" json:"has_clone,omitempty"`
+	HasClone bool `protobuf:"varint,15,opt,name=has_clone,json=hasClone,proto3" json:"has_clone,omitempty"`
+	// Whether it is connected, and holds only a part (--hold).
+	Partial       bool `protobuf:"varint,16,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2322,6 +2388,13 @@ func (x *Peer) GetLastSeen() *timestamppb.Timestamp {
 func (x *Peer) GetHasClone() bool {
 	if x != nil {
 		return x.HasClone
+	}
+	return false
+}
+
+func (x *Peer) GetPartial() bool {
+	if x != nil {
+		return x.Partial
 	}
 	return false
 }
@@ -2859,7 +2932,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x05after\x18\x03 \x01(\fR\x05after\x12%\n" +
 	"\x0eomit_documents\x18\x04 \x01(\bR\romitDocuments\x12\x1b\n" +
 	"\tid_prefix\x18\x05 \x01(\tR\bidPrefix\x12)\n" +
-	"\x10report_unmatched\x18\x06 \x01(\bR\x0freportUnmatched\"\xc4\x02\n" +
+	"\x10report_unmatched\x18\x06 \x01(\bR\x0freportUnmatched\"\xde\x02\n" +
 	"\n" +
 	"WatchEvent\x12\x1e\n" +
 	"\n" +
@@ -2872,7 +2945,8 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\aversion\x18\x05 \x01(\fR\aversion\x12\x14\n" +
 	"\x05token\x18\x06 \x01(\fR\x05token\x12+\n" +
 	"\x11snapshot_complete\x18\a \x01(\bR\x10snapshotComplete\x124\n" +
-	"\awritten\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\awrittenB\f\n" +
+	"\awritten\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\awritten\x12\x18\n" +
+	"\apartial\x18\t \x01(\bR\apartialB\f\n" +
 	"\n" +
 	"_json_data\"\xa8\x02\n" +
 	"\vListRequest\x12\x1e\n" +
@@ -2888,13 +2962,14 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"descending\x18\a \x01(\bR\n" +
 	"descending\x12\x19\n" +
-	"\border_by\x18\b \x01(\tR\aorderBy\"\xc9\x01\n" +
+	"\border_by\x18\b \x01(\tR\aorderBy\"\xe3\x01\n" +
 	"\fListResponse\x12:\n" +
 	"\tdocuments\x18\x01 \x03(\v2\x1c.peat.node.v1.ListedDocumentR\tdocuments\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\x12\x18\n" +
 	"\ascanned\x18\x03 \x01(\x04R\ascanned\x12\x19\n" +
 	"\bleft_out\x18\x04 \x01(\x04R\aleftOut\x12 \n" +
-	"\vundecrypted\x18\x05 \x01(\x04R\vundecrypted\"q\n" +
+	"\vundecrypted\x18\x05 \x01(\x04R\vundecrypted\x12\x18\n" +
+	"\apartial\x18\x06 \x01(\bR\apartial\"q\n" +
 	"\x0eListedDocument\x12\x15\n" +
 	"\x06doc_id\x18\x01 \x01(\tR\x05docId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\fR\aversion\x12 \n" +
@@ -2904,25 +2979,30 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\rDigestRequest\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
-	"collection\"\x96\x01\n" +
+	"collection\"\xb0\x01\n" +
 	"\x0eDigestResponse\x12%\n" +
 	"\x0edocument_count\x18\x01 \x01(\x04R\rdocumentCount\x12\x1d\n" +
 	"\n" +
 	"json_bytes\x18\x02 \x01(\x04R\tjsonBytes\x12\x16\n" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12&\n" +
-	"\x04kind\x18\x04 \x01(\x0e2\x12.peat.node.v1.KindR\x04kind\"\x0e\n" +
-	"\fPeersRequest\"\x94\x02\n" +
+	"\x04kind\x18\x04 \x01(\x0e2\x12.peat.node.v1.KindR\x04kind\x12\x18\n" +
+	"\apartial\x18\x05 \x01(\bR\apartial\"\x0e\n" +
+	"\fPeersRequest\"\xf1\x02\n" +
 	"\rPeersResponse\x12(\n" +
 	"\x05peers\x18\x01 \x03(\v2\x12.peat.node.v1.PeerR\x05peers\x125\n" +
 	"\fabsent_peers\x18\x02 \x03(\v2\x12.peat.node.v1.PeerR\vabsentPeers\x126\n" +
 	"\n" +
 	"first_sync\x18\x03 \x01(\x0e2\x17.peat.node.v1.FirstSyncR\tfirstSync\x12)\n" +
 	"\x10unsent_documents\x18\x04 \x01(\x04R\x0funsentDocuments\x12?\n" +
-	"\roldest_unsent\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\foldestUnsent\"F\n" +
+	"\roldest_unsent\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\foldestUnsent\x12\x12\n" +
+	"\x04hold\x18\x06 \x03(\tR\x04hold\x12\x18\n" +
+	"\acovered\x18\a \x01(\bR\acovered\x12-\n" +
+	"\x12leftover_documents\x18\b \x01(\x04R\x11leftoverDocuments\"F\n" +
 	"\x15AwaitFirstSyncRequest\x12-\n" +
-	"\x04wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"G\n" +
+	"\x04wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"a\n" +
 	"\x16AwaitFirstSyncResponse\x12-\n" +
-	"\x05state\x18\x01 \x01(\x0e2\x17.peat.node.v1.FirstSyncR\x05state\"\xc2\x04\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x17.peat.node.v1.FirstSyncR\x05state\x12\x18\n" +
+	"\apartial\x18\x02 \x01(\bR\apartial\"\xdc\x04\n" +
 	"\x04Peer\x12\x1f\n" +
 	"\vendpoint_id\x18\x01 \x01(\tR\n" +
 	"endpointId\x12-\n" +
@@ -2944,7 +3024,8 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"up_to_date\x18\r \x01(\bR\bupToDate\x127\n" +
 	"\tlast_seen\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\blastSeen\x12\x1b\n" +
-	"\thas_clone\x18\x0f \x01(\bR\bhasClone\"\x8d\x04\n" +
+	"\thas_clone\x18\x0f \x01(\bR\bhasClone\x12\x18\n" +
+	"\apartial\x18\x10 \x01(\bR\apartial\"\x8d\x04\n" +
 	"\n" +
 	"Connection\x12%\n" +
 	"\x0eremote_address\x18\x01 \x01(\tR\rremoteAddress\x125\n" +

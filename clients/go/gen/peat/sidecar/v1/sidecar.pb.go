@@ -1562,7 +1562,9 @@ func (x *ListDocumentsRequest) GetCollection() string {
 type ListDocumentsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In ascending order of their bytes.
-	DocIds        []string `protobuf:"bytes,1,rep,name=doc_ids,json=docIds,proto3" json:"doc_ids,omitempty"`
+	DocIds []string `protobuf:"bytes,1,rep,name=doc_ids,json=docIds,proto3" json:"doc_ids,omitempty"`
+	// The node holds only some partitions of the collection (--hold), so the mesh may have further documents.
+	Partial       bool `protobuf:"varint,100,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1602,6 +1604,13 @@ func (x *ListDocumentsResponse) GetDocIds() []string {
 		return x.DocIds
 	}
 	return nil
+}
+
+func (x *ListDocumentsResponse) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 // A platform, which is a Node under an earlier name. Peat does not act on its fields. It stores them as keys of the
@@ -1851,7 +1860,9 @@ func (*GetPlatformsRequest) Descriptor() ([]byte, []int) {
 type GetPlatformsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In ascending order of their ids. Documents that are encrypted with another key are left out.
-	Platforms     []*Platform `protobuf:"bytes,1,rep,name=platforms,proto3" json:"platforms,omitempty"`
+	Platforms []*Platform `protobuf:"bytes,1,rep,name=platforms,proto3" json:"platforms,omitempty"`
+	// The node holds only some of them (--hold).
+	Partial       bool `protobuf:"varint,100,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1891,6 +1902,13 @@ func (x *GetPlatformsResponse) GetPlatforms() []*Platform {
 		return x.Platforms
 	}
 	return nil
+}
+
+func (x *GetPlatformsResponse) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 // A vehicle, sensor or other unit, not a node of the mesh. Peat does not act on its fields. It stores them as keys of
@@ -2140,7 +2158,9 @@ func (*GetNodesRequest) Descriptor() ([]byte, []int) {
 type GetNodesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In ascending order of their ids. Documents that are encrypted with another key are left out.
-	Nodes         []*Node `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Nodes []*Node `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// The node holds only some of them (--hold).
+	Partial       bool `protobuf:"varint,100,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2180,6 +2200,13 @@ func (x *GetNodesResponse) GetNodes() []*Node {
 		return x.Nodes
 	}
 	return nil
+}
+
+func (x *GetNodesResponse) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 // A group of nodes. Peat does not act on its fields. It stores them as keys of the document, with enums as integers and
@@ -2412,7 +2439,9 @@ func (*GetCellsRequest) Descriptor() ([]byte, []int) {
 type GetCellsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In ascending order of their ids. Documents that are encrypted with another key are left out.
-	Cells         []*Cell `protobuf:"bytes,1,rep,name=cells,proto3" json:"cells,omitempty"`
+	Cells []*Cell `protobuf:"bytes,1,rep,name=cells,proto3" json:"cells,omitempty"`
+	// The node holds only some of them (--hold).
+	Partial       bool `protobuf:"varint,100,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2452,6 +2481,13 @@ func (x *GetCellsResponse) GetCells() []*Cell {
 		return x.Cells
 	}
 	return nil
+}
+
+func (x *GetCellsResponse) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 // An observed object and its position. Peat does not act on its fields. It stores them as keys of the document, with
@@ -2721,7 +2757,9 @@ func (*GetTracksRequest) Descriptor() ([]byte, []int) {
 type GetTracksResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In ascending order of their ids. Documents that are encrypted with another key are left out.
-	Tracks        []*Track `protobuf:"bytes,1,rep,name=tracks,proto3" json:"tracks,omitempty"`
+	Tracks []*Track `protobuf:"bytes,1,rep,name=tracks,proto3" json:"tracks,omitempty"`
+	// The node holds only some of them (--hold).
+	Partial       bool `protobuf:"varint,100,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2761,6 +2799,13 @@ func (x *GetTracksResponse) GetTracks() []*Track {
 		return x.Tracks
 	}
 	return nil
+}
+
+func (x *GetTracksResponse) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 // A command from one application to another. Peat does not act on its fields. It stores them as keys of the document,
@@ -2979,7 +3024,9 @@ func (*GetCommandsRequest) Descriptor() ([]byte, []int) {
 type GetCommandsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In ascending order of their ids. Documents that are encrypted with another key are left out.
-	Commands      []*Command `protobuf:"bytes,1,rep,name=commands,proto3" json:"commands,omitempty"`
+	Commands []*Command `protobuf:"bytes,1,rep,name=commands,proto3" json:"commands,omitempty"`
+	// The node holds only some of them (--hold).
+	Partial       bool `protobuf:"varint,100,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3019,6 +3066,13 @@ func (x *GetCommandsResponse) GetCommands() []*Command {
 		return x.Commands
 	}
 	return nil
+}
+
+func (x *GetCommandsResponse) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 type SubscribeRequest struct {
@@ -5540,9 +5594,10 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x14ListDocumentsRequest\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
-	"collection\"0\n" +
+	"collection\"J\n" +
 	"\x15ListDocumentsResponse\x12\x17\n" +
-	"\adoc_ids\x18\x01 \x03(\tR\x06docIds\"\xff\x02\n" +
+	"\adoc_ids\x18\x01 \x03(\tR\x06docIds\x12\x18\n" +
+	"\apartial\x18d \x01(\bR\apartial\"\xff\x02\n" +
 	"\bPlatform\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12#\n" +
 	"\rplatform_type\x18\x02 \x01(\tR\fplatformType\x12\x12\n" +
@@ -5563,9 +5618,10 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x12PutPlatformRequest\x125\n" +
 	"\bplatform\x18\x01 \x01(\v2\x19.peat.sidecar.v1.PlatformR\bplatform\"\x15\n" +
 	"\x13PutPlatformResponse\"\x15\n" +
-	"\x13GetPlatformsRequest\"O\n" +
+	"\x13GetPlatformsRequest\"i\n" +
 	"\x14GetPlatformsResponse\x127\n" +
-	"\tplatforms\x18\x01 \x03(\v2\x19.peat.sidecar.v1.PlatformR\tplatforms\"\xef\x02\n" +
+	"\tplatforms\x18\x01 \x03(\v2\x19.peat.sidecar.v1.PlatformR\tplatforms\x12\x18\n" +
+	"\apartial\x18d \x01(\bR\apartial\"\xef\x02\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tnode_type\x18\x02 \x01(\tR\bnodeType\x12\x12\n" +
@@ -5586,9 +5642,10 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x0ePutNodeRequest\x12)\n" +
 	"\x04node\x18\x01 \x01(\v2\x15.peat.sidecar.v1.NodeR\x04node\"\x11\n" +
 	"\x0fPutNodeResponse\"\x11\n" +
-	"\x0fGetNodesRequest\"?\n" +
+	"\x0fGetNodesRequest\"Y\n" +
 	"\x10GetNodesResponse\x12+\n" +
-	"\x05nodes\x18\x01 \x03(\v2\x15.peat.sidecar.v1.NodeR\x05nodes\"\xdf\x02\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x15.peat.sidecar.v1.NodeR\x05nodes\x12\x18\n" +
+	"\apartial\x18d \x01(\bR\apartial\"\xdf\x02\n" +
 	"\x04Cell\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x123\n" +
@@ -5606,9 +5663,10 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x0ePutCellRequest\x12)\n" +
 	"\x04cell\x18\x01 \x01(\v2\x15.peat.sidecar.v1.CellR\x04cell\"\x11\n" +
 	"\x0fPutCellResponse\"\x11\n" +
-	"\x0fGetCellsRequest\"?\n" +
+	"\x0fGetCellsRequest\"Y\n" +
 	"\x10GetCellsResponse\x12+\n" +
-	"\x05cells\x18\x01 \x03(\v2\x15.peat.sidecar.v1.CellR\x05cells\"\x96\x04\n" +
+	"\x05cells\x18\x01 \x03(\v2\x15.peat.sidecar.v1.CellR\x05cells\x12\x18\n" +
+	"\apartial\x18d \x01(\bR\apartial\"\x96\x04\n" +
 	"\x05Track\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vsource_node\x18\x02 \x01(\tR\n" +
@@ -5640,9 +5698,10 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x0fPutTrackRequest\x12,\n" +
 	"\x05track\x18\x01 \x01(\v2\x16.peat.sidecar.v1.TrackR\x05track\"\x12\n" +
 	"\x10PutTrackResponse\"\x12\n" +
-	"\x10GetTracksRequest\"C\n" +
+	"\x10GetTracksRequest\"]\n" +
 	"\x11GetTracksResponse\x12.\n" +
-	"\x06tracks\x18\x01 \x03(\v2\x16.peat.sidecar.v1.TrackR\x06tracks\"\xf2\x01\n" +
+	"\x06tracks\x18\x01 \x03(\v2\x16.peat.sidecar.v1.TrackR\x06tracks\x12\x18\n" +
+	"\apartial\x18d \x01(\bR\apartial\"\xf2\x01\n" +
 	"\aCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\ttarget_id\x18\x02 \x01(\tR\btargetId\x12!\n" +
@@ -5656,9 +5715,10 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x11PutCommandRequest\x122\n" +
 	"\acommand\x18\x01 \x01(\v2\x18.peat.sidecar.v1.CommandR\acommand\"\x14\n" +
 	"\x12PutCommandResponse\"\x14\n" +
-	"\x12GetCommandsRequest\"K\n" +
+	"\x12GetCommandsRequest\"e\n" +
 	"\x13GetCommandsResponse\x124\n" +
-	"\bcommands\x18\x01 \x03(\v2\x18.peat.sidecar.v1.CommandR\bcommands\"}\n" +
+	"\bcommands\x18\x01 \x03(\v2\x18.peat.sidecar.v1.CommandR\bcommands\x12\x18\n" +
+	"\apartial\x18d \x01(\bR\apartial\"}\n" +
 	"\x10SubscribeRequest\x12 \n" +
 	"\vcollections\x18\x01 \x03(\tR\vcollections\x12=\n" +
 	"\x05query\x18\x02 \x01(\v2\".peat.sidecar.v1.SubscriptionQueryH\x00R\x05query\x88\x01\x01B\b\n" +

@@ -1,0 +1,76 @@
+//! Nodes that hold different parts, and others after most restarts.
+//!
+//! The choices come from a separate generator, so that runs without parts replay unchanged.
+
+use super::access_policies::{COLLECTIONS, named_keys};
+use super::{Node, World};
+use crate::docs::row::{RowView, State};
+use crate::hold::Hold;
+use crate::sim::failure::Problem;
+use crate::sync::frame::Frame;
+use crate::sync::terms::Terms;
+use bytes::Bytes;
+use rand::Rng as _;
+
+/// The partitions of the documents.
+pub(super) const PARTITIONS: [&str; 3] = ["a", "b", "c"];
+
+impl World {
+    /// The id of document `number`.
+    pub(super) fn doc_id(&self, name: &str, number: u64) -> String {
+        let partition = PARTITIONS[number as usize % PARTITIONS.len()];
+        if self.scenario.has_parts { format!("{partition}:{name}-{number}") } else { format!("{name}-{number}") }
+    }
+
+    /// Chooses what the next process of a node holds.
+    pub(super) fn choose_hold(&mut self, node: Node) {
+        let Some(rng) = &mut self.parts_rng else { return self.nodes[node].hold = Hold::ALL };
+        if self.nodes[node].boot > 0 && rng.random_bool(0.3) {
+            return;
+        }
+        let mut entries = Vec::new();
+        for collection in COLLECTIONS.into_iter().chain(["*"]) {
+            entries.extend(rng.random_bool(0.2).then(|| collection.to_owned()));
+            let some = PARTITIONS.into_iter().filter(|_| rng.random_bool(0.3));
+            entries.extend(some.map(|partition| format!("{collection}:{partition}")));
+        }
+        self.nodes[node].hold = Hold::parse(entries.iter().map(String::as_str)).unwrap_or_default();
+    }
+
+    /// Restarts the nodes that hold a part, so that they hold everything.
+    pub(in crate::sim) fn hold_everything(&mut self) {
+        self.parts_rng = None;
+        for node in 0..self.nodes.len() {
+            if !self.nodes[node].hold.is_all() {
+                self.crash(node);
+            }
+        }
+    }
+
+    /// The terms of `node` for `peer`.
+    pub(super) fn terms(&self, node: Node, peer: Node) -> Terms {
+        let permissions = self.nodes[node].access_policy.permissions(&self.nodes[peer].me);
+        let has_leftovers = self.nodes[node].core.as_ref().is_some_and(|core| core.offers_leftovers());
+        Terms { permissions, hold: self.nodes[node].hold.clone().into(), has_leftovers }
+    }
+
+    /// A frame names only what its receiver holds, or offers as a leftover.
+    pub(super) fn check_held(&mut self, from: Node, to: Node, frame: &Bytes) {
+        let Some(frame) = self.scenario.has_parts.then(|| Frame::decode(frame.clone()).ok()).flatten() else { return };
+        let ((sent, requested), terms) = (named_keys(&frame), self.terms(to, from));
+        let mut named = sent.into_iter().chain(requested.into_iter().filter(|_| !terms.has_leftovers));
+        if let Some(key) = named.find(|key| !terms.hold.has(key)) {
+            let (node, peer, key) = (self.nodes[from].me, self.nodes[to].me, format!("{key:?}"));
+            self.violation.get_or_insert(Problem::Leak { node, peer, key });
+        }
+    }
+
+    /// A row that `node` still has, although it does not hold it and it flows to `peer`.
+    pub(super) fn leftover(&self, node: Node, peer: Node) -> Option<Problem> {
+        let (flow, here) = (self.flow(node, peer), &self.nodes[node]);
+        let is_replicated = |row| RowView::parse(row).is_ok_and(|view| view.state != State::Collected);
+        let mut rows = here.disk.rows.iter();
+        let (key, _) = rows.find(|(key, row)| !here.hold.has(key) && flow.sends(key) && is_replicated(row))?;
+        Some(Problem::Leftover { node: here.me, other: self.nodes[peer].me, key: format!("{key:?}") })
+    }
+}

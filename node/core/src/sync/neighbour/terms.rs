@@ -1,0 +1,76 @@
+//! The exchange of [`Terms`] with a neighbour.
+
+use super::Neighbour;
+use crate::access::Permissions;
+use crate::capability::Capability;
+use crate::sync::flow::Flow;
+use crate::sync::frame::{Frame, fingerprint};
+use crate::sync::terms::Terms;
+
+impl Neighbour {
+    /// Sets the terms of this node. Returns whether that changes anything.
+    ///
+    /// A peer that does not know partitions gets only whole collections. One that does not support restrictions gets no
+    /// permissions at all: otherwise it would compare all its rows with those that it may see, again and again.
+    pub(crate) fn set_our_terms(&mut self, mut terms: Terms) -> bool {
+        if !self.supports_version_3 && terms.permissions != Permissions::ALL {
+            terms.permissions = Permissions::NONE;
+        } else if !self.capabilities.has(Capability::Terms) {
+            terms.permissions = terms.permissions.with_partitions([]);
+        }
+        let changes = terms != *self.flow.ours();
+        if changes {
+            self.must_send_terms = self.supports_version_3;
+            self.set_flow(Flow::new(terms, self.flow.theirs().clone()));
+        }
+        changes
+    }
+
+    /// Sets the terms of the peer, unless they contradict its handshake. Returns whether that changes anything.
+    pub(crate) fn set_their_terms(&mut self, terms: Terms) -> bool {
+        let is_as_announced = terms.hold.is_all() != self.capabilities.has(Capability::Partial);
+        let changes = self.supports_version_3 && is_as_announced && terms != *self.flow.theirs();
+        if changes {
+            self.awaits_terms = false;
+            self.set_flow(Flow::new(self.flow.ours().clone(), terms));
+        }
+        changes
+    }
+
+    /// The peer takes the terms with this fingerprint for those of this node.
+    pub(crate) fn check_known_terms(&mut self, known: u64) {
+        self.must_send_terms |= self.supports_version_3 && known != fingerprint(self.flow.ours());
+    }
+
+    /// The next frame about terms, if one is due.
+    pub(crate) fn terms_frame(&mut self) -> Option<Frame> {
+        if std::mem::take(&mut self.must_send_terms) {
+            let terms = self.flow.ours().clone();
+            return Some(if terms.are_plain() { Frame::Permissions(terms.permissions) } else { Frame::Terms(terms) });
+        }
+        std::mem::take(&mut self.must_send_known_terms)
+            .then(|| Frame::KnownPermissions(fingerprint(self.flow.theirs())))
+    }
+
+    /// Whether the peer is known to hold all that this node holds.
+    pub(crate) const fn covers(&self) -> bool {
+        !self.awaits_terms && self.flow.covers()
+    }
+
+    /// Drops what may not flow any more. What flows newly is found by comparisons.
+    fn set_flow(&mut self, flow: Flow) {
+        self.outbox.retain(|key| flow.sends(key));
+        self.ack_requests.iter_mut().for_each(|keys| keys.retain(|key| flow.sends(key)));
+        self.collected.retain(|key, _| flow.sends(key));
+        self.last_acks.iter_mut().for_each(|last| last.retain(|key| flow.sends(key)));
+        self.requests.retain(|key| flow.receives(key));
+        self.acks.iter_mut().for_each(|acks| acks.retain(|key, _| flow.receives(key)));
+        self.push.retain(|key| flow.sends(key), |key| flow.receives(key));
+        self.digests.clear();
+        self.key_lists.clear();
+        self.compare_again();
+        self.one_way.drop_answers();
+        (self.flow, self.was_equal) = (flow, false);
+        self.restart_acks();
+    }
+}

@@ -1,0 +1,32 @@
+//! `--hold`, and the part that an invitation names.
+
+use super::ConfigError;
+use super::join::Join;
+use super::value::{invalid, list};
+use crate::hold::{self, Part};
+use peat_node_core::hold::{Extent, Hold};
+use peat_node_core::ids::{FILE_COLLECTION, RECEIPT_COLLECTION};
+use std::path::Path;
+
+/// The flag comes before the invitation. `join`: None unless the node is a machine that is a site.
+pub(super) fn parse(flag: &[String], join: Option<&Join>, data_dir: &Path) -> Result<Part, ConfigError> {
+    let Some(join) = join.filter(|_| list(flag).next().is_none()) else {
+        let hold = Hold::parse(list(flag)).map_err(|error| invalid("hold", error.to_string()))?;
+        return Ok(Part { hold, is_of_invitation: false });
+    };
+    let Some(invitation) = &join.invitation else {
+        return Ok(hold::read(data_dir).map(|(part, _)| part).filter(|part| part.is_of_invitation).unwrap_or_default());
+    };
+    let hold = Hold::parse(invitation.hold.iter().map(String::as_str));
+    let hold = hold.map_err(|error| invalid("join-file", format!("names what to hold, and {error}")))?;
+    Ok(Part { is_of_invitation: !hold.is_all(), hold })
+}
+
+/// A node with attachments must hold their documents.
+pub(super) fn check_attachments(hold: &Hold) -> Result<(), ConfigError> {
+    let needed = [(FILE_COLLECTION, "all:"), (RECEIPT_COLLECTION, "")];
+    if needed.iter().all(|(collection, prefix)| hold.extent(collection, prefix) == Extent::Whole) {
+        return Ok(());
+    }
+    Err(invalid("hold", format!("attachments need `{FILE_COLLECTION}:all` and `{RECEIPT_COLLECTION}`: add them")))
+}

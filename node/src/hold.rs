@@ -1,0 +1,67 @@
+//! The file `hold` in the data folder: the part that the last process held. A node that never had one held everything.
+//!
+//! Its first line is a random epoch, and ` invitation` if the entries came from one. Each further line is an entry.
+
+use crate::identity::write_private_file;
+use peat_node_core::hold::Hold;
+use std::io;
+use std::path::Path;
+
+pub(crate) const FILE: &str = "hold";
+
+const OF_INVITATION: &str = " invitation";
+
+/// The part that a node holds, and who chose it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Part {
+    /// What it holds.
+    pub hold: Hold,
+    /// Whether an invitation named it. It then stays when the invitation's file is deleted.
+    pub is_of_invitation: bool,
+}
+
+/// Changes with the part, and with it all tokens of watches: their readers would miss documents, or keep dropped ones.
+pub(crate) type Epoch = u128;
+
+/// None if the file cannot be read.
+pub(crate) fn read(data_dir: &Path) -> Option<(Part, Epoch)> {
+    let text = match std::fs::read_to_string(data_dir.join(FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Some(Default::default()),
+        text => text.ok()?,
+    };
+    let (first, entries) = text.split_once('\n')?;
+    let epoch = Epoch::from_str_radix(first.trim_end_matches(OF_INVITATION), 16).ok()?;
+    Some((Part { hold: Hold::parse(entries.lines()).ok()?, is_of_invitation: first.ends_with(OF_INVITATION) }, epoch))
+}
+
+/// Records the part of this process. Before that it calls `on_more` if the node may lack documents that it holds now.
+pub(crate) fn record(data_dir: &Path, part: &Part, on_more: impl FnOnce() -> io::Result<()>) -> io::Result<Epoch> {
+    let epoch = match read(data_dir) {
+        Some((before, epoch)) if before == *part => return Ok(epoch),
+        Some((before, epoch)) if before.hold == part.hold => epoch,
+        Some((before, _)) if before.hold.covers(&part.hold) => rand::random(),
+        Some(_) | None => on_more().map(|()| rand::random())?,
+    };
+    let origin = if part.is_of_invitation { OF_INVITATION } else { "" };
+    let entries: String = part.hold.entries().into_iter().map(|entry| entry + "\n").collect();
+    write_private_file(&data_dir.join(FILE), format!("{epoch:x}{origin}\n{entries}").as_bytes()).map(|()| epoch)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_change_is_a_new_epoch_and_only_more_needs_a_first_sync() {
+        let (folder, mut epochs) = (tempfile::tempdir().unwrap(), Vec::new());
+        for (entries, is_more) in [("", false), ("*:a *:b", false), ("*:a *:b", false), ("*:a", false), ("", true)] {
+            let part =
+                Part { hold: Hold::parse(entries.split_whitespace()).unwrap(), is_of_invitation: entries == "*:a" };
+            let mut was_called = false;
+            epochs.push(record(folder.path(), &part, || Ok(()).inspect(|()| was_called = true)).unwrap());
+            assert_eq!((was_called, read(folder.path()).unwrap().0), (is_more, part));
+        }
+        assert!(epochs[0] == 0 && epochs[1] == epochs[2], "{epochs:?}");
+        assert_eq!(epochs.iter().collect::<std::collections::BTreeSet<_>>().len(), 4);
+    }
+}
