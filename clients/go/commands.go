@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	sidecarv1 "peat.mesh/clients/go/gen/peat/sidecar/v1"
@@ -21,7 +22,7 @@ const maxTTL = math.MaxUint32 * time.Second
 
 // Command is an order to agents.
 type Command struct {
-	// ID is that of the document. SendCommand chooses a UUID if it is empty.
+	// ID is that of the document. If it is empty, SendCommand chooses TARGET:UUID, or a UUID for several agents.
 	ID string `json:"-"`
 	// Target is the name of an agent, * for all, or label:KEY=VALUE.
 	Target string `json:"target_id"`
@@ -87,10 +88,19 @@ func (c *Client) SendCommand(ctx context.Context, command Command, ttl time.Dura
 		command.ExpiresAt = now.Add(ttl).Unix()
 	}
 	if command.ID == "" {
-		command.ID = newUUID()
+		command.ID = commandID(command.Target)
 	}
 	_, err := c.Put(ctx, commands, command.ID, command, command.ttl())
 	return command.ID, err
+}
+
+// A site that holds only its part gets the ids that begin with its name, and those without a colon.
+func commandID(target string) string {
+	if target == "*" || target == "" || strings.HasPrefix(target, "label:") {
+		return newUUID()
+	}
+	site, _, _ := strings.Cut(target, ":")
+	return site + ":" + newUUID()
 }
 
 func newUUID() string {

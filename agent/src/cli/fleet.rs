@@ -9,7 +9,11 @@ use peat_agent_core::record::CommandState;
 use serde_json::json;
 
 pub(super) async fn show(args: FleetArgs) -> Result<(), CommandError> {
-    let mut machines = fleet::read(&node::client(args.mesh.node)?).await?;
+    let client = node::client(args.mesh.node)?;
+    let mut machines = fleet::read(&client).await?;
+    if fleet::is_partial(&client).await? {
+        super::output::warn("the node holds only a part of the fleet: see `peat-node status`");
+    }
     machines.retain(|id, it| args.targets.is_empty() || args.targets.iter().any(|to| is_target(to, id, &it.labels)));
     if machines.is_empty() && !args.targets.is_empty() {
         return Err(CommandError::Failed(format!("the node knows no agent for {}", args.targets.join(", "))));

@@ -61,7 +61,7 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
     for (number, stage) in stages.iter().enumerate() {
         let mut awaited = Vec::new();
         for (target, index) in stage.iter().flat_map(|target| (0..workloads.len()).map(move |index| (target, index))) {
-            let (id, workload) = (uuid::Uuid::new_v4().to_string(), &workloads[index]);
+            let (id, workload) = (crate::mesh::issue::new_id(&target.name), &workloads[index]);
             let mut order = Command { id, target: target.name.clone(), ..templates[index].clone() };
             if let Some(keys) = keys_for(workload, target, &args, &pinned)? {
                 keys.seal(&mut order)

@@ -91,6 +91,12 @@ pub(crate) async fn read(client: &Client) -> Result<BTreeMap<String, Machine>, C
     Ok(machines)
 }
 
+/// Whether the node holds the reports of only some machines.
+pub(crate) async fn is_partial(client: &Client) -> Result<bool, CallError> {
+    let request = ListRequest { collection: PLATFORMS.to_owned(), page_size: 1, ..Default::default() };
+    Ok(client.call(client.node.list_with_options(request, client.deadline())).await?.view().partial)
+}
+
 /// Calls `visit` with the id and the JSON of each document of a collection.
 pub(super) async fn for_each(
     client: &Client,

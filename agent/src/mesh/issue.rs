@@ -110,7 +110,7 @@ pub fn command(
     }
     Command {
         collection: COMMANDS,
-        id: uuid::Uuid::new_v4().to_string(),
+        id: new_id(target),
         target: target.to_owned(),
         command_type: command_type.to_owned(),
         created_at: now.seconds(),
@@ -118,6 +118,11 @@ pub fn command(
         status: 1,
         payload: payload.to_string(),
     }
+}
+
+/// The id of a new command, in the partition that its target holds.
+pub(crate) fn new_id(target: &str) -> String {
+    peat_names::command::id_for(target, &uuid::Uuid::new_v4().to_string())
 }
 
 /// See [`Spec::has_new_fields`].

@@ -7,7 +7,7 @@ use connectrpc::ErrorCode;
 use peat_agent_core::command::{COMMANDS, Command, DESIRED};
 use peat_client::{CallError, Client, StreamError};
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
-use peat_proto::sidecar::peat::node::v1::{Edit, Error, ReadRequest, WatchRequest, WriteRequest};
+use peat_proto::sidecar::peat::node::v1::{Edit, Error, ListRequest, ReadRequest, WatchRequest, WriteRequest};
 use peat_proto::sidecar::peat::sidecar::v1::{
     self as sidecar, ChangeType, DeleteDocumentRequest, GetCommandsRequest, GetDocumentRequest, GetStatusRequest,
     ListDocumentsRequest, PutDocumentRequest, SubscribeRequest,
@@ -83,6 +83,9 @@ impl Node {
             let event = event.to_owned_message();
             batch.is_snapshot = event.snapshot_complete;
             batch.token = event.token;
+            if event.partial {
+                self.check_part(agent).await?;
+            }
             if event.snapshot_complete {
                 is_in_snapshot = false;
             } else {
@@ -91,6 +94,15 @@ impl Node {
             if !is_in_snapshot && batches.send(std::mem::take(&mut batch)).await.is_err() {
                 return Ok(());
             }
+        }
+        Ok(())
+    }
+
+    /// Fails, with the node's advice, unless it holds the orders that are named after `agent`.
+    async fn check_part(&self, agent: &Agent) -> Result<(), CallError> {
+        for collection in [COMMANDS, DESIRED].map(str::to_owned) {
+            let request = ListRequest { collection, id_prefix: agent.prefix(), page_size: 1, ..Default::default() };
+            self.client.call(self.client.node.list_with_options(request, self.client.deadline())).await?;
         }
         Ok(())
     }

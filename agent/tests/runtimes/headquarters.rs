@@ -80,3 +80,26 @@ async fn a_rollout_stops_at_a_failure_which_the_fleet_and_the_logs_show() {
         base64::Engine::decode(&base64::prelude::BASE64_STANDARD, answer["sealed_output"]["content"].as_str().unwrap());
     assert!(!format!("{answer}{}", String::from_utf8_lossy(&content.unwrap())).contains("private"), "{answer}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn site_that_holds_its_part_gets_its_orders_and_those_for_all_and_no_others() {
+    let (hub, _) = pair();
+    let edge = hub.neighbour_holding("*:aurora");
+    let Some(machine) = Machine::start("aurora", &["--compose-enabled=false", "--node-api", &edge.url()]).await else {
+        return;
+    };
+    hub.wait_for("platforms", "aurora", json!({ "runtimes": { "container": "healthy" } })).await;
+    assert!(run(&hub, "order drain --to=boreas").await.0);
+    let manifest = json!({ "id": "web", "container": { "image": BUSYBOX, "command": ["sh", "-c", SERVE] } });
+    std::fs::write(machine.path("web.json"), manifest.to_string()).unwrap();
+    for target in ["aurora", "*"] {
+        let done = run(&hub, &format!("order -f {} --to={target} --wait", machine.path("web.json").display())).await;
+        assert_eq!(done, (true, "aurora: COMPLETED web\n".to_owned()));
+    }
+    // With an id as earlier releases choose it.
+    hub.order("aurora", "workload.apply", "db", &machine.container("db", SERVE)).await;
+    hub.wait_for("command_results", "aurora:db", json!({ "state": "COMPLETED" })).await;
+    assert_eq!((hub.count("commands").await, edge.count("commands").await), (4, 3));
+    let (_, table) = run(&edge, "fleet").await;
+    assert!(table.contains("aurora ready") && table.contains("holds only a part"), "{table}");
+}

@@ -224,7 +224,7 @@ export class BaseClient {
   /** Sends a command and returns its id. */
   async sendCommand(command: Command, options: CallOptions = {}): Promise<string> {
     checkOptions(command, ["target", "type", "payload", "ttlSeconds", "id"]);
-    const [id, ttl, createdAt] = [command.id || randomUuid(), seconds(command.ttlSeconds), now()];
+    const [id, ttl, createdAt] = [command.id || commandId(command.target), seconds(command.ttlSeconds), now()];
     const document = {
       target_id: command.target,
       command_type: command.type,
@@ -256,6 +256,12 @@ export class BaseClient {
     } while (Date.now() < deadline);
     throw new PeatError("DEADLINE_EXCEEDED", `${agent} has not ended the command ${id} within ${timeoutMs} ms`);
   }
+}
+
+/** A site that holds only its part gets the ids that begin with its name, and those without a `:`. */
+function commandId(target: string): string {
+  const isForOne = typeof target === "string" && !["*", ""].includes(target) && !target.startsWith("label:");
+  return (isForOne ? `${target.split(":")[0]}:` : "") + randomUuid();
 }
 
 /** Pages without HTTPS have no `crypto.randomUUID`. */

@@ -26,6 +26,11 @@ impl Node {
         Self::start(&["--peer", &self.0.address()])
     }
 
+    /// The same, with `--hold`.
+    pub fn neighbour_holding(&self, entries: &str) -> Self {
+        Self::start(&["--peer", &self.0.address(), "--hold", entries])
+    }
+
     fn start(flags: &[&str]) -> Self {
         let mut node = Self(node::Node::prepare(&[&["--shared-key", KEY], flags].concat()));
         node.restart();

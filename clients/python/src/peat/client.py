@@ -320,7 +320,9 @@ class Client:
         `target` is the name of an agent, `*` for all, or `label:KEY=VALUE`. Agents that receive the command more than
         five minutes after `ttl` seconds do not execute it. With 0 it does not expire.
         """
-        id, now, ttl = id or str(uuid.uuid4()), int(time.time()), documents.seconds(ttl)
+        # A site that holds only its part gets the ids that begin with its name, and those without a `:`.
+        prefix = "" if target in ("*", "") or target.startswith("label:") else target.split(":")[0] + ":"
+        id, now, ttl = id or prefix + str(uuid.uuid4()), int(time.time()), documents.seconds(ttl)
         command = {
             "target_id": target,
             "command_type": type,
