@@ -18,6 +18,7 @@ mod load;
 mod members;
 mod node;
 mod operator;
+mod parts;
 mod peers;
 mod plan;
 mod pods;
@@ -54,6 +55,7 @@ pub async fn run(plan: &Plan, groups: &[Group], report: &mut Report) {
             Group::Hop => hop::measure(plan, report).await,
             Group::Edits => edits::measure(plan, report).await,
             Group::Volume => volume::measure(plan, report).await,
+            Group::Parts => parts::measure(plan, report).await,
             Group::Peers => peers::measure(plan, report).await,
             Group::Webhook => webhook::measure(plan, report).await,
             Group::Scale => scale::measure(plan, report).await,

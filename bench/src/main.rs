@@ -102,6 +102,8 @@ fn plan(args: &Args) -> Result<Plan> {
         bursts,
         edits: edits.unwrap_or_else(|| default(10_000, 2_000)),
         documents: documents.unwrap_or_else(|| default(100_000, 10_000)),
+        sites: default(5_000, 200),
+        tablets: default(250, 20),
         review_seconds: review_seconds.unwrap_or(if *quick { 5 } else { 20 }),
         members: if args.members.is_empty() { vec![default(2_000, 200)] } else { args.members.clone() },
         pods: pods.unwrap_or(3),

@@ -25,6 +25,8 @@ pub(super) struct NodeConfig {
     dir: TempDir,
     id: String,
     mesh_port: u16,
+    /// Further flags.
+    pub(super) flags: Vec<String>,
 }
 
 impl NodeConfig {
@@ -35,7 +37,12 @@ impl NodeConfig {
             Command::new(binary).arg("id").arg("--data-dir").arg(dir.path()).output().context("run peat-node")?;
         ensure!(output.status.success(), "peat-node id: {}", String::from_utf8_lossy(&output.stderr));
         let id = String::from_utf8(output.stdout)?.trim().to_owned();
-        Ok(Self { binary: binary.to_owned(), dir, id, mesh_port: free_udp_port()? })
+        Ok(Self { binary: binary.to_owned(), dir, id, mesh_port: free_udp_port()?, flags: Vec::new() })
+    }
+
+    /// The data folder.
+    pub(super) fn folder(&self) -> &Path {
+        self.dir.path()
     }
 }
 
@@ -57,7 +64,7 @@ impl Node {
         let mut command = Command::new(&config.binary);
         command.args(["--shared-key", KEY, "--listen", &format!("tcp://127.0.0.1:{api}")]);
         command.args(["--iroh-udp-port", &config.mesh_port.to_string(), "--admin-listen", &admin.to_string()]);
-        command.arg("--data-dir").arg(config.dir.path());
+        command.arg("--data-dir").arg(config.folder()).args(&config.flags);
         for peer in peers {
             command.args(["--peer", &format!("{}@127.0.0.1:{}", peer.id, peer.mesh_port)]);
         }
@@ -85,6 +92,11 @@ impl Node {
     /// The value of a metric without labels, such as `peat_node_rows`.
     pub(super) async fn metric(&self, name: &str) -> Result<f64> {
         metrics::value(&http_client::get(self.admin, "/metrics").await?.1, name)
+    }
+
+    /// Bytes in QUIC packets that it has sent and received since its start.
+    pub(super) async fn traffic(&self) -> Result<f64> {
+        Ok(self.metric("peat_node_mesh_sent_total").await? + self.metric("peat_node_mesh_received_total").await?)
     }
 
     /// Waits until a metric is at least `minimum`.

@@ -19,6 +19,8 @@ pub enum Group {
     Edits,
     /// Many documents: memory, startup, list, first sync, catch-up.
     Volume,
+    /// Nodes that hold a part: a tablet at a large hub and at a small one, and a hub with many tablets.
+    Parts,
     /// Replication between two nodes, compared with automerge-repo and iroh-docs.
     Peers,
     /// The operator's webhook at 200 reviews a second, and the operator's memory.
@@ -58,6 +60,10 @@ pub struct Sizes {
     pub edits: usize,
     /// Documents of the group `volume`.
     pub documents: usize,
+    /// Partitions at the hub of the group `parts`.
+    pub sites: usize,
+    /// The tablets that are connected to it.
+    pub tablets: usize,
     /// Seconds of admission reviews.
     pub review_seconds: u32,
     /// Members of each mesh of the group `scale`.

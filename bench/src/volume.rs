@@ -131,7 +131,7 @@ async fn catch_up(
     let edits = (count / 100).max(1);
     let client = a.client()?;
     load::closed_loop(edits, IN_FLIGHT, |n| write(&client, n * 100, CHANGED + n)).await?;
-    let before = traffic(a).await?;
+    let before = a.traffic().await?;
     let b = Node::start(config_b, &[config_a]).await?;
     b.wait_for_metric(CONNECTED, 1.0, TIMEOUT).await?;
     let started = Instant::now();
@@ -139,7 +139,7 @@ async fn catch_up(
     let took = Quantity::millis(millis(started.elapsed()));
     let peer = b.client()?;
     load::closed_loop(edits, IN_FLIGHT, |n| check_document(&peer, n * 100, CHANGED + n)).await?;
-    let bytes = Quantity::kibibytes((traffic(a).await? - before) / 1024.0);
+    let bytes = Quantity::kibibytes((a.traffic().await? - before) / 1024.0);
     let changes = Quantity::kibibytes((edits * bare_automerge::edit_size()?) as f64 / 1024.0);
     let work = format!("catch-up, {edits} of {count} documents differ");
     report.add(Figure::new(&work, took).budget("≤ 1 s", |ms, _| ms <= 1_000.0));
@@ -149,11 +149,6 @@ async fn catch_up(
             .budget("≤ 1.5 × the changes + 64 KiB", |kib, _| kib <= 1.5 * changes.value + 64.0),
     );
     Ok(())
-}
-
-/// Bytes in QUIC packets that a node has sent and received since its start.
-async fn traffic(node: &Node) -> Result<f64> {
-    Ok(node.metric("peat_node_mesh_sent_total").await? + node.metric("peat_node_mesh_received_total").await?)
 }
 
 async fn write(client: &Client, id: usize, content: usize) -> Result<()> {
