@@ -3,6 +3,7 @@ package peat_test
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -38,6 +39,19 @@ func TestHeartbeatsLeaveOutEmptyValues(t *testing.T) {
 	wanted := fmt.Sprintf(`{"agent_id":"aurora","cores":0,"last_seen":%d,"platform_type":"uds-remote-agent","version":"1.2.3"}`, found.LastSeen)
 	if string(document.JSON) != wanted {
 		t.Errorf("%s", document.JSON)
+	}
+}
+
+func TestAgentNeedsANodeThatHoldsItsCommands(t *testing.T) {
+	t.Parallel()
+	client := newNode(t, "--hold", "*:aurora").client(t)
+	id, err := client.SendCommand(t.Context(), peat.Command{Target: "aurora", Type: "add"}, 0)
+	if err != nil || !strings.HasPrefix(id, "aurora:") {
+		t.Error(id, err)
+	}
+	err = newAgent(t, client, "borealis", nil).Commands(t.Context(), nil)
+	if !strings.Contains(fmt.Sprint(err), "does not hold `commands:borealis`") {
+		t.Error(err)
 	}
 }
 

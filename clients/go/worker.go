@@ -98,9 +98,24 @@ func (w *worker) watchRequest() *WatchRequest {
 	return &WatchRequest{Collections: []string{commands, results}, Query: Or(clauses...)}
 }
 
+// checkPart fails if the node does not hold the commands of this agent.
+func (w *worker) checkPart(ctx context.Context) error {
+	return keepTrying(ctx, func() error {
+		if _, err := w.client.Get(ctx, commands, w.name+":"); !errors.Is(err, ErrNotFound) {
+			return err
+		}
+		return nil
+	})
+}
+
 func (w *worker) observe(ctx context.Context, event *Event) error {
 	switch {
 	case event.Type == SnapshotComplete:
+		if event.IsPartial {
+			if err := w.checkPart(ctx); err != nil {
+				return err
+			}
+		}
 		for id, state := range w.states {
 			if w.commands[id] == nil || state == Executing {
 				if err := w.cleanUp(ctx, id, state == Executing); err != nil {

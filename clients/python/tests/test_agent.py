@@ -39,6 +39,16 @@ class Agents(NodeTest):
         hub.delete("commands", failed)
         wait_for("the result to go", lambda: failed not in results(hub))
 
+    def test_agent_needs_a_node_that_holds_its_commands(self):
+        one = self.node()
+        hub, site = self.client(one), self.client(self.node("--peer", one.address, "--hold", "*:aurora"))
+        self.run_commands(site, {"add": sum})
+        for target in ("aurora", "*"):
+            self.assertEqual(hub.wait_result("aurora", hub.send_command(target, "add", [1, 2], ttl=60), 60).output, 3)
+        self.assertRegex(hub.send_command("borealis", "add", ttl=60), "^borealis:")
+        with self.assertRaisesRegex(peat.Error, "does not hold `commands:borealis`"):
+            peat.Agent(site, "borealis").commands({"add": sum})
+
     def test_fleet_has_every_agent_with_its_deployments(self):
         client = self.client(self.node())
         for name, version in (("aurora", "1"), ("borealis", "2")):

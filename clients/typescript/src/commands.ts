@@ -94,6 +94,8 @@ export class CommandLoop {
   #observe(event: Event): void {
     if (event.type === "snapshotComplete") {
       this.#isComplete = true;
+      // Reading this id fails if the node does not hold the commands of this agent.
+      if (event.partial) this.#doubtful.set(this.#resultId(""), false);
       for (const [id, state] of this.#states) {
         if (state === "EXECUTING" || !this.#present.has(id)) this.#doubtful.set(id, state === "EXECUTING");
       }
@@ -136,8 +138,8 @@ export class CommandLoop {
    */
   async #cleanUp(id: string, wasExecuting: boolean): Promise<void> {
     const [document] = await this.#insist(() => this.#client.getMany(COMMANDS, [id]));
-    if (!document) await this.#insist(() => this.#client.delete(RESULTS, this.#resultId(id)));
-    else if (wasExecuting) {
+    if (!document && this.#states.has(id)) await this.#insist(() => this.#client.delete(RESULTS, this.#resultId(id)));
+    else if (document && wasExecuting) {
       await this.#setResult(parse(document), "FAILED", "the agent stopped while it executed the command");
     }
   }

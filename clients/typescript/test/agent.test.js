@@ -161,3 +161,12 @@ test("the examples of the README work", async (t) => {
   assert.match(await text(start("hub.js")), /runs podinfo\nCOMPLETED { restarted: 'radar' }\n/);
   assert.equal((await agent.next()).value, "restarting radar");
 });
+
+test("an agent needs a node that holds its commands", async (t) => {
+  const one = await Node.start(t);
+  const [hub, site] = [one.client(), (await Node.start(t, "--peer", one.address, "--hold", "*:aurora")).client()];
+  runCommands(t, site, { add: ([a, b]) => a + b });
+  for (const target of ["aurora", "*"]) assert.equal((await execute(hub, "add", [1, 2], target)).output, 3);
+  assert.match(await hub.sendCommand({ target: "borealis", type: "add", ttlSeconds: 60 }), /^borealis:/);
+  await assert.rejects(new Agent(site, "borealis").commands({}), /does not hold `commands:borealis`/);
+});

@@ -112,6 +112,9 @@ class CommandLoop:
                     self._doubtful.setdefault(event.id, False)
             case SnapshotComplete():
                 self._is_complete = True
+                if event.partial:
+                    # Reading this id fails if the node does not hold the commands of this agent.
+                    self._doubtful[self._result_id("")] = False
                 for id, state in self._states.items():
                     if state == "EXECUTING" or id not in self._present:
                         self._doubtful[id] = state == "EXECUTING"
@@ -130,9 +133,9 @@ class CommandLoop:
         It asks the node, since the watch also lacks commands for labels that the agent had earlier.
         """
         [document] = self._insist(lambda: self._client.get_many(COMMANDS, [id]))
-        if not document:
+        if not document and id in self._states:
             self._insist(lambda: self._client.delete(RESULTS, self._result_id(id)))
-        elif was_executing:
+        elif document and was_executing:
             self._set_result(parse(document), "FAILED", "the agent stopped while it executed the command")
 
     def _execute(self, command: Command) -> None:
