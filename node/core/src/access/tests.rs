@@ -63,10 +63,10 @@ fn commas_separate_collections_and_may_be_part_of_a_name() {
         assert_eq!(of(&file, A, "other"), Permission::ALL);
         assert_eq!(AccessPolicy::parse_with_warnings(&file).unwrap().1, []);
     }
-    for rule in ["ships read,write *", &format!("ships read {A},{B}"), &format!("ships read {A}, {B}"), "a,b:c read *"]
-    {
+    for rule in ["ships read,write *", &format!("ships read {A},{B}"), &format!("ships read {A}, {B}"), "a,b: read *"] {
         assert!(AccessPolicy::parse(rule).is_err(), "{rule}");
     }
+    assert_eq!(AccessPolicy::parse("a,b:c read *"), AccessPolicy::parse("a read *\nb:c read *"));
     let (_, warnings) = AccessPolicy::parse_with_warnings("ships read, write nobody").unwrap();
     assert!(warnings[0].to_string().starts_with("line 1: \"ships read,\" is read as a list"), "{warnings:?}");
 }
