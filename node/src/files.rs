@@ -1,5 +1,7 @@
 //! Passes the descriptions of files from the store to the node's [`Contents`].
 
+pub(crate) mod leftovers;
+
 use crate::attachments::is_attachment;
 use crate::changes::{Change, CollectionFilter, FeedError, FeedEvent, FeedSource};
 use futures::TryStreamExt as _;

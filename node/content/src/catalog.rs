@@ -338,7 +338,17 @@ impl Catalog {
 
     /// Marks as unconfirmed all whole content that was put here, or all of it if this node keeps all files.
     pub(crate) fn reset_confirmations(&mut self) {
-        for id in self.ids(|content| content.is_whole() && (self.mode == Mode::All || content.is_put)) {
+        self.ids(|_| true).into_iter().for_each(|id| self.reset_confirmation(id));
+    }
+
+    /// The same for the files whose names `is_in` selects.
+    pub(crate) fn reset_confirmations_of(&mut self, is_in: impl Fn(&str) -> bool) {
+        let ids: Vec<Id> = self.names.iter().filter(|(name, _)| is_in(name)).map(|(_, (id, ..))| *id).collect();
+        ids.into_iter().for_each(|id| self.reset_confirmation(id));
+    }
+
+    fn reset_confirmation(&mut self, id: Id) {
+        if self.get(id).is_some_and(|content| content.is_whole() && (self.mode == Mode::All || content.is_put)) {
             self.update(id, |content| content.is_unconfirmed = true);
         }
     }

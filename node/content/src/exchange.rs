@@ -91,6 +91,12 @@ impl Neighbour {
         content.is_some_and(|content| content.partitions().any(|partition| self.permission(partition).read))
     }
 
+    /// Whether it keeps the content for good. One with leftovers may have a copy that it is about to drop.
+    fn keeps(&self, content: &Content) -> bool {
+        let holds = |access: &Access| content.partitions().any(|partition| access.holds(FILE_COLLECTION, partition));
+        self.keeps_all && self.conditions.access.as_ref().is_some_and(holds)
+    }
+
     fn have(&self, id: Id) -> Have {
         self.asked.get(&id).filter(|asked| !asked.is_distrusted).map(|asked| asked.have).unwrap_or_default()
     }
@@ -116,8 +122,10 @@ impl Exchange {
     /// Updates confirmations, checks and needs for the contents that changed. The shell calls it after every step.
     pub(crate) fn reconcile(&mut self, now: Duration) {
         while let Some(id) = self.catalog.changed.pop_first() {
-            let keeps = |neighbour: &Neighbour| neighbour.keeps_all && neighbour.have(id).distance == Some(0);
-            if self.catalog.get(id).is_some_and(|found| found.is_unconfirmed) && self.neighbours.values().any(keeps) {
+            let is_kept = |content: &Content| {
+                self.neighbours.values().any(|other| other.keeps(content) && other.have(id).distance == Some(0))
+            };
+            if self.catalog.get(id).is_some_and(|found| found.is_unconfirmed && is_kept(found)) {
                 self.catalog.update(id, |content| content.is_unconfirmed = false);
                 self.confirmed.extend(self.catalog.get(id).filter(|content| content.is_put).map(|_| id));
             }
@@ -276,7 +284,7 @@ impl Exchange {
             return None;
         }
         let own = self.needs.get(id).and_then(|need| match need {
-            Need::Confirmation => neighbour.keeps_all.then_some(0),
+            Need::Confirmation => neighbour.keeps(content).then_some(0),
             Need::Content { .. } => Some(if self.needs.searches_far(id) { MAX_HOPS - 1 } else { 0 }),
         });
         let can_pass_on = self.catalog.mode == Mode::Wanted && !content.is_whole() && content.obstacle.is_none();

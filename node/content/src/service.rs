@@ -153,6 +153,11 @@ impl Contents {
         self.step(|exchange, _| exchange.catalog.unconfirmed_names().map(str::to_owned).collect())
     }
 
+    /// Asks again for a neighbour that keeps the files whose names `is_in` selects, if others count on this node for them.
+    pub fn reset_confirmations_of(&self, is_in: impl Fn(&str) -> bool) {
+        self.step(|exchange, _| exchange.catalog.reset_confirmations_of(is_in));
+    }
+
     /// Where a content is.
     pub fn status(&self, spec: &Spec) -> Status {
         self.step(|exchange, now| exchange.status(spec, now))

@@ -131,8 +131,6 @@ pub struct MeshEngine {
     border: Border,
     hold: Arc<Hold>,
     leftovers: Leftovers,
-    /// See [`Input::Pin`].
-    pinned: BTreeSet<Key>,
     /// Uptime at the last flush.
     uptime: Duration,
     replication: Replication,
@@ -198,7 +196,6 @@ impl MeshEngine {
             border: Border::default(),
             hold: Arc::new(hold),
             leftovers: Leftovers::default(),
-            pinned: BTreeSet::new(),
             uptime: Duration::ZERO,
             replication: Replication::Replicated,
             leaving_peers: BTreeSet::new(),
@@ -236,9 +233,8 @@ impl MeshEngine {
             Replication::Unreplicated
         };
         deleted.iter().for_each(|(key, written)| self.unsent.add(key, *written));
-        let has_others = !self.hold.is_all() && self.replica.index.keys().any(|key| !self.hold.has(key));
-        self.leftovers.are_offered = has_others || !deleted.is_empty();
-        self.count_leftovers();
+        self.leftovers.count = self.unheld_rows();
+        self.leftovers.are_offered = self.leftovers.count > 0 || !deleted.is_empty();
     }
 
     /// What this node holds.
@@ -313,7 +309,7 @@ impl MeshEngine {
                 let held = keys.iter().filter(|key| self.hold.has(key));
                 held.for_each(|key| self.replica.expire(key, batch).unwrap_or_default());
             }
-            Input::Pin { keys } => self.pinned = keys,
+            Input::Pin { keys } => self.pin(keys),
             // Anybody can announce a peer, so its handshake counts for more.
             Input::PeerIsPartial { peer, .. } if self.neighbours.contains_key(&peer) => {}
             Input::PeerIsPartial { peer, is_partial } => self.peers.set_partial(peer, is_partial),
@@ -455,14 +451,8 @@ impl MeshEngine {
 
     /// Uptime at which [`Input::Tick`] is due.
     pub fn deadline(&self) -> Option<Duration> {
-        let roots = self.neighbours.values().map(|neighbour| neighbour.next_root);
-        let pushes = self.neighbours.values().filter_map(|neighbour| neighbour.push.deadline());
-        let one_way = self.neighbours.values().filter_map(|neighbour| neighbour.one_way.deadline());
-        let sync = if self.sync_active {
-            roots.chain(pushes).chain(one_way).chain(self.first_sync_deadline()).min()
-        } else {
-            None
-        };
+        let neighbours = self.neighbours.values().map(Neighbour::deadline);
+        let sync = if self.sync_active { neighbours.chain(self.first_sync_deadline()).min() } else { None };
         let expiry = self.replica.next_expiry().map(|after| self.uptime.saturating_add(after));
         let drops = (!self.leftovers.acknowledged.is_empty()).then_some(self.uptime);
         [self.peers.deadline(), sync, self.waiters.deadline(), expiry, drops].into_iter().flatten().min()

@@ -12,7 +12,7 @@ use crate::driver::{self, Message};
 use crate::expiry;
 use crate::federation::{self, Federation};
 use crate::files;
-use crate::handle::{Backend, NodeHandle, file_key};
+use crate::handle::{Backend, NodeHandle};
 use crate::hold;
 use crate::identity::Identity;
 use crate::membership::Membership;
@@ -125,10 +125,7 @@ impl Mesh {
             let feed = FeedSource { store, committed, recent, subscribers: Arc::default() };
             let names = (setup.node_id.to_owned(), setup.identity.id());
             files::start(contents.clone(), feed, names, setup.stop.child_token()).await;
-            // Content goes with its description, and the only copy must not.
-            let keys = contents.unconfirmed_names().into_iter().flat_map(|name| file_key(&name));
-            let _ = messages
-                .send(Message::Event(Input::Pin { keys: keys.filter(|key| !part.hold.has(key)).collect() }))
+            files::leftovers::start(contents.clone(), part.hold.clone(), messages.clone(), setup.stop.child_token())
                 .await;
         }
         setup.node.traffic().restore(checkpoint::last_seen::read(&setup.config.data_dir));

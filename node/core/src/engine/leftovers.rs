@@ -6,26 +6,34 @@
 use super::MeshEngine;
 use crate::batch::PendingRows;
 use crate::ids::{Key, PeerId};
+use crate::sync::neighbour::Neighbour;
 use crate::sync::outbox::Since;
+use std::collections::BTreeSet;
 
 /// Most rows that are dropped in one batch.
 const MAX_DROPPED: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Leftovers {
-    /// Whether there were any at the start. Neighbours are told that.
+    /// Whether there were any at the start. The terms say so.
     pub(super) are_offered: bool,
     pub(super) count: usize,
     /// Those that a holder has acknowledged.
     pub(super) acknowledged: Vec<Key>,
+    /// See [`Input::Pin`](crate::Input::Pin).
+    pinned: BTreeSet<Key>,
 }
 
 impl MeshEngine {
     /// Counts them. Reads every key of a node that has any.
     pub(super) fn count_leftovers(&mut self) {
         if self.leftovers.are_offered {
-            self.leftovers.count = self.replica.index.keys().filter(|key| !self.hold.has(key)).count();
+            self.leftovers.count = self.unheld_rows();
         }
+    }
+
+    pub(super) fn unheld_rows(&self) -> usize {
+        if self.hold.is_all() { 0 } else { self.replica.index.keys().filter(|key| !self.hold.has(key)).count() }
     }
 
     /// `peer` has stored these documents. The copies of one that shuts down may soon be gone.
@@ -35,11 +43,18 @@ impl MeshEngine {
         }
     }
 
+    /// Acknowledgements of pinned rows are not remembered, so those of released ones are requested again.
+    pub(super) fn pin(&mut self, keys: BTreeSet<Key>) {
+        if !std::mem::replace(&mut self.leftovers.pinned, keys).is_subset(&self.leftovers.pinned) {
+            self.neighbours.values_mut().for_each(Neighbour::restart_acks);
+        }
+    }
+
     pub(super) fn drop_leftovers(&mut self, batch: &mut PendingRows<'_>) {
-        let Leftovers { acknowledged, count, .. } = &mut self.leftovers;
+        let Leftovers { acknowledged, count, pinned, .. } = &mut self.leftovers;
         for key in acknowledged.split_off(acknowledged.len().saturating_sub(MAX_DROPPED)) {
             // One that cannot be read is acknowledged again on the next connection.
-            if !self.pinned.contains(&key) && self.replica.drop_row(&key, batch).unwrap_or(false) {
+            if !pinned.contains(&key) && self.replica.drop_row(&key, batch).unwrap_or(false) {
                 *count -= 1;
                 self.unsent.remove(&key);
             }

@@ -301,6 +301,11 @@ impl Neighbour {
         self.was_equal && self.is_settled() && self.backlog(uptime) == 0 && self.one_way.has_finished_first_pass()
     }
 
+    /// Uptime of its next timer.
+    pub(crate) fn deadline(&self) -> Duration {
+        [self.push.deadline(), self.one_way.deadline()].into_iter().flatten().fold(self.next_root, Duration::min)
+    }
+
     /// Whether a flush has anything to do for this peer.
     pub(crate) fn has_work(&self, uptime: Duration) -> bool {
         !self.is_settled()

@@ -1,4 +1,4 @@
-//! What a node tells a neighbour, so that both know which documents flow between them.
+//! What a node sends a neighbour, so that both know which documents flow between them.
 
 use super::scope::Names;
 use crate::access::{Permission, Permissions};
@@ -37,9 +37,14 @@ impl Access {
         self.0.iter().all(Terms::are_plain)
     }
 
-    /// What the neighbour may do in a partition: nothing, unless it holds that.
+    /// Whether the neighbour holds a partition.
+    pub fn holds(&self, collection: &str, partition: &str) -> bool {
+        self.hold().has_in(collection, partition)
+    }
+
+    /// What the neighbour may do in a partition: nothing, unless it holds that or may have leftovers there.
     pub fn at(&self, collection: &str, partition: &str) -> Permission {
-        if self.hold().has_in(collection, partition) {
+        if self.0[1].has_leftovers || self.holds(collection, partition) {
             self.0[0].permissions.at(collection, partition)
         } else {
             Permission::NONE

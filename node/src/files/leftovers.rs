@@ -1,0 +1,48 @@
+//! Hands over the files that a node holds no longer.
+//!
+//! Content goes with its description. So that is pinned until a neighbour that keeps the file has confirmed a copy.
+
+use crate::driver::Message;
+use crate::handle::file_key;
+use peat_content::Contents;
+use peat_node_core::Input;
+use peat_node_core::hold::Hold;
+use peat_node_core::ids::Key;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+/// Each release of pins costs a comparison with every neighbour.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Pins the descriptions, and releases them in the background. Call it before the first connection.
+pub(crate) async fn start(contents: Contents, hold: Hold, messages: mpsc::Sender<Message>, stop: CancellationToken) {
+    if hold.is_all() {
+        return;
+    }
+    let leftover = move |name: &str| file_key(name).ok().filter(|key| !hold.has(key));
+    contents.reset_confirmations_of(|name| leftover(name).is_some());
+    let unconfirmed =
+        move || -> BTreeSet<Key> { contents.unconfirmed_names().iter().filter_map(|name| leftover(name)).collect() };
+    let mut pinned = unconfirmed();
+    if pinned.is_empty() {
+        return;
+    }
+    info!(files = pinned.len(), "files outside of --hold stay until a peer with `--files all` has them");
+    pin(&messages, &pinned).await;
+    tokio::spawn(stop.run_until_cancelled_owned(async move {
+        while !pinned.is_empty() {
+            tokio::time::sleep(INTERVAL).await;
+            if std::mem::replace(&mut pinned, unconfirmed()) != pinned {
+                pin(&messages, &pinned).await;
+            }
+        }
+    }));
+}
+
+async fn pin(messages: &mpsc::Sender<Message>, keys: &BTreeSet<Key>) {
+    // Fails if the driver has ended.
+    let _ = messages.send(Message::Event(Input::Pin { keys: keys.clone() })).await;
+}
