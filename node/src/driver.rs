@@ -237,7 +237,6 @@ impl<N: Network> Driver<N> {
         }
         if self.engine.deadline().is_some_and(|at| at <= self.uptime.elapsed()) {
             self.engine.handle(self.now(), Input::Tick, &self.storage.rows(), &mut outputs);
-            must_publish = true;
         }
         // Before the engine makes frames, which request these documents from neighbours.
         self.storage.quarantine_damaged(&outputs.writes, &mut self.engine);

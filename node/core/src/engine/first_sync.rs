@@ -69,7 +69,9 @@ impl MeshEngine {
 
     /// Decides on the stage, and asks neighbours what is left to know. Call once for each batch.
     pub(super) fn advance_first_sync(&mut self, uptime: Duration) {
-        self.first_sync.committed = self.first_sync.stage;
+        if std::mem::replace(&mut self.first_sync.committed, self.first_sync.stage) == Stage::Done {
+            return;
+        }
         if self.first_sync.is_done() {
             self.neighbours.values_mut().for_each(|neighbour| neighbour.first_sync.catch_up = None);
             return;
@@ -108,6 +110,9 @@ impl MeshEngine {
 
     /// When [`MeshEngine::advance_first_sync`] has a question.
     pub(super) fn first_sync_deadline(&self) -> Option<Duration> {
+        if self.first_sync.committed == Stage::Done {
+            return None;
+        }
         let deadline = |neighbour: &Neighbour| {
             Some(neighbour.first_sync.catch_up.as_ref()?.deadline(&neighbour.link, self.first_sync.bulk))
         };
