@@ -7,7 +7,7 @@ use peat_node_core::hold::Hold;
 use std::io;
 use std::path::Path;
 
-pub(crate) const FILE: &str = "hold";
+pub(crate) const FILE: &str = peat_store::backup::PART_FILE;
 
 const OF_INVITATION: &str = " invitation";
 
@@ -42,9 +42,14 @@ pub(crate) fn record(data_dir: &Path, part: &Part, on_more: impl FnOnce() -> io:
         Some((before, _)) if before.hold.covers(&part.hold) => rand::random(),
         Some(_) | None => on_more().map(|()| rand::random())?,
     };
+    write_private_file(&data_dir.join(FILE), text(part, epoch).as_bytes()).map(|()| epoch)
+}
+
+/// The content of the file. A backup has it too.
+pub(crate) fn text(part: &Part, epoch: Epoch) -> String {
     let origin = if part.is_of_invitation { OF_INVITATION } else { "" };
     let entries: String = part.hold.entries().into_iter().map(|entry| entry + "\n").collect();
-    write_private_file(&data_dir.join(FILE), format!("{epoch:x}{origin}\n{entries}").as_bytes()).map(|()| epoch)
+    format!("{epoch:x}{origin}\n{entries}")
 }
 
 #[cfg(test)]

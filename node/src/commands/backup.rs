@@ -3,9 +3,10 @@
 //! A backup is written under a temporary name, verified, and then renamed. It has no node key, which would let others
 //! impersonate the node.
 
-use super::output::Printer;
+use super::output::{Printer, note_partial};
 use super::{CommandError, data_dir};
 use crate::cli::{ClientArgs, Format, RestoreArgs};
+use peat_cli::output::printable;
 use peat_store::backup::{self, Counts};
 use peat_store::sync;
 use serde_json::json;
@@ -28,6 +29,9 @@ pub(super) async fn backup(file: &Path, api: &ClientArgs) -> Result<(), CommandE
     let renamed = fs::rename(&temporary.0, &path);
     renamed.and_then(|()| sync::parent(&std::path::absolute(file)?)).map_err(failed)?;
     print(api.output, counts)?;
+    if counts.is_partial {
+        note_partial();
+    }
     match counts.left_out {
         0 => Ok(()),
         left_out => Err(CommandError::DamagedEntries { path, left_out }),
@@ -35,12 +39,20 @@ pub(super) async fn backup(file: &Path, api: &ClientArgs) -> Result<(), CommandE
 }
 
 pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
-    let restored = backup::restore(&args.file, &data_dir(args.data_dir.as_deref()));
+    let data_dir = data_dir(args.data_dir.as_deref());
+    let restored = backup::restore(&args.file, &data_dir);
     let counts = restored.map_err(|source| CommandError::Restore { file: args.file.clone(), source })?;
+    if let Some((part, _)) = crate::hold::read(&data_dir).filter(|_| counts.is_partial) {
+        let entries = printable(&part.hold.entries().join(","));
+        writeln!(
+            io::stderr(),
+            "note: the backup is of a node with --hold '{entries}'. With more, a first sync follows"
+        )?;
+    }
     print(args.output, counts)
 }
 
-fn print(output: Format, Counts { rows, history, left_out }: Counts) -> Result<(), CommandError> {
+fn print(output: Format, Counts { rows, history, left_out, .. }: Counts) -> Result<(), CommandError> {
     let fields = [("rows", json!(rows)), ("historyRecords", json!(history)), ("leftOut", json!(left_out))];
     Printer::new(output).fields(&fields)
 }

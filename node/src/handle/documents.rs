@@ -4,12 +4,14 @@ use super::{Backend, HandleError, NodeHandle};
 use crate::changes::{self, CollectionFilter, FeedEvent, FeedSource, blocking};
 use crate::command_policy::CommandPolicy;
 use crate::driver::Request;
+use crate::hold::{self, Part};
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use peat_node_core::docs::full::Conflict;
 use peat_node_core::docs::row::{RowError, RowView, Version};
 use peat_node_core::docs::rules::RuleError;
 use peat_node_core::docs::{Document, Kind, encrypted};
 use peat_node_core::event::{Condition, Edit, Reply, RequestError, WriteConcern, WriteOptions};
+use peat_node_core::hold::Hold;
 use peat_node_core::ids::{Collection, Key, RECEIPT_COLLECTION, is_reserved};
 use peat_store::backup::Encoder;
 use peat_store::encryption::documents::{Content, DocumentCipher};
@@ -301,8 +303,13 @@ impl NodeHandle {
     /// # Errors
     /// `Starting` and [`HandleError::Store`]; later that as the last item, and then the backup is incomplete.
     pub async fn backup(&self) -> Result<Items<Vec<u8>>, HandleError> {
-        let store = Arc::clone(&self.backend()?.store);
-        let encoder = blocking(move || Ok(Encoder::new(store.entries()?))).await?;
+        let Backend { store, hold, epoch, .. } = self.backend()?;
+        let store = Arc::clone(store);
+        let mut encoder = blocking(move || Ok(Encoder::new(store.entries()?))).await?;
+        if !hold.is_all() {
+            let part = Part { hold: Hold::clone(hold), is_of_invitation: false };
+            encoder = encoder.of_part(hold::text(&part, *epoch).as_bytes());
+        }
         let pieces = stream::try_unfold(encoder, async |mut encoder| {
             let (piece, encoder) = blocking(move || Ok((encoder.piece()?, encoder))).await?;
             Ok(piece.map(|piece| (piece, encoder)))

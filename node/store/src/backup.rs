@@ -11,6 +11,9 @@
 //! data key), the length of its value (4), key and value as the store has them. So each value has its own checksum,
 //! encrypted values stay encrypted, and the data key is wrapped by a key of `--store-key-file`.
 //!
+//! Only a node that holds a part writes format 3. It has an entry of kind 4 before all others, without a key: the node's
+//! file [`PART_FILE`]. Earlier releases refuse it, and so never take the part for the whole.
+//!
 //! One section of kind 2 ends the file: rows (8), history records (8), and damaged entries of the store that were left
 //! out (8; not in format 1).
 
@@ -33,6 +36,12 @@ const MAGIC: &[u8; 8] = b"PEATBKUP";
 /// Format of the file.
 const FORMAT: u16 = 2;
 
+/// Format of the backup of a part.
+const PART_FORMAT: u16 = 3;
+
+/// The file in the data folder that says which part the store has. Its content is the node's business.
+pub const PART_FILE: &str = "hold";
+
 /// Without the number of entries that were left out; still read.
 const FIRST_FORMAT: u16 = 1;
 
@@ -44,6 +53,7 @@ const END: u8 = 2;
 const ROW: u8 = 1;
 const HISTORY: u8 = 2;
 const DATA_KEY: u8 = 3;
+const PART: u8 = 4;
 
 /// Kind, length and checksum of a section.
 const SECTION_HEADER: usize = 13;
@@ -57,6 +67,8 @@ pub struct Counts {
     pub history: u64,
     /// Damaged entries of the store that were left out.
     pub left_out: u64,
+    /// Whether its node held only a part of the mesh.
+    pub is_partial: bool,
 }
 
 impl Counts {
@@ -115,6 +127,13 @@ impl Encoder {
         }
     }
 
+    /// Makes it the backup of a part. `part`: the content of [`PART_FILE`]. Call it before [`Encoder::piece`].
+    pub fn of_part(mut self, part: &[u8]) -> Self {
+        self.push(PART, (0, &[]), (u32::try_from(part.len()).unwrap_or(u32::MAX), part));
+        self.counts.is_partial = true;
+        self
+    }
+
     /// The next piece, at most about 256 KiB; `None` at the end. Blocks.
     ///
     /// # Errors
@@ -125,7 +144,8 @@ impl Encoder {
                 self.state = State::Entries;
                 let is_encrypted = matches!(self.entries.peek(), Some(Ok(BackupEntry::DataKey(_))));
                 let store_format = if is_encrypted { ENCRYPTED_FORMAT } else { STORE_FORMAT };
-                Ok(Some([&MAGIC[..], &FORMAT.to_be_bytes(), &store_format.to_be_bytes()].concat()))
+                let format = if self.counts.is_partial { PART_FORMAT } else { FORMAT };
+                Ok(Some([&MAGIC[..], &format.to_be_bytes(), &store_format.to_be_bytes()].concat()))
             }
             State::Entries => {
                 reach(FailPoint::InBackup);
@@ -158,14 +178,18 @@ impl Encoder {
                 self.counts.left_out += 1;
                 continue;
             };
-            self.buffer.push(kind);
-            self.buffer.extend(key_length.to_be_bytes());
-            self.buffer.extend(value_length.to_be_bytes());
-            self.buffer.extend(key);
-            self.buffer.extend(value);
+            self.push(kind, (key_length, key), (value_length, value));
             self.counts.add(&entry);
         }
         Ok(())
+    }
+
+    fn push(&mut self, kind: u8, (key_length, key): (u16, &[u8]), (value_length, value): (u32, &[u8])) {
+        self.buffer.push(kind);
+        self.buffer.extend(key_length.to_be_bytes());
+        self.buffer.extend(value_length.to_be_bytes());
+        self.buffer.extend(key);
+        self.buffer.extend(value);
     }
 
     fn section(&mut self, kind: u8, body: &[u8]) -> Vec<u8> {

@@ -3,8 +3,8 @@
 //! Memory is allocated for one section at a time, and for an entry only as its sections arrive.
 
 use super::{
-    Counts, DATA_KEY, END, ENTRIES, FIRST_FORMAT, FORMAT, HISTORY, MAGIC, MAX_SECTION_BYTES, ROW, SECTION_HEADER,
-    checksum,
+    Counts, DATA_KEY, END, ENTRIES, FIRST_FORMAT, FORMAT, HISTORY, MAGIC, MAX_SECTION_BYTES, PART, PART_FORMAT, ROW,
+    SECTION_HEADER, checksum,
 };
 use crate::codec::BackupEntry;
 use crate::format;
@@ -80,6 +80,8 @@ pub(super) struct Decoder<R> {
     sections: u64,
     format: u16,
     counts: Counts,
+    /// The content of [`super::PART_FILE`].
+    pub(super) part: Option<Vec<u8>>,
 }
 
 impl<R: Read> Decoder<R> {
@@ -95,15 +97,21 @@ impl<R: Read> Decoder<R> {
         let (mut format, mut store) = ([0; 2], [0; 4]);
         read_exact(&mut source, &mut format)?;
         let format = u16::from_be_bytes(format);
-        if ![FIRST_FORMAT, FORMAT].contains(&format) {
-            return Err(BackupError::Format { what: "format", found: format.into(), known: FORMAT.into() });
+        if ![FIRST_FORMAT, FORMAT, PART_FORMAT].contains(&format) {
+            return Err(BackupError::Format { what: "format", found: format.into(), known: PART_FORMAT.into() });
         }
         read_exact(&mut source, &mut store)?;
         let store = u32::from_be_bytes(store);
         if !format::is_known(store) {
             return Err(BackupError::Format { what: "store format", found: store, known: format::FORMAT });
         }
-        Ok(Self { source, body: Vec::new(), used: 0, sections: 0, format, counts: Counts::default() })
+        let counts = Counts { is_partial: format == PART_FORMAT, ..Counts::default() };
+        let mut decoder = Self { source, body: Vec::new(), used: 0, sections: 0, format, counts, part: None };
+        if counts.is_partial {
+            let (PART, _, part) = decoder.raw_entry()? else { return Err(decoder.damaged("its part is not named")) };
+            decoder.part = Some(part);
+        }
+        Ok(decoder)
     }
 
     /// The next entry; `None` after the last one of a complete backup.
@@ -111,10 +119,7 @@ impl<R: Read> Decoder<R> {
         if self.used == self.body.len() && self.section()? == END {
             return self.end().map(|()| None);
         }
-        let header = self.take(ENTRY_HEADER)?;
-        let [kind, k0, k1, v0, v1, v2, v3] = header[..] else { return Err(self.damaged("an entry is cut")) };
-        let key = self.take(u16::from_be_bytes([k0, k1]).into())?;
-        let value = self.take(u32::from_be_bytes([v0, v1, v2, v3]) as usize)?;
+        let (kind, key, value) = self.raw_entry()?;
         let entry = match kind {
             ROW => BackupEntry::Row(key, value),
             HISTORY => BackupEntry::History(key, value),
@@ -126,6 +131,14 @@ impl<R: Read> Decoder<R> {
         }
         self.counts.add(&entry);
         Ok(Some(entry))
+    }
+
+    /// Kind, key and value of the next entry.
+    fn raw_entry(&mut self) -> Result<(u8, Vec<u8>, Vec<u8>), BackupError> {
+        let header = self.take(ENTRY_HEADER)?;
+        let [kind, k0, k1, v0, v1, v2, v3] = header[..] else { return Err(self.damaged("an entry is cut")) };
+        let key = self.take(u16::from_be_bytes([k0, k1]).into())?;
+        Ok((kind, key, self.take(u32::from_be_bytes([v0, v1, v2, v3]) as usize)?))
     }
 
     pub(super) const fn counts(&self) -> Counts {

@@ -3,8 +3,8 @@
 //! The store gets the rows, histories, numbers and wrapped data key of the backup, and a new id, so that readers of the
 //! change log start again. It gets its name by a rename: it exists completely or not at all.
 
-use super::Counts;
 use super::read::{BackupError, Decoder, open};
+use super::{Counts, PART_FILE};
 use crate::db::{BatchSize, FjallStore};
 use crate::encryption::at_rest::StoreKeys;
 use crate::fjall_files::journal;
@@ -60,9 +60,17 @@ pub fn restore(file: &Path, data_dir: &Path) -> Result<Counts, RestoreError> {
         // Left by a killed process.
         fs::remove_dir_all(&unfinished).map_err(|source| failed(&unfinished, source))?;
     }
+    let part_file = data_dir.join(PART_FILE);
     let restored = Decoder::new(source).map_err(RestoreError::from).and_then(|mut decoder| {
         fs::create_dir_all(data_dir).map_err(|source| failed(data_dir, source))?;
         fill(&mut decoder, &unfinished)?;
+        // Before the store exists. A killed process may have left the file of another backup.
+        let recorded = match &decoder.part {
+            Some(part) => sync::replace_file(data_dir, PART_FILE, part),
+            None if part_file.exists() => fs::remove_file(&part_file),
+            None => Ok(()),
+        };
+        recorded.map_err(|source| failed(&part_file, source))?;
         fs::rename(&unfinished, data_dir.join(FOLDER)).map_err(|source| failed(&unfinished, source))?;
         sync::folder(data_dir).map_err(|source| failed(data_dir, source))?;
         Ok(decoder.counts())
@@ -70,6 +78,9 @@ pub fn restore(file: &Path, data_dir: &Path) -> Result<Counts, RestoreError> {
     if restored.is_err() {
         // If this fails: a node ignores the folder, and the next attempt removes it.
         let _ = fs::remove_dir_all(&unfinished);
+        if !data_dir.join(FOLDER).exists() {
+            let _ = fs::remove_file(&part_file);
+        }
         if is_new {
             let _ = fs::remove_dir(data_dir);
         }
@@ -81,7 +92,7 @@ fn failed(path: &Path, source: io::Error) -> RestoreError {
     RestoreError::DataDir { path: path.to_owned(), source }
 }
 
-/// Whether the folder exists. Fails if it contains anything but an unfinished store.
+/// Whether the folder exists. Fails if it contains anything but what an unfinished restore leaves.
 fn exists_and_is_empty(folder: &Path, unfinished: &Path) -> Result<bool, RestoreError> {
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
@@ -90,7 +101,8 @@ fn exists_and_is_empty(folder: &Path, unfinished: &Path) -> Result<bool, Restore
     };
     for entry in entries {
         let entry = entry.map_err(|source| failed(folder, source))?;
-        if entry.file_name() != LOST_AND_FOUND && entry.path() != unfinished {
+        let is_part_file = entry.path().with_extension("") == folder.join(PART_FILE) && unfinished.exists();
+        if entry.file_name() != LOST_AND_FOUND && entry.path() != unfinished && !is_part_file {
             return Err(RestoreError::NotEmpty { path: folder.to_owned() });
         }
     }

@@ -56,7 +56,7 @@ fn restored_store_equals_the_original_except_its_id() {
     put(&store, "large", &large, History::Replace { saved: large.clone(), records: 0 });
     let file = folder.path().join("backup");
     write_to(&file, store.entries().unwrap());
-    let counts = Counts { rows: 3001, history: 3001, left_out: 0 };
+    let counts = Counts { rows: 3001, history: 3001, ..Counts::default() };
     assert_eq!(verify(&file).unwrap(), counts);
     let data = folder.path().join("second");
     assert_eq!(restore(&file, &data).unwrap(), counts);
@@ -108,7 +108,7 @@ fn damaged_or_truncated_backup_is_refused_and_leaves_nothing() {
     }
     refused(&[&whole[..], b"x"].concat(), 0);
     fs::write(&file, &whole).unwrap();
-    assert_eq!(restore(&file, &data).unwrap(), Counts { rows: 200, history: 200, left_out: 0 });
+    assert_eq!(restore(&file, &data).unwrap(), Counts { rows: 200, history: 200, ..Counts::default() });
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn reordered_sections_and_invalid_lengths_are_refused() {
     fs::write(&file, [&whole[..HEAD], &whole[end..], &whole[HEAD..end]].concat()).unwrap();
     assert!(matches!(verify(&file), Err(BackupError::Damaged { section: 0, .. })));
     fs::write(&file, [&whole[..8], &[0, 9], &whole[10..]].concat()).unwrap();
-    assert!(matches!(verify(&file), Err(BackupError::Format { found: 9, known: 2, .. })));
+    assert!(matches!(verify(&file), Err(BackupError::Format { found: 9, known: 3, .. })));
     fs::write(&file, "a text").unwrap();
     assert!(matches!(verify(&file), Err(BackupError::Magic)));
 }
@@ -154,7 +154,7 @@ fn damaged_entries_are_left_out_and_counted() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("backup");
     write_to(&file, Box::new(entries.into_iter().map(Ok)));
-    assert_eq!(verify(&file).unwrap(), Counts { rows: 1, history: 0, left_out: 2 });
+    assert_eq!(verify(&file).unwrap(), Counts { rows: 1, history: 0, left_out: 2, is_partial: false });
     assert_eq!(restore(&file, &folder.path().join("data")).unwrap().left_out, 2);
 }
 
@@ -163,7 +163,7 @@ fn backup_of_first_format_is_read() {
     let (_folder, file, data) = small();
     let mut first = fs::read(&file).unwrap();
     first[8..10].copy_from_slice(&FIRST_FORMAT.to_be_bytes());
-    let counts = Counts { rows: 200, history: 200, left_out: 0 };
+    let counts = Counts { rows: 200, history: 200, ..Counts::default() };
     let (body, end) = (counts.encode(FIRST_FORMAT), first.len() - SECTION_HEADER - 24);
     first.truncate(end);
     first.push(END);
@@ -175,4 +175,26 @@ fn backup_of_first_format_is_read() {
     first[8..10].copy_from_slice(&FORMAT.to_be_bytes());
     fs::write(&file, &first).unwrap();
     assert!(matches!(verify(&file), Err(BackupError::Damaged { .. })), "format 2 needs the third count");
+}
+
+#[test]
+fn backup_of_a_part_has_its_own_format_and_restores_the_part() {
+    let (_folder, file, data) = small();
+    let (mut whole, store, part) =
+        (fs::read(&file).unwrap(), MemoryStore::default(), vec![b'x'; MAX_SECTION_BYTES + 1]);
+    fill(&store, 0..3);
+    let mut encoder = Encoder::new(store.entries().unwrap()).of_part(&part);
+    let mut partial = std::iter::from_fn(|| encoder.piece().unwrap()).collect::<Vec<_>>().concat();
+    fs::write(&file, &partial).unwrap();
+    assert_eq!(restore(&file, &data).unwrap(), Counts { rows: 3, history: 3, left_out: 0, is_partial: true });
+    assert_eq!(fs::read(data.join(PART_FILE)).unwrap(), part);
+
+    // As if that restore had been killed before its last step.
+    fs::rename(data.join("store"), data.join("store.restored")).unwrap();
+    fs::write(&file, &whole).unwrap();
+    assert!(!restore(&file, &data).unwrap().is_partial && !data.join(PART_FILE).exists());
+
+    assert_eq!((whole[9], partial[9]), (2, 3));
+    (whole[9], partial[9]) = (3, 2);
+    assert!([whole, partial].iter().all(|file| matches!(check_stream(&file[..]), Err(BackupError::Damaged { .. }))));
 }
