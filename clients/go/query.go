@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"reflect"
 	"strings"
+	"sync/atomic"
 
 	"connectrpc.com/connect"
 
@@ -149,6 +150,9 @@ func (c *Client) Find(ctx context.Context, collection string, selection Selectio
 	}
 }
 
+// hasWarnedOfPart keeps the warning to one for each process.
+var hasWarnedOfPart atomic.Bool
+
 // page reads the page after count documents, and fails if it is not what selection asks for.
 func (c *Client) page(ctx context.Context, request *nodev1.ListRequest, selection Selection, count int) (*nodev1.ListResponse, error) {
 	if err := selection.check(); err != nil {
@@ -169,6 +173,9 @@ func (c *Client) page(ctx context.Context, request *nodev1.ListRequest, selectio
 		return nil, &Error{Code: connect.CodeOutOfRange, Message: message}
 	case page.Undecrypted > 0:
 		slog.Warn("peat: the node cannot decrypt documents for the query", "collection", request.Collection, "count", page.Undecrypted)
+	}
+	if page.Partial && !hasWarnedOfPart.Swap(true) {
+		slog.Warn("peat: the node holds only a part of the mesh (--hold), so this list and others may lack documents", "collection", request.Collection)
 	}
 	return page, nil
 }

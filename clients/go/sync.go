@@ -39,6 +39,9 @@ type SyncState struct {
 	Unsent    int
 	UnsentAge time.Duration
 	Peers     []Peer
+	// Hold has the entries of --hold; none if the node holds everything. IsCovered: a connected peer holds all of that.
+	Hold      []string
+	IsCovered bool
 }
 
 // Peer is another node.
@@ -85,6 +88,7 @@ func (c *Client) SyncState(ctx context.Context) (*SyncState, error) {
 		return nil, &Error{Code: connect.CodeUnimplemented, Message: message}
 	}
 	state := &SyncState{FirstSync: toFirstSync(response.FirstSync), Unsent: int(response.UnsentDocuments)}
+	state.Hold, state.IsCovered = response.Hold, response.Covered
 	if response.OldestUnsent != nil {
 		state.UnsentAge = max(time.Since(response.OldestUnsent.AsTime()), 0)
 	}

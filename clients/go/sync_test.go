@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"iter"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -173,4 +174,40 @@ func TestMergeRulesKeepTheRestOfThePolicy(t *testing.T) {
 		equal(t, []any{proto.Equal(after.Effective, before.Effective), after.Config.MergeRules[0].Path}, []any{true, "/at"})
 	}
 	refused(t, "at: sum is none of the rules", client.SetMergeRules(ctx, "t", map[peat.Field]peat.MergeRule{"at": "sum"}))
+}
+
+func TestNodeThatHoldsLessSaysSo(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	_, site := newPair(t)
+	client := site.client(t)
+	for _, id := range []string{"aurora:1", "borealis:1"} {
+		get(client.Put(ctx, "logs", id, fields{}))
+	}
+	nextState, stopView := iter.Pull2(client.View(ctx, "logs", peat.Selection{}))
+	defer stopView()
+	state, _, _ := nextState()
+	equal(t, []any{len(state.Documents), state.IsPartial}, []any{2, false})
+	var seen []any
+	for event, err := range client.Watch(ctx, &peat.WatchRequest{Collections: []string{"logs"}}) {
+		must(t, err)
+		if event.Type != peat.Upserted {
+			seen = append(seen, event.ID, event.IsPartial)
+		}
+		if event.Type == peat.SnapshotComplete && event.IsPartial {
+			break
+		} else if event.Type == peat.SnapshotComplete {
+			site.kill()
+			site.flags = append(site.flags, "--hold", "*:aurora")
+			site.start()
+		}
+	}
+	equal(t, seen, []any{"", false, "borealis:1", true, "", true})
+	for !state.IsPartial {
+		state, _, _ = nextState()
+	}
+	equal(t, ids(state.Documents), []string{"aurora:1"})
+	waitFor(t, "a covering peer", func() bool { return get(client.SyncState(ctx)).IsCovered })
+	equal(t, get(client.SyncState(ctx)).Hold, []string{"*:aurora"})
 }

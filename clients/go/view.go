@@ -21,6 +21,8 @@ type ViewState struct {
 	Documents []*Document
 	// IsCurrent is false while the node does not answer. The documents may be outdated then.
 	IsCurrent bool
+	// IsPartial is set if the node holds only a part of what is selected (--hold).
+	IsPartial bool
 }
 
 // View reports the whole result of Find, and again whenever it has changed, until ctx ends or you leave the loop. A slow
@@ -58,7 +60,7 @@ func (c *Client) View(ctx context.Context, collection string, selection Selectio
 			case <-changed:
 			}
 			if state := v.state(); state != nil && !state.equals(last) {
-				if last = state; !yield(&ViewState{slices.Clone(state.Documents), state.IsCurrent}, nil) {
+				if last = state; !yield(&ViewState{slices.Clone(state.Documents), state.IsCurrent, state.IsPartial}, nil) {
 					return
 				}
 			}
@@ -68,14 +70,15 @@ func (c *Client) View(ctx context.Context, collection string, selection Selectio
 
 func (s *ViewState) equals(other *ViewState) bool {
 	isSame := func(a, b *Document) bool { return a.ID == b.ID && bytes.Equal(a.Version, b.Version) }
-	return other != nil && s.IsCurrent == other.IsCurrent && slices.EqualFunc(s.Documents, other.Documents, isSame)
+	return other != nil && s.IsCurrent == other.IsCurrent && s.IsPartial == other.IsPartial &&
+		slices.EqualFunc(s.Documents, other.Documents, isSame)
 }
 
 type view struct {
 	Selection
-	mutex              sync.Mutex
-	entries            map[string]*entry
-	isComplete, isLost bool
+	mutex                         sync.Mutex
+	entries                       map[string]*entry
+	isComplete, isLost, isPartial bool
 }
 
 // apply reports whether there is a state to show.
@@ -88,7 +91,7 @@ func (v *view) apply(event *Event) bool {
 	case Deleted:
 		delete(v.entries, event.ID)
 	case SnapshotComplete:
-		v.isComplete = true
+		v.isComplete, v.isPartial = true, event.IsPartial
 	default:
 		v.isLost = event.Type == Lost
 	}
@@ -98,7 +101,7 @@ func (v *view) apply(event *Event) bool {
 // state is nil during the first snapshot.
 func (v *view) state() *ViewState {
 	v.mutex.Lock()
-	entries, isComplete, isLost := slices.Collect(maps.Values(v.entries)), v.isComplete, v.isLost
+	entries, isComplete, isLost, isPartial := slices.Collect(maps.Values(v.entries)), v.isComplete, v.isLost, v.isPartial
 	v.mutex.Unlock()
 	if !isComplete && !isLost {
 		return nil
@@ -110,7 +113,7 @@ func (v *view) state() *ViewState {
 		}
 		return order
 	})
-	state := &ViewState{IsCurrent: !isLost}
+	state := &ViewState{IsCurrent: !isLost, IsPartial: isPartial}
 	for _, entry := range entries[:min(len(entries), cmp.Or(v.Limit, len(entries)))] {
 		state.Documents = append(state.Documents, entry.Document)
 	}

@@ -42,7 +42,7 @@ const (
 	// Deleted: the document was deleted, has expired, or has left the query. The event has no JSON.
 	Deleted EventType = "deleted"
 	// SnapshotComplete: every document that the node had at the beginning was reported. This event has no document, and
-	// comes once at most. With WatchRequest.After it comes only if the node cannot continue from that token. Then forget
+	// comes again only if IsPartial changes. With WatchRequest.After it comes only if the node cannot continue from that token. Then forget
 	// documents that you saved earlier and that this Watch has not reported.
 	SnapshotComplete EventType = "snapshot complete"
 	// Connected: the node answers, for the first time or after Lost. Only from WatchWithConnection.
@@ -61,7 +61,8 @@ type Event struct {
 	Token []byte
 	// IsUnmatched is set if a Deleted document still exists, but has left the query.
 	IsUnmatched bool
-	// IsPartial is set at SnapshotComplete if the node holds only a part of what is watched (--hold).
+	// IsPartial is set at SnapshotComplete if the node holds only a part of what is watched (--hold). A document that is
+	// Deleted with it is gone from that part, and may still exist in the mesh.
 	IsPartial bool
 	// Cause is why the node is Lost.
 	Cause error
@@ -142,14 +143,14 @@ type watch struct {
 	known map[[2]string]int
 	// snapshot counts how often everything was read.
 	snapshot int
-	// hasSnapshot is whether SnapshotComplete was reported.
-	hasSnapshot bool
+	// hasSnapshot is whether SnapshotComplete was reported, and holdsPart its last IsPartial.
+	hasSnapshot, holdsPart bool
 	// connection is the last that was reported of Connected and Lost.
 	connection EventType
 	// isDoubtful is set if the node could not resume, and no snapshot after its first sync has shown yet what is gone.
 	isDoubtful bool
-	// isPartial is set if the present stream began before the first sync, so that its snapshot may lack documents.
-	isPartial bool
+	// isEarly is set if the present stream began before the first sync, so that its snapshot may lack documents.
+	isEarly bool
 	// hasSynced is set if the last stream was ended because of the first sync.
 	hasSynced bool
 }
@@ -181,14 +182,14 @@ func (w *watch) follow(ctx context.Context, client *Client) (hasEvents bool, fai
 		cancel(nil)
 		w.hasSynced = errors.Is(context.Cause(ctx), errSynced)
 	}()
-	if w.isPartial = false; w.isDoubtful && !w.hasSynced {
+	if w.isEarly = false; w.isDoubtful && !w.hasSynced {
 		state, err := firstSync(ctx, client, 0)
 		if err != nil {
 			return false, newError(ctx, err)
 		}
-		w.isPartial = state != FirstSyncDone
+		w.isEarly = state != FirstSyncDone
 	}
-	if w.isPartial {
+	if w.isEarly {
 		go endAtFirstSync(ctx, client, cancel)
 	} else if w.isDoubtful {
 		w.request.After = nil
@@ -235,7 +236,7 @@ func (w *watch) reportConnection(event *Event) bool {
 // report passes an event on. It returns false if the loop was left.
 func (w *watch) report(event *nodev1.WatchEvent) bool {
 	if event.SnapshotComplete {
-		return w.isPartial || w.completeSnapshot(event)
+		return w.isEarly || w.completeSnapshot(event)
 	}
 	// Nodes of earlier releases ignore the prefix.
 	if !strings.HasPrefix(event.DocId, w.request.IdPrefix) {
@@ -243,7 +244,7 @@ func (w *watch) report(event *nodev1.WatchEvent) bool {
 	}
 	key := [2]string{event.Collection, event.DocId}
 	result := &Event{Type: Deleted, Written: event.Written.AsTime(), Token: event.Token}
-	if w.isPartial {
+	if w.isEarly {
 		// A later watch that resumed from here would never report what is gone.
 		result.Token = nil
 	}
@@ -271,13 +272,13 @@ func (w *watch) completeSnapshot(end *nodev1.WatchEvent) bool {
 			continue
 		}
 		delete(w.known, key)
-		if !w.yield(&Event{Type: Deleted, Document: Document{Collection: key[0], ID: key[1]}}, nil) {
+		if !w.yield(&Event{Type: Deleted, Document: Document{Collection: key[0], ID: key[1]}, IsPartial: end.Partial}, nil) {
 			return false
 		}
 	}
-	if w.hasSnapshot {
+	if w.hasSnapshot && w.holdsPart == end.Partial {
 		return true
 	}
-	w.hasSnapshot = true
+	w.hasSnapshot, w.holdsPart = true, end.Partial
 	return w.yield(&Event{Type: SnapshotComplete, Token: end.Token, IsPartial: end.Partial}, nil)
 }

@@ -177,6 +177,7 @@ impl Config {
             warnings.push(text.to_owned());
         }
 
+        warnings.extend(hold::warnings(&mesh.part.hold));
         let attachments = AttachmentConfig::parse(attachments, &mut warnings);
         if attachments.is_on() {
             hold::check_attachments(&mesh.part.hold)?;

@@ -24,7 +24,7 @@ use peat_content::Contents;
 use peat_node_core::docs::Kinds;
 use peat_node_core::event::{Address, Reply, RequestError};
 use peat_node_core::hold::{Extent, Hold};
-use peat_node_core::ids::{PeerId, partition_of};
+use peat_node_core::ids::{FILE_COLLECTION, PeerId, partition_of};
 use peat_node_core::{PeerState, PeerView};
 use peat_store::encryption::documents::{DocumentCipher, EncryptError};
 use peat_store::{Quarantine, Seq, Store, StoreError};
@@ -353,8 +353,8 @@ impl NodeHandle {
     /// [`HandleError::Request`] with `NotHeld` if it holds none of them; `Starting`.
     pub fn holds_part_of(&self, collection: &str, id_prefix: &str) -> Result<bool, HandleError> {
         match self.backend()?.hold.extent(collection, id_prefix) {
-            Extent::Nothing if id_prefix.contains(':') => {
-                Err(RequestError::NotHeld(format!("{collection}:{}", partition_of(collection, id_prefix))).into())
+            Extent::Nothing if id_prefix.contains(':') || collection == FILE_COLLECTION => {
+                Err(RequestError::partition_not_held(collection, partition_of(collection, id_prefix)).into())
             }
             Extent::Nothing => Err(RequestError::NotHeld(collection.to_owned()).into()),
             extent => Ok(extent == Extent::Part),

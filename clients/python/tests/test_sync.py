@@ -8,6 +8,31 @@ import peat
 from nodes import NodeTest, Script, wait_for
 
 
+class Parts(NodeTest):
+    def test_node_that_holds_less_says_so(self):
+        site = self.node("--peer", self.node().address)
+        client = self.client(site)
+        self.assertTrue(client.wait_first_sync(60))
+        for id in ("aurora:1", "borealis:1"):
+            client.put("logs", id, {})
+        with client.watch("logs") as watch, client.view("logs") as view:
+            events = (event for event in watch if not isinstance(event, peat.Upserted))
+            self.assertEqual((next(events).partial, next(view).is_partial), (False, False))
+            site.kill()
+            site.flags += ["--hold", "*:aurora"]
+            site.start()
+            self.assertEqual(next(events), peat.Deleted("logs", "borealis:1", "", partial=True))
+            self.assertTrue(next(events).partial)
+            state = next(state for state in view if state.is_partial)
+            self.assertEqual([each.id for each in state.documents], ["aurora:1"])
+        peat.query.has_warned_of_part.clear()
+        with self.assertLogs("peat") as logs:
+            self.assertEqual([len([*client.list("logs")]) for _ in range(2)], [1, 1])
+        self.assertEqual(sum("holds only a part" in line for line in logs.output), 1)
+        wait_for("a covering peer", lambda: client.sync_state().is_covered)
+        self.assertEqual(client.sync_state().hold, ("*:aurora",))
+
+
 class Sync(NodeTest):
     def pair(self):
         """Two nodes that have had their first sync."""

@@ -8,8 +8,8 @@
 import type { CallOptions, Node as Caller } from "./node.js";
 
 /** Reads and writes many documents in a call, and inspects the node. A node with --hold answers
- * FAILED_PRECONDITION for a document that it does not hold, and for a list, digest or watch of a
- * collection of which it holds nothing. */
+ * FAILED_PRECONDITION for a document that it does not hold, and for a list, digest or watch if it holds
+ * none of their documents. */
 export class NodeClient {
   readonly #node: Caller;
 
@@ -576,6 +576,8 @@ export interface Peer {
   hasClone?: boolean;
   /** Whether it is connected, and holds only a part (--hold). */
   partial?: boolean;
+  /** The entries of that part. */
+  hold?: string[];
 }
 
 /** An authenticated connection to a peer. */

@@ -93,9 +93,11 @@ export class CommandLoop {
 
   #observe(event: Event): void {
     if (event.type === "snapshotComplete") {
-      this.#isComplete = true;
       // Reading this id fails if the node does not hold the commands of this agent.
       if (event.partial) this.#doubtful.set(this.#resultId(""), false);
+      // After the first snapshot, this process is the one that executes.
+      if (this.#isComplete) return;
+      this.#isComplete = true;
       for (const [id, state] of this.#states) {
         if (state === "EXECUTING" || !this.#present.has(id)) this.#doubtful.set(id, state === "EXECUTING");
       }

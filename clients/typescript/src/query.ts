@@ -68,6 +68,9 @@ export function checkList(options: ListOptions): void {
   if (!(Number.isInteger(limit) && limit >= 0)) throw invalid(`limit: ${limit} is no integer from 0`);
 }
 
+/** Keeps the warning to one for each process. */
+let hasWarnedOfPart = false;
+
 /** See `Client.list`. */
 export async function* list(
   node: api.NodeClient,
@@ -90,6 +93,11 @@ export async function* list(
     }
     if (page.undecrypted) {
       console.warn(`peat: ${collection}: the node cannot decrypt ${page.undecrypted} documents for the query`);
+    }
+    if (page.partial && !hasWarnedOfPart) {
+      hasWarnedOfPart = true;
+      const text = "the node holds only a part of the mesh (--hold), so this list and others may lack documents";
+      console.warn(`peat: ${collection}: ${text}`);
     }
     for (const { docId = "", jsonData = "", version = "" } of documents) {
       yield new Document(collection, docId, jsonData, version);

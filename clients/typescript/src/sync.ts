@@ -26,6 +26,10 @@ export interface SyncState {
   /** The age of the oldest of those writes. */
   unsentAgeSeconds: number;
   peers: Peer[];
+  /** The entries of `--hold`. None if the node holds everything. */
+  hold: string[];
+  /** A connected peer holds all that the node holds. */
+  isCovered: boolean;
 }
 
 /** The state once it is done, or after `timeoutMs`. Until then it also waits for a node that is away. */
@@ -48,7 +52,8 @@ export async function awaitFirstSync(
 }
 
 export async function syncState(node: api.NodeClient, options: CallOptions): Promise<SyncState> {
-  const { firstSync, unsentDocuments = 0, oldestUnsent, peers = [], absentPeers = [] } = await node.peers({}, options);
+  const answer = await node.peers({}, options);
+  const { firstSync, unsentDocuments = 0, oldestUnsent, peers = [], absentPeers = [] } = answer;
   if (!firstSync) {
     const reason = "the node is of an earlier release, which does not know the state of its sync";
     throw new PeatError("UNIMPLEMENTED", reason);
@@ -65,5 +70,7 @@ export async function syncState(node: api.NodeClient, options: CallOptions): Pro
       lastSeen: peer.lastSeen ? new Date(peer.lastSeen) : undefined,
       hasClone: !!peer.hasClone,
     })),
+    hold: answer.hold ?? [],
+    isCovered: !!answer.covered,
   };
 }

@@ -11,6 +11,8 @@ import { type ConnectionEvent, type Event, Follower, watch } from "./watch.js";
 export interface ViewState<T = Json> {
   documents: Document<T>[];
   isCurrent: boolean;
+  /** The node holds only a part of what is selected (`--hold`). */
+  isPartial?: true;
 }
 
 /** A document with what orders it: its field to order by, if it has that, and its id. */
@@ -31,11 +33,12 @@ export async function* view(node: Node, collection: string, options: ListOptions
   const query = options.query && or(options.query, field("id").in([]));
   const entries = new Map<string, Entry>();
   let [isComplete, isLost, isChanged] = [false, false, false];
+  let isPartial: true | undefined;
   const apply = (event: Event | ConnectionEvent) => {
     isChanged = true;
     if (event.type === "upserted") entries.set(event.id, entry(event, orderBy));
     else if (event.type === "deleted") entries.delete(event.id);
-    else if (event.type === "snapshotComplete") isComplete = true;
+    else if (event.type === "snapshotComplete") [isComplete, isPartial] = [true, event.partial];
     else isLost = event.type === "lost";
   };
   const start = (signal: AbortSignal) => watch(node, [collection], { prefix, query, signal, connectionEvents: true });
@@ -46,8 +49,8 @@ export async function* view(node: Node, collection: string, options: ListOptions
     for (let last = ""; await follower.waitFor(() => isChanged && (isComplete || isLost)); ) {
       isChanged = false;
       const documents = [...entries.values()].sort(order).map(({ document }) => document);
-      const state = { documents: documents.slice(0, limit), isCurrent: !isLost };
-      const summary = JSON.stringify([isLost, state.documents.map(({ id, version }) => id + version)]);
+      const state = { documents: documents.slice(0, limit), isCurrent: !isLost, ...(isPartial && { isPartial }) };
+      const summary = JSON.stringify([isLost, isPartial, state.documents.map(({ id, version }) => id + version)]);
       if (summary !== last) yield state;
       last = summary;
       // Lets the watch read all that has arrived, so that a burst of changes is ordered once.

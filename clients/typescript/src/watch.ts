@@ -40,9 +40,11 @@ export interface Deleted {
   id: string;
   token: string;
   isUnmatched?: true;
+  /** It is gone from the part that the node holds (`--hold`), and may still exist in the mesh. */
+  partial?: true;
 }
 
-/** Every document that was stored when the watch began was reported. Comes once at most. */
+/** Every document that was stored when the watch began was reported. Comes again only if `partial` changes. */
 export interface SnapshotComplete {
   type: "snapshotComplete";
   token: string;
@@ -89,8 +91,8 @@ export async function* watch(
     reader.snapshot++;
     const end = new Timer(signal);
     try {
-      reader.isPartial = reader.isDoubtful && !hasSynced && (await firstSync(node, 0, end)) !== "FIRST_SYNC_DONE";
-      if (reader.isPartial) void abortAtFirstSync(node, end);
+      reader.isEarly = reader.isDoubtful && !hasSynced && (await firstSync(node, 0, end)) !== "FIRST_SYNC_DONE";
+      if (reader.isEarly) void abortAtFirstSync(node, end);
       else if (reader.isDoubtful) request.after = "";
       const call = { ...options, signal: end.signal };
       for await (const message of node.stream("/peat.node.v1.Node/Watch", request, call, true)) {
@@ -152,27 +154,30 @@ class Reader {
   /** The node could not resume, and no snapshot after its first sync has shown yet what is gone. */
   isDoubtful = false;
   /** The present stream began before the first sync, so its snapshot may lack documents. */
-  isPartial = false;
+  isEarly = false;
   /** Its documents, each with the number of the last snapshot that had it. */
   readonly #known = new Map<string, { collection: string; id: string; snapshot: number }>();
   #isComplete = false;
+  #holdsPart = false;
 
   constructor(readonly prefix: string) {}
 
   *events(message: api.WatchEvent): Generator<Event> {
     const { collection = "", docId: id = "", jsonData = "", version = "", written = "" } = message;
-    // A later watch that resumed from a partial stream would never report what is gone.
-    const token = this.isPartial ? "" : (message.token ?? "");
+    // A later watch that resumed from an early stream would never report what is gone.
+    const token = this.isEarly ? "" : (message.token ?? "");
     if (message.snapshotComplete) {
-      if (this.isPartial) return;
+      if (this.isEarly) return;
       this.isDoubtful = false;
+      const { partial = false } = message;
       for (const [key, { collection, id, snapshot }] of this.#known) {
         if (snapshot === this.snapshot) continue;
         this.#known.delete(key);
-        yield { type: "deleted", collection, id, token: "" };
+        yield { type: "deleted", collection, id, token: "", ...(partial && { partial }) };
       }
-      if (!this.#isComplete) yield { type: "snapshotComplete", token, ...(message.partial && { partial: true }) };
-      this.#isComplete = true;
+      const isNews = !this.#isComplete || partial !== this.#holdsPart;
+      if (isNews) yield { type: "snapshotComplete", token, ...(partial && { partial }) };
+      [this.#isComplete, this.#holdsPart] = [true, partial];
       return;
     }
     // Nodes of earlier releases ignore the prefix.

@@ -144,3 +144,30 @@ test("a node of an earlier release is not taken for a newer one", async (t) => {
   await assert.rejects(client.syncState(), { code: "UNIMPLEMENTED" });
   await assert.rejects(client.setMergeRules("t", { at: "whole" }), { code: "UNIMPLEMENTED" });
 });
+
+test("a node that holds less says so", async (t) => {
+  const site = await Node.start(t, "--peer", (await Node.start(t)).address);
+  const client = site.client();
+  assert.ok(await client.waitFirstSync(60_000));
+  for (const id of ["aurora:1", "borealis:1"]) await client.put("logs", id, {});
+  const [events, view] = [client.watch(["logs"]), client.view("logs")];
+  atEnd(t, () => Promise.all([events.return(), view.return()]));
+  const nextOther = async () => {
+    const event = await next(events);
+    return event.type === "upserted" ? nextOther() : event;
+  };
+  assert.deepEqual([(await nextOther()).partial, (await next(view)).isPartial], [undefined, undefined]);
+  const warn = t.mock.method(console, "warn", () => {});
+  await site.kill();
+  site.flags.push("--hold", "*:aurora");
+  await site.start();
+  const gone = { type: "deleted", collection: "logs", id: "borealis:1", token: "", partial: true };
+  assert.deepEqual([await nextOther(), (await nextOther()).partial], [gone, true]);
+  let state;
+  while (!state?.isPartial) state = await next(view);
+  assert.equal(state.documents.length, 1);
+  for (const _ of [1, 2]) assert.equal((await all(client.list("logs"))).length, 1);
+  assert.equal(warn.mock.calls.filter((call) => call.arguments[0].includes("holds only a part")).length, 1);
+  await waitFor("a covering peer", async () => (await client.syncState()).isCovered);
+  assert.deepEqual((await client.syncState()).hold, ["*:aurora"]);
+});

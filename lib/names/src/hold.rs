@@ -70,6 +70,10 @@ fn entry(text: &str) -> Result<Entry<'_>, &'static str> {
         _ if collection.len() > 255 => "names a collection of more than 255 bytes",
         _ if text.chars().any(char::is_control) => "has a control character",
         _ if text.contains(',') => "has a comma, which separates entries",
+        _ if text.contains(';') => "has a semicolon: separate entries by commas",
+        _ if text.starts_with('!') => "excludes, which is not possible: name what to hold",
+        _ if text.split(':').any(|name| name.trim() != name) => "has a space beside a name",
+        None if collection == "all" => "is ambiguous: write `*` for everything, or `*:all` for that partition",
         _ if text.starts_with(['"', '\'', '[']) => "is quoted: write `charts,*:aurora`",
         _ if is_pattern => "is a pattern: name a whole collection, or each partition",
         Some("") => "names no partition: is a variable empty?",
@@ -94,6 +98,10 @@ mod tests {
             ("*:$site", "variable"),
             ("'*:aurora'", "quoted"),
             ("logs:aurora:web", "second"),
+            ("all", "`*` for everything"),
+            ("*: aurora", "space"),
+            ("charts;logs", "commas"),
+            ("!logs", "excludes"),
         ] {
             let error = entries(["charts", text]).unwrap_err().to_string();
             assert!(error.contains(text) && error.contains(fault), "{error}");

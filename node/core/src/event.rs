@@ -135,7 +135,7 @@ pub enum Input {
     AddCandidate { source: Source, peer: PeerId, addresses: Vec<Address> },
     /// Discovery says whether `peer` holds only a part. Reported before its `AddCandidate`.
     PeerIsPartial { peer: PeerId, is_partial: bool },
-    /// These rows stay as long as the process runs, even if they are not held. Reported before the first connection.
+    /// These rows stay until the next `Pin`, even if they are not held. First reported before any connection.
     Pin { keys: BTreeSet<Key> },
     /// `source` no longer names `peer`. A live connection stays.
     RemoveCandidate { source: Source, peer: PeerId },
@@ -435,7 +435,13 @@ pub const fn limit_advice(limit: usize) -> &'static str {
 impl RequestError {
     /// [`Self::NotHeld`], with the entry that would hold `key`.
     pub fn not_held(key: &Key) -> Self {
-        Self::NotHeld(format!("{}:{}", key.collection(), key.partition()))
+        Self::partition_not_held(key.collection(), key.partition())
+    }
+
+    /// The same for a partition. Advises the whole collection if no entry can name the partition.
+    pub fn partition_not_held(collection: &str, partition: &str) -> Self {
+        let entry = format!("{collection}:{partition}");
+        Self::NotHeld(if peat_names::hold::entries([&*entry]).is_ok() { entry } else { collection.to_owned() })
     }
 }
 

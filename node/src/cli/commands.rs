@@ -170,6 +170,9 @@ pub struct ImportArgs {
     /// Leave existing documents as they are, instead of replacing them
     #[arg(long)]
     pub keep_existing: bool,
+    /// Skip the documents that a node with `--hold` does not hold, instead of failing
+    #[arg(long)]
+    pub only_held: bool,
     /// Collection for the documents of a file that is no export
     #[arg(long, short, value_name = "NAME")]
     pub collection: Option<String>,

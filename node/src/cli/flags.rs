@@ -226,7 +226,7 @@ pub struct MeshFlags {
     pub command_issuers_file: Option<String>,
     /// Hold only these documents: a collection (`charts`), one partition of it (`commands:all`), or one partition of
     /// every collection (`*:aurora`). A partition is an id up to its first `:`. Separate up to 1024 by commas, or repeat
-    /// the flag [default: all, or what the invitation names]
+    /// the flag [default: what the invitation names, or else `*`: everything]
     #[arg(long, value_name = "PART", value_delimiter = ',')]
     pub hold: Vec<String>,
     /// The links of this node are paid by the byte: it and its peers send less while idle, and notice a failure later.

@@ -15,8 +15,7 @@ pub(super) async fn list(args: &ClientArgs) -> Result<(), CommandError> {
     let client = super::connect(args)?;
     let request = proto::ListPeersRequest::default();
     let response = client.call(client.sidecar.list_peers_with_options(request, client.deadline())).await?.into_owned();
-    let details = client.node.peers_with_options(node::PeersRequest::default(), client.deadline());
-    let details = client.call(details).await?.into_owned().peers;
+    let details = details(&client).await?.peers;
     let mut printer = Printer::new(args.output);
     for peer in response.peers {
         let detail = details.iter().find(|detail| detail.endpoint_id == peer.endpoint_id);
@@ -86,7 +85,11 @@ async fn find(client: &Client, id: &str) -> Result<Option<node::Peer>, CommandEr
         let text = format!("{id} is this node itself: run `peat-node id` where the other node has its data");
         return Err(CommandError::Failed(text));
     }
+    Ok(details(client).await?.peers.into_iter().find(|peer| peer.endpoint_id == id))
+}
+
+/// All peers of the node, and the state of its sync.
+pub(super) async fn details(client: &Client) -> Result<node::PeersResponse, CommandError> {
     let request = node::PeersRequest::default();
-    let response = client.call(client.node.peers_with_options(request, client.deadline())).await?.into_owned();
-    Ok(response.peers.into_iter().find(|peer| peer.endpoint_id == id))
+    Ok(client.call(client.node.peers_with_options(request, client.deadline())).await?.into_owned())
 }

@@ -29,8 +29,7 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
     let request = proto::GetSyncStatsRequest::default();
     let traffic = client.sidecar.get_sync_stats_with_options(request, client.deadline());
     let traffic = client.call(traffic).await?.into_owned();
-    let request = node::PeersRequest::default();
-    let peers = client.call(client.node.peers_with_options(request, client.deadline())).await?.into_owned();
+    let peers = super::peers::details(&client).await?;
     // Scripts may compare the phase of the API, which is `syncing` as long as sync is on.
     let phase = if status.ready && args.output == Format::Text { "ready".to_owned() } else { enum_name(&status.phase) };
     let mut fields = vec![

@@ -25,8 +25,13 @@ pub(super) async fn wait(args: &ClientArgs) -> Result<(), CommandError> {
             };
             return Printer::new(args.output).line(text, || json!({"firstSync": "done"}));
         } else if Instant::now() >= end {
-            let state = first_sync(state.as_known());
-            return Err(CommandError::Failed(format!("the first sync is {state}: `peat-node status` lists the peers")));
+            let peers = super::peers::details(&client).await?;
+            let advice = if !peers.covered && peers.peers.iter().any(|peer| peer.partial) {
+                "no connected peer holds all that this node holds: connect one that does, or hold less"
+            } else {
+                "`peat-node status` lists the peers"
+            };
+            return Err(CommandError::Failed(format!("the first sync is {}: {advice}", first_sync(state.as_known()))));
         }
     }
 }
@@ -55,7 +60,10 @@ pub(super) fn part(peers: &PeersResponse) -> Vec<(&'static str, String)> {
     let mut lines = vec![("holds", peers.hold.join(", ")), ("covered", covered.to_owned())];
     if peers.leftover_documents > 0 {
         let documents = plural(peers.leftover_documents, "document waits", "documents wait");
-        lines.push(("leftovers", format!("{documents} for a peer that holds it and accepts it from this node")));
+        lines.push((
+            "leftovers",
+            format!("{documents} for a peer that holds and accepts it; a file for one with `--files all`"),
+        ));
     }
     if peers.hold.is_empty() { Vec::new() } else { lines }
 }

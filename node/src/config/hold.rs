@@ -30,3 +30,12 @@ pub(super) fn check_attachments(hold: &Hold) -> Result<(), ConfigError> {
     }
     Err(invalid("hold", format!("attachments need `{FILE_COLLECTION}:all` and `{RECEIPT_COLLECTION}`: add them")))
 }
+
+/// A collection may have such a name, but more often it is a mistake.
+pub(super) fn warnings(hold: &Hold) -> impl Iterator<Item = String> {
+    hold.entries().into_iter().filter_map(|entry| {
+        let (collection, _) = entry.split_once(':').unwrap_or((&entry, ""));
+        let advice = "a partition follows a `:`, and commas separate entries";
+        collection.contains(['/', ' ']).then(|| format!("--hold takes {collection:?} for one collection: {advice}"))
+    })
+}

@@ -126,7 +126,7 @@ async fn holding_less_keeps_unsent_writes_through_a_kill_and_more_fetches_them_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_word_of_a_holder_counts_for_a_stop_and_a_write_concern() {
+async fn only_a_holder_counts_for_a_stop_and_a_write_concern() {
     let hub = Node::started(&SHARED).await;
     let tablet = holding("*:aurora", &hub).await;
     assert!(
@@ -154,6 +154,79 @@ async fn site_gets_its_own_files_and_those_for_everybody() {
     }
     assert!(said(&tablet, &["file", "list"]).contains("holds only a part"));
     assert!(said(&tablet, &["file", "get", "borealis:crew", "out"]).contains("does not hold `peat.files:borealis`"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn holding_less_hands_over_files_that_were_put_or_kept() {
+    let mut hub = Node::prepare(&[&SHARED[..], &["--files=all"]].concat());
+    let mut tablet = Node::prepare(&[&SHARED[..], &["--files=all", "--peer", &hub.address()]].concat());
+    tablet.start(&["--hold=*:aurora,*:borealis"]).await;
+    let mut phone = Node::prepare(&[&SHARED[..], &["--files=wanted", "--hold=*:borealis"]].concat());
+    phone.start(&["--peer", &tablet.address()]).await;
+    let files = [(&tablet, "borealis:put"), (&phone, "borealis:kept")];
+    for (node, name) in files {
+        std::fs::write(node.dir().join("in"), name).unwrap();
+        said(node, &["file", "put", "in", name]);
+    }
+    let names = files.map(|(_, name)| name);
+    assert!(said(&phone, &["drain"]).starts_with("a peer has stored all"));
+    drop(phone);
+    tablet.kill();
+    tablet.start(&["--hold=*:aurora"]).await;
+    assert_eq!(state(&tablet).await.leftover_documents, 2);
+    hub.start(&[]).await;
+    wait_until("the leftovers to go", async || state(&tablet).await.leftover_documents == 0).await;
+    drop(tablet);
+    for name in names {
+        said(&hub, &["file", "get", name, "out"]);
+        assert_eq!(std::fs::read_to_string(hub.dir().join("out")).unwrap(), name);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_part_is_not_taken_for_more() {
+    let hub = Node::started(&SHARED).await;
+    for id in ["aurora:1", "borealis:1"] {
+        hub.put("logs", id, "{}").await;
+    }
+    let tablet = holding("*:aurora", &hub).await;
+    said(&tablet, &["first-sync"]);
+    assert!(said(&tablet, &["backup", "part.peat"]).contains("holds only a part"));
+    for (hold, first_sync) in [("--hold=*:aurora", "is done"), ("--hold=*", "not begun")] {
+        let mut node = Node::prepare(&SHARED);
+        std::fs::remove_dir_all(node.data()).unwrap();
+        let mut restore = peat_node(&["restore", "part.peat", "--data-dir"]);
+        let output = restore.arg(node.data()).current_dir(tablet.dir()).output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stderr).contains("--hold '*:aurora'"), "{output:?}");
+        node.start(&[hold]).await;
+        assert!(said(&node, &["first-sync", "--timeout=1"]).contains(first_sync), "{hold}");
+        assert_eq!(node.list("logs").await, ["aurora:1"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_advise_what_helps() {
+    let hub = Node::started(&[&SHARED[..], &["--files=all", "--hold=*:aurora,*:borealis"]].concat()).await;
+    let mut tablet = Node::prepare(&[&SHARED[..], &["--files=wanted", "--node-id=tablet"]].concat());
+    tablet.start(&["--peer", &hub.address(), "--hold=*:aurora,logs/x"]).await;
+    wait_until("the terms", async || state(&hub).await.peers.iter().any(|peer| peer.partial)).await;
+    assert!(tablet.log().contains("for one collection"), "{}", tablet.log());
+    for node in [&hub, &tablet] {
+        std::fs::write(node.dir().join("in"), "id,depth\naurora:1,12\nborealis:1,40\nborealis:2,41\n").unwrap();
+    }
+    for (node, command, advice) in [
+        (&tablet, "file put in chart", "`peat.files:all`"),
+        (&tablet, "image list", "`peat.files:all`"),
+        (&tablet, "doc get users :x", "`users`"),
+        (&tablet, "first-sync --timeout=1", "no connected peer holds all"),
+        (&tablet, "import in -c logs", "does not hold 2 documents of the file: --only-held"),
+        (&tablet, "import in -c logs --only-held", "imported 1 document, 2 not held, 0 failed"),
+        (&hub, "file put in borealis:chart --to tablet", "tablet does not get borealis:chart"),
+    ] {
+        let output = said(node, &command.split(' ').collect::<Vec<_>>());
+        assert!(output.contains(advice), "{command}: {output}");
+    }
+    assert!(!said(&hub, &["file", "put", "in", "aurora:chart", "--to", "tablet"]).contains("warning"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

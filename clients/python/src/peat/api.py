@@ -492,6 +492,8 @@ class Peer(TypedDict, total=False):
     disk."""
     partial: bool
     """Whether it is connected, and holds only a part (--hold)."""
+    hold: list[str]
+    """The entries of that part."""
 
 
 class Connection(TypedDict, total=False):
@@ -1162,8 +1164,8 @@ class AttachmentProgress(TypedDict, total=False):
 
 class NodeClient:
     """Reads and writes many documents in a call, and inspects the node. A node with --hold answers
-    FAILED_PRECONDITION for a document that it does not hold, and for a list, digest or watch of a
-    collection of which it holds nothing."""
+    FAILED_PRECONDITION for a document that it does not hold, and for a list, digest or watch if it holds
+    none of their documents."""
 
     def __init__(self, caller: node.Node) -> None:
         self._caller = caller
@@ -1239,8 +1241,8 @@ class NodeClient:
 
 class AsyncNodeClient:
     """Reads and writes many documents in a call, and inspects the node. A node with --hold answers
-    FAILED_PRECONDITION for a document that it does not hold, and for a list, digest or watch of a
-    collection of which it holds nothing."""
+    FAILED_PRECONDITION for a document that it does not hold, and for a list, digest or watch if it holds
+    none of their documents."""
 
     def __init__(self, caller: threads.AsyncNode) -> None:
         self._caller = caller

@@ -311,7 +311,7 @@ class Client:
         self.close()
 
     def fleet(self) -> Sequence[FleetMember]:
-        """Reads all agents that have sent a heartbeat, with their deployments."""
+        """Reads all agents whose heartbeat the node holds, with their deployments."""
         return members(self.list(PLATFORMS), self.list(DEPLOYMENTS))
 
     def send_command(self, target: str, type: str, payload: Any = None, *, ttl: float, id: str = "") -> str:

@@ -111,13 +111,14 @@ class CommandLoop:
                 if event.token and event.id in self._states:
                     self._doubtful.setdefault(event.id, False)
             case SnapshotComplete():
-                self._is_complete = True
                 if event.partial:
                     # Reading this id fails if the node does not hold the commands of this agent.
                     self._doubtful[self._result_id("")] = False
                 for id, state in self._states.items():
-                    if state == "EXECUTING" or id not in self._present:
+                    # After the first snapshot, this process is the one that executes.
+                    if not self._is_complete and (state == "EXECUTING" or id not in self._present):
                         self._doubtful[id] = state == "EXECUTING"
+                self._is_complete = True
 
     def _take(self) -> Command | None:
         """The oldest command that waits."""

@@ -1,6 +1,7 @@
 """Builds queries, and lists the documents that they select."""
 
 import logging
+import threading
 from collections.abc import Generator, Iterable
 from dataclasses import dataclass
 from typing import Any, NoReturn
@@ -11,6 +12,8 @@ from .errors import Error
 from .values import encode, pointer
 
 log = logging.getLogger("peat")
+# Keeps the warning to one for each process.
+has_warned_of_part = threading.Event()
 
 
 @dataclass(frozen=True)
@@ -107,6 +110,12 @@ def select(node: api.NodeClient, selection: Selection) -> Generator[Document, No
             raise Error("OUT_OF_RANGE", f"a node orders at most {MAX_ITEMS} documents, and more match: set a limit")
         if "undecrypted" in page:
             log.warning("%s: the node cannot decrypt %s documents for the query", collection, page["undecrypted"])
+        if "partial" in page and not has_warned_of_part.is_set():
+            has_warned_of_part.set()
+            log.warning(
+                "%s: the node holds only a part of the mesh (--hold), so this list and others may lack documents",
+                collection,
+            )
         for document in documents:
             yield Document(collection, document["docId"], document["jsonData"], document["version"])
         remaining = remaining and remaining - len(documents)

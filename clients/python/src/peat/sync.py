@@ -30,12 +30,16 @@ class SyncState:
     """`first_sync` is `ALONE`, `WAITING`, `RUNNING` or `DONE`.
 
     `unsent` counts the documents that were written here and sent to no peer, the oldest `unsent_age` seconds ago.
+    `hold` has the entries of `--hold`, and none if the node holds everything. `is_covered`: a connected peer holds all
+    of that.
     """
 
     first_sync: str
     unsent: int
     unsent_age: float
     peers: Sequence[Peer]
+    hold: Sequence[str] = ()
+    is_covered: bool = False
 
 
 def await_first_sync(node: api.NodeClient, timeout: float) -> api.FirstSync:
@@ -62,6 +66,8 @@ def sync_state(node: api.NodeClient) -> SyncState:
         unsent=int(answer.get("unsentDocuments", 0)),
         unsent_age=max(time.time() - oldest.timestamp(), 0) if oldest else 0,
         peers=[peer(each) for each in [*answer.get("peers", ()), *answer.get("absentPeers", ())]],
+        hold=tuple(answer.get("hold", ())),
+        is_covered=answer.get("covered", False),
     )
 
 

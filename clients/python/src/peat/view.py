@@ -15,6 +15,8 @@ class ViewState:
 
     documents: Sequence[Document]
     is_current: bool
+    is_partial: bool = False
+    """The node holds only a part of what is selected (`--hold`)."""
 
 
 class View(Iterator[ViewState]):
@@ -49,7 +51,7 @@ class Table:
         self._selection = selection
         # By id, each with the key that orders it. None: it lacks the field to order by.
         self._documents: dict[str, tuple[Any, Document]] = {}
-        self._is_complete = self._is_lost = self._is_changed = False
+        self._is_complete = self._is_lost = self._is_changed = self._is_partial = False
 
     def states(self, watch: Watch[Event | ConnectionEvent]) -> Iterator[ViewState]:
         follower, last = Follower(watch, self._apply), None
@@ -59,12 +61,12 @@ class Table:
                     if not follower.wait_for(lambda: self._is_changed and (self._is_complete or self._is_lost)):
                         return
                     self._is_changed = False
-                    entries, is_current = [*self._documents.values()], not self._is_lost
+                    entries, is_current, is_partial = [*self._documents.values()], not self._is_lost, self._is_partial
                 documents = self._ordered(entries)
-                summary = is_current, [(each.id, each.version) for each in documents]
+                summary = is_current, is_partial, [(each.id, each.version) for each in documents]
                 if summary != last:
                     last = summary
-                    yield ViewState(documents, is_current)
+                    yield ViewState(documents, is_current, is_partial)
 
     def _apply(self, event: Event | ConnectionEvent) -> None:
         self._is_changed = True
@@ -74,7 +76,7 @@ class Table:
             case Deleted():
                 self._documents.pop(event.id, None)
             case SnapshotComplete():
-                self._is_complete = True
+                self._is_complete, self._is_partial = True, event.partial
             case Connected() | Lost():
                 self._is_lost = isinstance(event, Lost)
 

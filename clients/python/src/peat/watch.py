@@ -42,11 +42,13 @@ class Deleted:
     id: str
     token: str
     is_unmatched: bool = False
+    partial: bool = False
+    """It is gone from the part that the node holds (`--hold`), and may still exist in the mesh."""
 
 
 @dataclass(frozen=True)
 class SnapshotComplete:
-    """Every document that was stored when the watch began was reported. Comes once at most."""
+    """Every document that was stored when the watch began was reported. Comes again only if `partial` changes."""
 
     token: str
     partial: bool = False
@@ -89,11 +91,11 @@ class Watch(Iterable[E_co]):
         # The documents that the reader has, each with the number of the last snapshot that had it.
         self._known: dict[tuple[str, str], int] = {}
         self._snapshot = 0
-        self._is_complete = False
+        self._is_complete = self._holds_part = False
         # The node could not resume, and no snapshot after its first sync has shown yet what is gone.
         self._is_doubtful = False
         # The present stream began before the first sync, so its snapshot may lack documents.
-        self._is_partial = False
+        self._is_early = False
         self._scope = Scope()
 
     def __iter__(self) -> Iterator[E_co]:
@@ -147,17 +149,17 @@ class Watch(Iterable[E_co]):
         self.close()
 
     def _messages(self, has_synced: threading.Event) -> Iterator[api.WatchEvent | None]:
-        """One stream. If it is partial, it breaks at the first sync and sets `has_synced` for the next."""
+        """One stream. If it is early, it breaks at the first sync and sets `has_synced` for the next."""
         must_ask = self._is_doubtful and not has_synced.is_set()
         has_synced.clear()
-        self._is_partial = must_ask and self._scope.run(lambda: self._first_sync(0)) != "FIRST_SYNC_DONE"
-        if self._is_doubtful and not self._is_partial:
+        self._is_early = must_ask and self._scope.run(lambda: self._first_sync(0)) != "FIRST_SYNC_DONE"
+        if self._is_doubtful and not self._is_early:
             self._request["after"] = ""
         stream = self._node.stream("/peat.node.v1.Node/Watch", self._request, reports_open=True)
         with closing(stream), ExitStack() as end:
             # The first step opens the connection.
             yield self._scope.run(lambda: next(stream))
-            if self._is_partial:
+            if self._is_early:
                 waiting = Scope()
                 end.callback(waiting.cancel)
                 work = partial(self._break_at_first_sync, waiting, has_synced)
@@ -182,18 +184,18 @@ class Watch(Iterable[E_co]):
             return "FIRST_SYNC_DONE"
 
     def _events(self, message: api.WatchEvent) -> Iterator[Event]:
-        # A later watch that resumed from a partial stream would never report what is gone.
-        token = "" if self._is_partial else message.get("token", "")
+        # A later watch that resumed from an early stream would never report what is gone.
+        token = "" if self._is_early else message.get("token", "")
         if message.get("snapshotComplete"):
-            if self._is_partial:
+            if self._is_early:
                 return
-            self._is_doubtful = False
+            self._is_doubtful, holds_part = False, message.get("partial", False)
             for key in [key for key, snapshot in self._known.items() if snapshot < self._snapshot]:
                 del self._known[key]
-                yield Deleted(*key, token="")
-            if not self._is_complete:
-                self._is_complete = True
-                yield SnapshotComplete(token, message.get("partial", False))
+                yield Deleted(*key, token="", partial=holds_part)
+            if not self._is_complete or holds_part != self._holds_part:
+                self._is_complete, self._holds_part = True, holds_part
+                yield SnapshotComplete(token, holds_part)
             return
         key = collection, id = message["collection"], message["docId"]
         # Nodes of earlier releases ignore the prefix.

@@ -201,6 +201,7 @@ function describe() {
   if (node.phase === "NODE_PHASE_SHUTTING_DOWN") return ["busy", "Stopping"];
   if (!node.syncActive) return ["busy", "Running, but exchanges no documents with peers"];
   const connected = peers.filter(({ connection }) => connection).length;
+  if (connected && sync.hold && !sync.covered) return ["busy", "Running, but no connected peer holds all that it holds"];
   if (sync.firstSync === "FIRST_SYNC_RUNNING") return ["busy", "Running, and getting the documents of the mesh"];
   if (connected && sync.firstSync !== "FIRST_SYNC_DONE") return ["busy", "Running, but all connected peers are new too"];
   if (connected) return ["good", `Running, connected to ${count(connected, "peer")}`];
@@ -216,6 +217,10 @@ function drawNode() {
   setText($("state"), text);
   document.body.classList.toggle("lost", state === "bad");
   if (!node) return;
+  const leftovers = Number(sync.leftoverDocuments ?? 0);
+  const waiting = leftovers ? ` Outside of that, waiting for a peer: ${count(leftovers, "document")}.` : "";
+  $("part").hidden = !sync.hold;
+  setText($("part"), `This node holds and shows only a part of the mesh: ${sync.hold?.join(", ")}.${waiting}`);
   const name = isName(node.nodeId) ? node.nodeId : `Node ${node.nodeId.slice(0, 8)}`;
   setText($("name"), name);
   document.title = `${name} · Peat`;
@@ -273,6 +278,7 @@ function drawPeer(card, peer) {
   const underWay = backlogBytes ? `, ${size(Number(backlogBytes))} under way` : "";
   const lines = waiting || underWay ? [`${count(waiting, "document")} waiting to be sent${underWay}`] : [];
   if (peer.hasClone) lines.push("Two nodes have this ID: each copy of a disk needs a key of its own");
+  if (peer.hold) lines.push(`Holds ${peer.hold.slice(0, 8).join(", ")}${peer.hold.length > 8 ? ", …" : ""}`);
   if (connection) {
     const { roundTrip, bitsPerSecond, loss, silentFor, connectedSince, bytesSent, bytesReceived } = connection;
     const round = (number) => number.toLocaleString("en", { maximumSignificantDigits: 2 });

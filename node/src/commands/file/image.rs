@@ -1,7 +1,7 @@
 //! `peat-node image`.
 
 use super::about;
-use super::put::{put, unreadable};
+use super::put::{put, unreadable, warn_of_targets};
 use crate::cli::{ClientArgs, Format, ImageCommand, SendArgs};
 use crate::commands::output::Printer;
 use crate::commands::{CommandError, connect};
@@ -41,6 +41,7 @@ async fn put_archive(
     let client = connect(api)?;
     // A node that does not answer is found before the long part.
     client.list_files(&format!("{FOLDER}:")).await?;
+    warn_of_targets(&client, &send.to, [&*format!("{FOLDER}…")].into_iter()).await;
     if io::stderr().is_terminal() {
         let _ = writeln!(io::stderr(), "reading the archive, and compressing its layers");
     }

@@ -4,11 +4,15 @@ use super::progress::Progress;
 use super::{Failures, about, checked};
 use crate::cli::{ClientArgs, FilePutArgs};
 use crate::commands::output::Printer;
-use crate::commands::{CommandError, connect};
+use crate::commands::{CommandError, connect, peers};
+use crate::handle::file_key;
 use bytes::Bytes;
-use peat_cli::output::size;
+use peat_cli::output::{printable, size};
 use peat_client::Client;
 use peat_client::files::{FileInfo, PutOptions};
+use peat_content::names_node;
+use peat_node_core::hold::Hold;
+use peat_proto::sidecar::peat::node::v1::Peer;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
@@ -31,7 +35,9 @@ pub(super) async fn run(args: &FilePutArgs, api: &ClientArgs) -> Result<(), Comm
     let known = client.list_files(checked(&name)?).await?.into_iter().filter(|file| file.state == "here");
     let known: BTreeMap<_, _> = known.map(|file| (file.name.clone(), file)).collect();
     let mut failures = Failures::new(args.source.is_dir());
-    for (path, name) in sources(&args.source, name, &mut failures)? {
+    let sources = sources(&args.source, name, &mut failures)?;
+    warn_of_targets(&client, &args.send.to, sources.iter().map(|(_, name)| name.as_str())).await;
+    for (path, name) in sources {
         let options = PutOptions { content_type: args.content_type.clone(), ..(&args.send).into() };
         let stored = match keep(&client, &path, known.get(&name), &options).await {
             Some(kept) => Ok(kept),
@@ -42,6 +48,29 @@ pub(super) async fn run(args: &FilePutArgs, api: &ClientArgs) -> Result<(), Comm
         }
     }
     failures.finish("put")
+}
+
+/// Warns once for each connected target that does not hold one of the files, and so would never fetch it.
+pub(super) async fn warn_of_targets(client: &Client, targets: &[String], names: impl Iterator<Item = &str> + Clone) {
+    if targets.is_empty() {
+        return;
+    }
+    // A caller may be allowed to put files, and not to see peers.
+    let peers = peers::details(client).await.map(|answer| answer.peers).unwrap_or_default();
+    let is_target = |peer: &&Peer| targets.iter().any(|target| names_node(target, &peer.name, &peer.endpoint_id));
+    for peer in peers.iter().filter(is_target) {
+        let Ok(hold) = Hold::parse(peer.hold.iter().map(String::as_str)) else { continue };
+        if let Some(key) = names.clone().flat_map(file_key).find(|key| !hold.has(key)) {
+            let text = format!(
+                "{} does not get {}: it does not hold `{}:{}`",
+                peer.name,
+                key.doc_id(),
+                key.collection(),
+                key.partition()
+            );
+            let _ = writeln!(io::stderr(), "warning: {}", printable(&text));
+        }
+    }
 }
 
 /// Puts a file without its bytes if the node has the same, so that it needs no room.

@@ -2252,7 +2252,9 @@ type Peer struct {
 	// Whether two nodes with this endpoint id have taken turns within the last ten minutes: copies of one disk.
 	HasClone bool `protobuf:"varint,15,opt,name=has_clone,json=hasClone,proto3" json:"has_clone,omitempty"`
 	// Whether it is connected, and holds only a part (--hold).
-	Partial       bool `protobuf:"varint,16,opt,name=partial,proto3" json:"partial,omitempty"`
+	Partial bool `protobuf:"varint,16,opt,name=partial,proto3" json:"partial,omitempty"`
+	// The entries of that part.
+	Hold          []string `protobuf:"bytes,17,rep,name=hold,proto3" json:"hold,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2397,6 +2399,13 @@ func (x *Peer) GetPartial() bool {
 		return x.Partial
 	}
 	return false
+}
+
+func (x *Peer) GetHold() []string {
+	if x != nil {
+		return x.Hold
+	}
+	return nil
 }
 
 // An authenticated connection to a peer.
@@ -3002,7 +3011,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x04wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"a\n" +
 	"\x16AwaitFirstSyncResponse\x12-\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x17.peat.node.v1.FirstSyncR\x05state\x12\x18\n" +
-	"\apartial\x18\x02 \x01(\bR\apartial\"\xdc\x04\n" +
+	"\apartial\x18\x02 \x01(\bR\apartial\"\xf0\x04\n" +
 	"\x04Peer\x12\x1f\n" +
 	"\vendpoint_id\x18\x01 \x01(\tR\n" +
 	"endpointId\x12-\n" +
@@ -3025,7 +3034,8 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"up_to_date\x18\r \x01(\bR\bupToDate\x127\n" +
 	"\tlast_seen\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\blastSeen\x12\x1b\n" +
 	"\thas_clone\x18\x0f \x01(\bR\bhasClone\x12\x18\n" +
-	"\apartial\x18\x10 \x01(\bR\apartial\"\x8d\x04\n" +
+	"\apartial\x18\x10 \x01(\bR\apartial\x12\x12\n" +
+	"\x04hold\x18\x11 \x03(\tR\x04hold\"\x8d\x04\n" +
 	"\n" +
 	"Connection\x12%\n" +
 	"\x0eremote_address\x18\x01 \x01(\tR\rremoteAddress\x125\n" +
