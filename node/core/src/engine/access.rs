@@ -92,8 +92,8 @@ impl MeshEngine {
                 }
             }
             Frame::Announce(rows) | Frame::Collected(rows) => rows.retain(|(key, _)| flow.receives(key)),
-            Frame::AckRequest(requests) => requests.retain(|(key, _, _)| flow.receives(key)),
-            Frame::Ack(acks) => acks.retain(|(key, _)| flow.sends(key)),
+            Frame::AckRequest(requests) => requests.retain(|(key, _, _)| flow.may_answer(key)),
+            Frame::Ack(acks) => acks.retain(|(key, _)| flow.may_ask(key)),
             // These name no documents.
             Frame::Root(_) | Frame::Children(_) | Frame::SetPushMode(_) | Frame::PartialRoot(..) => {}
             Frame::KnownPermissions(_) | Frame::Permissions(_) | Frame::Terms(_) => {}

@@ -154,7 +154,7 @@ impl MeshEngine {
             return;
         };
         let is_of_all = is_of_all || neighbour.flow.is_all();
-        let inbound = if is_of_all { neighbour.flow.received() } else { Some(neighbour.flow.inbound()) }.cloned();
+        let inbound = if is_of_all { neighbour.flow.received() } else { Some(neighbour.flow.probed_here()) }.cloned();
         // If nothing flows in, the neighbour does not know its permissions yet. It asks again.
         if inbound.as_ref().is_some_and(Scope::is_empty) {
             return;
@@ -209,7 +209,10 @@ impl MeshEngine {
                 // forgotten here.
                 ProbeOutcome::Empty | ProbeOutcome::Differs => {
                     for (key, _) in view.below(bucket, None) {
-                        neighbour.one_way.require_ack(key);
+                        // A leftover that may not flow is asked about once. The neighbour may never have it.
+                        if neighbour.flow.sends(key) {
+                            neighbour.one_way.require_ack(key);
+                        }
                         neighbour.request_ack(key);
                     }
                 }

@@ -99,8 +99,10 @@ impl MeshEngine {
         // A full node among new partial ones begins the mesh by itself. One that is done shows that there was a mesh.
         let is_first = || self.hold.is_all() && self.neighbours.values().all(|it| it.stage() != Some(Stage::Done));
         let may_begin = has_met_all && (covering().next().is_some() || is_first());
-        let is_done = covering().any(is_caught_up_at(Stage::Done))
-            || (may_begin && covering().all(is_caught_up_at(Stage::HasMetAll)));
+        // A neighbour that holds more may know that there was a mesh, so it alone decides.
+        let begins_too =
+            |it: &Neighbour| is_caught_up_at(Stage::HasMetAll)(it) && self.hold.covers(&it.flow.theirs().hold);
+        let is_done = covering().any(is_caught_up_at(Stage::Done)) || (may_begin && covering().all(begins_too));
         self.first_sync.stage = match (is_done, has_met_all) {
             (true, _) => Stage::Done,
             (false, true) => Stage::HasMetAll,

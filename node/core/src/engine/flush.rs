@@ -210,7 +210,9 @@ impl MeshEngine {
                 neighbour.ack_requests[priority as usize].insert(key);
                 continue;
             }
-            if !(self.waiters.has(&key) || neighbour.one_way.awaits_ack(&key) || neighbour.is_last_sent(&key)) {
+            let is_awaited =
+                self.waiters.has(&key) || neighbour.one_way.awaits_ack(&key) || neighbour.is_last_sent(&key);
+            if !is_awaited && neighbour.flow.sends(&key) {
                 continue;
             }
             match self.replica.revision(&key, batch) {

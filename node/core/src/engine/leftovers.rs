@@ -1,7 +1,7 @@
 //! Leftovers: rows that this node held in an earlier process, and holds no longer.
 //!
-//! They flow one way to neighbours that hold them. Each is dropped when such a neighbour has acknowledged it. That is no
-//! delete: it leaves no tombstone, and sends nothing.
+//! They flow one way to neighbours that hold them. Each is dropped when such a neighbour has acknowledged it, if the
+//! neighbour may write it here. That is no delete: it leaves no tombstone, and sends nothing.
 
 use super::MeshEngine;
 use crate::batch::PendingRows;
@@ -38,8 +38,12 @@ impl MeshEngine {
 
     /// `peer` has stored these documents. The copies of one that shuts down may soon be gone.
     pub(super) fn release_leftovers(&mut self, peer: &PeerId, keys: impl IntoIterator<Item = Key>) {
-        if self.leftovers.count > 0 && !self.leaving_peers.contains(peer) {
-            self.leftovers.acknowledged.extend(keys.into_iter().filter(|key| !self.hold.has(key)));
+        if self.leftovers.count > 0
+            && !self.leaving_peers.contains(peer)
+            && let Some(Neighbour { flow, .. }) = self.neighbours.get(peer)
+        {
+            let is_released = |key: &Key| !self.hold.has(key) && flow.may_take_over(key);
+            self.leftovers.acknowledged.extend(keys.into_iter().filter(is_released));
         }
     }
 

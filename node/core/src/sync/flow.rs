@@ -24,6 +24,8 @@ pub(crate) struct Flow {
     /// What is shared or outbound, and what is shared or inbound.
     sent: Scope,
     received: Scope,
+    /// What is outbound or [checked](Terms::check_at) by this node, and what is inbound or checked by the neighbour.
+    probed: [Scope; 2],
 }
 
 impl Flow {
@@ -36,12 +38,26 @@ impl Flow {
             })
         });
         let (sent, received) = (shared.union(&outbound, &names), shared.union(&inbound, &names));
+        let probed = [(&outbound, &ours, &theirs), (&inbound, &theirs, &ours)].map(|(one_way, from, to)| {
+            one_way.union(&Scope::new(&names, |name, partition| from.check_at(to, name, partition)), &names)
+        });
         let is_plain = ours.are_plain() && theirs.are_plain();
         let is_all = is_plain && ours.permissions == Permissions::ALL && theirs.permissions == Permissions::ALL;
         // A site that may have only its own partition holds no more than that, whatever it asks for.
         let is_confined = ours.hold.is_all() && !ours.are_plain();
         let covers = theirs.hold.covers(&ours.hold) && !is_confined;
-        Self { terms: Arc::new([ours, theirs]), is_all, is_plain, covers, shared, outbound, inbound, sent, received }
+        Self {
+            terms: Arc::new([ours, theirs]),
+            is_all,
+            is_plain,
+            covers,
+            shared,
+            outbound,
+            inbound,
+            sent,
+            received,
+            probed,
+        }
     }
 
     /// Whether everything is shared, because both nodes hold it and no access policy restricts it.
@@ -91,6 +107,16 @@ impl Flow {
         &self.inbound
     }
 
+    /// What this node asks the neighbour about: what is outbound, and leftovers that it may only read there.
+    pub(crate) const fn probed_there(&self) -> &Scope {
+        &self.probed[0]
+    }
+
+    /// The same of the neighbour.
+    pub(crate) const fn probed_here(&self) -> &Scope {
+        &self.probed[1]
+    }
+
     /// All that flows to the neighbour; none: everything.
     pub(crate) fn sent(&self) -> Option<&Scope> {
         (!self.is_all).then_some(&self.sent)
@@ -103,7 +129,7 @@ impl Flow {
 
     /// The scopes that need partial trees.
     pub(crate) fn scopes(&self) -> impl Iterator<Item = &Scope> {
-        [&self.shared, &self.outbound, &self.inbound].into_iter().filter(|_| !self.is_all)
+        [&self.shared, self.probed_there(), self.probed_here()].into_iter().filter(|_| !self.is_all)
     }
 
     /// Whether `key` is sent to the neighbour.
@@ -114,6 +140,22 @@ impl Flow {
     /// Whether `key` is accepted and requested from the neighbour.
     pub(crate) fn receives(&self, key: &Key) -> bool {
         self.is_all || self.received.has(key)
+    }
+
+    /// Whether the neighbour may be asked to acknowledge `key`.
+    pub(crate) fn may_ask(&self, key: &Key) -> bool {
+        self.sends(key) || self.probed_there().has(key)
+    }
+
+    /// Whether the neighbour may ask that of this node.
+    pub(crate) fn may_answer(&self, key: &Key) -> bool {
+        self.receives(key) || self.probed_here().has(key)
+    }
+
+    /// Whether the neighbour's copy of a leftover can replace that of this node. If it may not write it here, the document
+    /// could never come back.
+    pub(crate) fn may_take_over(&self, key: &Key) -> bool {
+        self.ours().permissions.at(key.collection(), key.partition()).write
     }
 
     pub(crate) fn shares(&self, key: &Key) -> bool {

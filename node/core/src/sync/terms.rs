@@ -73,6 +73,18 @@ impl Terms {
             && theirs.hold.has_in(collection, partition)
     }
 
+    /// Whether the node with these terms asks that with `theirs` to confirm leftovers of a partition, which it may only read
+    /// there. Their content never flows.
+    pub(super) fn check_at(&self, theirs: &Self, collection: &str, partition: &str) -> bool {
+        let permitted = theirs.permissions.at(collection, partition);
+        self.has_leftovers
+            && !self.hold.has_in(collection, partition)
+            && theirs.hold.has_in(collection, partition)
+            && self.permissions.at(collection, partition).read
+            && permitted.read
+            && !permitted.write
+    }
+
     pub(super) fn add_names<'a>(&'a self, names: &mut Names<'a>) {
         let tables = [(OTHER, &self.permissions)].into_iter().chain(self.permissions.partitions());
         let permitted = tables.flat_map(|(partition, table)| {

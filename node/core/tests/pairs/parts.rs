@@ -1,6 +1,7 @@
 //! Nodes that hold a part of the mesh.
 
 use crate::node::{TOMBSTONE_TTL, TestNode, exchange};
+use peat_node_core::access::AccessPolicy;
 use peat_node_core::event::{Condition, Edit, Reply, RequestError, WriteConcern};
 use peat_node_core::sync::frame::{Frame, VERSION_3};
 use peat_node_core::{FirstSync, Replication};
@@ -98,7 +99,7 @@ fn tablet_that_was_away_for_long_learns_of_deletes_also_through_another() {
 }
 
 #[test]
-fn holding_less_drops_rows_only_on_the_word_of_a_holder_that_stays() {
+fn holding_less_drops_rows_only_when_a_holder_that_stays_has_them() {
     let (mut hub, mut ship) = (hub(1000), TestNode::new(2));
     meet(&mut ship, &mut hub);
     ship.put("reports/b:mine", "{}");
@@ -185,6 +186,52 @@ fn only_a_covering_neighbour_completes_a_first_sync_and_a_new_hub_begins_a_mesh(
         meet(&mut wider, &mut tablet);
         assert_ne!(wider.stats().first_sync, FirstSync::Done);
     }
+}
+
+#[test]
+fn hub_that_has_lost_its_store_completes_no_first_sync() {
+    let (mut old, mut new, mut lost) = (holding(2, "*:a"), holding(3, "*:b"), TestNode::empty(4));
+    meet(&mut old, &mut hub(1));
+    lost.connect(&old);
+    old.connect(&lost);
+    let frames = old.flight();
+    frames.into_iter().for_each(|frame| lost.receive(&old, frame));
+    connect(&mut lost, &mut new);
+    assert_ne!(lost.stats().first_sync, FirstSync::Done);
+    assert_ne!(new.stats().first_sync, FirstSync::Done);
+}
+
+fn read_only_charts() -> AccessPolicy {
+    AccessPolicy::parse("charts write nobody\n* both *").unwrap()
+}
+
+#[test]
+fn reader_takes_over_no_leftover() {
+    let (mut hub, mut ship) = (hub(1), holding(2, "charts *:a"));
+    hub.hold("logs");
+    hub.set_policy(read_only_charts());
+    meet(&mut ship, &mut hub);
+    assert_eq!(ship.keys(), ["charts/north", "reports/a:0"]);
+    assert_eq!(hub.keys(), ["charts/north", "reports/b:0", "reports/c:0"]);
+}
+
+#[test]
+fn reader_drops_what_the_hub_has_and_keeps_its_refused_writes_quietly() {
+    let (mut hub, mut ship) = (hub(1), holding(2, "charts *:a"));
+    (0..500).for_each(|number| hub.put(&format!("charts/{number}"), "{}"));
+    hub.set_policy(read_only_charts());
+    meet(&mut ship, &mut hub);
+    ship.put("charts/own", "{}");
+    ship.put("charts/1", r#"{"own":1}"#);
+    hub.put("charts/2", r#"{"later":1}"#);
+    delete(&mut hub, "charts/3");
+    ship.hold("*:a");
+    connect(&mut ship, &mut hub);
+    assert_eq!(ship.keys(), ["charts/1", "charts/own", "reports/a:0"]);
+    assert_eq!((hub.read("charts/own"), hub.read("charts/1").unwrap().as_str(), hub.rejected()), (None, "{}", 0));
+    ship.advance(Duration::from_secs(60));
+    let frames = ship.flight();
+    assert!(matches!(frames[..], [Frame::PartialRoot(..)]), "{frames:?}");
 }
 
 #[test]

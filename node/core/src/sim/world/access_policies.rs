@@ -140,8 +140,13 @@ impl World {
             let permissions = self.nodes[node].access_policy.permissions(peer);
             let (sent, requested) = named_keys(&frame);
             let leak = sent.into_iter().find(|key| !permissions.at(key.collection(), key.partition()).read);
-            let leak = leak
-                .or_else(|| requested.into_iter().find(|key| !permissions.at(key.collection(), key.partition()).write));
+            // A node may have its leftovers confirmed where it may only read.
+            let confirms = self.scenario.has_parts && matches!(frame, Frame::Ack(_));
+            let is_permitted = |key: &Key| {
+                let permission = permissions.at(key.collection(), key.partition());
+                permission.write || confirms && permission.read
+            };
+            let leak = leak.or_else(|| requested.into_iter().find(|key| !is_permitted(key)));
             if let Some(key) = leak {
                 let (node, key) = (self.nodes[node].me, format!("{key:?}"));
                 self.access_policies.leaked = Some(Problem::Leak { node, peer: *peer, key });

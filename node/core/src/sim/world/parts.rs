@@ -69,8 +69,9 @@ impl World {
     pub(super) fn leftover(&self, node: Node, peer: Node) -> Option<Problem> {
         let (flow, here) = (self.flow(node, peer), &self.nodes[node]);
         let is_replicated = |row| RowView::parse(row).is_ok_and(|view| view.state != State::Collected);
+        let is_due = |key| !here.hold.has(key) && flow.sends(key) && flow.may_take_over(key);
         let mut rows = here.disk.rows.iter();
-        let (key, _) = rows.find(|(key, row)| !here.hold.has(key) && flow.sends(key) && is_replicated(row))?;
+        let (key, _) = rows.find(|(key, row)| is_due(key) && is_replicated(row))?;
         Some(Problem::Leftover { node: here.me, other: self.nodes[peer].me, key: format!("{key:?}") })
     }
 }

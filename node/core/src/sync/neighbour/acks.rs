@@ -38,7 +38,7 @@ impl Neighbour {
 
     /// What the peer is asked to acknowledge; none: everything.
     pub(crate) fn ack_scope(&self) -> Option<&Scope> {
-        if self.must_ack_everything() { self.flow.sent() } else { Some(self.flow.outbound()) }
+        if self.must_ack_everything() { self.flow.sent() } else { Some(self.flow.probed_there()) }
     }
 
     /// Starts over, as if the peer had acknowledged nothing.
@@ -78,7 +78,7 @@ impl Neighbour {
 
     /// Asks the peer to acknowledge `key` once its present state has been sent, if the peer supports that.
     pub(crate) fn request_ack(&mut self, key: &Key) {
-        if self.supports_version_2 && self.flow.sends(key) {
+        if self.supports_version_2 && self.flow.may_ask(key) {
             self.ack_requests[self.outbox.priority(key) as usize].insert(key.clone());
         }
     }
