@@ -25,9 +25,16 @@ pub enum DrainError {
     Pending(Pending),
     /// This many files are on no peer that keeps all files.
     #[error(
-        "the documents are stored, but no peer with `--files all` has {0} of the files: `peat-node file list` shows them"
+        "the documents are stored, but no peer with `--files all` has {0} of the files: `peat-node file list` shows \
+         those that this node holds"
     )]
     Files(u64),
+    /// The node cannot hand over its content.
+    #[error(
+        "the documents are stored, but this node may have the only copy of some files: start it with `--files wanted`, \
+         or remove `files` from its data folder"
+    )]
+    FilesOff,
     /// A second Ctrl-C came.
     #[error("a second Ctrl-C ended the wait for peers")]
     Aborted,

@@ -146,6 +146,8 @@ pub(crate) struct Backend {
     pub(crate) document_cipher: DocumentCipher,
     /// None: `--files none`.
     pub(crate) contents: Option<Contents>,
+    /// Whether files are off, and the data folder has content from a time when they were on.
+    pub(crate) has_unused_content: bool,
     /// None: everybody may issue commands.
     pub(crate) commands: Option<CommandPolicy>,
     pub(crate) hold: Arc<Hold>,
@@ -325,6 +327,9 @@ impl NodeHandle {
         };
         let end = tokio::time::Instant::now() + timeout;
         drain.run().await?;
+        if backend.has_unused_content {
+            return Err(DrainError::FilesOff.into());
+        }
         let Some(contents) = &backend.contents else { return Ok(()) };
         let _ = tokio::time::timeout_at(end, contents.hand_over(timeout)).await;
         match contents.totals().unconfirmed {

@@ -30,6 +30,8 @@ const SPEC_AT: usize = SALT_AT + 16;
 const HEADER_BYTES: usize = SPEC_AT + Spec::BYTES;
 
 const SEAL: &str = "seal";
+/// Exists if the last process kept all files.
+const KEEPS_ALL: &str = "keeps-all";
 const TEMPORARY: &str = "new-";
 
 /// Files that stay open with their chunk lists.
@@ -119,7 +121,7 @@ impl Disk {
             let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
             if name.starts_with(TEMPORARY) {
                 fs::remove_file(path)?;
-            } else if !name.starts_with(SEAL) {
+            } else if is_content(&name) {
                 match disk.read_header(&path) {
                     Ok((blob, found)) if blob.key.is_none() && key.is_some() => all.push(disk.encrypt(&blob, found)?),
                     Ok((_, found)) => all.push(found),
@@ -128,6 +130,24 @@ impl Disk {
             }
         }
         Ok((disk, all))
+    }
+
+    /// Records whether this process keeps all files. If only the last one did, other nodes may have dropped their copies
+    /// of what is `found`, so that counts as put here.
+    pub(crate) fn record_mode(&self, keeps_all: bool, found: &mut [Found]) -> io::Result<()> {
+        let mark = self.folder.join(KEEPS_ALL);
+        if keeps_all == mark.try_exists()? {
+            return Ok(());
+        } else if keeps_all {
+            return sync::replace_file(&self.folder, KEEPS_ALL, &[]);
+        }
+        for found in found.iter_mut().filter(|found| found.is_whole) {
+            let blob = self.blob(found.spec.id())?;
+            found.origin = Origin::Put;
+            blob.file.write_all_at(&[Origin::Put as u8], ORIGIN_AT as u64)?;
+            blob.file.sync_data()?;
+        }
+        fs::remove_file(mark)
     }
 
     fn encrypt(&self, plain: &Blob, mut found: Found) -> io::Result<Found> {
@@ -369,6 +389,15 @@ impl Blob {
     const fn tag_bytes(&self) -> usize {
         if self.key.is_some() { MAX_TAG_LEN } else { 0 }
     }
+}
+
+/// Whether the folder has any content. Changes nothing.
+pub fn has_content(folder: &Path) -> bool {
+    fs::read_dir(folder).into_iter().flatten().flatten().any(|entry| is_content(&entry.file_name().to_string_lossy()))
+}
+
+fn is_content(name: &str) -> bool {
+    ![SEAL, KEEPS_ALL, TEMPORARY].iter().any(|other| name.starts_with(other))
 }
 
 fn nonce(place: u64) -> Nonce {

@@ -14,7 +14,7 @@ mod wire;
 
 pub use catalog::{Claim, Mode, Totals};
 pub use description::{Description, DescriptionError, Priority, View, names_node};
-pub use disk::OpenError;
+pub use disk::{OpenError, has_content};
 pub use encryption::ContentKey;
 pub use exchange::{Conditions, State, Status, Violation};
 pub use service::{Config, Contents, Lease, Link, PutError, Reader, Upload};

@@ -100,8 +100,13 @@ impl Contents {
     /// # Errors
     /// [`OpenError`].
     pub async fn open(folder: PathBuf, keys: StoreKeys, config: Config) -> Result<Self, OpenError> {
-        let opened = tokio::task::spawn_blocking(move || Disk::open(folder, &keys)).await;
-        let (disk, found) = opened.map_err(io::Error::other)??;
+        let keeps_all = config.mode == Mode::All;
+        let open = move || {
+            let (disk, mut found) = Disk::open(folder, &keys)?;
+            disk.record_mode(keeps_all, &mut found)?;
+            Ok::<_, OpenError>((disk, found))
+        };
+        let (disk, found) = tokio::task::spawn_blocking(open).await.map_err(io::Error::other)??;
         let mut catalog = Catalog::new(config.mode, 0);
         for Found { spec, is_whole, origin } in found {
             catalog.upsert(spec, Duration::ZERO, |content| {

@@ -2,13 +2,17 @@
 //!
 //! Content goes with its description. So that is pinned until a neighbour that keeps the file has confirmed a copy.
 
+use crate::changes;
 use crate::driver::Message;
 use crate::handle::file_key;
+use futures::StreamExt as _;
 use peat_content::Contents;
 use peat_node_core::Input;
 use peat_node_core::hold::Hold;
-use peat_node_core::ids::Key;
+use peat_node_core::ids::{Collection, FILE_COLLECTION, Key};
+use peat_store::{Position, Store};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -40,6 +44,14 @@ pub(crate) async fn start(contents: Contents, hold: Hold, messages: mpsc::Sender
             }
         }
     }));
+}
+
+/// For a node with `--files none` that has content from earlier: it cannot hand that over, so all descriptions stay.
+pub(crate) async fn pin_all(store: Arc<dyn Store>, hold: &Hold, messages: &mpsc::Sender<Message>) {
+    let Some(files) = Collection::parse(FILE_COLLECTION).ok().filter(|_| !hold.is_all()) else { return };
+    let rows = changes::rows(store, Position::in_collection(&files));
+    let keys = rows.filter_map(async |row| row.ok().map(|(key, _)| key).filter(|key| !hold.has(key)));
+    pin(messages, &keys.collect().await).await;
 }
 
 async fn pin(messages: &mpsc::Sender<Message>, keys: &BTreeSet<Key>) {

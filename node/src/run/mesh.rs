@@ -128,6 +128,10 @@ impl Mesh {
             files::leftovers::start(contents.clone(), part.hold.clone(), messages.clone(), setup.stop.child_token())
                 .await;
         }
+        let has_unused_content = contents.is_none() && peat_content::has_content(&data_dir.join(files::FOLDER));
+        if has_unused_content {
+            files::leftovers::pin_all(Arc::clone(&setup.store), &part.hold, &messages).await;
+        }
         setup.node.traffic().restore(checkpoint::last_seen::read(&setup.config.data_dir));
         // Before any write. A disk that refuses this refuses those too, and the next checkpoint tries again.
         let _ = setup.node.view().map(|view| checkpoint::mark_first_sync(&setup.config.data_dir, &view));
@@ -140,6 +144,7 @@ impl Mesh {
             peers_known: peers_known.clone(),
             document_cipher: setup.config.document_cipher.clone(),
             contents: contents.clone(),
+            has_unused_content,
             commands,
             hold: Arc::new(part.hold.clone()),
             epoch,
