@@ -42,7 +42,7 @@ const (
 	// Deleted: the document was deleted, has expired, or has left the query. The event has no JSON.
 	Deleted EventType = "deleted"
 	// SnapshotComplete: every document that the node had at the beginning was reported. This event has no document, and
-	// comes again only if IsPartial changes. With WatchRequest.After it comes only if the node cannot continue from that token. Then forget
+	// comes again only from a node that holds or held a part. With WatchRequest.After it comes only if the node cannot continue from that token. Then forget
 	// documents that you saved earlier and that this Watch has not reported.
 	SnapshotComplete EventType = "snapshot complete"
 	// Connected: the node answers, for the first time or after Lost. Only from WatchWithConnection.
@@ -276,7 +276,7 @@ func (w *watch) completeSnapshot(end *nodev1.WatchEvent) bool {
 			return false
 		}
 	}
-	if w.hasSnapshot && w.holdsPart == end.Partial {
+	if w.hasSnapshot && !w.holdsPart && !end.Partial {
 		return true
 	}
 	w.hasSnapshot, w.holdsPart = true, end.Partial

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{Api, ListParams};
 use kube::{Client, Resource, ResourceExt as _};
-use peat_crds::names::label;
+use peat_crds::names::{annotation, label};
 use peat_crds::{PeatMesh, PeatPeer};
 use serde::de::DeserializeOwned;
 
@@ -254,8 +254,9 @@ impl Cluster {
             peers => peers?,
         };
         let pods = self.pods_of(mesh, &peers).await?;
-        // If none has a port, the error about such a pod says what to do.
-        let usable = pods.into_iter().filter(is_sidecar_ready).min_by_key(|pod| api_port(pod).is_none());
+        // If none has a port, the error about such a pod says what to do. A pod without its own part answers for more.
+        let rank = |pod: &Pod| (api_port(pod).is_none(), pod.annotations().contains_key(annotation::HOLD));
+        let usable = pods.into_iter().filter(is_sidecar_ready).min_by_key(rank);
         usable.ok_or_else(|| Error::No(format!("PeatMesh {} has no pod with a ready sidecar", mesh_key(mesh))))
     }
 }

@@ -32,3 +32,18 @@ async fn documents_are_written_and_read_through_pods() -> Result<()> {
     assert!(check.contains("NotDurable") && check.contains("1 finding in 1 mesh and 2 pods"), "{check}");
     Ok(())
 }
+
+#[tokio::test]
+async fn documents_are_read_from_a_pod_that_holds_everything() -> Result<()> {
+    let (release, _guard) = Release::shared().await?;
+    let mesh = Mesh::create(release, "kubectl-parts").await?;
+    let namespace = mesh.namespace.name();
+    // Its name comes first.
+    mesh.deploy(namespace, "buoy", 0).await?;
+    let patch = r#"{"spec":{"template":{"metadata":{"annotations":{"peat.mesh/hold":"*:aurora"}}}}}"#;
+    release.cluster.kubectl(["-n", namespace, "patch", "deployment/buoy", "--type=merge", "-p", patch]).await?;
+    mesh.scale(namespace, "buoy", 1).await?;
+    mesh.deploy(namespace, "hub", 1).await?.remove(0).put("logs", "borealis:1", "{}").await?;
+    assert_eq!(run(&mesh, &["doc", "list", "logs"]).await?, "borealis:1\n");
+    Ok(())
+}

@@ -74,9 +74,13 @@ fn marked_first_sync(data_dir: &Path) -> FirstSync {
     }
 }
 
-/// The next process begins a first sync again.
+/// The next process repeats a first sync that was done. That counts as begun, because the store may have commands
+/// without their results.
 pub(crate) fn repeat_first_sync(data_dir: &Path) -> io::Result<()> {
-    write_private_file(&data_dir.join(FIRST_SYNC_PENDING), &[])
+    if marked_first_sync(data_dir) == FirstSync::Done {
+        write_private_file(&data_dir.join(FIRST_SYNC_PENDING), BEGUN)?;
+    }
+    Ok(())
 }
 
 /// Creates, changes or removes the mark of a node that has not had its first sync.

@@ -1,6 +1,6 @@
 //! The file `hold` in the data folder: the part that the last process held. A node that never had one held everything.
 //!
-//! Its first line is a random epoch, and ` invitation` if the entries came from one. Each further line is an entry.
+//! Its first line is a random epoch, and each further line an entry. Those of an invitation follow after an empty line.
 
 use crate::identity::write_private_file;
 use peat_node_core::hold::Hold;
@@ -9,15 +9,13 @@ use std::path::Path;
 
 pub(crate) const FILE: &str = peat_store::backup::PART_FILE;
 
-const OF_INVITATION: &str = " invitation";
-
-/// The part that a node holds, and who chose it.
+/// The part that a node holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Part {
     /// What it holds.
     pub hold: Hold,
-    /// Whether an invitation named it. It then stays when the invitation's file is deleted.
-    pub is_of_invitation: bool,
+    /// What it holds without `--hold`: the part that its invitation named, whose file may be deleted.
+    pub invited: Hold,
 }
 
 /// Changes with the part, and with it all tokens of watches: their readers would miss documents, or keep dropped ones.
@@ -29,9 +27,10 @@ pub(crate) fn read(data_dir: &Path) -> Option<(Part, Epoch)> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Some(Default::default()),
         text => text.ok()?,
     };
-    let (first, entries) = text.split_once('\n')?;
-    let epoch = Epoch::from_str_radix(first.trim_end_matches(OF_INVITATION), 16).ok()?;
-    Some((Part { hold: Hold::parse(entries.lines()).ok()?, is_of_invitation: first.ends_with(OF_INVITATION) }, epoch))
+    let (own, invited) = text.split_once("\n\n").unwrap_or((&text, ""));
+    let mut own = own.lines();
+    let epoch = Epoch::from_str_radix(own.next()?, 16).ok()?;
+    Some((Part { hold: Hold::parse(own).ok()?, invited: Hold::parse(invited.lines()).ok()? }, epoch))
 }
 
 /// Records the part of this process. Before that it calls `on_more` if the node may lack documents that it holds now.
@@ -47,9 +46,8 @@ pub(crate) fn record(data_dir: &Path, part: &Part, on_more: impl FnOnce() -> io:
 
 /// The content of the file. A backup has it too.
 pub(crate) fn text(part: &Part, epoch: Epoch) -> String {
-    let origin = if part.is_of_invitation { OF_INVITATION } else { "" };
-    let entries: String = part.hold.entries().into_iter().map(|entry| entry + "\n").collect();
-    format!("{epoch:x}{origin}\n{entries}")
+    let lines = |hold: &Hold| hold.entries().into_iter().map(|entry| entry + "\n").collect::<String>();
+    format!("{epoch:x}\n{}\n{}", lines(&part.hold), lines(&part.invited))
 }
 
 #[cfg(test)]
@@ -60,8 +58,8 @@ mod tests {
     fn each_change_is_a_new_epoch_and_only_more_needs_a_first_sync() {
         let (folder, mut epochs) = (tempfile::tempdir().unwrap(), Vec::new());
         for (entries, is_more) in [("", false), ("*:a *:b", false), ("*:a *:b", false), ("*:a", false), ("", true)] {
-            let part =
-                Part { hold: Hold::parse(entries.split_whitespace()).unwrap(), is_of_invitation: entries == "*:a" };
+            let invited = Hold::parse((entries == "*:a" || is_more).then_some("*:c")).unwrap();
+            let part = Part { hold: Hold::parse(entries.split_whitespace()).unwrap(), invited };
             let mut was_called = false;
             epochs.push(record(folder.path(), &part, || Ok(()).inspect(|()| was_called = true)).unwrap());
             assert_eq!((was_called, read(folder.path()).unwrap().0), (is_more, part));

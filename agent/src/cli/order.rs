@@ -7,9 +7,10 @@ use super::output::{print, warn};
 use super::results::{self, Awaited};
 use super::rollout::{self, Target};
 use super::{CommandError, manifest, node, with_images};
+use crate::mesh::fleet;
 use crate::mesh::issue::{Issuer, command};
 use crate::mesh::seal::{AgentKeys, ReplyKey};
-use crate::mesh::survey::Survey;
+use crate::mesh::survey::{Survey, is_group};
 use connectrpc::ErrorCode;
 use peat_agent_core::command::{COMMANDS, Command};
 use peat_agent_core::id::WorkloadId;
@@ -36,6 +37,11 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
     let client = node::client(args.mesh.node.clone())?;
     let targets = args.to.concat();
     let survey = survey(&client, &targets).await?;
+    if waits && targets.iter().any(|target| is_group(target)) && fleet::is_partial(&client).await? {
+        let reason = "nothing was sent: the node holds only a part of the fleet, and cannot wait for all agents of \
+                      `*` or a label. Name the agents, or use a node that holds everything";
+        return Err(CommandError::Failed(reason.to_owned()));
+    }
     let stages = rollout::stages(&targets, &args.stages, |target| survey.agents(target));
     if stages.is_empty() || waits && stages.iter().flatten().all(|target| target.agents.is_empty()) {
         return Err(CommandError::Failed("nothing was sent: the node knows no agent for --to".to_owned()));

@@ -100,6 +100,8 @@ async fn site_that_holds_its_part_gets_its_orders_and_those_for_all_and_no_other
     hub.order("aurora", "workload.apply", "db", &machine.container("db", SERVE)).await;
     hub.wait_for("command_results", "aurora:db", json!({ "state": "COMPLETED" })).await;
     assert_eq!((hub.count("commands").await, edge.count("commands").await), (4, 3));
+    let (is_done, refusal) = run(&edge, "order undrain --to=* --wait").await;
+    assert!(!is_done && refusal.contains("only a part of the fleet"), "{refusal}");
     let (_, table) = run(&edge, "fleet").await;
     assert!(table.contains("aurora ready") && table.contains("holds only a part"), "{table}");
 }

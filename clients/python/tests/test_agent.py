@@ -49,6 +49,23 @@ class Agents(NodeTest):
         with self.assertRaisesRegex(peat.Error, "does not hold `commands:borealis`"):
             peat.Agent(site, "borealis").commands({"add": sum})
 
+    def test_agent_fails_when_its_node_holds_its_commands_no_longer(self):
+        site = self.node("--peer", self.node().address, "--hold", "*:aurora,*:borealis")
+        client = self.client(site)
+        self.assertTrue(client.wait_first_sync(60))
+
+        def hold_less():
+            client.wait_result("borealis", client.send_command("borealis", "add", [1], ttl=60), 60)
+            site.kill()
+            site.flags[-1] = "*:aurora"
+            site.start()
+
+        thread = threading.Thread(target=hold_less)
+        thread.start()
+        self.addCleanup(thread.join)
+        with self.assertRaisesRegex(peat.Error, "does not hold `commands:borealis`"):
+            peat.Agent(client, "borealis").commands({"add": sum})
+
     def test_fleet_has_every_agent_with_its_deployments(self):
         client = self.client(self.node())
         for name, version in (("aurora", "1"), ("borealis", "2")):

@@ -44,7 +44,7 @@ export interface Deleted {
   partial?: true;
 }
 
-/** Every document that was stored when the watch began was reported. Comes again only if `partial` changes. */
+/** Every document that was stored when the watch began was reported. It repeats only with `--hold`. */
 export interface SnapshotComplete {
   type: "snapshotComplete";
   token: string;
@@ -175,7 +175,7 @@ class Reader {
         this.#known.delete(key);
         yield { type: "deleted", collection, id, token: "", ...(partial && { partial }) };
       }
-      const isNews = !this.#isComplete || partial !== this.#holdsPart;
+      const isNews = !this.#isComplete || partial || this.#holdsPart;
       if (isNews) yield { type: "snapshotComplete", token, ...(partial && { partial }) };
       [this.#isComplete, this.#holdsPart] = [true, partial];
       return;

@@ -21,6 +21,8 @@ use crate::{forward, output};
 /// Ids in one request: the largest page of a node.
 const LIST_PAGE: u32 = 1_000;
 
+const PARTIAL: &str = "the node holds only a part of these documents: see peat.mesh/hold and spec.sidecar.hold";
+
 pub(super) async fn run(cluster: &Cluster, format: Format, command: DocCommand) -> Result<(), Error> {
     match command {
         DocCommand::Get(args) => get(cluster, args).await,
@@ -84,9 +86,12 @@ async fn list(cluster: &Cluster, format: Format, collection: &str, node: &NodeAr
     let client = connect(cluster, node).await?;
     let mut page_token = Vec::new();
     loop {
-        let collection = collection.to_owned();
+        let (collection, is_first) = (collection.to_owned(), page_token.is_empty());
         let request = node::ListRequest { collection, page_size: LIST_PAGE, page_token, ..Default::default() };
         let page = client.call(client.node.list_with_options(request, client.deadline())).await?.into_owned();
+        if page.partial && is_first {
+            output::note(PARTIAL);
+        }
         for document in page.documents {
             line(format, &json!(document.doc_id), || printable(&document.doc_id))?;
         }
@@ -109,6 +114,10 @@ async fn delete(cluster: &Cluster, format: Format, args: DocumentArgs) -> Result
 async fn watch(cluster: &Cluster, format: Format, collections: Vec<String>, node: &NodeArgs) -> Result<(), Error> {
     let client = connect(cluster, node).await?;
     let mut changes = client.subscribe(proto::SubscribeRequest { collections, ..Default::default() }).await?;
+    let peers = client.call(client.node.peers_with_options(node::PeersRequest::default(), client.deadline())).await;
+    if peers.is_ok_and(|peers| !peers.view().hold.is_empty()) {
+        output::note("the node holds only a part of the mesh, and reports no other changes");
+    }
     loop {
         let proto::DocumentChange { collection, doc_id, change_type, json_data, .. } = changes.next().await?;
         let change = change_type.to_string();

@@ -10,16 +10,14 @@ use std::path::Path;
 
 /// The flag comes before the invitation. `join`: None unless the node is a machine that is a site.
 pub(super) fn parse(flag: &[String], join: Option<&Join>, data_dir: &Path) -> Result<Part, ConfigError> {
-    let Some(join) = join.filter(|_| list(flag).next().is_none()) else {
-        let hold = Hold::parse(list(flag)).map_err(|error| invalid("hold", error.to_string()))?;
-        return Ok(Part { hold, is_of_invitation: false });
+    let invited = match join.map(|join| &join.invitation) {
+        None => Hold::ALL,
+        Some(None) => hold::read(data_dir).map(|(part, _)| part.invited).unwrap_or_default(),
+        Some(Some(invitation)) => Hold::parse(invitation.hold.iter().map(String::as_str))
+            .map_err(|error| invalid("join-file", format!("names what to hold, and {error}")))?,
     };
-    let Some(invitation) = &join.invitation else {
-        return Ok(hold::read(data_dir).map(|(part, _)| part).filter(|part| part.is_of_invitation).unwrap_or_default());
-    };
-    let hold = Hold::parse(invitation.hold.iter().map(String::as_str));
-    let hold = hold.map_err(|error| invalid("join-file", format!("names what to hold, and {error}")))?;
-    Ok(Part { is_of_invitation: !hold.is_all(), hold })
+    let given = Hold::parse(list(flag)).map_err(|error| invalid("hold", error.to_string()))?;
+    Ok(Part { hold: if list(flag).next().is_some() { given } else { invited.clone() }, invited })
 }
 
 /// A node with attachments must hold their documents.

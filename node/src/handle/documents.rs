@@ -307,7 +307,7 @@ impl NodeHandle {
         let store = Arc::clone(store);
         let mut encoder = blocking(move || Ok(Encoder::new(store.entries()?))).await?;
         if !hold.is_all() {
-            let part = Part { hold: Hold::clone(hold), is_of_invitation: false };
+            let part = Part { hold: Hold::clone(hold), invited: Hold::ALL };
             encoder = encoder.of_part(hold::text(&part, *epoch).as_bytes());
         }
         let pieces = stream::try_unfold(encoder, async |mut encoder| {

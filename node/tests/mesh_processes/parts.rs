@@ -184,6 +184,45 @@ async fn holding_less_hands_over_files_that_were_put_or_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_copy_of_a_file_outlasts_changes_of_the_files_flag() {
+    let mut hub = Node::prepare(&SHARED);
+    hub.start(&["--files=wanted"]).await;
+    let mut archive = Node::prepare(&[&SHARED[..], &["--peer", &hub.address()]].concat());
+    archive.start(&["--files=all", "--hold=*:aurora,*:borealis"]).await;
+    let mut ship = Node::prepare(&[&SHARED[..], &["--files=wanted", "--peer", &archive.address()]].concat());
+    ship.start(&["--hold=*:aurora"]).await;
+    std::fs::write(ship.dir().join("in"), "depths").unwrap();
+    said(&ship, &["file", "put", "in", "aurora:chart"]);
+    assert!(said(&ship, &["drain"]).starts_with("a peer has stored all"));
+    drop(ship);
+    for (files, refusal) in [("--files=none", "`--files wanted`"), ("--files=wanted", "no peer with `--files all`")] {
+        archive.kill();
+        archive.start(&[files, "--hold=*:borealis"]).await;
+        wait_until("the hub", async || state(&archive).await.covered).await;
+        assert!(said(&archive, &["drain", "--timeout=4"]).contains(refusal), "{files}");
+        assert_eq!(state(&archive).await.leftover_documents, 1, "{files}");
+    }
+    hub.kill();
+    hub.start(&["--files=all"]).await;
+    wait_until("the leftover to go", async || state(&archive).await.leftover_documents == 0).await;
+    drop(archive);
+    said(&hub, &["file", "get", "aurora:chart", "out"]);
+    assert_eq!(std::fs::read_to_string(hub.dir().join("out")).unwrap(), "depths");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn holding_more_holds_commands_back_until_their_results_are_there() {
+    let mut hub = Node::started(&SHARED).await;
+    hub.put("commands", "0b1f", "{}").await;
+    let mut tablet = holding("*:aurora", &hub).await;
+    assert!(said(&tablet, &["first-sync"]).contains("done"));
+    tablet.shut_down().await;
+    hub.kill();
+    tablet.start(&["--hold=*:aurora,*:borealis"]).await;
+    assert!(said(&tablet, &["first-sync", "--timeout=1"]).contains("is running"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn restored_part_is_not_taken_for_more() {
     let hub = Node::started(&SHARED).await;
     for id in ["aurora:1", "borealis:1"] {

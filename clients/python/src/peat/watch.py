@@ -48,7 +48,7 @@ class Deleted:
 
 @dataclass(frozen=True)
 class SnapshotComplete:
-    """Every document that was stored when the watch began was reported. Comes again only if `partial` changes."""
+    """Every document that was stored when the watch began was reported. It repeats only with `--hold`."""
 
     token: str
     partial: bool = False
@@ -193,7 +193,7 @@ class Watch(Iterable[E_co]):
             for key in [key for key, snapshot in self._known.items() if snapshot < self._snapshot]:
                 del self._known[key]
                 yield Deleted(*key, token="", partial=holds_part)
-            if not self._is_complete or holds_part != self._holds_part:
+            if not self._is_complete or holds_part or self._holds_part:
                 self._is_complete, self._holds_part = True, holds_part
                 yield SnapshotComplete(token, holds_part)
             return

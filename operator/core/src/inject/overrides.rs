@@ -127,8 +127,11 @@ impl Reader<'_> {
             let is_valid = !own.is_empty() && own.iter().all(|entry| entry.is_within(&all));
             is_valid.then(|| hold::split(text).map(str::to_owned).collect())
         };
-        let expected = "up to 1024 entries such as charts,commands:all,*:aurora, within spec.sidecar.hold of the mesh";
-        Ok(self.parse(annotation::HOLD, expected, parse)?.unwrap_or_else(|| of_mesh.clone()))
+        let expected = match of_mesh.join(",").chars().take(MAX_QUOTED).collect::<String>() {
+            part if part.is_empty() => "up to 1024 entries such as charts,commands:all,*:aurora".to_owned(),
+            part => format!("entries within spec.sidecar.hold of the mesh ({part})"),
+        };
+        Ok(self.parse(annotation::HOLD, &expected, parse)?.unwrap_or_else(|| of_mesh.clone()))
     }
 
     /// Environment variables, each in a line `NAME=value`.

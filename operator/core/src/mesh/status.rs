@@ -293,7 +293,7 @@ fn pods_linked(unlinked: &[String]) -> Option<NewCondition> {
 fn covered(uncovered: &[String]) -> Option<NewCondition> {
     let message = format!(
         "{} pod(s) reach no node that holds all that they hold: {}. Run a pod without peat.mesh/hold, set \
-         spec.persistence, or connect the site to its hub",
+         spec.persistence, or connect the site to a hub that holds its part",
         uncovered.len(),
         first_few(uncovered),
     );

@@ -42,13 +42,13 @@ async fn invitation_names_what_a_machine_or_a_cluster_holds() -> Result<()> {
     let ((hub, [gateway]), ship) = tokio::try_join!(Place::hub(json!({})), Place::new(json!({})))?;
     assert!(refusal(hub.peat(&["invite", "buoy", "--hold=logs:*"]).await).contains("is a pattern"));
     let mut buoy = invited(Node::prepare(&[]), &hub.peat(&["invite", "buoy", "--hold=charts,*:buoy"]).await?);
-    for id in ["buoy:1", "buoy:2"] {
-        buoy.start(&[]).await;
+    for (id, flags) in [("buoy:1", &[][..]), ("buoy:2", &["--hold=*:buoy"]), ("buoy:3", &[])] {
+        buoy.start(flags).await;
         crosses(&gateway, &buoy, id).await?;
         let refused = put(&buoy.client(), "logs", "aurora:1", "{}").await.expect_err("it holds everything");
         assert!(refused.to_string().contains("does not hold `logs:aurora`"), "{refused}");
         buoy.kill();
-        // The part outlasts the invitation.
+        // The part outlasts the invitation, and a start with another.
         let _ = std::fs::remove_file(buoy.dir().join("invitation"));
     }
     let _pod = ship.pod("ferry").await?;
