@@ -75,7 +75,7 @@ async fn wait_for_state(node: &Node, name: &str, state: &str) -> Value {
 /// The files of the contents of a node.
 fn stored(node: &Node) -> Vec<PathBuf> {
     let paths = fs::read_dir(node.data().join("files")).unwrap().map(|entry| entry.unwrap().path());
-    paths.filter(|path| !path.ends_with("seal")).collect()
+    paths.filter(|path| !path.ends_with("seal") && !path.ends_with("keeps-all")).collect()
 }
 
 #[tokio::test]
