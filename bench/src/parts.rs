@@ -103,26 +103,21 @@ async fn tablet_costs(
 }
 
 async fn hub_costs(plan: &Plan, report: &mut Report, config: &NodeConfig, hub: Node) -> Result<()> {
-    let (count, client) = (plan.sizes.tablets, hub.client()?);
-    let puts = async |round: usize| {
-        // A prime spreads them over the sites.
-        let id = |n| format!("site-{}:{round}", n * 7919 % plan.sizes.sites);
-        let write = async |n| put(&client, COLLECTION, &id(n), &document::json(DOCUMENTS + n)).await;
-        anyhow::Ok(load::closed_loop(plan.sizes.puts / 2, 1, &write).await?.latencies)
-    };
+    let count = plan.sizes.tablets;
+    let (_folder, lone) = filled(plan, plan.sizes.sites).await?;
     hub.wait_until_metric(CONNECTED, TIMEOUT, |connected| connected < 1.0).await?;
-    let (alone, before) = (puts(1).await?, hub.process.own_mib()?);
+    let before = hub.process.own_mib()?;
     let mut tablets = Vec::new();
     for site in 0..count {
         tablets.push(tablet(plan, config, site).await?);
     }
     hub.wait_for_metric(CONNECTED, count as f64, TIMEOUT).await?;
     let each = Quantity::mebibytes((hub.process.own_mib()? - before) / count as f64);
-    let among = puts(2).await?;
+    let [among, alone] = puts_in_turn(plan, [&hub, &lone]).await?;
     report.add(
         Figure::new(format!("a put at the hub, {count} tablets connected"), among.percentile(50))
             .note(format!("{}; without: {}", among.summary(), alone.summary()))
-            .against("without them", alone.percentile(50))
+            .against("at a hub without them", alone.percentile(50))
             .budget("≤ 1.5 ×", |_, ratio| ratio <= 1.5),
     );
     let memory = Figure::new("memory of the hub for each tablet", each).note(format!("{before:.0} MiB without them"));
@@ -133,6 +128,21 @@ async fn hub_costs(plan: &Plan, report: &mut Report, config: &NodeConfig, hub: N
     hub.wait_for_metric(CONNECTED, count as f64, TIMEOUT).await?;
     report.add(Figure::new("until all are back after a kill of the hub", Quantity::millis(millis(started.elapsed()))));
     Ok(())
+}
+
+/// Puts to two hubs in turn, since the speed of disk and processors changes from minute to minute.
+async fn puts_in_turn(plan: &Plan, hubs: [&Node; 2]) -> Result<[Latencies; 2]> {
+    let (clients, mut times) = ([hubs[0].client()?, hubs[1].client()?], [Vec::new(), Vec::new()]);
+    for n in 0..plan.sizes.puts / 2 {
+        // A prime spreads them over the sites.
+        let (id, json) = (format!("site-{}:1", n * 7919 % plan.sizes.sites), document::json(DOCUMENTS + n));
+        for (client, times) in clients.iter().zip(&mut times) {
+            let started = Instant::now();
+            put(client, COLLECTION, &id, &json).await?;
+            times.push(started.elapsed());
+        }
+    }
+    Ok(times.map(Latencies::of))
 }
 
 /// The bytes that the files below a folder take on the disk.

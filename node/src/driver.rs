@@ -204,7 +204,7 @@ impl<N: Network> Driver<N> {
         // The memory of each received frame, released at the end of the turn.
         let mut frame_memory = Vec::new();
         let mut view_requests = Vec::new();
-        let (mut stops, mut must_publish) = (false, false);
+        let (mut stops, mut must_publish, mut has_input) = (false, false, false);
         self.quotas.update(self.storage.store.usage(), Instant::now());
         for message in messages.drain(..) {
             let input = match message {
@@ -233,9 +233,11 @@ impl<N: Network> Driver<N> {
                 }
             };
             must_publish |= changes_view(&input);
+            has_input = true;
             self.engine.handle(self.now(), input, &self.storage.rows(), &mut outputs);
         }
-        if self.engine.deadline().is_some_and(|at| at <= self.uptime.elapsed()) {
+        // Every input handles the timers too, and finding the deadline visits all neighbours.
+        if !has_input && self.engine.deadline().is_some_and(|at| at <= self.uptime.elapsed()) {
             self.engine.handle(self.now(), Input::Tick, &self.storage.rows(), &mut outputs);
         }
         // Before the engine makes frames, which request these documents from neighbours.
