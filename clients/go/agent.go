@@ -108,7 +108,8 @@ type FleetMember struct {
 	Deployments []Deployment
 }
 
-// Fleet returns every agent whose reports the node holds, in ascending order of their names. Documents in another form are left out.
+// Fleet returns every agent whose reports the node holds, in ascending order of their names. Documents in another form
+// are left out.
 func (c *Client) Fleet(ctx context.Context) ([]*FleetMember, error) {
 	var fleet []*FleetMember
 	byName := map[string]*FleetMember{}

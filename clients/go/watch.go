@@ -42,8 +42,8 @@ const (
 	// Deleted: the document was deleted, has expired, or has left the query. The event has no JSON.
 	Deleted EventType = "deleted"
 	// SnapshotComplete: every document that the node had at the beginning was reported. This event has no document, and
-	// comes again only from a node that holds or held a part. With WatchRequest.After it comes only if the node cannot continue from that token. Then forget
-	// documents that you saved earlier and that this Watch has not reported.
+	// comes again only from a node that holds or held a part. With WatchRequest.After it comes only if the node cannot
+	// continue from that token. Then forget documents that you saved earlier and that this Watch has not reported.
 	SnapshotComplete EventType = "snapshot complete"
 	// Connected: the node answers, for the first time or after Lost. Only from WatchWithConnection.
 	Connected EventType = "connected"

@@ -1,6 +1,7 @@
 //! The file `hold` in the data folder: the part that the last process held. A node that never had one held everything.
 //!
 //! Its first line is a random epoch, and each further line an entry. Those of an invitation follow after an empty line.
+//! Earlier builds wrote ` invitation` behind the epoch instead, if the entries came from one.
 
 use crate::identity::write_private_file;
 use peat_node_core::hold::Hold;
@@ -29,8 +30,12 @@ pub(crate) fn read(data_dir: &Path) -> Option<(Part, Epoch)> {
     };
     let (own, invited) = text.split_once("\n\n").unwrap_or((&text, ""));
     let mut own = own.lines();
-    let epoch = Epoch::from_str_radix(own.next()?, 16).ok()?;
-    Some((Part { hold: Hold::parse(own).ok()?, invited: Hold::parse(invited.lines()).ok()? }, epoch))
+    let (first, hold) = (own.next()?, Hold::parse(own).ok()?);
+    let (epoch, invited) = match first.strip_suffix(" invitation") {
+        Some(epoch) => (epoch, hold.clone()),
+        None => (first, Hold::parse(invited.lines()).ok()?),
+    };
+    Some((Part { hold, invited }, Epoch::from_str_radix(epoch, 16).ok()?))
 }
 
 /// Records the part of this process. Before that it calls `on_more` if the node may lack documents that it holds now.
@@ -53,6 +58,15 @@ pub(crate) fn text(part: &Part, epoch: Epoch) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn file_of_an_earlier_build_keeps_the_part_of_its_invitation() {
+        let (folder, hold) = (tempfile::tempdir().unwrap(), Hold::parse(["*:a"]).unwrap());
+        for (text, invited) in [("2a invitation\n*:a\n", hold.clone()), ("2a\n*:a\n", Hold::ALL)] {
+            std::fs::write(folder.path().join(FILE), text).unwrap();
+            assert_eq!(read(folder.path()), Some((Part { hold: hold.clone(), invited }, 42)));
+        }
+    }
 
     #[test]
     fn each_change_is_a_new_epoch_and_only_more_needs_a_first_sync() {
