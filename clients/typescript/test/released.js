@@ -18,17 +18,23 @@ type Strict<T> = T extends (...args: never) => unknown ? T : Members<T>;`);
 for (const release of releases) {
   const [folder, old] = [declarations(release), `release_${release}`];
   mkdirSync(old);
-  const types = new Set();
+  const types = new Map();
   for (const file of readdirSync(folder)) {
     const text = readFileSync(`${folder}/${file}`, "utf8");
     // A class with private members fits only itself.
     writeFileSync(`${old}/${file}`, text.replaceAll("#private;", ""));
-    for (const [, name] of text.matchAll(/^export (?:declare class|interface|type) (\w+)/gm)) types.add(name);
+    for (const [, name, parameter] of text.matchAll(/^export (?:declare class|interface|type) (\w+)(<\w+>)?/gm)) {
+      // A type parameter without a default needs an argument.
+      types.set(name, parameter ? `${name}<{ depth: number }>` : name);
+    }
   }
   console.log(`import type * as ${old} from "./${old}/index.js";`);
   console.log(`type ${old}_values = Fits<typeof now, typeof ${old}>;`);
-  const exported = new Set(readFileSync(`${folder}/index.d.ts`, "utf8").match(/\w+/g));
-  for (const name of [...types].filter((name) => exported.has(name))) {
-    console.log(`type ${old}_${name} = Fits<Strict<now.${name}>, Strict<${old}.${name}>>;`);
+  const index = readFileSync(`${folder}/index.d.ts`, "utf8").replaceAll(/^export \* from "(.+)\.js";/gm, (_, file) =>
+    readFileSync(`${folder}/${file}.d.ts`, "utf8"),
+  );
+  const exported = new Set(index.replaceAll(/^import .*| extends \w+/gm, "").match(/\w+/g));
+  for (const [name, type] of [...types].filter(([name]) => exported.has(name))) {
+    console.log(`type ${old}_${name} = Fits<Strict<now.${type}>, Strict<${old}.${type}>>;`);
   }
 }

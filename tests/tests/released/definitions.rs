@@ -109,7 +109,8 @@ fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<String>) {
     // An old rule, perhaps for some keys of a map instead of all.
     let is_old = |rule: &Value| {
         let keys = "['cpu', 'memory', 'ephemeral-storage'].all(k, !(k in self.requests) || ";
-        rule.as_str().is_some_and(|rule| old_rules.contains(&json!(rule.replace(keys, "self.requests.all(k, "))))
+        let for_all_keys = rule.as_str().map(|rule| json!(rule.replace(keys, "self.requests.all(k, ")));
+        old_rules.contains(rule) || for_all_keys.is_some_and(|rule| old_rules.contains(&rule))
     };
     let is_harmless = |rule: &Value| is_old(rule) || is_about_new_field(rule) || is_about_new_value(rule);
     let added = rules(new).into_iter().filter(|rule| !is_harmless(rule));

@@ -65,11 +65,14 @@ fn is_accepted(command: &Command, flag: &str) -> bool {
 fn example(placeholder: &str) -> &'static str {
     match placeholder {
         "<FORMAT>" | "<LOG_FORMAT>" => "json",
-        "<WEBHOOK>" | "<MEMBERSHIP>" | "<ADMIN>" => "127.0.0.1:1",
+        "<WEBHOOK>" | "<MEMBERSHIP>" | "<ADMIN>" | "<HOST:PORT>" => "127.0.0.1:1",
         "<IP>" => "127.0.0.1",
         "<FILTER>" => "info",
         "<KIND>" => "auto",
         "<LABEL>" => "site=quay",
+        "<LEVEL>" => "low",
+        "<EVICT_PODS>" => "false",
+        "<TYPE>" => "cluster",
         _ => "1",
     }
 }

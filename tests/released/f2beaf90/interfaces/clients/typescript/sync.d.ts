@@ -1,0 +1,20 @@
+import type * as api from "./api.js";
+import type { CallOptions } from "./node.js";
+export interface Peer {
+    name: string;
+    endpointId: string;
+    isConnected: boolean;
+    isUpToDate: boolean;
+    lastSeen?: Date;
+    hasClone: boolean;
+}
+export interface SyncState {
+    firstSync: "ALONE" | "WAITING" | "RUNNING" | "DONE";
+    unsent: number;
+    unsentAgeSeconds: number;
+    peers: Peer[];
+    hold: string[];
+    isCovered: boolean;
+}
+export declare function awaitFirstSync(node: api.NodeClient, timeoutMs: number, options: CallOptions): Promise<api.FirstSync | undefined>;
+export declare function syncState(node: api.NodeClient, options: CallOptions): Promise<SyncState>;
