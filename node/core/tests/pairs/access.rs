@@ -5,7 +5,7 @@ use peat_node_core::access::AccessPolicy;
 use peat_node_core::event::{Condition, Edit, Reply, WriteConcern};
 use peat_node_core::ids::{POLICY_COLLECTION, PeerId};
 use peat_node_core::policy::{Deletion, Policy};
-use peat_node_core::sync::frame::{Frame, Payload, VERSION_2};
+use peat_node_core::sync::frame::{Frame, Payload, VERSION_2, VERSION_3, VERSION_4};
 use std::time::Duration;
 
 const LEADER: PeerId = PeerId([1; 32]);
@@ -99,6 +99,22 @@ fn writer_that_shuts_down_resends_what_an_earlier_connection_lost() {
     sensor.await_peers(true);
     sync_permitted(&mut sensor, &mut leader);
     assert_eq!((sensor.unacknowledged(), leader.read("reports/lost").as_deref()), (0, Some(r#"{"n":1}"#)));
+}
+
+#[test]
+fn peer_under_a_policy_counts_only_when_it_has_the_documents_from_before_a_restart() {
+    for version in [VERSION_3, VERSION_4] {
+        let (mut leader, mut sensor) = pair();
+        sensor.put("chart", r#"{"n":1}"#);
+        sensor.restart();
+        sensor.set_policy(AccessPolicy::parse("* both *\nsecrets both nobody").unwrap());
+        (sensor.version, leader.version) = (version, version);
+        sensor.await_peers(true);
+        sensor.connect(&leader);
+        assert_eq!(sensor.unacknowledged(), 1, "version {version}: the peer has stored nothing");
+        sync_permitted(&mut sensor, &mut leader);
+        assert_eq!((sensor.unacknowledged(), leader.read("chart").is_some()), (0, true), "version {version}");
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! [`crate::sync::one_way`] and [`crate::sync::last_ack`] handle the answers.
 
 use super::Neighbour;
+use crate::capability::Capability;
 use crate::docs::row::Version;
 use crate::event::Priority;
 use crate::ids::Key;
@@ -25,10 +26,17 @@ impl Neighbour {
     }
 
     /// Whether the peer is asked to acknowledge everything, from the root of the hash tree down: what was sent to it
-    /// says nothing about frames lost with an earlier connection. If it shares only some collections by plain terms,
-    /// holds less than this node, or does not support this, the acknowledgement of the last sent document counts instead.
+    /// says nothing about frames lost with an earlier connection. If it holds less than this node, or does not
+    /// support this, the acknowledgement of the last sent document counts instead.
     pub(crate) const fn must_ack_everything(&self) -> bool {
-        self.is_awaited && self.supports_version_3 && (self.flow.is_all() || !self.flow.is_plain() && self.covers())
+        let can_probe = self.flow.is_all() || self.covers() && self.capabilities.has(Capability::Terms);
+        self.is_awaited && self.supports_version_3 && can_probe
+    }
+
+    /// Whether only equal roots can show that the peer has the shared documents from before this connection. That is so
+    /// under an access policy, for a release that does not know `ProbeAll`.
+    const fn awaits_equal_roots(&self) -> bool {
+        self.covers() && !self.flow.is_all() && !self.must_ack_everything() && !self.was_equal
     }
 
     /// Whether to request the acknowledgement of `key` directly after its content.
@@ -51,7 +59,11 @@ impl Neighbour {
     /// How much the peer has not acknowledged, while a caller waits for that.
     pub(crate) fn unacknowledged(&self) -> usize {
         let missing = self.last_acks.iter().filter(|last| last.is_missing()).count();
-        if self.is_awaited { self.one_way.pending_count() + missing } else { 0 }
+        if self.is_awaited {
+            self.one_way.pending_count() + missing + usize::from(self.awaits_equal_roots())
+        } else {
+            0
+        }
     }
 
     /// The local state of `key` was reverted, so queued acknowledgements of it are dropped. A peer that does not
