@@ -5,7 +5,7 @@
 //!   uptime since, unless the machine was rebooted.
 //! - The digest of the documents, if a peer had all of them. If the next process stops with the same documents before
 //!   it meets a peer, it need not wait for one.
-//! - The time before which all writes had been sent. Later rows count as unsent until a peer has them.
+//! - The time before which no write was unsent or in flight. Later rows count as unsent until a peer has them.
 //!
 //! Format of the file `clock`: milliseconds since the Unix epoch, boot id, uptime in milliseconds, digest or `-`, and
 //! seconds since the Unix epoch. It is not synced to disk, since an older checkpoint is as good.
@@ -168,7 +168,7 @@ fn write(data_dir: &Path, view: &NodeView) -> io::Result<()> {
     };
     let unfinished = data_dir.join(FILE).with_extension("new");
     let (wall, uptime) = (view.known_time.as_millis(), uptime.as_millis());
-    let unsent_since = view.stats.unsent.oldest.unwrap_or(view.known_time).as_secs();
+    let unsent_since = view.stats.unconfirmed_since.unwrap_or(view.known_time).as_secs();
     fs::write(&unfinished, format!("{wall} {boot_id} {uptime} {digest} {unsent_since}\n"))?;
     fs::rename(unfinished, data_dir.join(FILE))
 }

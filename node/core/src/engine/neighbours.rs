@@ -50,12 +50,19 @@ impl MeshEngine {
     /// Removes a neighbour whose connection has ended, and keeps what the next one can continue. `is_lost`: the network
     /// failed some time ago.
     pub(super) fn keep_unfinished(&mut self, peer: PeerId, is_lost: bool, uptime: Duration) {
-        let Some(neighbour) = self.neighbours.remove(&peer) else { return };
-        let silence = if is_lost { neighbour.link.silence_limit() + LOSS_MARGIN } else { Duration::ZERO };
-        self.unsent.lost(peer, uptime.saturating_sub(silence + neighbour.link.delay()));
-        if let Some(unfinished) = neighbour.into_unfinished() {
+        // A node that shuts down closes its connections without knowing whether they are alive.
+        let neighbour = self.remove_neighbour(peer, is_lost || self.is_leaving, uptime);
+        if let Some(unfinished) = neighbour.and_then(Neighbour::into_unfinished) {
             self.absent.insert(peer, unfinished, uptime);
         }
+    }
+
+    /// Every connection ends here, so that writes that were in flight count as unsent again.
+    fn remove_neighbour(&mut self, peer: PeerId, may_be_dead: bool, uptime: Duration) -> Option<Neighbour> {
+        let neighbour = self.neighbours.remove(&peer)?;
+        let silence = if may_be_dead { neighbour.link.silence_limit() + LOSS_MARGIN } else { Duration::ZERO };
+        self.unsent.lost(peer, uptime.saturating_sub(silence + neighbour.link.delay()));
+        Some(neighbour)
     }
 
     pub(super) fn on_link(&mut self, conn: ConnId, peer: PeerId, link: Link, uptime: Duration) {
@@ -67,8 +74,9 @@ impl MeshEngine {
         }
     }
 
+    /// Closes a connection, which may have been dead for some time.
     pub(super) fn detach(&mut self, peer: PeerId, conn: ConnId, reason: CloseReason, outputs: &mut Outputs) {
-        self.neighbours.remove(&peer);
+        self.remove_neighbour(peer, true, self.uptime);
         outputs.actions.push(NetworkAction::Close { conn, peer, reason });
     }
 

@@ -6,6 +6,7 @@ use crate::ids::PeerId;
 use crate::sync::digest::Bucket;
 use crate::sync::neighbour::Neighbour;
 use crate::sync::unsent::UnsentWrites;
+use std::time::Duration;
 
 /// Whether all documents of this node have copies on another one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -48,7 +49,9 @@ pub struct Stats {
     pub first_sync: FirstSync,
     /// Local writes that have not left this node.
     pub unsent: UnsentWrites,
-    /// Whether one of them may go to no neighbour. Known only while the node drains.
+    /// Wall time of the oldest local write that is unsent or in flight. The next process counts from there.
+    pub unconfirmed_since: Option<Duration>,
+    /// Whether an unsent write may go to no neighbour. Known only while the node drains.
     pub withholds: bool,
     /// Whether a neighbour holds all that this node holds.
     pub is_covered: bool,
@@ -94,6 +97,7 @@ impl MeshEngine {
             replication: self.replication,
             first_sync: self.first_sync(),
             unsent: self.unsent.count(),
+            unconfirmed_since: self.unsent.oldest_unconfirmed(),
             withholds: self.draining_callers > 0 && self.withholds(),
             is_covered: self.neighbours.values().any(Neighbour::covers),
             leftovers: self.leftovers.count,

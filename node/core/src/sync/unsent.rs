@@ -43,6 +43,11 @@ impl Unsent {
         UnsentWrites { documents: self.documents.len(), oldest }
     }
 
+    /// Wall time of the oldest write that is unsent, or that was sent and that no peer has confirmed.
+    pub(crate) fn oldest_unconfirmed(&self) -> Option<Duration> {
+        self.in_flight.iter().map(|flight| flight.written).chain(self.count().oldest).min()
+    }
+
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
         self.documents.keys()
     }

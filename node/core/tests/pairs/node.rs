@@ -355,7 +355,7 @@ impl TestNode {
     fn start(&mut self, number: u8) {
         let rows =
             self.disk.rows.iter().map(|(key, row)| RowSummary::read(key.clone(), row, &self.hold).unwrap()).collect();
-        let unsent_since = self.stats().unsent.oldest;
+        let unsent_since = self.stats().unconfirmed_since;
         self.core = MeshEngine::new(Config { unsent_since, hold: self.hold.clone(), ..config(self.me, number) });
         self.core.restore(rows, self.now().wall);
         self.out.clear();

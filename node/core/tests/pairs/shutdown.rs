@@ -1,9 +1,10 @@
 //! What a node has replicated before it shuts down.
 
 use crate::node::{TOMBSTONE_TTL, TestNode, exchange, sync, sync_once};
-use peat_node_core::Replication;
 use peat_node_core::event::{Condition, Edit};
+use peat_node_core::ids::RequestId;
 use peat_node_core::sync::frame::{Frame, PushMode, VERSION_2, VERSION_3};
+use peat_node_core::{Input, Replication};
 use std::time::Duration;
 
 #[test]
@@ -178,4 +179,25 @@ fn node_that_shuts_down_learns_of_collected_deletes_once() {
     assert!(!exchange(&mut away, &mut here, 1000), "the nodes must stay different");
     assert_eq!((away.unacknowledged(), here.read("old-1"), here.replicated_rows()), (0, None, 2));
     assert!(away.sent < 100_000, "{} bytes", away.sent);
+}
+
+#[test]
+fn write_into_a_dead_connection_is_unsent_however_that_ends() {
+    for end in ["disconnect", "revoke", "shutdown", "kill"] {
+        let (mut a, mut b) = (TestNode::new(1), TestNode::new(2));
+        sync(&mut a, &mut b);
+        a.put("lost", r#"{"n":1}"#);
+        assert!(!a.flight().is_empty(), "the document was sent");
+        a.advance(Duration::from_secs(2));
+        match end {
+            "disconnect" => a.tell(Input::Disconnect { request: RequestId(0), peer: b.me }),
+            "revoke" => a.tell(Input::Revoke { peers: [b.me].into() }),
+            "shutdown" => {
+                a.shut_down();
+                a.disconnect();
+            }
+            _ => a.restart(),
+        }
+        assert_eq!(a.stats().unsent.documents, 1, "{end}");
+    }
 }
