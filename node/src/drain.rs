@@ -121,7 +121,7 @@ impl Drain<'_> {
             let now = Instant::now().into_std();
             stall.update(now, self.progress(&view.peers));
             let Some(pending) = pending(self.caller, &view, peers_known) else {
-                if self.caller == DrainFor::Shutdown && is_only_copy(&view) {
+                if self.caller == DrainFor::Shutdown && ends_with_only_copy(&view) {
                     warn!("no running peer has all documents of this node: they last only as long as its data folder");
                 }
                 return Ok(());
@@ -191,20 +191,31 @@ fn is_only_copy(view: &NodeView) -> bool {
     view.stats.rows > 0 && view.stats.replication != Replication::Replicated && !is_connected
 }
 
+/// Whether a node that has nothing left to wait for still has documents that no peer has. A connected peer does not get
+/// them while sync is off, or if an access policy keeps them from it.
+fn ends_with_only_copy(view: &NodeView) -> bool {
+    let stats = &view.stats;
+    let is_paused = !stats.sync_active && stats.rows > 0 && stats.replication != Replication::Replicated;
+    is_only_copy(view) || is_paused || stats.withholds
+}
+
 /// Why the drain has to go on. None if a connected peer has every document, or if no peer needs to.
 ///
 /// A peer that is shutting down counts only if no other is connected: if two such nodes relied on each other, both
 /// copies might be lost. The same holds for a peer that the access policy may keep documents from. In a mesh with an
 /// operator, the node also waits for a peer that stays and may yet connect. A peer that holds less never counts.
+/// For a client, neither does one that is shutting down.
 fn pending(caller: DrainFor, view: &NodeView, peers_known: bool) -> Option<Pending> {
-    let connected = || view.peers.iter().filter(|peer| peer.covers);
+    let connected =
+        || view.peers.iter().filter(|peer| peer.covers && (caller == DrainFor::Shutdown || !peer.is_leaving));
     let rank = |peer: &PeerView| (!peer.is_leaving, peer.shares_all);
     let best_rank = connected().map(rank).max();
     let relevant: Vec<_> = connected().filter(|peer| Some(rank(peer)) == best_rank).collect();
     // Dial candidates may still connect in time.
     let candidates: Vec<_> = view.peers.iter().filter(|peer| !peer.sources.is_empty()).collect();
-    // A client may delete the disk, so it must learn that no peer has everything.
-    let must_report = caller == DrainFor::Client && view.stats.replication != Replication::Replicated;
+    // A client may delete the disk. A peer that had everything earlier may have lost its own disk since.
+    let has_data = view.stats.rows > 0 || view.stats.replication != Replication::Replicated;
+    let must_report = caller == DrainFor::Client && has_data;
     if !view.stats.sync_active {
         return must_report.then_some(Pending::SyncOff);
     }
@@ -217,8 +228,9 @@ fn pending(caller: DrainFor, view: &NodeView, peers_known: bool) -> Option<Pendi
         }
     }
     if relevant.is_empty() {
-        let has_other = view.peers.iter().any(|peer| peer.connected.is_some());
+        let has_other = view.peers.iter().any(|peer| peer.connected.is_some() && !peer.covers);
         return match view.stats.replication {
+            _ if has_other && must_report => Some(Pending::NotCovered),
             Replication::Unreplicated | Replication::PeerLeaving if has_other => Some(Pending::NotCovered),
             _ if must_report => Some(Pending::NoPeer),
             Replication::Unreplicated if !candidates.is_empty() => Some(Pending::NoPeer),
@@ -287,13 +299,36 @@ mod tests {
     fn client_learns_of_documents_without_another_copy() {
         let pending =
             |replication, sync_active| super::pending(DrainFor::Client, &view(replication, sync_active), true);
-        for replication in [Replication::Unreplicated, Replication::PeerLeaving] {
+        for replication in [Replication::Unreplicated, Replication::PeerLeaving, Replication::Replicated] {
             assert_eq!(
                 (pending(replication, true), pending(replication, false)),
                 (Some(Pending::NoPeer), Some(Pending::SyncOff))
             );
         }
-        assert_eq!((pending(Replication::Replicated, true), pending(Replication::Replicated, false)), (None, None));
+    }
+
+    #[test]
+    fn client_needs_a_connected_peer_that_stays_unless_the_node_is_empty() {
+        let pending = |rows, peers| {
+            let mut view = NodeView { peers, ..view(Replication::Replicated, true) };
+            view.stats.rows = rows;
+            super::pending(DrainFor::Client, &view, true)
+        };
+        assert_eq!((pending(0, vec![]), pending(1, vec![peer(0, false)])), (None, None));
+        assert_eq!(pending(1, vec![peer(0, true)]), Some(Pending::NoPeer));
+        assert_eq!(pending(1, vec![PeerView { covers: false, ..peer(0, false) }]), Some(Pending::NotCovered));
+    }
+
+    #[test]
+    fn shutdown_warns_of_writes_that_a_connected_peer_does_not_get() {
+        let warns = |replication, sync_active, withholds| {
+            let mut view = NodeView { peers: vec![peer(0, false)], ..view(replication, sync_active) };
+            view.stats.withholds = withholds;
+            ends_with_only_copy(&view)
+        };
+        assert!(warns(Replication::Unreplicated, false, false), "sync is off");
+        assert!(warns(Replication::Unreplicated, true, true), "the access policy refuses a write");
+        assert!(!warns(Replication::Unreplicated, true, false) && !warns(Replication::Replicated, false, false));
     }
 
     fn peer(unacknowledged: usize, is_leaving: bool) -> PeerView {
