@@ -6,5 +6,6 @@ mod hub_outage;
 mod joining;
 mod parts;
 mod place;
+mod released;
 mod returning;
 mod rights;
