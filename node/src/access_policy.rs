@@ -1,9 +1,9 @@
 //! The access policy file of `--access-policy-file`. [`peat_node_core::access`] has its format and rules.
 
-use crate::driver::Message;
 use peat_files::{Checked, FileError, FileSource, WatchedFiles};
 use peat_node_core::Input;
 use peat_node_core::access::AccessPolicy;
+use peat_node_messages::Message;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::path::Path;

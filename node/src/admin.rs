@@ -4,12 +4,12 @@
 //! application of an isolated node must keep its traffic.
 
 use crate::discovery::peer_info::{PEER_PATH, PeerInfo};
-use crate::driver::CommitState;
-use crate::handle::{NodeHandle, Phase};
 use crate::metrics::Metrics;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::routing::get;
+use peat_node_service::driver::CommitState;
+use peat_node_service::handle::{NodeHandle, Phase};
 use peat_serve::admin::{self, Admin};
 use std::fmt;
 use std::sync::Arc;

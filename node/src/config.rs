@@ -2,40 +2,38 @@
 //!
 //! Files of keys are read here. Certificates, tokens and the access policy are only named: see `run::check_files`.
 
-mod address;
 mod agent_sync;
 mod api;
 mod attachments;
 mod discovery;
-mod error;
 mod files;
 mod hold;
 mod join;
-mod keys;
 mod mesh;
+mod relay;
 mod unsupported;
-mod value;
 
-pub use address::Relay;
-pub(crate) use address::{is_dialable, is_relay_url, parse_peer_address, parse_relay_url};
-pub use api::{AccessConfig, ApiConfig, Listen};
-pub use attachments::AttachmentConfig;
 pub use discovery::{Discovery, DnsService};
-pub use error::ConfigError;
 pub use join::Join;
-pub(crate) use keys::{document_encryption, store_keys};
 pub use mesh::{ConfiguredPeer, IdentitySource, ManagedMesh, MeshConfig, MeshKey, Mode, UnmanagedMesh};
-pub(crate) use value::check_name;
 
-use crate::cli::{DocumentFlags, NodeFlags, Parsed, RawArgs};
-use crate::quota::QuotaLimits;
-use address::check_host_port;
 use peat_cli::config::Settings;
 use peat_cli::log::{Filter, Format, Program};
 use peat_names::flags;
+use peat_node_api::ApiConfig;
+use peat_node_cli::value::{
+    ConfigError, boolean, check_name, choice, document_encryption, given, invalid, limit, list, number, parsed, path,
+    seconds, store_keys,
+};
+use peat_node_cli::{DEFAULT_DATA_DIR, DocumentFlags, NodeFlags, Parsed, RawArgs};
 use peat_node_core::docs::Kinds;
 use peat_node_core::event::MAX_DOCUMENT_BYTES;
 use peat_node_core::ids::Collection;
+use peat_node_messages::address::check_host_port;
+use peat_node_service::attachments::AttachmentConfig;
+use peat_node_service::expiry::GcConfig;
+use peat_node_service::quota::QuotaLimits;
+use peat_node_telemetry::LogConfig;
 use peat_store::encryption::at_rest::StoreKeys;
 use peat_store::encryption::documents::DocumentCipher;
 use peat_uds::AgentSyncConfig;
@@ -43,10 +41,6 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
-use value::{boolean, choice, given, invalid, limit, list, number, parsed, path, seconds};
-
-/// The data folder without `--data-dir`.
-pub const DEFAULT_DATA_DIR: &str = "/data/peat-node";
 
 const _: () = assert!(flags::MAX_DOCUMENT_BYTES.max == MAX_DOCUMENT_BYTES as u64);
 
@@ -104,30 +98,8 @@ pub struct Config {
     pub warnings: Vec<String>,
 }
 
-/// The log on standard error.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LogConfig {
-    /// `--log-level` as it was written.
-    pub level: String,
-    /// What that means.
-    pub filter: Filter,
-    /// The format of lines.
-    pub format: Format,
-}
-
-/// Garbage collection of tombstones.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct GcConfig {
-    /// How long tombstones are kept, unless the collection has a policy.
-    pub tombstone_ttl: Duration,
-    /// Least time between two searches for older tombstones.
-    pub interval: Duration,
-    /// Most tombstones that are collected at a time.
-    pub batch: usize,
-}
-
 impl Config {
-    /// Checks the values that [`crate::cli::parse`] collected.
+    /// Checks the values that [`peat_node_cli::parse`] collected.
     ///
     /// # Errors
     /// The first value that cannot be used, with its origin.
@@ -148,7 +120,7 @@ impl Config {
         let RawArgs { node, api, documents, files, attachments, mesh, unmanaged, agent, managed, unsupported } = flags;
         let mut warnings = unsupported::check(unsupported)?;
         let document_limit = number(flags::MAX_DOCUMENT_BYTES, &documents.max_document_bytes)?;
-        let api = ApiConfig::parse(api, document_limit, &mut warnings)?;
+        let api = api::parse(api, document_limit, &mut warnings)?;
         let admin_listen = parsed("admin-listen", &node.admin_listen, "IP:PORT, such as 127.0.0.1:11205")?;
 
         let data_dir = path(&node.data_dir).unwrap_or_else(|| DEFAULT_DATA_DIR.into());
@@ -178,7 +150,7 @@ impl Config {
         }
 
         warnings.extend(hold::warnings(&mesh.part.hold));
-        let attachments = AttachmentConfig::parse(attachments, &mut warnings);
+        let attachments = attachments::parse(attachments, &mut warnings);
         if attachments.is_on() {
             hold::check_attachments(&mesh.part.hold)?;
         }
@@ -198,11 +170,11 @@ impl Config {
             attachments,
             quotas: quotas(documents)?,
             document_cipher: document_encryption(&documents.encryption_key, &documents.encryption_key_file)?,
-            gc: GcConfig::parse(documents, &mut warnings)?,
+            gc: gc(documents, &mut warnings)?,
             grace_period: seconds(flags::GRACE_PERIOD, &node.grace_period_secs)?,
             first_sync_timeout: seconds(flags::FIRST_SYNC_TIMEOUT, &node.first_sync_timeout_secs)?,
             api,
-            log: LogConfig::parse(node)?,
+            log: log(node)?,
             otlp_endpoint: otlp_endpoint(&node.otlp_endpoint)?,
             print: boolean("print-config", &node.print_config, false)?,
             settings: Settings::default(),
@@ -236,28 +208,24 @@ fn quotas(flags: &DocumentFlags) -> Result<QuotaLimits, ConfigError> {
     })
 }
 
-impl LogConfig {
-    fn parse(flags: &NodeFlags) -> Result<Self, ConfigError> {
-        let level = given(&flags.log_level).unwrap_or("info").to_owned();
-        let filter = Filter::parse(&level, Program::Node).map_err(|error| invalid("log-level", error.to_string()))?;
-        Ok(Self { level, filter, format: choice(flags::LOG_FORMAT, &flags.log_format, [Format::Text, Format::Json])? })
-    }
+fn log(flags: &NodeFlags) -> Result<LogConfig, ConfigError> {
+    let level = given(&flags.log_level).unwrap_or("info").to_owned();
+    let filter = Filter::parse(&level, Program::Node).map_err(|error| invalid("log-level", error.to_string()))?;
+    Ok(LogConfig { level, filter, format: choice(flags::LOG_FORMAT, &flags.log_format, [Format::Text, Format::Json])? })
 }
 
-impl GcConfig {
-    fn parse(flags: &DocumentFlags, warnings: &mut Vec<String>) -> Result<Self, ConfigError> {
-        let hours: u64 = number(flags::TOMBSTONE_TTL, &flags.tombstone_ttl_hours)?;
-        if hours < SHORT_TOMBSTONE_HOURS {
-            warnings.push(format!(
-                "--tombstone-ttl-hours={hours}: nodes that join later than that after a delete do not receive it"
-            ));
-        }
-        Ok(Self {
-            tombstone_ttl: Duration::from_secs(hours * 3600),
-            interval: seconds(flags::GC_INTERVAL, &flags.gc_interval_secs)?,
-            batch: number(flags::GC_BATCH_SIZE, &flags.gc_batch_size)?,
-        })
+fn gc(flags: &DocumentFlags, warnings: &mut Vec<String>) -> Result<GcConfig, ConfigError> {
+    let hours: u64 = number(flags::TOMBSTONE_TTL, &flags.tombstone_ttl_hours)?;
+    if hours < SHORT_TOMBSTONE_HOURS {
+        warnings.push(format!(
+            "--tombstone-ttl-hours={hours}: nodes that join later than that after a delete do not receive it"
+        ));
     }
+    Ok(GcConfig {
+        tombstone_ttl: Duration::from_secs(hours * 3600),
+        interval: seconds(flags::GC_INTERVAL, &flags.gc_interval_secs)?,
+        batch: number(flags::GC_BATCH_SIZE, &flags.gc_batch_size)?,
+    })
 }
 
 /// Accepts only `http://HOST:PORT`. Errors do not show the URL, which may contain a password.

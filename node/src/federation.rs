@@ -2,12 +2,12 @@
 
 mod uplink;
 
-use crate::driver::Message;
-use crate::handle::NodeHandle;
-use crate::site_state::SiteState;
-use crate::transport::{Sites, Transport};
 use peat_node_core::access::Border;
 use peat_node_core::event::Input;
+use peat_node_identity::site_state::SiteState;
+use peat_node_messages::Message;
+use peat_node_service::handle::NodeHandle;
+use peat_node_transport::{Sites, Transport};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -3,10 +3,10 @@
 use anyhow::Context as _;
 use peat_cli::EXIT_USAGE;
 use peat_cli::output::print_error;
-use peat_node::cli::UsageError;
 use peat_node::config::Config;
 use peat_node::run::RunError;
-use peat_node::{cli, commands, run, telemetry};
+use peat_node::{migrate_check, run};
+use peat_node_cli::{UsageError, commands};
 use peat_serve::shutdown::{self, AbortOn};
 use std::ffi::CStr;
 use std::io::{self, Write as _};
@@ -36,7 +36,7 @@ const EXIT_ABORTED: u8 = 130;
 const BACKGROUND_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn main() -> ExitCode {
-    let parsed = match cli::parse(std::env::args_os().collect(), |name| std::env::var_os(name)) {
+    let parsed = match peat_node_cli::parse(std::env::args_os().collect(), |name| std::env::var_os(name)) {
         Ok(parsed) => parsed,
         Err(UsageError::Help(help)) => {
             return if help.print().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
@@ -44,13 +44,13 @@ fn main() -> ExitCode {
         Err(error) => return usage_error(error),
     };
     if let Some(command) = parsed.cli.command {
-        return commands::main(command);
+        return commands::main(command, migrate_check::check);
     }
     let mut config = match Config::read(parsed) {
         Ok(config) => config,
         Err(error) => return usage_error(error),
     };
-    config.warnings.extend(cli::unknown_variables(std::env::vars_os().map(|(name, _)| name)));
+    config.warnings.extend(peat_node_cli::unknown_variables(std::env::vars_os().map(|(name, _)| name)));
     if let Err(error) = run::check_files(&config) {
         return usage_error(error);
     }
@@ -79,7 +79,7 @@ fn print(config: &Config) -> anyhow::Result<()> {
 }
 
 fn run_node(config: Config) -> anyhow::Result<ExitCode> {
-    telemetry::init_log(&config.log).context("install the log")?;
+    peat_node_telemetry::init_log(&config.log).context("install the log")?;
     config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     // The TLS provider of the mesh and the membership stream. Fails only if there is one already.
     let _ = rustls::crypto::ring::default_provider().install_default();

@@ -9,14 +9,14 @@ mod peers;
 mod process;
 
 use crate::access_policy::AccessPolicyMetrics;
-use crate::api::ApiMetrics;
-use crate::command_policy::CommandMetrics;
 use crate::discovery::DiscoveryMetrics;
-use crate::driver::DriverMetrics;
-use crate::handle::NodeHandle;
 use crate::membership::MembershipMetrics;
-use crate::telemetry::SpanMetrics;
-use crate::transport::TransportMetrics;
+use peat_node_api::ApiMetrics;
+use peat_node_service::command_policy::CommandMetrics;
+use peat_node_service::driver::DriverMetrics;
+use peat_node_service::handle::NodeHandle;
+use peat_node_telemetry::SpanMetrics;
+use peat_node_transport::TransportMetrics;
 use peat_uds::AgentSyncMetrics;
 use process::ProcessMetrics;
 use prometheus_client::encoding::text::encode;
@@ -92,6 +92,7 @@ impl Metrics {
 mod tests {
     use super::*;
     use peat_node_core::ids::PeerId;
+    use peat_node_messages::NoTraffic;
 
     #[test]
     fn build_driver_process_and_disk_metrics_are_exported() {
@@ -100,7 +101,7 @@ mod tests {
         std::fs::create_dir(data.path().join(peat_store::FOLDER)).unwrap();
         metrics.set_data_dir(data.path().to_owned());
         metrics.measure();
-        let text = metrics.encode(&NodeHandle::starting(PeerId([1; 32]))).unwrap();
+        let text = metrics.encode(&NodeHandle::starting(PeerId([1; 32]), Arc::new(NoTraffic))).unwrap();
         let build = concat!("peat_node_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\"} 1");
         for line in
             [build, "peat_node_commits_failing 0", "peat_node_driver_turn_seconds 0", "peat_node_shared_key_stale 0"]

@@ -10,17 +10,18 @@ pub use error::RunError;
 
 use crate::access_policy;
 use crate::admin::{self, AdminState};
-use crate::api::{self, Api};
-use crate::attachments::{self, Sender};
-use crate::command_policy;
-use crate::config::{Config, IdentitySource, Listen};
-use crate::handle::NodeHandle;
-use crate::identity::{Identity, write_private_file};
+use crate::config::{Config, IdentitySource};
 use crate::metrics::Metrics;
 use crate::shutdown::{calls_timeout, drain_timeout};
-use crate::telemetry::traces;
 use mesh::Mesh;
 use peat_files::FileError;
+use peat_node_api::{Api, Listen};
+use peat_node_identity::{Identity, write_private_file};
+use peat_node_service::attachments::{self, Sender};
+use peat_node_service::command_policy;
+use peat_node_service::handle::NodeHandle;
+use peat_node_telemetry::traces;
+use peat_node_transport::ConnectionStats;
 use peat_serve::shutdown::Shutdown;
 use peat_store::{DiskStore, Store, StoreError};
 use peat_uds::Node as SyncedNode;
@@ -43,7 +44,7 @@ const NODE_ID_FILE: &str = "node-id";
 /// # Errors
 /// The first file that is missing or invalid, with its flag.
 pub fn check_files(config: &Config) -> Result<(), FileError> {
-    api::check_files(&config.api.access)?;
+    peat_node_api::check_files(&config.api.access)?;
     if let Some(path) = &config.mesh.access_policy_file {
         access_policy::read(path)?;
     }
@@ -108,7 +109,8 @@ impl Node {
             }
             IdentitySource::Derived { key, node_id } => Identity::derived(key, node_id),
         };
-        let handle = NodeHandle::starting(identity.id());
+        let traffic = Arc::new(ConnectionStats::default());
+        let handle = NodeHandle::starting(identity.id(), traffic.clone());
         let waits_for_first_sync = !config.first_sync_timeout.is_zero();
         if waits_for_first_sync {
             handle.hold_calls();
@@ -139,6 +141,7 @@ impl Node {
             identity: &identity,
             node_id: &node_id,
             node: &handle,
+            traffic: &traffic,
             store,
             metrics: &metrics,
             stop: &stop,
@@ -271,7 +274,7 @@ mod tests {
         let (listen, data) = (format!("unix://{}", folder.join("peat.sock").display()), folder.join("data"));
         let args = ["peat-node", "--listen", &listen, "--mesh-listen", "127.0.0.1", "--data-dir"].map(OsString::from);
         let args = args.into_iter().chain([data.into_os_string()]).collect();
-        Config::read(crate::cli::parse(args, |_| None).unwrap()).unwrap()
+        Config::read(peat_node_cli::parse(args, |_| None).unwrap()).unwrap()
     }
 
     #[tokio::test]

@@ -3,11 +3,11 @@
 //! A site that holds its part gets the commands of its own partition, and those of `all`. A sender that chooses another id
 //! is not heard there, and only the nodes in between can tell.
 
-use crate::changes::{Change, CollectionFilter, FeedEvent};
-use crate::handle::{HandleError, NodeHandle};
 use futures::TryStreamExt as _;
 use peat_names::command::{COMMANDS, EVERYBODY, partition_for};
 use peat_node_core::ids::{Collection, Key};
+use peat_node_service::changes::{Change, CollectionFilter, FeedEvent};
+use peat_node_service::handle::{HandleError, NodeHandle};
 use prometheus_client::metrics::counter::Counter;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

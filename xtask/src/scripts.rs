@@ -66,7 +66,7 @@ pub(crate) async fn run() -> Result<()> {
             &["lint", "--diagnostic-level=error"],
             &[tracked(&["*.js", "*.mjs", "*.ts"])?, vec![typescript]].concat(),
         );
-        check(bin.join("tsc"), &TSC.split(' ').collect::<Vec<_>>(), &tracked(&["node/src/api/page/*.js"])?);
+        check(bin.join("tsc"), &TSC.split(' ').collect::<Vec<_>>(), &tracked(&["node/api/src/page/*.js"])?);
     }
     check("gofmt".into(), &["-d"], &tracked(&["*.go"])?);
     ensure!(failed.is_empty(), "complaints of {}", failed.join(", "));

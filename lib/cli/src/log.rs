@@ -17,11 +17,26 @@ const RENAMED: &[(&str, &str)] = &[
     ("peat_node_core::membership", "peat_node_core::peers"),
     ("peat_node::admin::accept", "peat_serve::accept"),
     ("peat_node::shutdown", "peat_serve::shutdown"),
+    ("peat_node::api", "peat_node_api"),
+    ("peat_node::api::query", "peat_node_query"),
+    ("peat_node::identity", "peat_node_identity"),
+    ("peat_node::telemetry", "peat_node_telemetry"),
+    ("peat_node::transport", "peat_node_transport"),
+    ("peat_node::attachments", "peat_node_service::attachments"),
+    ("peat_node::checkpoint", "peat_node_service::checkpoint"),
+    ("peat_node::command_policy", "peat_node_service::command_policy"),
+    ("peat_node::drain", "peat_node_service::drain"),
+    ("peat_node::driver", "peat_node_service::driver"),
+    ("peat_node::expiry", "peat_node_service::expiry"),
+    ("peat_node::files", "peat_node_service::files"),
+    ("peat_node::handle", "peat_node_service::handle"),
+    ("peat_node::quota", "peat_node_service::quota"),
     ("peat_operator::shutdown", "peat_serve::shutdown"),
     ("peat_agent::manager::keep", "peat_agent::manager::reconcile"),
 ];
 
-/// Crates with code that was in the programs. A filter for a program covers them.
+/// Crates with code that was in the programs. A filter for a program covers them, and the crates whose names begin with
+/// its own, such as `peat_node_api`.
 const LIBRARIES: [&str; 5] = ["peat_cli", "peat_serve", "peat_files", "peat_store", "peat_uds"];
 
 /// The format of log lines.
@@ -151,15 +166,22 @@ impl Log {
 mod tests {
     use super::Program::{Agent, Node, Operator};
     use super::*;
+    use std::collections::BTreeSet;
     use tracing::Level;
     use tracing_subscriber::filter::Targets;
 
+    fn targets(directives: &str) -> Targets {
+        EnvFilter::new(directives).to_string().parse().unwrap()
+    }
+
     /// The most detailed level at which a module logs.
-    fn level(program: Program, text: &str, module: &str) -> Option<Level> {
-        let filter = EnvFilter::new(Filter::parse(text, program).unwrap().directives);
-        let targets: Targets = filter.to_string().parse().unwrap();
+    fn most_detailed(targets: &Targets, module: &str) -> Option<Level> {
         let levels = [Level::TRACE, Level::DEBUG, Level::INFO, Level::WARN, Level::ERROR];
         levels.into_iter().find(|level| targets.would_enable(module, level))
+    }
+
+    fn level(program: Program, text: &str, module: &str) -> Option<Level> {
+        most_detailed(&targets(&Filter::parse(text, program).unwrap().directives), module)
     }
 
     #[test]
@@ -184,6 +206,43 @@ mod tests {
             (Operator, "warn,peat_operator=debug", "peat_serve", Level::DEBUG),
         ] {
             assert_eq!(level(program, text, module), Some(expected), "{program:?} {text} {module}");
+        }
+    }
+
+    /// Modules of the node that log: below `peat_node` when that was one crate, and today.
+    const MOVED: [(&str, &str); 17] = [
+        ("api", "peat_node_api"),
+        ("api::server::listener", "peat_node_api::server::listener"),
+        ("api::query::parse", "peat_node_query::parse"),
+        ("attachments::inbox", "peat_node_service::attachments::inbox"),
+        ("checkpoint", "peat_node_service::checkpoint"),
+        ("command_policy", "peat_node_service::command_policy"),
+        ("discovery::dns", "peat_node::discovery::dns"),
+        ("drain", "peat_node_service::drain"),
+        ("driver::storage", "peat_node_service::driver::storage"),
+        ("expiry", "peat_node_service::expiry"),
+        ("files::leftovers", "peat_node_service::files::leftovers"),
+        ("handle::sync_state", "peat_node_service::handle::sync_state"),
+        ("identity", "peat_node_identity"),
+        ("quota", "peat_node_service::quota"),
+        ("telemetry::traces::export", "peat_node_telemetry::traces::export"),
+        ("transport", "peat_node_transport"),
+        ("transport::dial", "peat_node_transport::dial"),
+    ];
+
+    #[test]
+    fn filters_for_the_node_as_one_crate_select_the_same_lines() {
+        let modules = MOVED.map(|(old, new)| (format!("peat_node::{old}"), new));
+        let mut names = BTreeSet::from(["peat", "peat_node", "peat_node::", "peat_node::a", "peat_node::dr"]);
+        for (old, _) in &modules {
+            names.extend(old.match_indices("::").map(|(end, _)| &old[..end]).chain([old.as_str()]));
+        }
+        let pairs = names.iter().flat_map(|first| names.iter().map(move |second| (first, second)));
+        for text in pairs.map(|(first, second)| format!("warn,{first}=trace,{second}=info")) {
+            let (before, today) = (targets(&text), targets(&Filter::parse(&text, Node).unwrap().directives));
+            for (old, new) in &modules {
+                assert_eq!(most_detailed(&today, new), most_detailed(&before, old), "{text} {new}");
+            }
         }
     }
 

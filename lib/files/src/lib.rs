@@ -17,5 +17,6 @@ pub mod text;
 pub mod tls;
 pub mod token;
 mod watched;
+pub mod x509;
 
 pub use watched::{Checked, FileError, FileSource, Parse, WatchedFiles, follow};

@@ -1,11 +1,10 @@
 //! `--agent-*`: the UDS Remote Agent whose state the node copies into documents.
 
-use super::ConfigError;
-use super::address::check_host_port;
-use super::value::{choice, given, invalid, seconds, tls_files};
-use crate::cli::AgentFlags;
 use peat_files::pem::TlsFiles;
 use peat_names::flags;
+use peat_node_cli::AgentFlags;
+use peat_node_cli::value::{ConfigError, choice, given, invalid, seconds, tls_files};
+use peat_node_messages::address::check_host_port;
 use peat_uds::{AgentAddress, AgentSyncConfig, StatusCollection};
 use rustls_pki_types::ServerName;
 

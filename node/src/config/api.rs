@@ -1,136 +1,62 @@
-//! The API: its listeners, which callers must authenticate there, and its limits.
+//! The flags of the API: its listeners, which callers must authenticate there, and its limits.
 
-use super::ConfigError;
-use super::value::{boolean, choice, given, invalid, list, number, path, seconds, tls_files};
-use crate::cli::ApiFlags;
-use peat_files::pem::TlsFiles;
 use peat_names::{flags, port};
-use std::fmt;
+use peat_node_api::{AccessConfig, ApiConfig, AuthRule, Listen};
+use peat_node_cli::ApiFlags;
+use peat_node_cli::value::{ConfigError, boolean, choice, given, invalid, list, number, path, seconds, tls_files};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 use url::{Position, Url};
 
 /// The form of an origin.
 const ORIGIN: &str = "SCHEME://HOST[:PORT], such as https://app.example";
 
-/// Configuration of the API.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ApiConfig {
-    /// At least one listener.
-    pub listen: Vec<Listen>,
-    /// Permission bits of Unix sockets.
-    pub socket_mode: u32,
-    /// Whether callers from beyond loopback may call without authentication.
-    pub is_exposed: bool,
-    /// Whether the API answers as a registry of images.
-    pub has_registry: bool,
-    /// Authentication of callers.
-    pub access: AccessConfig,
-    /// Origins of web pages that may call, as browsers send them, or `*`.
-    pub cors_origins: Vec<String>,
-    /// Largest document in bytes of JSON.
-    pub document_limit: usize,
-    /// Deadline of a call whose caller sets none.
-    pub default_timeout: Duration,
-    /// Longest deadline of a call.
-    pub max_timeout: Duration,
-    /// Time to send the header of a request.
-    pub header_read_timeout: Duration,
-    /// Time without a call after which a connection is closed.
-    pub max_idle: Duration,
-    /// Most open connections. Further ones wait in the listener's backlog.
-    pub max_connections: usize,
-    /// Time between HTTP/2 pings.
-    pub keepalive_interval: Duration,
-    /// Time to answer an HTTP/2 ping.
-    pub keepalive_timeout: Duration,
-    /// Most concurrent calls on one HTTP/2 connection.
-    pub max_streams: u32,
-}
-
-impl ApiConfig {
-    pub(super) fn parse(
-        flags: &ApiFlags,
-        document_limit: usize,
-        warnings: &mut Vec<String>,
-    ) -> Result<Self, ConfigError> {
-        let listen = listeners(&flags.listen)?;
-        let access = AccessConfig::parse(flags, &listen)?;
-        warnings.extend(access.warnings(&listen));
-        let default_timeout = seconds(flags::RPC_DEFAULT_TIMEOUT, &flags.rpc_default_timeout_secs)?;
-        let max_timeout = seconds(flags::RPC_MAX_TIMEOUT, &flags.rpc_max_timeout_secs)?;
-        if default_timeout > max_timeout {
-            let (default, max) = (default_timeout.as_secs(), max_timeout.as_secs());
-            let reason = format!("`{default}` is longer than --rpc-max-timeout-secs ({max}): lower it or raise that");
-            return Err(invalid("rpc-default-timeout-secs", reason));
-        }
-        let has_registry = boolean("registry", &flags.registry, false)?;
-        if has_registry && access.is_exposed(&listen) {
-            return Err(invalid(
-                "registry",
-                "would be open to the network: listen on loopback, or set --api-token-file",
-            ));
-        }
-        Ok(Self {
-            has_registry,
-            socket_mode: socket_mode(&flags.socket_mode)?,
-            is_exposed: access.is_exposed(&listen),
-            listen,
-            access,
-            cors_origins: list(&flags.api_cors_origin).map(cors_origin).collect::<Result<_, _>>()?,
-            document_limit,
-            default_timeout,
-            max_timeout,
-            header_read_timeout: seconds(flags::HEADER_READ_TIMEOUT, &flags.http_header_read_timeout_secs)?,
-            max_idle: seconds(flags::MAX_CONNECTION_IDLE, &flags.http_max_connection_idle_secs)?,
-            max_connections: number(flags::MAX_CONNECTIONS, &flags.http_max_connections)?,
-            keepalive_interval: seconds(flags::KEEPALIVE_INTERVAL, &flags.http2_keepalive_interval_secs)?,
-            keepalive_timeout: seconds(flags::KEEPALIVE_TIMEOUT, &flags.http2_keepalive_timeout_secs)?,
-            max_streams: number(flags::MAX_CONCURRENT_STREAMS, &flags.http2_max_concurrent_streams)?,
-        })
+pub(super) fn parse(
+    flags: &ApiFlags,
+    document_limit: usize,
+    warnings: &mut Vec<String>,
+) -> Result<ApiConfig, ConfigError> {
+    let listen = listeners(&flags.listen)?;
+    let access = access(flags, &listen)?;
+    warnings.extend(access_warnings(&access, &listen));
+    let default_timeout = seconds(flags::RPC_DEFAULT_TIMEOUT, &flags.rpc_default_timeout_secs)?;
+    let max_timeout = seconds(flags::RPC_MAX_TIMEOUT, &flags.rpc_max_timeout_secs)?;
+    if default_timeout > max_timeout {
+        let (default, max) = (default_timeout.as_secs(), max_timeout.as_secs());
+        let reason = format!("`{default}` is longer than --rpc-max-timeout-secs ({max}): lower it or raise that");
+        return Err(invalid("rpc-default-timeout-secs", reason));
     }
-}
-
-/// Address of a listener of the API.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Listen {
-    /// `tcp://IP:PORT`. Port 0 lets the system choose.
-    Tcp(SocketAddr),
-    /// `unix:///PATH`
-    Unix(PathBuf),
-}
-
-impl Listen {
-    /// Whether only callers on this machine, or in this pod, reach the listener.
-    pub const fn is_local(&self) -> bool {
-        match self {
-            Self::Tcp(address) => address.ip().is_loopback(),
-            Self::Unix(_) => true,
-        }
+    let has_registry = boolean("registry", &flags.registry, false)?;
+    if has_registry && is_exposed(&access, &listen) {
+        return Err(invalid("registry", "would be open to the network: listen on loopback, or set --api-token-file"));
     }
-
-    fn parse(text: &str) -> Result<Self, ConfigError> {
-        let error = || {
-            invalid(
-                "listen",
-                format!("`{text}` is neither tcp://IP:PORT, such as tcp://127.0.0.1:50051, nor unix:///PATH"),
-            )
-        };
-        match text.strip_prefix("unix://") {
-            Some(path) if Path::new(path).is_absolute() => Ok(Self::Unix(path.into())),
-            Some(_) => Err(error()),
-            None => text.strip_prefix("tcp://").unwrap_or(text).parse().map(Self::Tcp).map_err(|_| error()),
-        }
-    }
+    Ok(ApiConfig {
+        has_registry,
+        socket_mode: socket_mode(&flags.socket_mode)?,
+        is_exposed: is_exposed(&access, &listen),
+        listen,
+        access,
+        cors_origins: list(&flags.api_cors_origin).map(cors_origin).collect::<Result<_, _>>()?,
+        document_limit,
+        default_timeout,
+        max_timeout,
+        header_read_timeout: seconds(flags::HEADER_READ_TIMEOUT, &flags.http_header_read_timeout_secs)?,
+        max_idle: seconds(flags::MAX_CONNECTION_IDLE, &flags.http_max_connection_idle_secs)?,
+        max_connections: number(flags::MAX_CONNECTIONS, &flags.http_max_connections)?,
+        keepalive_interval: seconds(flags::KEEPALIVE_INTERVAL, &flags.http2_keepalive_interval_secs)?,
+        keepalive_timeout: seconds(flags::KEEPALIVE_TIMEOUT, &flags.http2_keepalive_timeout_secs)?,
+        max_streams: number(flags::MAX_CONCURRENT_STREAMS, &flags.http2_max_concurrent_streams)?,
+    })
 }
 
-impl fmt::Display for Listen {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tcp(address) => write!(f, "tcp://{address}"),
-            Self::Unix(path) => write!(f, "unix://{}", path.display()),
-        }
+fn listener(text: &str) -> Result<Listen, ConfigError> {
+    let error = || {
+        invalid("listen", format!("`{text}` is neither tcp://IP:PORT, such as tcp://127.0.0.1:50051, nor unix:///PATH"))
+    };
+    match text.strip_prefix("unix://") {
+        Some(path) if Path::new(path).is_absolute() => Ok(Listen::Unix(path.into())),
+        Some(_) => Err(error()),
+        None => text.strip_prefix("tcp://").unwrap_or(text).parse().map(Listen::Tcp).map_err(|_| error()),
     }
 }
 
@@ -138,7 +64,7 @@ impl fmt::Display for Listen {
 fn listeners(texts: &[String]) -> Result<Vec<Listen>, ConfigError> {
     let mut listeners = Vec::new();
     for text in list(texts) {
-        let listener = Listen::parse(text)?;
+        let listener = listener(text)?;
         if !listeners.contains(&listener) {
             listeners.push(listener);
         }
@@ -179,93 +105,63 @@ fn cors_origin(text: &str) -> Result<String, ConfigError> {
     }
 }
 
-/// Which callers must authenticate: the value of `--api-auth`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum AuthRule {
-    /// Callers from beyond loopback, if tokens or certificate authorities are configured.
-    Open,
-    /// Callers from beyond loopback, over TLS.
-    Required,
-    /// All callers.
-    All,
-}
-
-/// Which callers of the API must authenticate, and how.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AccessConfig {
-    rule: AuthRule,
-    /// TLS of the listeners that [`Self::applies_to`] selects. None: clear text. Certificates of its authorities admit a
-    /// caller; without them, callers are not asked for one.
-    pub tls: Option<TlsFiles>,
-    /// File of bearer tokens, any of which admits a caller.
-    pub token_file: Option<PathBuf>,
-}
-
-impl AccessConfig {
-    /// Whether TLS and authentication apply to a listener.
-    pub const fn applies_to(&self, listen: &Listen) -> bool {
-        matches!(self.rule, AuthRule::All) || !listen.is_local()
+fn access(flags: &ApiFlags, listen: &[Listen]) -> Result<AccessConfig, ConfigError> {
+    let rule = choice(flags::API_AUTH, &flags.api_auth, [AuthRule::Open, AuthRule::Required, AuthRule::All])?;
+    let tls = tls_files(
+        ["api-tls-cert", "api-tls-key", "api-tls-client-ca"],
+        [&flags.api_tls_cert, &flags.api_tls_key, &flags.api_tls_client_ca],
+    )?;
+    let access = AccessConfig { rule, tls, token_file: path(&flags.api_token_file) };
+    if rule != AuthRule::Open {
+        listen.iter().filter(|listen| access.applies_to(listen)).try_for_each(|listen| check(&access, listen))?;
     }
+    Ok(access)
+}
 
-    fn parse(flags: &ApiFlags, listen: &[Listen]) -> Result<Self, ConfigError> {
-        let rule = choice(flags::API_AUTH, &flags.api_auth, [AuthRule::Open, AuthRule::Required, AuthRule::All])?;
-        let tls = tls_files(
-            ["api-tls-cert", "api-tls-key", "api-tls-client-ca"],
-            [&flags.api_tls_cert, &flags.api_tls_key, &flags.api_tls_client_ca],
-        )?;
-        let access = Self { rule, tls, token_file: path(&flags.api_token_file) };
-        if rule != AuthRule::Open {
-            listen.iter().filter(|listen| access.applies_to(listen)).try_for_each(|listen| access.check(listen))?;
+/// Checks that callers of a listener can authenticate, and that nobody can read their tokens on the way.
+fn check(access: &AccessConfig, listen: &Listen) -> Result<(), ConfigError> {
+    let reason = match listen {
+        Listen::Unix(_) if access.token_file.is_none() => "callers on a socket need --api-token-file",
+        Listen::Tcp(_) if !can_authenticate(access) => {
+            "callers need --api-token-file or --api-tls-client-ca to authenticate"
         }
-        Ok(access)
-    }
+        Listen::Tcp(_) if access.tls.is_none() && !listen.is_local() => {
+            "tokens from beyond loopback need --api-tls-cert and --api-tls-key"
+        }
+        Listen::Unix(_) | Listen::Tcp(_) => return Ok(()),
+    };
+    let rule = if access.rule == AuthRule::All { "all" } else { "required" };
+    Err(invalid("api-auth", format!("`{rule}` and --listen {listen}: {reason}")))
+}
 
-    /// Checks that callers of a listener can authenticate, and that nobody can read their tokens on the way.
-    fn check(&self, listen: &Listen) -> Result<(), ConfigError> {
-        let reason = match listen {
-            Listen::Unix(_) if self.token_file.is_none() => "callers on a socket need --api-token-file",
-            Listen::Tcp(_) if !self.can_authenticate() => {
-                "callers need --api-token-file or --api-tls-client-ca to authenticate"
-            }
-            Listen::Tcp(_) if self.tls.is_none() && !listen.is_local() => {
-                "tokens from beyond loopback need --api-tls-cert and --api-tls-key"
-            }
-            Listen::Unix(_) | Listen::Tcp(_) => return Ok(()),
-        };
-        let rule = if self.rule == AuthRule::All { "all" } else { "required" };
-        Err(invalid("api-auth", format!("`{rule}` and --listen {listen}: {reason}")))
-    }
+fn can_authenticate(access: &AccessConfig) -> bool {
+    access.token_file.is_some() || access.tls.as_ref().is_some_and(|tls| tls.ca.is_some())
+}
 
-    fn can_authenticate(&self) -> bool {
-        self.token_file.is_some() || self.tls.as_ref().is_some_and(|tls| tls.ca.is_some())
-    }
+/// Whether callers from beyond loopback may call without authentication.
+fn is_exposed(access: &AccessConfig, listen: &[Listen]) -> bool {
+    !can_authenticate(access) && listen.iter().any(|listen| !listen.is_local())
+}
 
-    /// Whether callers from beyond loopback may call without authentication.
-    fn is_exposed(&self, listen: &[Listen]) -> bool {
-        !self.can_authenticate() && listen.iter().any(|listen| !listen.is_local())
-    }
-
-    fn warnings(&self, listen: &[Listen]) -> Vec<String> {
-        let mut warnings = Vec::new();
-        if self.is_exposed(listen) {
-            let missing = if self.tls.is_some() { "authentication" } else { "TLS or authentication" };
-            warnings.push(format!(
-                "the API listens beyond loopback without {missing}: everybody who reaches it can read and write all \
+fn access_warnings(access: &AccessConfig, listen: &[Listen]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if is_exposed(access, listen) {
+        let missing = if access.tls.is_some() { "authentication" } else { "TLS or authentication" };
+        warnings.push(format!(
+            "the API listens beyond loopback without {missing}: everybody who reaches it can read and write all \
                  documents"
-            ));
-        } else if self.tls.is_none() && listen.iter().any(|listen| !listen.is_local()) {
-            let text =
-                "the API listens beyond loopback without TLS: others on the network can read tokens and documents";
-            warnings.push(text.to_owned());
-        }
-        let has_files = self.tls.is_some() || self.token_file.is_some();
-        if has_files && !listen.iter().any(|listen| self.applies_to(listen)) {
-            let text = "--api-tls-cert and --api-token-file have no effect: every listener is on loopback or a socket \
-                        (`--api-auth all` applies them there too)";
-            warnings.push(text.to_owned());
-        }
-        warnings
+        ));
+    } else if access.tls.is_none() && listen.iter().any(|listen| !listen.is_local()) {
+        let text = "the API listens beyond loopback without TLS: others on the network can read tokens and documents";
+        warnings.push(text.to_owned());
     }
+    let has_files = access.tls.is_some() || access.token_file.is_some();
+    if has_files && !listen.iter().any(|listen| access.applies_to(listen)) {
+        let text = "--api-tls-cert and --api-token-file have no effect: every listener is on loopback or a socket \
+                        (`--api-auth all` applies them there too)";
+        warnings.push(text.to_owned());
+    }
+    warnings
 }
 
 #[cfg(test)]

@@ -1,86 +1,44 @@
 //! The flags of attachments.
 
-use super::ConfigError;
-use super::value::{boolean, given, invalid, list, number, path};
-use crate::cli::AttachmentFlags;
-use peat_content::Priority;
 use peat_names::flags::{self, Number};
+use peat_node_cli::AttachmentFlags;
+use peat_node_cli::value::{ConfigError, boolean, given, invalid, list, number, path};
+use peat_node_service::attachments::AttachmentConfig;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Roots, inbox and limits of attachments.
-#[derive(Debug, Clone)]
-pub struct AttachmentConfig {
-    /// The folders from which callers may send, by name.
-    pub roots: BTreeMap<String, PathBuf>,
-    /// The folder into which the node delivers.
-    pub inbox: Option<PathBuf>,
-    /// Time between two looks for arrivals.
-    pub inbox_interval: Duration,
-    /// Time between two looks at the roots. None: files are sent only by calls.
-    pub outbox_interval: Option<Duration>,
-    /// The priority of requests without one.
-    pub priority: Priority,
-    /// Most bytes of a file.
-    pub max_file_bytes: u64,
-    /// Most bytes of a bundle.
-    pub max_bundle_bytes: u64,
-    /// Most files of a bundle.
-    pub max_files: u64,
-    /// Most nodes that a request names.
-    pub max_nodes: u64,
-    /// Most bundles that have not ended.
-    pub max_unfinished: u64,
-    /// Whether `max_bundles` takes the place of that.
-    pub queues: bool,
-    /// Most bundles that the node remembers.
-    pub max_bundles: u64,
-    /// How long a send waits for nodes to turn up.
-    pub grace: Duration,
-    /// How long a bundle is remembered after its end.
-    pub retention: Duration,
-}
-
-impl AttachmentConfig {
-    /// A wrong value only warns, since earlier releases start with it.
-    pub(super) fn parse(flags: &AttachmentFlags, warnings: &mut Vec<String>) -> Self {
-        let roots = roots(&flags.attachment_root, warnings);
-        let mut switch = |flag, text| or_warn(boolean(flag, text, false), false, warnings);
-        let is_watched = switch("attachment-outbox-watch", &flags.attachment_outbox_watch);
-        let queues = switch("attachment-queue-when-full", &flags.attachment_queue_when_full);
-        if is_watched && roots.is_empty() {
-            warnings.push("--attachment-outbox-watch has no effect without --attachment-root".to_owned());
-        }
-        let priority = given(&flags.attachment_default_priority).map(|text| {
-            let unknown = |reason| invalid("attachment-default-priority", format!("`{text}` {reason}"));
-            text.to_lowercase().parse().map_err(unknown)
-        });
-        let priority = or_warn(priority.transpose(), None, warnings).unwrap_or_default();
-        let mut number = |flag: Number, text| or_warn(number(flag, text), flag.default, warnings);
-        let interval = |seconds| Duration::from_secs(seconds).max(MIN_INTERVAL);
-        Self {
-            roots,
-            inbox: path(&flags.attachment_inbox),
-            inbox_interval: interval(number(flags::INBOX_POLL, &flags.attachment_inbox_poll_secs)),
-            outbox_interval: is_watched
-                .then(|| interval(number(flags::OUTBOX_POLL, &flags.attachment_outbox_poll_secs))),
-            priority,
-            max_file_bytes: number(flags::ATTACHMENT_FILE_BYTES, &flags.attachment_max_file_bytes),
-            max_bundle_bytes: number(flags::BUNDLE_BYTES, &flags.attachment_max_bundle_bytes),
-            max_files: number(flags::BUNDLE_FILES, &flags.attachment_max_files_per_bundle),
-            max_nodes: number(flags::BUNDLE_NODES, &flags.attachment_max_node_list_len),
-            max_unfinished: number(flags::UNFINISHED_BUNDLES, &flags.attachment_max_concurrent_distributions),
-            queues,
-            max_bundles: number(flags::KNOWN_BUNDLES, &flags.attachment_max_known_bundles),
-            grace: Duration::from_secs(number(flags::ATTACHMENT_GRACE, &flags.attachment_discovery_grace_secs)),
-            retention: Duration::from_secs(number(flags::BUNDLE_RETENTION, &flags.attachment_handle_retention_secs)),
-        }
+/// A wrong value only warns, since earlier releases start with it.
+pub(super) fn parse(flags: &AttachmentFlags, warnings: &mut Vec<String>) -> AttachmentConfig {
+    let roots = roots(&flags.attachment_root, warnings);
+    let mut switch = |flag, text| or_warn(boolean(flag, text, false), false, warnings);
+    let is_watched = switch("attachment-outbox-watch", &flags.attachment_outbox_watch);
+    let queues = switch("attachment-queue-when-full", &flags.attachment_queue_when_full);
+    if is_watched && roots.is_empty() {
+        warnings.push("--attachment-outbox-watch has no effect without --attachment-root".to_owned());
     }
-
-    /// Whether the node sends or receives attachments.
-    pub(super) fn is_on(&self) -> bool {
-        !self.roots.is_empty() || self.inbox.is_some()
+    let priority = given(&flags.attachment_default_priority).map(|text| {
+        let unknown = |reason| invalid("attachment-default-priority", format!("`{text}` {reason}"));
+        text.to_lowercase().parse().map_err(unknown)
+    });
+    let priority = or_warn(priority.transpose(), None, warnings).unwrap_or_default();
+    let mut number = |flag: Number, text| or_warn(number(flag, text), flag.default, warnings);
+    let interval = |seconds| Duration::from_secs(seconds).max(MIN_INTERVAL);
+    AttachmentConfig {
+        roots,
+        inbox: path(&flags.attachment_inbox),
+        inbox_interval: interval(number(flags::INBOX_POLL, &flags.attachment_inbox_poll_secs)),
+        outbox_interval: is_watched.then(|| interval(number(flags::OUTBOX_POLL, &flags.attachment_outbox_poll_secs))),
+        priority,
+        max_file_bytes: number(flags::ATTACHMENT_FILE_BYTES, &flags.attachment_max_file_bytes),
+        max_bundle_bytes: number(flags::BUNDLE_BYTES, &flags.attachment_max_bundle_bytes),
+        max_files: number(flags::BUNDLE_FILES, &flags.attachment_max_files_per_bundle),
+        max_nodes: number(flags::BUNDLE_NODES, &flags.attachment_max_node_list_len),
+        max_unfinished: number(flags::UNFINISHED_BUNDLES, &flags.attachment_max_concurrent_distributions),
+        queues,
+        max_bundles: number(flags::KNOWN_BUNDLES, &flags.attachment_max_known_bundles),
+        grace: Duration::from_secs(number(flags::ATTACHMENT_GRACE, &flags.attachment_discovery_grace_secs)),
+        retention: Duration::from_secs(number(flags::BUNDLE_RETENTION, &flags.attachment_handle_retention_secs)),
     }
 }
 

@@ -1,11 +1,10 @@
 //! Discovery of peers that `--peer` does not name.
 
-use super::ConfigError;
-use super::address::check_host_port;
-use super::value::{boolean, given, invalid, list, seconds};
-use crate::cli::UnmanagedFlags;
 use peat_names::flags::{DISCOVERY_INTERVAL, Number};
 use peat_names::port;
+use peat_node_cli::UnmanagedFlags;
+use peat_node_cli::value::{ConfigError, boolean, given, invalid, list, seconds};
+use peat_node_messages::address::check_host_port;
 use std::net::SocketAddr;
 use std::time::Duration;
 

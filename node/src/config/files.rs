@@ -1,10 +1,9 @@
 //! The flags of files.
 
-use super::ConfigError;
-use super::value::{choice, given, invalid, limit};
-use crate::cli::FileFlags;
 use peat_content::{Config, Mode};
 use peat_names::flags::{FILES_MAX_BYTES, FILES_MODE, FILES_RATE};
+use peat_node_cli::FileFlags;
+use peat_node_cli::value::{ConfigError, choice, given, invalid, limit};
 use std::num::NonZeroU64;
 
 /// None for `--files none`.

@@ -1,11 +1,10 @@
 //! `--hold`, and the part that an invitation names.
 
-use super::ConfigError;
 use super::join::Join;
-use super::value::{invalid, list};
-use crate::hold::{self, Part};
+use peat_node_cli::value::{ConfigError, invalid, list};
 use peat_node_core::hold::{Extent, Hold};
 use peat_node_core::ids::{FILE_COLLECTION, RECEIPT_COLLECTION};
+use peat_node_identity::hold::{self, Part};
 use std::path::Path;
 
 /// The flag comes before the invitation. `join`: None unless the node is a machine that is a site.

@@ -1,11 +1,11 @@
 //! `--join-file`: a machine that is a site of a hub.
 
-use super::ConfigError;
-use super::address::{PEM, Relay};
-use super::value::{given, invalid};
-use crate::site_state::{self, SiteState};
+use super::relay::{self, PEM};
 use peat_federation::{Invitation, Standing};
 use peat_files::text;
+use peat_node_cli::value::{ConfigError, given, invalid};
+use peat_node_identity::site_state::{self, SiteState};
+use peat_node_transport::Relay;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -68,6 +68,6 @@ impl Join {
         let saved = saved.filter(|saved| invited.is_none_or(|hub| hub.lineage.first == saved.lineage.first));
         let hub = invited.into_iter().chain(saved).max_by_key(|hub| hub.number)?;
         let ca = Some(hub.relay_ca.clone()).filter(|ca| ca.starts_with(PEM));
-        Relay::parse(&Some(hub.relay.clone()), &ca).ok()?
+        relay::parse(&Some(hub.relay.clone()), &ca).ok()?
     }
 }

@@ -1,16 +1,19 @@
 //! The mesh of a node: its sockets, and how nodes are admitted.
 
-use super::ConfigError;
-use super::address::{Relay, is_dialable, is_relay_url, parse_peer_address};
 use super::discovery::{Discovery, is_discovery_on};
 use super::join::Join;
-use super::value::{boolean, check_name, given, invalid, list, number, parsed, path, read_keys, secret};
-use crate::cli::{ManagedFlags, MeshFlags, UnmanagedFlags};
-use crate::hold::Part;
-use crate::identity::{SharedKey, SharedKeys, is_public_key};
+use super::relay;
 use peat_names::flags;
+use peat_node_cli::value::{
+    ConfigError, boolean, check_name, given, invalid, list, number, parsed, path, read_keys, secret,
+};
+use peat_node_cli::{ManagedFlags, MeshFlags, UnmanagedFlags};
 use peat_node_core::event::Address;
 use peat_node_core::ids::PeerId;
+use peat_node_identity::hold::Part;
+use peat_node_identity::{SharedKey, SharedKeys, is_public_key};
+use peat_node_messages::address::{is_dialable, is_relay_url, parse_peer_address};
+use peat_node_transport::Relay;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
@@ -36,6 +39,17 @@ pub struct MeshConfig {
 }
 
 impl MeshConfig {
+    /// The settings that the transport needs.
+    pub(crate) fn transport(&self) -> peat_node_transport::Config {
+        peat_node_transport::Config {
+            udp_port: self.udp_port,
+            bind: self.bind,
+            relay: self.relay.clone(),
+            is_metered: self.is_metered,
+            is_partial: !self.part.hold.is_all(),
+        }
+    }
+
     pub(super) fn parse(flags: &MeshFlags) -> Result<Self, ConfigError> {
         Ok(Self {
             udp_port: number(flags::UDP_PORT, &flags.iroh_udp_port)?,
@@ -43,7 +57,7 @@ impl MeshConfig {
             auto_sync: boolean("auto-sync", &flags.auto_sync, true)?,
             access_policy_file: path(&flags.access_policy_file).or_else(|| path(&flags.rights_file)),
             command_issuers_file: path(&flags.command_issuers_file),
-            relay: Relay::parse(&flags.relay, &flags.relay_ca)?,
+            relay: relay::parse(&flags.relay, &flags.relay_ca)?,
             is_metered: boolean("metered", &flags.metered, false)?,
             // That needs the invitation.
             part: Part::default(),

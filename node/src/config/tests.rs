@@ -4,6 +4,7 @@ use super::*;
 use clap::CommandFactory as _;
 use peat_names::flags::Form;
 use peat_names::flags::Number;
+use peat_node_api::Listen;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
@@ -24,10 +25,10 @@ fn read_with(args: &[&str], variables: &[(&str, &str)]) -> Result<Config, Config
     Config::read(parse(args, variables))
 }
 
-fn parse(args: &[&str], variables: &[(&str, &str)]) -> crate::cli::Parsed {
+fn parse(args: &[&str], variables: &[(&str, &str)]) -> peat_node_cli::Parsed {
     let args = std::iter::once("peat-node").chain(args.iter().copied()).map(Into::into).collect();
     let env = |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| value.into());
-    crate::cli::parse(args, env).unwrap()
+    peat_node_cli::parse(args, env).unwrap()
 }
 
 /// The configuration without the origins of its values.
@@ -212,7 +213,7 @@ fn error_names_the_origin_of_the_value() {
 /// The operator checks the variables of sidecars by the same table.
 #[test]
 fn table_of_flags_agrees_with_the_parser_and_the_help() {
-    let command = crate::cli::Cli::command();
+    let command = peat_node_cli::Cli::command();
     let managed = [
         "--mesh-uid=u",
         "--membership-url=https://operator",

@@ -2,10 +2,9 @@
 //!
 //! Flags that the mesh would depend on are errors. Others are ignored with a warning.
 
-use super::ConfigError;
 use super::discovery::INSTEAD_OF_KUBERNETES;
-use super::value::{boolean, given};
-use crate::cli::UnsupportedFlags;
+use peat_node_cli::UnsupportedFlags;
+use peat_node_cli::value::{ConfigError, boolean, given};
 
 /// Returns warnings about ignored flags.
 ///
@@ -33,7 +32,7 @@ pub(super) fn check(flags: &UnsupportedFlags) -> Result<Vec<String>, ConfigError
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::parse;
+    use peat_node_cli::parse;
 
     fn check_args(args: &[&str]) -> Result<Vec<String>, String> {
         let args = std::iter::once("peat-node").chain(args.iter().copied()).map(Into::into).collect();

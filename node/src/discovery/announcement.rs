@@ -2,8 +2,8 @@
 
 use super::candidates::Candidate;
 use super::metrics::Ignored;
-use crate::identity::is_public_key;
 use peat_node_core::ids::PeerId;
+use peat_node_identity::is_public_key;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 

@@ -7,17 +7,17 @@
 
 use super::metrics::Ignored;
 use super::{Context, INITIAL_INTERVAL, jittered};
-use crate::config::is_relay_url;
-use crate::driver::Message;
-use crate::handle::HandleError;
-use crate::identity::{Identity, is_signed_by};
-use crate::transport::Transport;
 use futures::StreamExt as _;
 use peat_node_core::docs::Document;
 use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_core::event::{Address, Condition, Edit, PeerAddresses, Source, WriteOptions, candidate_changes};
 use peat_node_core::ids::{ADDRESS_COLLECTION, Collection, Key, PeerId};
 use peat_node_core::peers::gossip::choose_peers;
+use peat_node_identity::{Identity, is_signed_by};
+use peat_node_messages::Message;
+use peat_node_messages::address::is_relay_url;
+use peat_node_service::handle::HandleError;
+use peat_node_transport::Transport;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -14,12 +14,12 @@ use super::announcement::{
 };
 use super::candidates::{Candidate, CandidateTable};
 use super::metrics::Ignored;
-use crate::driver::Message;
 use mdns_sd::{
     DaemonStatus, EnabledIntf, Error, IfKind, Receiver, ResolvedService, ScopedIp, ServiceDaemon, ServiceEvent,
     ServiceInfo,
 };
 use peat_node_core::Input;
+use peat_node_messages::Message;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};

@@ -1,6 +1,6 @@
 //! Metrics of discovery.
 
-use crate::labels::{Outcome, Reason};
+use peat_node_telemetry::labels::{Outcome, Reason};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;

@@ -16,14 +16,14 @@ pub(crate) mod peer_info;
 pub(crate) use metrics::DiscoveryMetrics;
 
 use crate::config::Discovery;
-use crate::driver::Message;
-use crate::handle::NodeHandle;
-use crate::identity::Identity;
-use crate::transport::Transport;
 use announcement::LocalNode;
 use candidates::CandidateTable;
 use peat_node_core::event::Source;
 use peat_node_core::ids::PeerId;
+use peat_node_identity::Identity;
+use peat_node_messages::Message;
+use peat_node_service::handle::NodeHandle;
+use peat_node_transport::Transport;
 use rand::seq::SliceRandom as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;

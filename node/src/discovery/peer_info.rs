@@ -3,7 +3,6 @@
 //! DNS gives addresses only, and a peer is dialled by its endpoint id. The answer is public, since the UDP port reveals
 //! the same. It is not trusted: the handshake of the mesh authenticates the peer.
 
-use crate::transport::PROTOCOL_VERSIONS;
 use bytes::Bytes;
 use http::header::HOST;
 use http::{Request, StatusCode};
@@ -11,6 +10,7 @@ use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use peat_node_core::ids::PeerId;
+use peat_node_transport::PROTOCOL_VERSIONS;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -4,8 +4,6 @@
 //! endpoint id. So documents cross the link once, and another node takes over without the operator.
 
 use super::{Federation, Setup};
-use crate::config::parse_peer_address;
-use crate::handle::PeerDetail;
 use peat_cli::output::printable;
 use peat_federation::{Answer, Gateway, Standing};
 use peat_node_core::PeerState;
@@ -13,6 +11,8 @@ use peat_node_core::access::Origin;
 use peat_node_core::capability::Capability;
 use peat_node_core::event::{Direction, Input, PeerAddresses, Source, candidate_changes};
 use peat_node_core::ids::PeerId;
+use peat_node_messages::address::parse_peer_address;
+use peat_node_service::handle::PeerDetail;
 use peat_proto::membership::HubLink;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};

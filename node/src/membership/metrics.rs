@@ -1,6 +1,6 @@
 //! Metrics of the membership in a mesh managed by an operator.
 
-use crate::labels::Outcome;
+use peat_node_telemetry::labels::Outcome;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;

@@ -15,15 +15,16 @@ mod state;
 pub use metrics::MembershipMetrics;
 
 use crate::config::ManagedMesh;
-use crate::driver::Message;
 use crate::federation::Federation;
-use crate::handle::NodeHandle;
-use crate::identity::Identity;
-use crate::transport::certificate::{self, TrustBundle};
-use crate::transport::{IssuedCertificate, MeshCredentials};
 use metrics::JoinState;
+use peat_files::x509;
 use peat_node_core::event::{Input, PeerAddresses, Source, candidate_changes};
 use peat_node_core::ids::PeerId;
+use peat_node_identity::Identity;
+use peat_node_messages::Message;
+use peat_node_service::handle::NodeHandle;
+use peat_node_transport::certificate::TrustBundle;
+use peat_node_transport::{IssuedCertificate, MeshCredentials};
 use rand::Rng as _;
 use session::{Session, SessionError, Update};
 use state::MeshState;
@@ -188,7 +189,7 @@ impl Membership {
         for (position, reason) in rejected {
             warn!(position, %reason, "ignoring a certificate authority from the operator");
         }
-        let Some((not_before, not_after)) = certificate::validity(&state.certificate) else {
+        let Some((not_before, not_after)) = x509::validity(&state.certificate) else {
             warn!("ignoring the certificate from the operator: it cannot be read");
             return false;
         };

@@ -5,11 +5,11 @@
 use super::mounts::{Server, TokenError, read_server, read_token};
 use super::sites::SiteSession;
 use super::{Membership, PeerAddresses};
-use crate::config::parse_relay_url;
-use crate::handle::NodeHandle;
-use crate::transport::{MeshCredentials, PROTOCOL_VERSIONS};
 use peat_names::join_message;
 use peat_node_core::ids::PeerId;
+use peat_node_messages::address::parse_relay_url;
+use peat_node_service::handle::NodeHandle;
+use peat_node_transport::{MeshCredentials, PROTOCOL_VERSIONS};
 use peat_proto::membership::join_request::Message as Request;
 use peat_proto::membership::join_response::Message as Response;
 use peat_proto::membership::membership_client::MembershipClient;

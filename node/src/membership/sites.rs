@@ -1,11 +1,11 @@
 //! What a node tells its operator about hub and sites, and the requests that a gateway passes on.
 
 use crate::federation::Federation;
-use crate::handle::NodeHandle;
-use crate::site_state::SiteState;
-use crate::transport::SiteRequest;
 use peat_federation::{Answer, Message as _};
 use peat_node_core::access::{Origin, Place};
+use peat_node_identity::site_state::SiteState;
+use peat_node_service::handle::NodeHandle;
+use peat_node_transport::SiteRequest;
 use peat_proto::membership::join_request::Message as Request;
 use peat_proto::membership::{self as proto, HubLink, SiteLink};
 use std::collections::BTreeMap;

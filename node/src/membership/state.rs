@@ -6,8 +6,8 @@
 use super::PeerAddresses;
 use super::revocations::Revocations;
 use super::session::Update;
-use crate::identity::write_private_file;
 use peat_node_core::ids::PeerId;
+use peat_node_identity::write_private_file;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;

@@ -3,6 +3,7 @@
 use super::mounts::tests::managed;
 use super::revocations::Revocations;
 use super::*;
+use peat_node_messages::NoTraffic;
 use std::path::Path;
 
 const NOW: Duration = Duration::from_secs(1_800_000_000);
@@ -64,7 +65,7 @@ fn membership(folder: &Path) -> (Membership, mpsc::Receiver<Message>) {
         relay: None,
         credentials: Arc::new(MeshCredentials::new("mesh".to_owned(), |_| false)),
         messages,
-        node: NodeHandle::starting(identity.id()),
+        node: NodeHandle::starting(identity.id(), Arc::new(NoTraffic)),
         identity,
         peers_known: watch::Sender::new(false),
         metrics: Arc::default(),

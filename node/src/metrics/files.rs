@@ -1,7 +1,7 @@
 //! Metrics of the content of files. All are 0 with `--files none`.
 
-use crate::handle::NodeHandle;
 use peat_content::Contents;
+use peat_node_service::handle::NodeHandle;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;

@@ -1,8 +1,8 @@
 //! Metrics that a scrape reads from the node's handle.
 
-use crate::handle::{NodeHandle, Phase};
 use peat_node_core::event::Source;
 use peat_node_core::{FirstSync, Replication};
+use peat_node_service::handle::{NodeHandle, Phase};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

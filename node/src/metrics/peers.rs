@@ -1,7 +1,7 @@
 //! Metrics of the link to each peer. The label `peer` is the start of its endpoint id, as in the log.
 
-use crate::handle::PeerDetail;
-use crate::transport::ConnectionInfo;
+use peat_node_messages::ConnectionInfo;
+use peat_node_service::handle::PeerDetail;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;

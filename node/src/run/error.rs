@@ -1,11 +1,11 @@
 //! Why a node does not start or cannot go on.
 
-use crate::api::ApiError;
-use crate::driver::DriverError;
-use crate::identity::IdentityError;
-use crate::telemetry::TraceError;
-use crate::transport::TransportError;
 use peat_files::FileError;
+use peat_node_api::ApiError;
+use peat_node_identity::IdentityError;
+use peat_node_service::driver::DriverError;
+use peat_node_telemetry::TraceError;
+use peat_node_transport::TransportError;
 use peat_store::StoreError;
 use peat_uds::AgentSyncError;
 use std::io;

@@ -2,30 +2,28 @@
 
 use super::RunError;
 use crate::access_policy;
-use crate::changes::FeedSource;
-use crate::checkpoint::{self, Checkpoint};
-use crate::command_policy::{self, CommandPolicy};
-use crate::config::{Config, ConfiguredPeer, Join, ManagedMesh, MeshKey, Mode, Relay, UnmanagedMesh};
+use crate::config::{Config, ConfiguredPeer, Join, ManagedMesh, MeshKey, Mode, UnmanagedMesh};
 use crate::discovery::{self, DiscoveryTasks};
-use crate::drain::{Drain, DrainError, DrainFor};
-use crate::driver::{self, Message};
-use crate::expiry;
 use crate::federation::{self, Federation};
-use crate::files;
-use crate::handle::{Backend, NodeHandle};
-use crate::hold;
-use crate::identity::Identity;
 use crate::membership::Membership;
 use crate::metrics::Metrics;
-use crate::site_state::SiteState;
 use crate::stray_commands;
-use crate::transport::{self, ConnectionStats, Credentials, Keyring, MeshCredentials, Sites, Transport};
 use peat_content::Contents;
 use peat_federation::{Lineage, Standing, TrustError};
 use peat_node_core::access::AccessPolicy;
 use peat_node_core::docs::compaction::CompactionLimits;
 use peat_node_core::event::{Address, Input, Source};
 use peat_node_core::ids::PeerId;
+use peat_node_identity::site_state::SiteState;
+use peat_node_identity::{Identity, hold};
+use peat_node_messages::Message;
+use peat_node_service::changes::FeedSource;
+use peat_node_service::checkpoint::{self, Checkpoint};
+use peat_node_service::command_policy::{self, CommandPolicy};
+use peat_node_service::drain::{Drain, DrainError, DrainFor};
+use peat_node_service::handle::{Backend, NodeHandle};
+use peat_node_service::{driver, expiry, files};
+use peat_node_transport::{ConnectionStats, Credentials, Keyring, MeshCredentials, Relay, Sites, Transport};
 use peat_store::Store;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -59,6 +57,7 @@ pub(super) struct Setup<'a> {
     pub(super) identity: &'a Identity,
     pub(super) node_id: &'a str,
     pub(super) node: &'a NodeHandle,
+    pub(super) traffic: &'a Arc<ConnectionStats>,
     pub(super) store: Arc<dyn Store>,
     pub(super) metrics: &'a Arc<Metrics>,
     pub(super) stop: &'a CancellationToken,
@@ -132,7 +131,7 @@ impl Mesh {
         if has_unused_content {
             files::leftovers::pin_all(Arc::clone(&setup.store), &part.hold, &messages).await;
         }
-        setup.node.traffic().restore(checkpoint::last_seen::read(&setup.config.data_dir));
+        setup.traffic.restore(checkpoint::last_seen::read(&setup.config.data_dir));
         // Before any write. A disk that refuses this refuses those too, and the next checkpoint tries again.
         let _ = setup.node.view().map(|view| checkpoint::mark_first_sync(&setup.config.data_dir, &view));
         let (set_peers_known, peers_known) = watch::channel(!matches!(authentication, Authentication::Managed(..)));
@@ -173,7 +172,7 @@ impl Mesh {
             transport,
             peers_known,
             driver_ended: ended,
-            traffic: Arc::clone(setup.node.traffic()),
+            traffic: Arc::clone(setup.traffic),
             checkpoints: setup.write_checkpoints(),
             contents,
         })
@@ -206,7 +205,7 @@ impl Mesh {
             caller: DrainFor::Shutdown,
             messages: &self.messages,
             peers_known: &self.peers_known,
-            traffic: &self.traffic,
+            traffic: &*self.traffic,
             timeout: drain_timeout,
             stall_timeout: ACK_TIMEOUT,
         };
@@ -301,15 +300,15 @@ impl Setup<'_> {
         authentication: &Authentication<'_>,
         contents: Option<Contents>,
     ) -> Result<Transport, RunError> {
-        let transport = Transport::bind(transport::Setup {
+        let transport = Transport::bind(peat_node_transport::Setup {
             identity: self.identity,
             name: self.node_id,
-            config: &self.config.mesh,
+            config: &self.config.mesh.transport(),
             credentials: authentication.credentials(),
             messages: messages.clone(),
-            traffic: Arc::clone(self.node.traffic()),
+            traffic: Arc::clone(self.traffic),
             metrics: Arc::clone(&self.metrics.transport),
-            files: contents.map(|contents| transport::Files { contents, view: self.node.shared_view() }),
+            files: contents.map(|contents| peat_node_transport::Files { contents, view: self.node.shared_view() }),
             stop: self.stop.child_token(),
         })
         .await?;

@@ -4,7 +4,7 @@
 //! driver is stuck: it never answers again.
 
 use super::RunError;
-use crate::driver::DriverMetrics;
+use peat_node_service::driver::DriverMetrics;
 use peat_store::Store;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,11 +5,12 @@ use crate::support::{Frames, JsonClient, silent_peer};
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 use peat_node::admin::{self, AdminState};
-use peat_node::api::ApiMetrics;
-use peat_node::config::{Config, Listen};
-use peat_node::handle::NodeHandle;
+use peat_node::config::Config;
 use peat_node::metrics::Metrics;
+use peat_node_api::{ApiMetrics, Listen};
 use peat_node_core::ids::PeerId;
+use peat_node_messages::NoTraffic;
+use peat_node_service::handle::NodeHandle;
 use peat_proto::sidecar::peat::sidecar::v1::StartSyncRequest;
 use peat_test_kit::node::{KEY, Node, TIMEOUT, admin_get, wait_for, wait_until};
 use serde_json::{Value, json};
@@ -23,7 +24,7 @@ use tokio::net::UnixStream;
 
 /// API and admin port of a node whose store never opens.
 struct StartingNode {
-    api: Option<peat_node::api::Api>,
+    api: Option<peat_node_api::Api>,
     tcp: std::net::SocketAddr,
     admin: std::net::SocketAddr,
     _stop: tokio_util::sync::DropGuard,
@@ -32,10 +33,10 @@ struct StartingNode {
 impl StartingNode {
     async fn new() -> Self {
         let args = ["peat-node", "--listen", "tcp://127.0.0.1:0"].map(Into::into).to_vec();
-        let config = Config::read(peat_node::cli::parse(args, |_| None).unwrap()).unwrap();
-        let handle = NodeHandle::starting(PeerId([7; 32]));
+        let config = Config::read(peat_node_cli::parse(args, |_| None).unwrap()).unwrap();
+        let handle = NodeHandle::starting(PeerId([7; 32]), Arc::new(NoTraffic));
         let calls = Arc::new(ApiMetrics::default());
-        let api = peat_node::api::Api::start(&config.api, "aurora".into(), handle.clone(), None, calls).unwrap();
+        let api = peat_node_api::Api::start(&config.api, "aurora".into(), handle.clone(), None, calls).unwrap();
         let Listen::Tcp(tcp) = api.addresses()[0] else { panic!("no TCP listener") };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -45,6 +45,25 @@ async fn log_level_changes_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn log_filters_of_released_builds_reach_the_crates_of_the_node() {
+    let (connected, changed) = ("connected to a peer", "the log level changes");
+    for (filter, has_transport, has_telemetry) in [
+        ("off,peat_node=info", true, true),
+        ("off,peat_node::transport=trace", true, false),
+        ("peat_node=debug,peat_node::transport::session=off", false, true),
+    ] {
+        let api = Api::start(&["--shared-key", KEY, "--log-level", "info,peat_node::telemetry=off"]).await;
+        assert!(run(&api, &["log-level", filter]).status.success());
+        let peer = Api::start(&["--shared-key", KEY, "--peer", &api.node.address()]).await;
+        peer.node.put("c", "d", "{}").await;
+        wait_until("the document", async || api.node.list("c").await == ["d"]).await;
+        assert!(run(&api, &["log-level", "off"]).status.success());
+        let log = api.node.log();
+        assert_eq!((log.contains(connected), log.contains(changed)), (has_transport, has_telemetry), "{filter}: {log}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn metrics_have_process_resources_and_subscribers() {
     let (api, metrics) = Api::start_with_admin(&[]).await;
     let mut http = JsonClient::tcp(&api).await;

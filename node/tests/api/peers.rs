@@ -90,7 +90,7 @@ async fn connection_details_are_reported_on_both_sides() {
             assert!(is_address_of(remote, other), "{transport}: {remote}");
             assert_eq!(
                 (&connection["direction"], &connection["protocolVersion"]),
-                (&json!(direction), &json!(peat_node::transport::PROTOCOL_VERSIONS.1))
+                (&json!(direction), &json!(peat_node_transport::PROTOCOL_VERSIONS.1))
             );
             assert_eq!(
                 connection.get("certificate"),

@@ -2,11 +2,11 @@
 
 use futures::StreamExt as _;
 use peat_node::config::Config;
-use peat_node::handle::{HandleError, NodeHandle, Phase};
 use peat_node::run::Node;
 use peat_node_core::docs::Document;
 use peat_node_core::event::RequestError;
 use peat_node_core::ids::{Collection, Key, PeerId};
+use peat_node_service::handle::{HandleError, NodeHandle, Phase};
 use peat_test_kit::node::{KEY, OTHER_KEY, admin_get, wait_until};
 use std::ffi::OsString;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ impl Installation {
         let mesh = ["--mesh-listen", "127.0.0.1", "--data-dir"];
         let args = fixed.iter().chain(&mesh).map(OsString::from).chain([data.into_os_string()]);
         let args = args.chain(self.flags.iter().chain(more).map(OsString::from)).collect();
-        let parsed = peat_node::cli::parse(args, |_| None).unwrap();
+        let parsed = peat_node_cli::parse(args, |_| None).unwrap();
         Node::start(&Config::read(parsed).unwrap()).await.unwrap()
     }
 }
@@ -190,7 +190,7 @@ async fn two_nodes_cannot_share_a_store_or_a_udp_port() {
             .map(OsString::from)
             .into_iter()
             .chain([data.as_os_str().to_owned(), format!("--iroh-udp-port={port}").into()]);
-        Config::read(peat_node::cli::parse(args.collect(), |_| None).unwrap()).unwrap()
+        Config::read(peat_node_cli::parse(args.collect(), |_| None).unwrap()).unwrap()
     };
     let locked = Node::start(&start(&data, 0)).await.unwrap_err().to_string();
     assert!(locked.contains("another process holds the store"), "{locked}");

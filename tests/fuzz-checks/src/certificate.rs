@@ -2,8 +2,9 @@
 //!
 //! Input: a certificate, which is checked as that of a peer and as a root.
 
-use peat_node::transport::certificate::{MAX_CERTIFICATE_BYTES, TrustBundle, validity};
+use peat_files::x509::validity;
 use peat_node_core::ids::PeerId;
+use peat_node_transport::certificate::{MAX_CERTIFICATE_BYTES, TrustBundle};
 use std::time::Duration;
 
 const ROOT: &[u8] = include_bytes!("../../../fuzz/corpus/certificate/root.der");

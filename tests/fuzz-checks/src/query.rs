@@ -3,7 +3,7 @@
 //! Input: a query as JSON and, after a line feed, an optional document; or a query as protobuf.
 
 use buffa::Message as _;
-use peat_node::api::query::{self, Query, Strictness};
+use peat_node_query::{Query, Strictness};
 use peat_proto::sidecar::peat::sidecar::v1::SubscriptionQuery;
 use serde_json::{Map, Value};
 
@@ -20,7 +20,7 @@ pub fn check(bytes: &[u8]) {
 }
 
 fn check_query(query: &SubscriptionQuery, document: &Map<String, Value>) {
-    if let Ok(query) = query::parse(Some(query), Strictness::Released) {
+    if let Ok(query) = peat_node_query::parse(Some(query), Strictness::Released) {
         let matches = query.matches(document);
         assert_eq!(query.clone().matches(document), matches);
         assert_ne!(Query::Not(Box::new(query)).matches(document), matches);

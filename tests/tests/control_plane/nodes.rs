@@ -37,7 +37,7 @@ impl Sidecar {
         let flags = sidecar_flags(&harness.client, url, (mesh, &pod, LOOPBACK), folder.path()).await?;
         let data = format!("--data-dir={}", folder.path().join("data").display());
         let words = ["peat-node".to_owned(), data, "--listen=tcp://127.0.0.1:0".to_owned()].into_iter().chain(flags);
-        let parsed = peat_node::cli::parse(words.map(OsString::from).collect(), |_| None)?;
+        let parsed = peat_node_cli::parse(words.map(OsString::from).collect(), |_| None)?;
         Ok(Self { node: Node::start(&Config::read(parsed)?).await?, _folder: folder })
     }
 

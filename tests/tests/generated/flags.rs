@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use clap::{Arg, Args as _, Command, CommandFactory as _, Subcommand as _};
-use peat_node::cli::{self, Cli, ClientArgs};
+use peat_node_cli::{Cli, ClientArgs};
 use peat_operator::{check::CheckArgs, cleanup::CleanupArgs, config::Args};
 
 use super::{code, page, table};
@@ -54,7 +54,7 @@ fn reference_of_flags_is_current() {
 fn node_flags(node: &Command) -> String {
     // The node looks up its variables itself, so they are those that it asks for.
     let variables = RefCell::new(Vec::new());
-    let parsed = cli::parse(vec!["peat-node".into()], |name| {
+    let parsed = peat_node_cli::parse(vec!["peat-node".into()], |name| {
         variables.borrow_mut().push(name.to_owned());
         None
     });

@@ -2,6 +2,8 @@
 //!
 //! A registry does not print metrics with labels before they have a value, and does not know the names of their labels.
 
+use peat_node_messages::NoTraffic;
+use std::sync::Arc;
 use std::{
     collections::BTreeMap,
     fs,
@@ -19,7 +21,7 @@ fn reference_of_metrics_is_current() {
         let source = Source::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name));
         source.metrics(&format!("peat_{name}_"))
     });
-    let starting = peat_node::handle::NodeHandle::starting(PeerId([1; 32]));
+    let starting = peat_node_service::handle::NodeHandle::starting(PeerId([1; 32]), Arc::new(NoTraffic));
     assert_listed(&node, &peat_node::metrics::Metrics::default().encode(&starting).unwrap());
     assert_listed(&operator, &peat_operator::metrics::Metrics::default().text([]).unwrap());
     let text = format!(

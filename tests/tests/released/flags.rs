@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::{Command, CommandFactory as _, Parser, error::ErrorKind};
-use peat_node::cli::{self, Cli};
+use peat_node_cli::Cli;
 use peat_operator::{check::CheckArgs, cleanup::CleanupArgs, config::Args};
 
 /// The command line of `peat-agent`, as its `main.rs` composes it.
@@ -102,7 +102,9 @@ fn is_read(command: &Command, flag: &str, variable: &str, value: Option<&str>) -
     let args = vec![command.get_name().into()];
     // The node and the agent read the variables of their own flags themselves.
     let origin = match command.get_name() {
-        "peat-node" => cli::parse(args, env).ok().map(|parsed| parsed.settings.origin(flag).map(ToString::to_string)),
+        "peat-node" => {
+            peat_node_cli::parse(args, env).ok().map(|parsed| parsed.settings.origin(flag).map(ToString::to_string))
+        }
         "peat-agent" => peat_cli::config::load::<Agent>(&peat_agent::config::LAYERS, Agent::command(), args, env)
             .ok()
             .map(|parsed| parsed.settings.origin(flag).map(ToString::to_string)),

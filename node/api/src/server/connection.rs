@@ -1,0 +1,269 @@
+//! One HTTP connection of the API: HTTP/1.1 or HTTP/2 with prior knowledge, on any stream.
+
+use super::activity::{Activity, IncomingRequest, RunningCall};
+use super::body::{Encoding, RequestBody, ResponseBody, TextFailure};
+use super::grpc_web_text::TextMode;
+use super::header_timeout::HeaderTimeout;
+use super::json_lines::{self, JsonLines};
+use super::memory::{BodyMeter, MemoryBudget, SMALL_REQUEST};
+use super::{origin, usage};
+use crate::access::{Authenticated, Caller};
+use crate::files::{self, FileApi, registry};
+use crate::metrics::ApiMetrics;
+use crate::{ApiConfig, page};
+use connectrpc::{ConnectError, ConnectRpcBody, ConnectRpcService};
+use hyper::body::{Body as _, Incoming};
+use hyper::{HeaderMap, Method, Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tower::Service as _;
+
+/// How long a graceful shutdown of a connection may take. It has no running call, unless its certificate was revoked.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The default of h2 for calls that a caller may cancel before they are accepted. We allow no fewer.
+const MIN_PENDING_RESETS: usize = 20;
+
+/// What all connections of the API share. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct HttpServer {
+    pub(crate) service: ConnectRpcService,
+    pub(crate) files: FileApi,
+    pub(crate) config: Arc<ApiConfig>,
+    pub(crate) metrics: Arc<ApiMetrics>,
+    pub(crate) memory: MemoryBudget,
+    /// Cancelled when the API stops.
+    pub(crate) shutdown: CancellationToken,
+}
+
+/// Why a connection accepts no more calls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum CloseReason {
+    /// It had no call for [`ApiConfig::max_idle`].
+    Idle,
+    /// The certificate of its caller is no longer valid.
+    Revoked,
+    /// The API stops.
+    Shutdown,
+}
+
+impl HttpServer {
+    /// Serves one connection until it ends.
+    pub(super) async fn serve<S>(self, stream: S, caller: Caller)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let Self { service, files, config, memory, shutdown, .. } = self;
+        let activity = Arc::new(Activity::default());
+        let io = TokioIo::new(HeaderTimeout::new(stream, config.header_read_timeout, Arc::clone(&activity)));
+        let calls = Arc::clone(&activity);
+        let responder = Responder { service, files, caller: caller.clone(), config: Arc::clone(&config) };
+        let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+            let meter = memory.meter(request.body().size_hint().exact());
+            let (running, incoming) = (RunningCall::new(&calls), IncomingRequest::new(&calls));
+            // It has some kilobytes, and hyper moves it several times.
+            let response = Box::pin(responder.clone().respond(request, meter, incoming));
+            async {
+                let (response, encoding) = response.await;
+                Ok::<_, Infallible>(response.map(|body| ResponseBody::new(body, encoding, running)))
+            }
+        });
+        let builder = http_builder(&config);
+        let mut connection = pin!(builder.serve_connection(io, service));
+        let mut revoked = pin!(caller.revoked());
+        let mut timer = pin!(tokio::time::sleep(config.max_idle));
+        let mut finished_before = activity.finished();
+        let mut closing = None;
+        loop {
+            tokio::select! {
+                result = batch_writes(connection.as_mut(), &activity) => {
+                    match result {
+                        Err(error) if error.downcast_ref().is_some_and(hyper::Error::is_parse) => tracing::info!(
+                            %error, "an API client did not send HTTP: if its URL begins with https, it must be http"
+                        ),
+                        Err(error) => tracing::debug!(%error, "an API connection ended with an error"),
+                        Ok(()) => {}
+                    }
+                    return;
+                }
+                () = shutdown.cancelled(), if closing.is_none() => {
+                    connection.as_mut().graceful_shutdown();
+                    closing = Some(CloseReason::Shutdown);
+                    // `Api::stop` decides how long running calls may take.
+                    timer.as_mut().reset(far_future());
+                }
+                () = revoked.as_mut(), if matches!(closing, None | Some(CloseReason::Idle)) => {
+                    connection.as_mut().graceful_shutdown();
+                    closing = Some(CloseReason::Revoked);
+                    timer.as_mut().reset(Instant::now() + CLOSE_TIMEOUT);
+                }
+                () = timer.as_mut() => {
+                    let finished = activity.finished();
+                    let was_idle = activity.running() == 0 && finished == finished_before;
+                    let wait = match closing {
+                        None if was_idle => {
+                            connection.as_mut().graceful_shutdown();
+                            closing = Some(CloseReason::Idle);
+                            CLOSE_TIMEOUT
+                        }
+                        None => config.max_idle,
+                        // The caller sent this call before it learned that the connection closes.
+                        Some(CloseReason::Idle) if !was_idle => CLOSE_TIMEOUT,
+                        Some(_) => return,
+                    };
+                    finished_before = finished;
+                    timer.as_mut().reset(Instant::now() + wait);
+                }
+            }
+        }
+    }
+}
+
+/// Drives a connection. While it has several calls, all other tasks that are ready run first, so that the answers of one
+/// commit share a write to the socket.
+async fn batch_writes<F: Future + Unpin>(mut connection: F, activity: &Activity) -> F::Output {
+    loop {
+        if let Poll::Ready(result) = futures::poll!(&mut connection) {
+            return result;
+        }
+        futures::pending!();
+        if activity.running() > 1 {
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// Answers the requests of one connection.
+#[derive(Clone)]
+struct Responder {
+    service: ConnectRpcService,
+    files: FileApi,
+    caller: Caller,
+    config: Arc<ApiConfig>,
+}
+
+impl Responder {
+    async fn respond(
+        self,
+        mut request: Request<Incoming>,
+        meter: BodyMeter,
+        incoming: IncomingRequest,
+    ) -> (Response<ConnectRpcBody>, Encoding) {
+        let text_mode = TextMode::detect(request.headers_mut());
+        let (page, early) = match origin::check(&request, &self.config.cors_origins) {
+            Ok(Some(page)) if request.method() == Method::OPTIONS => (Some(page), Some(origin::preflight())),
+            Ok(page) => (page, self.respond_early(&mut request)),
+            Err(error) => (None, Some(error.into_http_response(request.headers()))),
+        };
+        let (mut response, encoding) = match early {
+            Some(response) => {
+                // Reads the rest of the body in the background, so that the caller sees the response.
+                drop(RequestBody::new(request.into_body(), meter, None, incoming));
+                (response, None)
+            }
+            None if files::is_for(&request) => {
+                // A file passes through a few chunks of memory, however large it is.
+                meter.reservation().release();
+                let (response, file) =
+                    self.files.respond(request.map(|body| RequestBody::new(body, meter, None, incoming))).await;
+                (response, Some(file.map_or(Encoding::Identity, Encoding::File)))
+            }
+            None => self.call(request, meter, incoming, text_mode).await,
+        };
+        if let Some(page) = page {
+            origin::allow(response.headers_mut(), page);
+        }
+        let encoding = match encoding {
+            Some(encoding) => encoding,
+            None if text_mode.apply_to_response(response.headers_mut()) => Encoding::GrpcWebText,
+            None => Encoding::Identity,
+        };
+        (response, encoding)
+    }
+
+    /// The response to a request that does not reach the service.
+    fn respond_early(&self, request: &mut Request<Incoming>) -> Option<Response<ConnectRpcBody>> {
+        // Before authentication: the page asks for the token.
+        if let Some(response) = page::respond(request) {
+            return Some(response);
+        }
+        if let Some(error) = usage::check_version(request) {
+            return Some(error.into_http_response(&HeaderMap::new()));
+        }
+        if registry::is_for(request) {
+            registry::accept_password(request.headers_mut());
+        }
+        let error = match self.caller.authenticate(request.headers_mut()) {
+            Ok(revocation) => {
+                if let Some(revocation) = revocation {
+                    request.extensions_mut().insert(Authenticated(revocation));
+                }
+                if files::is_for(request) {
+                    return None;
+                }
+                usage::check(request, self.service.dispatcher())?
+            }
+            Err(refusal) if registry::is_for(request) => return Some(registry::refuse(&refusal.into_status())),
+            Err(refusal) => refusal.into_status(),
+        };
+        Some(error.into_http_response(request.headers()))
+    }
+
+    /// Passes a request to the service. Also returns the encoder of the response if it is to be lines of JSON.
+    async fn call(
+        mut self,
+        mut request: Request<Incoming>,
+        meter: BodyMeter,
+        incoming: IncomingRequest,
+        text_mode: TextMode,
+    ) -> (Response<ConnectRpcBody>, Option<Encoding>) {
+        let reservation = meter.reservation();
+        let text_failure = text_mode.request.then(TextFailure::default);
+        let headers = text_mode.request.then(|| request.headers().clone());
+        let envelope =
+            json_lines::is_requested(&request, self.service.dispatcher()).then(|| json_lines::wrap(&mut request));
+        request.extensions_mut().insert(reservation.clone());
+        let request = request
+            .map(|body| RequestBody::new(body, meter, text_failure.clone(), incoming).with_head(envelope.clone()));
+        let Ok(mut response) = self.service.call(request).await;
+        reservation.release();
+        if let (Some(error), Some(headers)) = (text_failure.as_deref().and_then(OnceLock::get), headers) {
+            response = ConnectError::invalid_argument(error.to_string()).into_http_response(&headers);
+        }
+        let lines = envelope.map(|_| Encoding::JsonLines(JsonLines::new(response.headers_mut())));
+        (response, lines)
+    }
+}
+
+fn http_builder(config: &ApiConfig) -> Builder<TokioExecutor> {
+    let mut builder = Builder::new(TokioExecutor::new());
+    // hyper's timeout would also close idle connections: `HeaderTimeout` replaces it.
+    builder.http1().header_read_timeout(None);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(config.max_streams)
+        // Every stream may wait for memory with a full window, and the others must still be able to send.
+        .initial_stream_window_size(SMALL_REQUEST)
+        .initial_connection_window_size(
+            config.max_streams.saturating_mul(SMALL_REQUEST).clamp(SMALL_REQUEST, i32::MAX as u32),
+        )
+        // A caller may cancel all its calls at once. With more pending resets than this, h2 closes the connection.
+        .max_pending_accept_reset_streams((config.max_streams as usize).max(MIN_PENDING_RESETS))
+        .keep_alive_interval(config.keepalive_interval)
+        .keep_alive_timeout(config.keepalive_timeout);
+    builder
+}
+
+fn far_future() -> Instant {
+    const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+    Instant::now() + YEAR
+}

@@ -1,0 +1,170 @@
+//! Policies of collections. They are documents of the collection [`POLICY_COLLECTION`], which every node
+//! replicates.
+
+use super::documents::{Documents, parse_collection, parse_key, reject_reserved};
+use crate::status::OrStatus as _;
+use buffa::EnumValue;
+use connectrpc::ConnectError;
+use peat_node_core::docs::Kind;
+use peat_node_core::docs::rules::{Rule, Rules};
+use peat_node_core::ids::{FILE_COLLECTION, POLICY_COLLECTION};
+use peat_node_core::policy::{DEFAULT_POLICIES, Deletion, Policy, PriorityClass};
+use peat_proto::sidecar::peat::sidecar::v1::{
+    CollectionConfig, CollectionPriority, DeletionPolicy, EffectiveConfig, GetCollectionConfigResponse,
+    ListCollectionConfigsResponse, MergeKind, MergeRule, MergeRuleKind,
+};
+use peat_store::encryption::documents::Content;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) async fn set(documents: &Documents, config: Option<CollectionConfig>) -> Result<(), ConnectError> {
+    let config = config.ok_or_else(|| ConnectError::invalid_argument("config is missing"))?;
+    let collection = parse_collection(&config.collection)?;
+    if collection.as_str() != FILE_COLLECTION {
+        reject_reserved(collection.as_str())?;
+    }
+    let policy = Policy {
+        deletion: parse_deletion(&config.deletion_policy)?,
+        soft_delete_ttl: config.soft_delete_ttl_secs,
+        tombstone_ttl: config.tombstone_ttl_secs,
+        priority: parse_priority(&config.priority)?,
+    };
+    let rules = parse_rules(config.merge_rules)?;
+    if !rules.is_empty() {
+        documents.handle.check_merges_fields(&collection).or_status()?;
+    }
+    let key = parse_key(POLICY_COLLECTION, collection.as_str())?;
+    documents.handle.put(key, rules.add_to(policy.to_document())).await.or_status()
+}
+
+/// Returns the policy that was set, and what is in force.
+pub(super) async fn get(documents: &Documents, collection: &str) -> Result<GetCollectionConfigResponse, ConnectError> {
+    let collection = parse_collection(collection)?;
+    let content = documents.handle.get(parse_key(POLICY_COLLECTION, collection.as_str())?).await.or_status()?;
+    let policy = content.and_then(to_policy);
+    Ok(GetCollectionConfigResponse {
+        config: policy.as_ref().map(|policy| to_config(collection.as_str(), policy)).into(),
+        effective: Some(effective(documents, collection.as_str(), policy.map(|(policy, _)| policy))?).into(),
+        ..Default::default()
+    })
+}
+
+/// Returns the policies that were set, and what is in force in these collections and in the special ones.
+pub(super) async fn list(documents: &Documents) -> Result<ListCollectionConfigsResponse, ConnectError> {
+    let contents = documents.handle.list_contents(&parse_collection(POLICY_COLLECTION)?).or_status()?;
+    let mut policies = BTreeMap::new();
+    documents
+        .for_each(contents, |(collection, content): (String, Content)| {
+            policies.extend(to_policy(content).map(|policy| (collection, policy)));
+        })
+        .await?;
+    let configs = policies.iter().map(|(collection, policy)| to_config(collection, policy)).collect();
+    let special = DEFAULT_POLICIES
+        .iter()
+        .map(|(collection, _)| *collection)
+        .chain(documents.handle.kinds().or_status()?.latest());
+    let names: BTreeSet<&str> = special.chain(policies.keys().map(String::as_str)).collect();
+    let effective =
+        names.into_iter().map(|name| effective(documents, name, policies.get(name).map(|(policy, _)| *policy)));
+    let effective = effective.collect::<Result<_, _>>()?;
+    Ok(ListCollectionConfigsResponse { configs, effective, ..Default::default() })
+}
+
+/// The policy in a document of [`POLICY_COLLECTION`].
+fn to_policy(content: Content) -> Option<(Policy, Rules)> {
+    let document = content.into_document()?;
+    Some((Policy::from_document(&document)?, Rules::of_policy(&document)))
+}
+
+fn to_config(collection: &str, (policy, rules): &(Policy, Rules)) -> CollectionConfig {
+    let rule = |(path, rule): &(String, Rule)| MergeRule {
+        path: path.clone(),
+        kind: to_rule_kind(*rule).into(),
+        ..Default::default()
+    };
+    CollectionConfig {
+        collection: collection.to_owned(),
+        deletion_policy: to_deletion_policy(policy.deletion).into(),
+        soft_delete_ttl_secs: policy.soft_delete_ttl,
+        tombstone_ttl_secs: policy.tombstone_ttl,
+        priority: policy.priority.map(to_priority).unwrap_or_default().into(),
+        merge_rules: rules.iter().map(rule).collect(),
+        ..Default::default()
+    }
+}
+
+/// What is in force in `collection`. `policy`: the one that was set, if any.
+fn effective(documents: &Documents, collection: &str, policy: Option<Policy>) -> Result<EffectiveConfig, ConnectError> {
+    let policy = policy.unwrap_or_else(|| Policy::built_in(collection));
+    let merge_kind = match documents.handle.kinds().or_status()?.of(collection) {
+        Kind::Full => MergeKind::MERGE_KIND_FULL,
+        Kind::Latest => MergeKind::MERGE_KIND_LATEST,
+    };
+    Ok(EffectiveConfig {
+        collection: collection.to_owned(),
+        merge_kind: merge_kind.into(),
+        deletion_policy: to_deletion_policy(policy.deletion).into(),
+        expires_after_secs: policy.document_lifetime().map(|lifetime| lifetime.as_secs()),
+        tombstone_ttl_secs: policy.tombstone_lifetime(documents.handle.tombstone_ttl().or_status()?).as_secs(),
+        priority: to_priority(policy.priority.unwrap_or_else(|| PriorityClass::built_in(collection))).into(),
+        ..Default::default()
+    })
+}
+
+const fn to_deletion_policy(deletion: Deletion) -> DeletionPolicy {
+    match deletion {
+        Deletion::Soft => DeletionPolicy::DELETION_POLICY_SOFT_DELETE,
+        Deletion::Tombstone => DeletionPolicy::DELETION_POLICY_TOMBSTONE,
+        Deletion::ImplicitTtl => DeletionPolicy::DELETION_POLICY_IMPLICIT_TTL,
+        Deletion::Immutable => DeletionPolicy::DELETION_POLICY_IMMUTABLE,
+    }
+}
+
+fn parse_deletion(policy: &EnumValue<DeletionPolicy>) -> Result<Deletion, ConnectError> {
+    match policy.as_known() {
+        Some(DeletionPolicy::DELETION_POLICY_UNSPECIFIED | DeletionPolicy::DELETION_POLICY_SOFT_DELETE) => {
+            Ok(Deletion::Soft)
+        }
+        Some(DeletionPolicy::DELETION_POLICY_TOMBSTONE) => Ok(Deletion::Tombstone),
+        Some(DeletionPolicy::DELETION_POLICY_IMPLICIT_TTL) => Ok(Deletion::ImplicitTtl),
+        Some(DeletionPolicy::DELETION_POLICY_IMMUTABLE) => Ok(Deletion::Immutable),
+        None => {
+            let text = format!("config.deletion_policy is {}: use a value from 0 to 4", policy.to_i32());
+            Err(ConnectError::invalid_argument(text))
+        }
+    }
+}
+
+const fn to_priority(class: PriorityClass) -> CollectionPriority {
+    match class {
+        PriorityClass::Urgent => CollectionPriority::COLLECTION_PRIORITY_URGENT,
+        PriorityClass::High => CollectionPriority::COLLECTION_PRIORITY_HIGH,
+        PriorityClass::Normal => CollectionPriority::COLLECTION_PRIORITY_NORMAL,
+        PriorityClass::Bulk => CollectionPriority::COLLECTION_PRIORITY_BULK,
+    }
+}
+
+fn parse_priority(priority: &EnumValue<CollectionPriority>) -> Result<Option<PriorityClass>, ConnectError> {
+    let unknown = || format!("config.priority is {}: use a value from 0 to 4", priority.to_i32());
+    let known = priority.as_known().ok_or_else(|| ConnectError::invalid_argument(unknown()))?;
+    let classes = [PriorityClass::Urgent, PriorityClass::High, PriorityClass::Normal, PriorityClass::Bulk];
+    Ok(classes.into_iter().find(|class| to_priority(*class) == known))
+}
+
+const fn to_rule_kind(rule: Rule) -> MergeRuleKind {
+    match rule {
+        Rule::Whole => MergeRuleKind::MERGE_RULE_KIND_WHOLE,
+        Rule::Set => MergeRuleKind::MERGE_RULE_KIND_SET,
+        Rule::Counter => MergeRuleKind::MERGE_RULE_KIND_COUNTER,
+    }
+}
+
+fn parse_rules(rules: Vec<MergeRule>) -> Result<Rules, ConnectError> {
+    let rule = |(index, rule): (usize, MergeRule)| {
+        let is_named = |known: &Rule| rule.kind.as_known() == Some(to_rule_kind(*known));
+        let unknown = || format!("config.merge_rules[{index}].kind is none of MERGE_RULE_KIND_WHOLE, _SET, _COUNTER");
+        let known = [Rule::Whole, Rule::Set, Rule::Counter].into_iter().find(is_named);
+        Ok((rule.path, known.ok_or_else(|| ConnectError::invalid_argument(unknown()))?))
+    };
+    let rules = rules.into_iter().enumerate().map(rule).collect::<Result<_, ConnectError>>()?;
+    Rules::new(rules).map_err(|error| ConnectError::invalid_argument(format!("config.merge_rules: {error}")))
+}

@@ -1,0 +1,340 @@
+//! Node status, peers and sync.
+
+use crate::status::{IntoStatus as _, OrStatus as _, invalid_value};
+use buffa_types::google::protobuf::{Duration as ProtoDuration, Timestamp};
+use connectrpc::ConnectError;
+use peat_node_core::event::{Address, Direction, RequestError, Source};
+use peat_node_core::ids::PeerId;
+use peat_node_core::{FirstSync, PeerState, PeerView};
+use peat_node_identity::is_public_key;
+use peat_node_messages::address::{is_dialable, parse_peer_address, parse_relay_url};
+use peat_node_messages::{ConnectionInfo, Contact};
+use peat_node_service::handle::{HandleError, NodeHandle, PeerDetail, Phase};
+use peat_proto::sidecar::peat::node::v1 as node;
+use peat_proto::sidecar::peat::sidecar::v1 as sidecar;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// Most addresses of one `ConnectPeer` call: the node dials all of them at once.
+const MAX_ADDRESSES: usize = 16;
+
+pub(super) fn status(handle: &NodeHandle, node_id: &str) -> sidecar::GetStatusResponse {
+    let status = handle.status();
+    let phase = match status.phase {
+        Phase::Initializing => sidecar::NodePhase::NODE_PHASE_INITIALIZING,
+        Phase::Ready => sidecar::NodePhase::NODE_PHASE_READY,
+        Phase::Syncing => sidecar::NodePhase::NODE_PHASE_SYNCING,
+        Phase::ShuttingDown => sidecar::NodePhase::NODE_PHASE_SHUTTING_DOWN,
+    };
+    sidecar::GetStatusResponse {
+        node_id: node_id.to_owned(),
+        endpoint_addr: status.endpoint.to_string(),
+        sync_active: status.sync_active,
+        connected_peers: count(status.connected_peers),
+        phase: phase.into(),
+        ready: matches!(status.phase, Phase::Ready | Phase::Syncing),
+        ..Default::default()
+    }
+}
+
+pub(super) fn sync_stats(handle: &NodeHandle) -> sidecar::GetSyncStatsResponse {
+    let (status, traffic) = (handle.status(), handle.sync_stats());
+    sidecar::GetSyncStatsResponse {
+        sync_active: status.sync_active,
+        connected_peers: count(status.connected_peers),
+        bytes_sent: traffic.bytes_sent,
+        bytes_received: traffic.bytes_received,
+        ..Default::default()
+    }
+}
+
+fn count(peers: usize) -> u32 {
+    u32::try_from(peers).unwrap_or(u32::MAX)
+}
+
+/// Connects to a peer. A relay that this node does not use is validated and ignored.
+pub(super) async fn connect(
+    handle: &NodeHandle,
+    endpoint_id: &str,
+    addresses: &[Address],
+    relay_url: &str,
+) -> Result<(), ConnectError> {
+    let peer = parse_public_key(endpoint_id)?;
+    let addresses = parse_addresses(addresses, relay_url)?;
+    let relay = handle.relay_url().or_status()?;
+    let usable: Vec<_> = addresses.iter().filter(|address| is_dialable(address, relay)).cloned().collect();
+    handle.connect(peer, usable).await.map_err(|error| match error {
+        HandleError::Request(RequestError::NoAddress(_)) if !addresses.is_empty() => {
+            let text = "the request names only a relay that this node does not use: add a HOST:PORT to `addresses`, or \
+                        start the node with --relay";
+            ConnectError::invalid_argument(text)
+        }
+        error => error.into_status(),
+    })
+}
+
+pub(super) async fn disconnect(handle: &NodeHandle, endpoint_id: &str) -> Result<(), ConnectError> {
+    handle.disconnect(parse_endpoint_id(endpoint_id)?).await.or_status()
+}
+
+/// Connected peers only: clients count the entries.
+pub(super) fn connected(handle: &NodeHandle) -> Vec<sidecar::PeerInfo> {
+    let connected = handle.peer_details().into_iter().filter(|peer| peer.view.connected.is_some());
+    let infos = connected.map(|peer| sidecar::PeerInfo {
+        endpoint_id: peer.view.peer.to_string(),
+        addresses: peer.addresses(),
+        connected: true,
+        ..Default::default()
+    });
+    infos.collect()
+}
+
+/// The addresses of a request in their canonical form, with the relay as the last one.
+fn parse_addresses(addresses: &[Address], relay_url: &str) -> Result<Vec<Address>, ConnectError> {
+    if addresses.len() > MAX_ADDRESSES {
+        let text = format!("addresses has {} entries, over the limit of {MAX_ADDRESSES}", addresses.len());
+        return Err(ConnectError::invalid_argument(text));
+    }
+    let mut parsed = Vec::new();
+    for (index, address) in addresses.iter().enumerate() {
+        let invalid = |reason| ConnectError::invalid_argument(format!("addresses[{index}] {reason}: `{address}`"));
+        parsed.push(parse_peer_address(address).map_err(invalid)?);
+    }
+    if !relay_url.is_empty() {
+        let invalid = |reason| ConnectError::invalid_argument(format!("relay_url {reason}"));
+        parsed.push(parse_relay_url(relay_url).map_err(invalid)?.to_string());
+    }
+    Ok(parsed)
+}
+
+fn parse_endpoint_id(id: &str) -> Result<PeerId, ConnectError> {
+    PeerId::parse(id).map_err(|error| invalid_value(error, id))
+}
+
+/// Parses the id of a peer to dial, which must be a valid public key.
+fn parse_public_key(id: &str) -> Result<PeerId, ConnectError> {
+    let peer = parse_endpoint_id(id)?;
+    if is_public_key(&peer) { Ok(peer) } else { Err(invalid_value("endpoint_id is not a public key", id)) }
+}
+
+/// Every known peer with its connection, or with the state of its dials, and the state of sync.
+pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
+    let stats = handle.view().map(|view| view.stats);
+    let unsent = stats.unwrap_or_default().unsent;
+    let to_absent = |(peer, Contact { name, last_seen }): (PeerId, Contact)| node::Peer {
+        endpoint_id: peer.to_string(),
+        state: node::PeerState::PEER_STATE_IDLE.into(),
+        name,
+        last_seen: last_seen.map(to_timestamp).into(),
+        ..Default::default()
+    };
+    node::PeersResponse {
+        peers: handle.peer_details().into_iter().map(to_peer).collect(),
+        absent_peers: handle.absent_peers().into_iter().map(to_absent).collect(),
+        first_sync: stats.map(|stats| to_first_sync(stats.first_sync)).unwrap_or_default().into(),
+        hold: handle.hold().entries(),
+        covered: stats.is_some_and(|stats| stats.is_covered),
+        leftover_documents: stats.map_or(0, |stats| stats.leftovers as u64),
+        unsent_documents: unsent.documents as u64,
+        oldest_unsent: unsent.oldest.map(|oldest| to_timestamp(UNIX_EPOCH + oldest)).into(),
+        ..Default::default()
+    }
+}
+
+pub(super) const fn to_first_sync(state: FirstSync) -> node::FirstSync {
+    match state {
+        FirstSync::Alone => node::FirstSync::FIRST_SYNC_ALONE,
+        FirstSync::Waiting => node::FirstSync::FIRST_SYNC_WAITING,
+        FirstSync::Running => node::FirstSync::FIRST_SYNC_RUNNING,
+        FirstSync::Done => node::FirstSync::FIRST_SYNC_DONE,
+    }
+}
+
+fn to_peer(detail: PeerDetail) -> node::Peer {
+    let backlog_bytes = detail.bytes_under_way();
+    let PeerDetail { view, link, next_dial, bytes_spent, contact, has_clone } = detail;
+    let PeerView { peer, addresses, sources, state, failures, last_failure, backlog, is_up_to_date, access, .. } = view;
+    let up_to_date = is_up_to_date && link.as_ref().is_some_and(|link| link.silent_for.is_none());
+    let (state, direction) = match state {
+        PeerState::Idle => (node::PeerState::PEER_STATE_IDLE, None),
+        PeerState::Banned => (node::PeerState::PEER_STATE_BANNED, None),
+        PeerState::Waiting(_) => (node::PeerState::PEER_STATE_WAITING, None),
+        PeerState::Dialing => (node::PeerState::PEER_STATE_DIALING, None),
+        PeerState::Connected(direction) => (node::PeerState::PEER_STATE_CONNECTED, Some(direction)),
+    };
+    node::Peer {
+        endpoint_id: peer.to_string(),
+        state: state.into(),
+        sources: sources.into_iter().map(|source| to_source(source).into()).collect(),
+        addresses,
+        connection: direction.zip(link).map(|(direction, link)| to_connection(direction, link)).into(),
+        backlog: backlog as u64,
+        backlog_bytes,
+        bytes_spent,
+        name: contact.name,
+        up_to_date,
+        last_seen: contact.last_seen.map(to_timestamp).into(),
+        has_clone,
+        partial: access.as_ref().is_some_and(|access| !access.hold().is_all()),
+        hold: access.map(|access| access.hold().entries()).unwrap_or_default(),
+        failures,
+        last_failure: last_failure.unwrap_or_default(),
+        next_dial: next_dial.map(to_timestamp).into(),
+        ..Default::default()
+    }
+}
+
+const fn to_source(source: Source) -> node::PeerSource {
+    match source {
+        Source::Flag => node::PeerSource::PEER_SOURCE_FLAG,
+        Source::Api => node::PeerSource::PEER_SOURCE_API,
+        Source::Membership => node::PeerSource::PEER_SOURCE_MEMBERSHIP,
+        Source::Mdns => node::PeerSource::PEER_SOURCE_MDNS,
+        Source::Dns => node::PeerSource::PEER_SOURCE_DNS,
+        Source::Gossip => node::PeerSource::PEER_SOURCE_GOSSIP,
+    }
+}
+
+fn to_connection(direction: Direction, link: ConnectionInfo) -> node::Connection {
+    let ConnectionInfo { remote, round_trip, rate, loss, silent_for, since, bytes, version, certificate, .. } = link;
+    let direction = match direction {
+        Direction::Out => node::Direction::DIRECTION_OUT,
+        Direction::In => node::Direction::DIRECTION_IN,
+    };
+    let certificate = certificate.map(|member| node::Certificate {
+        spiffe_id: member.spiffe_id,
+        not_before: Some(to_timestamp(UNIX_EPOCH + member.not_before)).into(),
+        not_after: Some(to_timestamp(UNIX_EPOCH + member.not_after)).into(),
+        ..Default::default()
+    });
+    node::Connection {
+        remote_address: remote.unwrap_or_default(),
+        direction: direction.into(),
+        connected_since: Some(to_timestamp(since)).into(),
+        round_trip: round_trip.map(to_duration).into(),
+        bits_per_second: rate.unwrap_or(0).saturating_mul(8),
+        loss: (loss * 1000.0).round() / 1000.0,
+        silent_for: silent_for.map(to_duration).into(),
+        bytes_sent: bytes.bytes_sent,
+        bytes_received: bytes.bytes_received,
+        protocol_version: version.into(),
+        certificate: certificate.into(),
+        ..Default::default()
+    }
+}
+
+/// With a precision of a millisecond.
+pub(super) fn to_timestamp(time: SystemTime) -> Timestamp {
+    let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    Timestamp { seconds: seconds(since_epoch), nanos: rounded_nanos(since_epoch, 1_000_000), ..Default::default() }
+}
+
+/// With a precision of a microsecond.
+fn to_duration(time: Duration) -> ProtoDuration {
+    ProtoDuration { seconds: seconds(time), nanos: rounded_nanos(time, 1_000), ..Default::default() }
+}
+
+fn seconds(time: Duration) -> i64 {
+    i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
+}
+
+fn rounded_nanos(time: Duration, precision: u32) -> i32 {
+    i32::try_from(time.subsec_nanos() / precision * precision).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use connectrpc::ErrorCode;
+    use peat_node_core::ids::ConnId;
+    use peat_node_messages::{Svid, TrafficStats};
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn only_ids_of_dialled_peers_must_be_public_keys() {
+        let (keys, others): (Vec<_>, Vec<_>) = (0..=u8::MAX).map(|byte| PeerId([byte; 32])).partition(is_public_key);
+        assert!(!keys.is_empty() && !others.is_empty());
+        for id in keys {
+            assert_eq!(parse_public_key(&id.to_string()).unwrap(), id);
+        }
+        for id in others {
+            let error = parse_public_key(&id.to_string()).unwrap_err();
+            assert_eq!(error.code, ErrorCode::InvalidArgument);
+            assert_eq!(error.message, Some(format!("endpoint_id is not a public key: `{id}`")));
+            assert_eq!(parse_endpoint_id(&id.to_string()).unwrap(), id, "such a peer can still be disconnected");
+        }
+    }
+
+    #[test]
+    fn peer_with_a_connection_has_all_details() {
+        let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+        let certificate = Svid {
+            spiffe_id: "spiffe://m/ns/n/sa/s/pod/p".to_owned(),
+            not_before: Duration::from_secs(1_800_000_000),
+            not_after: Duration::from_secs(1_800_086_400),
+            origin: Default::default(),
+        };
+        let link = ConnectionInfo {
+            remote: Some("[::1]:7".to_owned()),
+            round_trip: Some(Duration::from_nanos(1_234_567)),
+            rate: Some(300),
+            loss: 0.05049,
+            unacknowledged: 40,
+            silent_for: Some(Duration::from_secs(9)),
+            since: at(1_800_000_001) + Duration::from_micros(2_500),
+            bytes: TrafficStats { bytes_sent: 1, bytes_received: 2 },
+            version: 1,
+            capabilities: Default::default(),
+            certificate: Some(certificate),
+        };
+        let view = PeerView {
+            peer: PeerId([1; 32]),
+            addresses: vec!["ferry:7".to_owned()],
+            connected: Some(ConnId(1)),
+            sources: BTreeSet::from([Source::Membership]),
+            state: PeerState::Connected(Direction::In),
+            failures: 0,
+            last_failure: None,
+            backlog: 3,
+            backlog_bytes: 4,
+            unacknowledged: 0,
+            is_leaving: false,
+            is_up_to_date: true,
+            shares_all: true,
+            covers: false,
+            access: None,
+        };
+        let contact = Contact { name: "ferry".to_owned(), last_seen: Some(at(1_800_000_002)) };
+        let detail = PeerDetail { view, link: Some(link), next_dial: None, bytes_spent: 5, contact, has_clone: true };
+        let json = serde_json::to_value(to_peer(detail)).unwrap();
+        let expected = serde_json::json!({
+            "endpointId": "01".repeat(32),
+            "state": "PEER_STATE_CONNECTED",
+            "sources": ["PEER_SOURCE_MEMBERSHIP"],
+            "addresses": ["ferry:7"],
+            "backlog": "3",
+            "backlogBytes": "44",
+            "bytesSpent": "5",
+            "name": "ferry",
+            "lastSeen": "2027-01-15T08:00:02Z",
+            "hasClone": true,
+            "connection": {
+                "remoteAddress": "[::1]:7",
+                "direction": "DIRECTION_IN",
+                "connectedSince": "2027-01-15T08:00:01.002Z",
+                "roundTrip": "0.001234s",
+                "bitsPerSecond": "2400",
+                "loss": 0.05,
+                "silentFor": "9s",
+                "bytesSent": "1",
+                "bytesReceived": "2",
+                "protocolVersion": 1,
+                "certificate": {
+                    "spiffeId": "spiffe://m/ns/n/sa/s/pod/p",
+                    "notBefore": "2027-01-15T08:00:00Z",
+                    "notAfter": "2027-01-16T08:00:00Z",
+                },
+            },
+        });
+        assert_eq!(json, expected);
+    }
+}

@@ -1,0 +1,137 @@
+//! `Read` and `Digest`: documents by key, and summed up.
+
+use super::documents::{Documents, parse_collection, parse_key};
+use super::peers::to_timestamp;
+use crate::status::{OrStatus as _, to_proto_error};
+use connectrpc::ConnectError;
+use futures::stream::StreamExt as _;
+use peat_node_core::docs::Kind;
+use peat_node_core::docs::full::Conflict;
+use peat_node_service::changes::blocking;
+use peat_node_service::handle::{HandleError, NodeHandle};
+use peat_proto::sidecar::peat::node::v1 as proto;
+use ring::digest::{Context, SHA256};
+use std::time::UNIX_EPOCH;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+/// JSON bytes that a response may still carry.
+struct ResponseBudget {
+    limit: usize,
+    used: usize,
+}
+
+impl ResponseBudget {
+    /// Returns false if the document does not fit. The first one always fits, so that every call makes progress.
+    const fn reserve(&mut self, bytes: usize) -> bool {
+        let fits = self.used == 0 || self.used + bytes <= self.limit;
+        if fits {
+            self.used += bytes;
+        }
+        fits
+    }
+}
+
+/// Reads documents by key. Each has its own result, in the order of the request.
+pub(super) async fn read(
+    documents: &Documents,
+    proto::ReadRequest { documents: references, include_conflicts, .. }: proto::ReadRequest,
+) -> Result<Vec<proto::ReadResult>, ConnectError> {
+    Documents::check_batch(references.len())?;
+    let _permit = documents.readers.acquire().await;
+    let cancelled = CancellationToken::new();
+    // Stops the blocking task when the caller cancels the call.
+    let _guard = cancelled.clone().drop_guard();
+    let mut reader = BatchReader {
+        handle: documents.handle.clone(),
+        budget: ResponseBudget { limit: documents.response_limit(), used: 0 },
+        is_full: false,
+        runtime: include_conflicts.then(Handle::current),
+    };
+    let read_all = move || {
+        let references = references.iter().take_while(|_| !cancelled.is_cancelled());
+        let failed = |error| proto::ReadResult { error: to_proto_error(error).into(), ..Default::default() };
+        Ok(references.map(|reference| reader.read(reference).unwrap_or_else(failed)).collect())
+    };
+    blocking(read_all).await.map_err(HandleError::from).or_status()
+}
+
+/// Reads the documents of one `Read` call.
+struct BatchReader {
+    handle: NodeHandle,
+    budget: ResponseBudget,
+    /// Set by the first document that did not fit. Later ones are not read, even if they would fit.
+    is_full: bool,
+    /// Set if conflicts are read too, for which the blocking task waits on the driver.
+    runtime: Option<Handle>,
+}
+
+impl BatchReader {
+    fn read(&mut self, reference: &proto::Reference) -> Result<proto::ReadResult, ConnectError> {
+        let key = parse_key(&reference.collection, &reference.doc_id)?;
+        if self.is_full {
+            return if self.handle.exists(&key).or_status()? {
+                Err(self.full_error())
+            } else {
+                Ok(proto::ReadResult::default())
+            };
+        }
+        let Some((content, version)) = self.handle.get_blocking(&key).or_status()? else {
+            return Ok(proto::ReadResult::default());
+        };
+        let json_data = content.to_json();
+        let conflicts = self
+            .runtime
+            .as_ref()
+            .map(|runtime| runtime.block_on(self.handle.conflicts(key)))
+            .transpose()
+            .or_status()?;
+        let conflicts: Vec<proto::Conflict> = conflicts.into_iter().flatten().map(to_conflict).collect();
+        let lost = conflicts.iter().map(|lost| lost.path.len() + lost.json.as_ref().map_or(0, String::len));
+        if !self.budget.reserve(json_data.len() + lost.sum::<usize>()) {
+            self.is_full = true;
+            return Err(self.full_error());
+        }
+        Ok(proto::ReadResult { found: true, json_data, version: version.to_vec(), conflicts, ..Default::default() })
+    }
+
+    fn full_error(&self) -> ConnectError {
+        let limit = self.budget.limit;
+        let text = format!("the response has reached its limit of {limit} bytes: read this document in another call");
+        ConnectError::resource_exhausted(text)
+    }
+}
+
+fn to_conflict(Conflict { path, value, author, timestamp }: Conflict) -> proto::Conflict {
+    proto::Conflict {
+        path,
+        json: value.map(|value| value.to_string()),
+        endpoint_id_prefix: author.into_iter().flatten().map(|byte| format!("{byte:02x}")).collect(),
+        written: Some(to_timestamp(UNIX_EPOCH + timestamp.wall())).into(),
+        ..Default::default()
+    }
+}
+
+/// Counts and hashes the documents of a collection, so that nodes can be compared.
+pub(super) async fn digest(documents: &Documents, collection: &str) -> Result<proto::DigestResponse, ConnectError> {
+    let collection = parse_collection(collection)?;
+    let partial = documents.handle.holds_part_of(collection.as_str(), "").or_status()?;
+    let (mut document_count, mut json_bytes, mut hash) = (0, 0, Context::new(&SHA256));
+    let mut items = documents.handle.list_documents(&collection, None).or_status()?;
+    while let Some(item) = items.next().await {
+        let Some(listed) = documents.skip_corrupt(item)? else { continue };
+        document_count += 1;
+        json_bytes += listed.json.len() as u64;
+        for text in [listed.key.doc_id(), &listed.json] {
+            // The document limit is far below 4 GiB.
+            hash.update(&u32::try_from(text.len()).unwrap_or(u32::MAX).to_be_bytes());
+            hash.update(text.as_bytes());
+        }
+    }
+    let kind = match documents.handle.kinds().or_status()?.of(collection.as_str()) {
+        Kind::Full => proto::Kind::KIND_FULL,
+        Kind::Latest => proto::Kind::KIND_LATEST,
+    };
+    let digest = hash.finish().as_ref().to_vec();
+    Ok(proto::DigestResponse { document_count, json_bytes, digest, kind: kind.into(), partial, ..Default::default() })
+}

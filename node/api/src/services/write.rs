@@ -1,0 +1,165 @@
+//! `Write`: edits with conditions, and the write concern that waits for peers to store them.
+//!
+//! A batch is not atomic, and a cancelled call still makes the edits that it has begun.
+
+use super::deadline::{max_wait, parse_wait};
+use super::documents::{Documents, parse_key, parse_writable_key};
+use super::update;
+use crate::server::Reservation;
+use crate::status::{OrStatus as _, invalid_value, to_proto_error};
+use connectrpc::{ConnectError, RequestContext};
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use peat_node_core::docs::lifecycle::Ttl;
+use peat_node_core::docs::row::Version;
+use peat_node_core::event::{Condition, Edit, WriteConcern, WriteOptions};
+use peat_node_core::ids::{Key, PeerId};
+use peat_node_service::handle::NodeHandle;
+use peat_proto::sidecar::peat::node::v1 as proto;
+use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Most endpoint ids of a write concern: each acknowledgement of a peer is compared with all of them.
+const MAX_ENDPOINT_IDS: usize = 64;
+
+/// Makes edits. Each has its own result, in the order of the request.
+///
+/// Edits of one document are made in order, those of different documents concurrently, so that they share disk flushes.
+pub(super) async fn write(
+    documents: &Documents,
+    edits: Vec<proto::Edit>,
+    concern: Option<&ConcernRequest>,
+) -> Result<Vec<proto::WriteResult>, ConnectError> {
+    Documents::check_batch(edits.len())?;
+    // For the write concern. `write_one` reports invalid keys.
+    let keys: Vec<_> = edits.iter().map(|edit| parse_key(&edit.collection, &edit.doc_id).ok()).collect();
+    let mut by_document: BTreeMap<_, Vec<(usize, proto::Edit)>> = BTreeMap::new();
+    for (index, edit) in edits.into_iter().enumerate() {
+        by_document.entry((edit.collection.clone(), edit.doc_id.clone())).or_default().push((index, edit));
+    }
+    let writes = by_document.into_values().map(async |edits| {
+        let mut results = Vec::with_capacity(edits.len());
+        for (index, edit) in edits {
+            results.push((index, write_one(documents, edit).await));
+        }
+        results
+    });
+    let mut results = writes.collect::<FuturesUnordered<_>>().concat().await;
+    results.sort_unstable_by_key(|(index, _)| *index);
+    let mut results: Vec<_> = results.into_iter().map(|(_, result)| to_result(result)).collect();
+    if let Some(concern) = concern {
+        concern.wait_for_peers(&documents.handle, &keys, &mut results).await;
+    }
+    Ok(results)
+}
+
+async fn write_one(documents: &Documents, request: proto::Edit) -> Result<Option<Version>, ConnectError> {
+    let key = parse_writable_key(&request.collection, &request.doc_id)?;
+    let edit = match request.edit {
+        Some(edit::Edit::PutJson(json)) => Edit::Put(documents.parse(&key, "put_json", &json)?),
+        Some(edit::Edit::MergeJson(json)) => {
+            Edit::Merge { patch: documents.parse(&key, "merge_json", &json)?, limit: documents.limit }
+        }
+        Some(edit::Edit::Update(update)) => {
+            Edit::Update { update: update::parse(documents, &key, *update)?, limit: documents.limit }
+        }
+        Some(edit::Edit::Delete(_)) => Edit::Delete,
+        None => return Err(ConnectError::invalid_argument("none of put_json, merge_json, delete, update is set")),
+    };
+    let condition = match request.condition {
+        None => Condition::Always,
+        Some(edit::Condition::IfAbsent(absent)) if absent.as_default => Condition::Default,
+        Some(edit::Condition::IfAbsent(_)) => Condition::Initial,
+        Some(edit::Condition::IfVersion(version)) => Condition::Version(parse_version(&version)?),
+    };
+    let ttl = parse_ttl(request.ttl_secs, &edit)?;
+    documents.handle.write(key, edit, WriteOptions { condition, ttl }).await.or_status()
+}
+
+fn to_result(result: Result<Option<Version>, ConnectError>) -> proto::WriteResult {
+    match result {
+        Ok(version) => proto::WriteResult { version: version.map(Vec::from).unwrap_or_default(), ..Default::default() },
+        Err(error) => proto::WriteResult { error: to_proto_error(error).into(), ..Default::default() },
+    }
+}
+
+fn parse_ttl(seconds: u64, edit: &Edit) -> Result<Option<Ttl>, ConnectError> {
+    match (seconds, edit) {
+        (0, _) => Ok(None),
+        (_, Edit::Delete) => Err(ConnectError::invalid_argument("ttl_secs is set for a delete")),
+        (seconds, _) => Ttl::from_secs(seconds).map(Some).ok_or_else(|| {
+            ConnectError::invalid_argument(format!("ttl_secs is {seconds}, over the limit of {}", u32::MAX))
+        }),
+    }
+}
+
+fn parse_version(bytes: &[u8]) -> Result<Version, ConnectError> {
+    Version::try_from(bytes).map_err(|_| {
+        let text = format!("if_version has {} bytes, but a version has {}", bytes.len(), size_of::<Version>());
+        ConnectError::invalid_argument(text)
+    })
+}
+
+/// A parsed write concern: which peers must store the documents before the call returns.
+#[derive(Debug)]
+pub(super) struct ConcernRequest {
+    concern: WriteConcern,
+    /// Longest wait after the edits.
+    wait: Duration,
+    /// When the call must be answered.
+    deadline: Instant,
+    /// The memory of the request, which other requests may use during the wait.
+    memory: Reservation,
+}
+
+impl ConcernRequest {
+    pub(super) fn parse(concern: &proto::Concern, call: &RequestContext) -> Result<Self, ConnectError> {
+        // The deadline policy of the service gives every call a deadline.
+        let remaining = call.time_remaining().unwrap_or_default();
+        let count = concern.endpoint_ids.len();
+        if count > MAX_ENDPOINT_IDS {
+            let text = format!("concern.endpoint_ids has {count} ids, over the limit of {MAX_ENDPOINT_IDS}");
+            return Err(ConnectError::invalid_argument(text));
+        }
+        let named = concern.endpoint_ids.iter().map(|id| {
+            PeerId::parse(id).map_err(|error| invalid_value(format_args!("concern.endpoint_ids: {error}"), id))
+        });
+        let named = named.collect::<Result<BTreeSet<_>, _>>()?;
+        if concern.peers == 0 && named.is_empty() {
+            return Err(ConnectError::invalid_argument("concern has neither peers nor endpoint_ids: set one of them"));
+        }
+        Ok(Self {
+            concern: WriteConcern { peers: concern.peers as usize, required: Arc::new(named) },
+            wait: parse_wait("concern.wait", concern.wait.as_option(), remaining)?,
+            deadline: Instant::now() + max_wait(remaining),
+            memory: call.extensions().get::<Reservation>().cloned().unwrap_or_default(),
+        })
+    }
+
+    /// Waits until peers have stored the written documents, or for [`Self::wait`]. Adds the outcome to `results`.
+    ///
+    /// `keys`: those of `results`, in the same order.
+    async fn wait_for_peers(&self, handle: &NodeHandle, keys: &[Option<Key>], results: &mut [proto::WriteResult]) {
+        self.memory.release();
+        let is_written = |result: &proto::WriteResult| result.error.as_option().is_none() && !result.version.is_empty();
+        let written = keys.iter().zip(results.iter()).filter(|(_, result)| is_written(result));
+        let written: BTreeSet<&Key> = written.filter_map(|(key, _)| key.as_ref()).collect();
+        // The edits may have taken a part of the time.
+        let wait = self.wait.min(self.deadline.saturating_duration_since(Instant::now()));
+        let waits = written.into_iter().map(async |key| {
+            // The edit is made, so an error of the wait is not an error of the call.
+            (key, handle.await_concern(key.clone(), self.concern.clone(), wait).await.unwrap_or_default())
+        });
+        let stored: BTreeMap<&Key, (usize, bool)> = waits.collect::<FuturesUnordered<_>>().collect().await;
+        for (key, result) in keys.iter().zip(results) {
+            if let Some((peers, is_met)) = key.as_ref().and_then(|key| stored.get(key)).filter(|_| is_written(result)) {
+                result.stored_by = u32::try_from(*peers).unwrap_or(u32::MAX);
+                result.concern_met = *is_met;
+            } else {
+                // After a delete that found nothing, there is nothing to store.
+                result.concern_met = result.error.as_option().is_none();
+            }
+        }
+    }
+}

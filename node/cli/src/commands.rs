@@ -1,0 +1,140 @@
+//! The subcommands of `peat-node`.
+//!
+//! A command makes its calls once and reports the result by its exit code; scripts decide about retries.
+
+mod backup;
+mod doc;
+mod error;
+mod export;
+mod file;
+mod help;
+mod import;
+mod keys;
+mod link;
+mod output;
+mod peers;
+mod salvage;
+mod status;
+mod sync_state;
+
+pub use error::CommandError;
+
+use crate::{ClientArgs, Command, DEFAULT_DATA_DIR, DocCommand};
+use peat_cli::value::collections;
+use peat_client::{Client, Options, OptionsError};
+use peat_files::text::given;
+use peat_node_core::ids::Collection;
+use std::env;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// Longest `--timeout` in seconds. Some clocks cannot represent much later times.
+const MAX_TIMEOUT: u64 = 365 * 24 * 3600;
+
+/// Runs `migrate-check` with its arguments. It needs the configuration of the whole node, which this crate lacks.
+pub type MigrateCheck = fn(Vec<OsString>) -> Result<(), CommandError>;
+
+/// Runs a subcommand to its end, and prints errors on standard error.
+pub fn main(command: Command, migrate_check: MigrateCheck) -> ExitCode {
+    // The connection has a thread of its own, so that it answers pings while the reader of our output is slow.
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    let result = match runtime {
+        Ok(runtime) => {
+            let result = runtime.block_on(until_signal(command, migrate_check));
+            // Work that a signal interrupted ends with the process.
+            runtime.shutdown_background();
+            result
+        }
+        Err(error) => Err(error.into()),
+    };
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    let code = error.exit_code();
+    if code != ExitCode::SUCCESS {
+        peat_cli::output::print_error("peat-node", &error);
+    }
+    code
+}
+
+/// Runs a subcommand until its end or the first SIGTERM or SIGINT. Without a handler, the first process of a container
+/// would ignore these signals.
+async fn until_signal(command: Command, migrate_check: MigrateCheck) -> Result<(), CommandError> {
+    let stop = peat_serve::shutdown::on_signals(peat_serve::shutdown::AbortOn::Interrupt)?.stop;
+    // A watch ends only by a signal, so that is its success.
+    let is_watch = matches!(command, Command::Doc(DocCommand::Watch { .. }));
+    let interrupted = if is_watch { Ok(()) } else { Err(CommandError::Interrupted) };
+    stop.run_until_cancelled(run(command, migrate_check)).await.unwrap_or(interrupted)
+}
+
+/// Runs a subcommand to its end.
+async fn run(command: Command, migrate_check: MigrateCheck) -> Result<(), CommandError> {
+    match command {
+        Command::Doc(command) => doc::run(command).await,
+        Command::File(command) => file::run(command).await,
+        Command::Image(command) => file::image::run(command).await,
+        Command::Export { collection, api } => export::export(&api, collections(&collection)).await,
+        Command::Import(args) => import::run(args).await,
+        Command::Drain(args) => status::drain(&args).await,
+        Command::FirstSync(args) => sync_state::wait(&args).await,
+        Command::LogLevel { level, api } => status::set_log_level(&api, level).await,
+        Command::Status(args) => status::status(&args).await,
+        Command::Peers(args) => peers::list(&args).await,
+        Command::Connect { peer, api } => peers::connect(&api, &peer).await,
+        Command::Disconnect { peer, api } => peers::disconnect(&api, &peer).await,
+        Command::Backup { file, api } => backup::backup(&file, &api).await,
+        Command::Restore(args) => blocking(move || backup::restore(&args)).await,
+        Command::Salvage(args) => blocking(move || salvage::salvage(&args)).await,
+        Command::Completions { shell } => help::print_completions(shell),
+        Command::Man { folder } => help::write_man_pages(&folder),
+        Command::MigrateCheck { args } => blocking(move || migrate_check(args)).await,
+        Command::Keygen(args) => keys::generate(args),
+        Command::Id(args) => keys::print_id(args),
+        Command::DeriveId { shared_key, node_id } => keys::derive_id(&shared_key, &node_id),
+    }
+}
+
+/// Runs work on files on a thread of its own, so that signals are handled meanwhile.
+async fn blocking(work: impl FnOnce() -> Result<(), CommandError> + Send + 'static) -> Result<(), CommandError> {
+    tokio::task::spawn_blocking(work).await.map_err(std::io::Error::other)?
+}
+
+/// A client for the node that the flags name. It connects at the first call.
+fn connect(args: &ClientArgs) -> Result<Client, CommandError> {
+    let ClientArgs { api, api_ca, api_cert, api_key, api_token_file, output: _, timeout } = args;
+    let client = Client::new(&Options {
+        api: api.clone(),
+        api_source: source_of("api"),
+        ca: api_ca.clone(),
+        certificate: api_cert.clone(),
+        key: api_key.clone(),
+        token_file: api_token_file.clone(),
+        timeout: Duration::from_secs((*timeout).clamp(1, MAX_TIMEOUT)),
+    });
+    client.map_err(|OptionsError { flag, reason }| CommandError::Usage(format!("{}: {reason}", source_of(flag))))
+}
+
+/// How errors name the place where the value of `flag` was set: the variable, unless the command line has the flag.
+fn source_of(flag: &str) -> String {
+    let variable = format!("PEAT_NODE_{}", flag.to_uppercase().replace('-', "_"));
+    let flag = format!("--{flag}");
+    let is_flag = |arg: OsString| arg.to_string_lossy().split('=').next() == Some(flag.as_str());
+    if env::var_os(&variable).is_some_and(|value| !value.is_empty()) && !env::args_os().any(is_flag) {
+        variable
+    } else {
+        flag
+    }
+}
+
+/// Checks a name before the call, because only here can the error show what was typed.
+fn check_collection(name: &str) -> Result<(), CommandError> {
+    Collection::parse(name).map(drop).map_err(|error| {
+        let rule = "a name has 1 to 255 bytes, without `:` and control characters";
+        CommandError::Failed(format!("`{name}`: {error}; {rule}"))
+    })
+}
+
+/// The data folder of `--data-dir`, or the default.
+fn data_dir(text: Option<&str>) -> PathBuf {
+    text.and_then(given).unwrap_or(DEFAULT_DATA_DIR).into()
+}

@@ -1,0 +1,98 @@
+//! `peat-node doc list`.
+
+use super::condition::{self, Condition};
+use crate::ListArgs;
+use crate::commands::output::{Printer, document_value, note_partial, plural};
+use crate::commands::{CommandError, check_collection, connect};
+use peat_cli::output::printable;
+use peat_client::Client;
+use peat_proto::sidecar::peat::node::v1::{ListRequest, ListResponse};
+use serde_json::json;
+use std::io::{self, Write as _};
+
+/// Documents in one request: the largest page of a node.
+const PAGE: u64 = 1_000;
+
+/// Reads and prints one page after another, so that memory does not grow with the collection.
+pub(super) async fn list(args: ListArgs) -> Result<(), CommandError> {
+    let ListArgs { collection, conditions, prefix, order_by, descending, limit, documents, api } = args;
+    check_collection(&collection)?;
+    if order_by.is_some() && limit.is_some_and(|limit| limit > PAGE) {
+        return Err(CommandError::Usage(format!("--limit: with --order-by, it is at most {PAGE}")));
+    }
+    let conditions = conditions.iter().map(|text| Condition::parse(text)).collect::<Result<Vec<_>, _>>()?;
+    let numeric: Vec<_> = conditions.iter().filter(|it| it.orders_numbers).map(|it| it.path.clone()).collect();
+    let (mut paths, clauses): (Vec<_>, _) =
+        conditions.into_iter().map(|Condition { path, query, .. }| (path, query)).unzip();
+    let order_by = order_by.as_deref().map(condition::pointer);
+    paths.extend(order_by.clone());
+    let range = ListRequest { collection, id_prefix: prefix.unwrap_or_default(), descending, ..Default::default() };
+    let is_plain = paths.is_empty() && range.id_prefix.is_empty() && !descending;
+    let (query, order_by) = (condition::all(clauses).into(), order_by.unwrap_or_default());
+    let mut request = ListRequest { query, order_by, include_documents: documents, ..range.clone() };
+    let (client, mut printer) = (connect(&api)?, Printer::new(api.output));
+    let (mut wanted, mut undecrypted) = (limit.unwrap_or(u64::MAX), 0);
+    while wanted > 0 {
+        let page = call(&client, ListRequest { page_size: wanted.min(PAGE) as u32, ..request.clone() }).await?;
+        if !is_plain && page.scanned == 0 && !page.documents.is_empty() {
+            return Err(CommandError::Failed("the node is of a release that cannot filter or sort a list".to_owned()));
+        }
+        if page.left_out > 0 && limit.is_none() {
+            let text =
+                format!("{} documents match, but --order-by gives at most {PAGE}: add --limit", PAGE + page.left_out);
+            return Err(CommandError::Failed(text));
+        }
+        if page.partial && request.page_token.is_empty() {
+            note_partial();
+        }
+        for listed in &page.documents {
+            let id = printable(&listed.doc_id);
+            match &listed.json_data {
+                Some(json) => printer.line(
+                    &format!("{id} {json}"),
+                    || json!({"docId": listed.doc_id, "document": document_value(json)}),
+                )?,
+                None => printer.line(&id, || json!(listed.doc_id))?,
+            }
+        }
+        wanted = if page.next_page_token.is_empty() { 0 } else { wanted.saturating_sub(page.documents.len() as u64) };
+        (request.page_token, undecrypted) = (page.next_page_token, undecrypted + page.undecrypted);
+    }
+    if undecrypted > 0 {
+        let count = plural(undecrypted, "document", "documents");
+        writeln!(io::stderr(), "note: the node has no key for {count}, and sees no fields there")?;
+        return Ok(());
+    }
+    note_unknown_fields(&client, &range, &paths).await?;
+    note_texts(&client, &range, &numeric).await
+}
+
+/// Names the fields that were compared with a number, although one of the first documents has a text there.
+async fn note_texts(client: &Client, range: &ListRequest, paths: &[String]) -> Result<(), CommandError> {
+    for path in paths {
+        let request = ListRequest { query: condition::is_text(path).into(), page_size: 1, ..range.clone() };
+        if let Some(found) = call(client, request).await?.documents.first() {
+            let (id, path) = (printable(&found.doc_id), printable(path));
+            writeln!(io::stderr(), "note: {id} has a text in {path}, and no text is more or less than a number")?;
+        }
+    }
+    Ok(())
+}
+
+/// Names the fields that are probably misspelt: none of the first documents has them.
+async fn note_unknown_fields(client: &Client, range: &ListRequest, paths: &[String]) -> Result<(), CommandError> {
+    for path in paths {
+        let page =
+            call(client, ListRequest { query: condition::exists(path).into(), page_size: 1, ..range.clone() }).await?;
+        if page.documents.is_empty() && page.scanned > 0 {
+            let which =
+                if page.next_page_token.is_empty() { "the".to_owned() } else { format!("the first {}", page.scanned) };
+            writeln!(io::stderr(), "note: none of {which} documents has the field {}", printable(path))?;
+        }
+    }
+    Ok(())
+}
+
+async fn call(client: &Client, request: ListRequest) -> Result<ListResponse, CommandError> {
+    Ok(client.call(client.node.list_with_options(request, client.deadline())).await?.into_owned())
+}

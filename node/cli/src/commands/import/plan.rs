@@ -1,0 +1,235 @@
+//! Checks a whole file before anything is written: its format, the id of each document, and that no id comes twice.
+
+use super::dumps::{self, Revision, Tally};
+use super::input::Input;
+use super::json::{self, Layout};
+use super::record::{Fields, quote, quote_all, refusal};
+use super::table::Table;
+use crate::ImportArgs;
+use crate::commands::output::Progress;
+use peat_client::lines::{Batches, Imported};
+use peat_node_query::FieldPath;
+use serde_json::Value;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::fs::File;
+use std::hash::{BuildHasher as _, RandomState};
+use std::io;
+
+/// Fields that have the id unless flags say otherwise, in any case of letters. The first one that is there counts.
+const ID_FIELDS: [&str; 2] = ["_id", "id"];
+
+/// Digits of the ids of `--numbered`, so that they are listed in the order of the file.
+const NUMBER_DIGITS: usize = 8;
+
+const ID_ADVICE: &str = "name the fields that tell documents apart with --id-field, or use --numbered";
+
+/// A file that can be imported.
+pub(super) struct Plan {
+    input: Input,
+    format: Format,
+    /// None: documents are numbered.
+    id_fields: Option<Vec<String>>,
+    hasher: RandomState,
+    /// For the hash of each id that comes several times, which record is imported.
+    chosen: HashMap<u64, u64>,
+    /// Documents in the file.
+    pub(super) total: u64,
+    /// What was assumed, converted or left out.
+    pub(super) notes: Vec<String>,
+}
+
+enum Format {
+    /// With the field of each record that has the document.
+    Json(Layout, Option<&'static str>),
+    Csv(Table),
+}
+
+struct Document {
+    /// Its place among the records, from 1.
+    number: u64,
+    id: String,
+    fields: Fields,
+    revision: Option<Revision>,
+}
+
+impl Plan {
+    /// Reads `file`, or standard input, several times. Keeps eight bytes of each document in memory.
+    pub(super) fn new(file: Option<File>, args: &ImportArgs) -> io::Result<Self> {
+        let mut notes = Vec::new();
+        let input = Input::open(file, args.encoding.as_deref(), &mut notes)?;
+        let format = Format::of(&input, args, &mut notes)?;
+        let id_fields = (!args.numbered).then(|| args.id_field.clone());
+        let mut plan =
+            Self { input, format, id_fields, hasher: RandomState::new(), chosen: HashMap::new(), total: 0, notes };
+        let (mut hashes, mut failure, mut progress) = (Vec::new(), None, Progress::new("checked"));
+        let tally = plan.documents(|line, document| {
+            progress.add(1);
+            match document {
+                Ok(document) => hashes.push(plan.hasher.hash_one(&document.id)),
+                Err(reason) => drop(failure.get_or_insert_with(|| format!("line {line}: {reason}"))),
+            }
+            Ok(())
+        });
+        progress.clear();
+        let counted = tally?.into_iter().filter(|(_, count)| *count > 0);
+        plan.notes.extend(counted.map(|(note, count)| format!("{note} ({count})")));
+        if let Some(failure) = failure.filter(|_| hashes.is_empty()) {
+            return Err(refusal(failure));
+        }
+        let records = hashes.len();
+        hashes.sort_unstable();
+        let repeated: Vec<u64> =
+            hashes.chunk_by(u64::eq).filter(|equal| equal.len() > 1).map(|equal| equal[0]).collect();
+        hashes.dedup();
+        plan.total = hashes.len() as u64;
+        if !repeated.is_empty() {
+            plan.chosen = plan.choose(&repeated)?;
+            let count = records - hashes.len();
+            plan.notes.push(format!("copies and losing revisions of other documents are left out ({count})"));
+        }
+        Ok(plan)
+    }
+
+    /// Chooses a record for each of the sorted hashes of ids. Fails if that would lose a document.
+    fn choose(&self, repeated: &[u64]) -> io::Result<HashMap<u64, u64>> {
+        let mut best = HashMap::new();
+        self.documents(|line, document| {
+            let Ok(Document { number, id, fields, revision }) = document else { return Ok(()) };
+            let hash = self.hasher.hash_one(&id);
+            if repeated.binary_search(&hash).is_err() {
+                return Ok(());
+            }
+            let candidate = (revision, self.hasher.hash_one(Value::Object(fields).to_string()), line, number);
+            match best.entry(hash) {
+                Entry::Vacant(entry) => drop(entry.insert(candidate)),
+                Entry::Occupied(mut entry) => match (entry.get(), &candidate) {
+                    ((Some(old), ..), (Some(new), ..)) if new > old => drop(entry.insert(candidate)),
+                    ((Some(old), ..), (Some(new), ..)) if new < old => {}
+                    ((_, old, ..), (_, new, ..)) if new == old => {}
+                    ((_, _, first, _), _) => {
+                        let text = format!("two documents, in lines {first} and {line}, have the id {}", quote(&id));
+                        return Err(refusal(format!("{text}: {ID_ADVICE}")));
+                    }
+                },
+            }
+            Ok(())
+        })?;
+        Ok(best.into_iter().map(|(hash, (.., number))| (hash, number)).collect())
+    }
+
+    /// Reads the documents for the last time.
+    pub(super) fn write(&self, collection: &str, batches: &mut Batches) -> io::Result<()> {
+        let is_chosen = |document: &Document| {
+            self.chosen.get(&self.hasher.hash_one(&document.id)).is_none_or(|number| *number == document.number)
+        };
+        self.documents(|line, document| match document {
+            Ok(document) if !is_chosen(&document) => Ok(()),
+            Ok(Document { id, fields, .. }) => {
+                let document = serde_json::value::to_raw_value(&fields)?;
+                batches.push(line, Ok(Imported { collection: collection.to_owned(), doc_id: id, document }))
+            }
+            Err(reason) => batches.push(line, Err(reason)),
+        })
+        .map(drop)
+    }
+
+    fn documents(&self, mut visit: impl FnMut(u64, Result<Document, String>) -> io::Result<()>) -> io::Result<Tally> {
+        let (mut tally, mut number, mut id_fields) = (Tally::new(), 0, self.id_fields.clone());
+        let mut record = |line, fields: Result<Fields, String>| {
+            number += 1;
+            let is_keyed = matches!(&self.format, Format::Json(layout, _) if layout.is_keyed);
+            let key = fields
+                .as_ref()
+                .ok()
+                .filter(|_| is_keyed)
+                .and_then(|entry| Some(entry.get(json::KEY)?.as_str()?.to_owned()));
+            let unwrapped = fields.and_then(|fields| match self.format {
+                Format::Json(_, inner) => dumps::unwrap(fields, inner, &mut tally),
+                Format::Csv(_) => Ok(Some((fields, None))),
+            });
+            let Some(unwrapped) = unwrapped.transpose() else { return Ok(()) };
+            let document = unwrapped.and_then(|(fields, revision)| {
+                let numbered = || Ok(format!("{number:0NUMBER_DIGITS$}"));
+                let id =
+                    key.map_or_else(|| id_fields.as_mut().map_or_else(numbered, |names| id(&fields, names)), Ok)?;
+                Ok(Document { number, id, fields, revision })
+            });
+            visit(line, document)
+        };
+        match &self.format {
+            Format::Json(layout, _) => json::read(self.input.bytes()?, layout, &mut record)?,
+            Format::Csv(table) => table.read(&self.input, &mut record)?,
+        }
+        Ok(tally)
+    }
+}
+
+impl Format {
+    fn of(input: &Input, args: &ImportArgs, notes: &mut Vec<String>) -> io::Result<Self> {
+        let first = input.bytes()?.peek_after_blanks()?;
+        if !matches!(first, None | Some(b'{' | b'[')) || args.delimiter.is_some() {
+            if args.list_field.is_some() || args.keyed {
+                return Err(refusal("--list-field and --keyed are for JSON, but this is read as CSV"));
+            }
+            let is_id = |name: &str| match &args.id_field[..] {
+                [] => ID_FIELDS.contains(&name.to_lowercase().as_str()),
+                named => named.iter().any(|field| field == name),
+            };
+            return Table::new(input, args, is_id, notes).map(Self::Csv);
+        }
+        if !args.text.is_empty() || args.header_line.is_some() {
+            return Err(refusal("--text and --header-line are for CSV, but this is JSON"));
+        }
+        let outline = json::outline(input.bytes()?).unwrap_or_default();
+        if args.id_field.is_empty()
+            && ["collection", "docId", "document"].iter().all(|name| outline.contains_key(*name))
+        {
+            return Err(refusal("it is an export, whose lines name their collections: leave out --collection"));
+        }
+        if args.keyed {
+            notes.extend(args.list_field.iter().map(|field| format!("all fields but {} are left out", quote(field))));
+            let layout = Layout { list: args.list_field.clone(), has_headers: false, is_keyed: true };
+            return Ok(Self::Json(layout, Some(json::VALUE)));
+        }
+        let (layout, inner) = match &args.list_field {
+            Some(list) => (Layout { list: Some(list.clone()), ..Layout::default() }, None),
+            None => dumps::recognize(&outline),
+        };
+        if let Some(list) = layout.list.as_ref().filter(|_| !layout.has_headers) {
+            let place = inner.map(|inner| format!("the field `{inner}` of ")).unwrap_or_default();
+            notes.push(format!("each document is {place}an element of the list {}; the rest is left out", quote(list)));
+        }
+        Ok(Self::Json(layout, inner))
+    }
+}
+
+/// The values of the fields `names`, joined by colons. If there are none, it adds that of [`ID_FIELDS`] which it finds.
+fn id(fields: &Fields, names: &mut Vec<String>) -> Result<String, String> {
+    if names.is_empty() {
+        let usual = ID_FIELDS.iter().find_map(|usual| fields.keys().find(|name| name.eq_ignore_ascii_case(usual)));
+        names.extend(usual.cloned());
+    }
+    let missing = |name: &str| {
+        let lists = fields.iter().filter(|(_, value)| value[0].is_object()).map(|(name, _)| name);
+        let lists = Some(quote_all(lists)).filter(|lists| !lists.is_empty());
+        let lists = lists.map(|lists| format!(". If the documents are in a list ({lists}), name it with --list-field"));
+        let is_keyed = !fields.is_empty() && fields.values().all(Value::is_object);
+        let lists = lists.or_else(|| {
+            is_keyed.then(|| format!(". Or, {}, with --list-field for an inner object", json::KEYED_ADVICE))
+        });
+        format!("there is no field {name}, only {}: {ID_ADVICE}{}", quote_all(fields.keys()), lists.unwrap_or_default())
+    };
+    if names.is_empty() {
+        return Err(missing("`_id` or `id`"));
+    }
+    let parts = names.iter().map(|name| {
+        let nested = || FieldPath::parse(name).ok()?.find(fields);
+        match fields.get(name).or_else(nested).ok_or_else(|| missing(&quote(name)))? {
+            Value::String(text) if !text.trim().is_empty() => Ok(text.clone()),
+            Value::Number(number) => Ok(number.to_string()),
+            other => Err(format!("{} is {}, but an id is a text or a number", quote(name), quote(&other.to_string()))),
+        }
+    });
+    Ok(parts.collect::<Result<Vec<_>, _>>()?.join(":"))
+}

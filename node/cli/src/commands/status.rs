@@ -1,0 +1,162 @@
+//! `peat-node status`, `drain` and `log-level`.
+
+use super::CommandError;
+use super::link;
+use super::output::{Printer, enum_name};
+use super::sync_state;
+use crate::{ClientArgs, Format};
+use connectrpc::ErrorCode;
+use peat_cli::output::size;
+use peat_proto::sidecar::peat::node::v1 as node;
+use peat_proto::sidecar::peat::sidecar::v1 as proto;
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+/// Digits of an endpoint id in the table, as in the log.
+const SHORT_ID_DIGITS: usize = 10;
+
+/// Least time for which one call of `Drain` waits.
+const MIN_DRAIN_WAIT: Duration = Duration::from_secs(1);
+
+const COLUMNS: [&str; 12] =
+    ["PEER", "STATE", "ADDRESS", "RTT", "SENT", "RECEIVED", "BACKLOG", "SINCE", "RATE", "LOSS", "SPENT", "NOTE"];
+
+pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
+    let client = super::connect(args)?;
+    let request = proto::GetStatusRequest::default();
+    let status = client.call(client.sidecar.get_status_with_options(request, client.deadline())).await?.into_owned();
+    let request = proto::GetSyncStatsRequest::default();
+    let traffic = client.sidecar.get_sync_stats_with_options(request, client.deadline());
+    let traffic = client.call(traffic).await?.into_owned();
+    let peers = super::peers::details(&client).await?;
+    // Scripts may compare the phase of the API, which is `syncing` as long as sync is on.
+    let phase = if status.ready && args.output == Format::Text { "ready".to_owned() } else { enum_name(&status.phase) };
+    let mut fields = vec![
+        ("node", json!(status.node_id)),
+        ("endpoint", json!(status.endpoint_addr)),
+        ("phase", json!(phase)),
+        ("sync", json!(status.sync_active)),
+        ("peers", json!(status.connected_peers)),
+        ("bytesSent", json!(traffic.bytes_sent)),
+        ("bytesReceived", json!(traffic.bytes_received)),
+    ];
+    let mut printer = Printer::new(args.output);
+    if args.output == Format::Json {
+        fields.extend([("ready", json!(status.ready)), ("peerDetails", to_json(&peers.peers))]);
+        fields.extend([
+            ("absentPeers", to_json(&peers.absent_peers)),
+            ("firstSync", json!(enum_name(&peers.first_sync))),
+        ]);
+        fields.extend([
+            ("unsent", json!(peers.unsent_documents)),
+            ("oldestUnsent", to_json(&peers.oldest_unsent.as_option())),
+        ]);
+        fields.extend([
+            ("hold", json!(peers.hold)),
+            ("covered", json!(peers.covered)),
+            ("leftovers", json!(peers.leftover_documents)),
+        ]);
+        return printer.fields(&fields);
+    }
+    fields.push(("firstSync", json!(sync_state::first_sync(peers.first_sync.as_known()))));
+    fields.push(("unsent", json!(sync_state::unsent(&peers))));
+    fields.extend(sync_state::part(&peers).into_iter().map(|(name, text)| (name, json!(text))));
+    printer.fields(&fields)?;
+    if !peers.peers.is_empty() {
+        printer.table(&COLUMNS, &peers.peers.iter().map(row).collect::<Vec<_>>())?;
+    }
+    let all = peers.peers.iter().chain(&peers.absent_peers);
+    let rows: Vec<_> = all.map(|peer| [name(peer), short_id(peer), sync_state::of_peer(peer)]).collect();
+    if !rows.is_empty() {
+        printer.table(&["NAME", "PEER", "SYNC"], &rows)?;
+    }
+    Ok(())
+}
+
+pub(super) async fn drain(args: &ClientArgs) -> Result<(), CommandError> {
+    let client = super::connect(args)?;
+    let end = Instant::now() + client.timeout();
+    loop {
+        let (wait, options) = client.wait_options(end.saturating_duration_since(Instant::now()).max(MIN_DRAIN_WAIT));
+        let request = node::DrainRequest { wait: Some(wait).into(), ..Default::default() };
+        match client.call(client.node.drain_with_options(request, options)).await {
+            Ok(_) => break,
+            // The node ends every call after its --rpc-max-timeout-secs.
+            Err(error) if error.code == ErrorCode::DeadlineExceeded && end > Instant::now() + MIN_DRAIN_WAIT => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Printer::new(args.output).line("a peer has stored all documents", || json!({"drained": true}))
+}
+
+pub(super) async fn set_log_level(args: &ClientArgs, level: String) -> Result<(), CommandError> {
+    let client = super::connect(args)?;
+    let request = node::SetLogLevelRequest { level, ..Default::default() };
+    let response = client.call(client.node.set_log_level_with_options(request, client.deadline())).await?;
+    let previous = response.into_owned().previous;
+    Printer::new(args.output).line(&format!("was {previous}"), || json!({"previous": previous}))
+}
+
+fn name(peer: &node::Peer) -> String {
+    if peer.name.is_empty() { "-".to_owned() } else { peer.name.clone() }
+}
+
+fn short_id(peer: &node::Peer) -> String {
+    peer.endpoint_id.get(..SHORT_ID_DIGITS).unwrap_or(&peer.endpoint_id).to_owned()
+}
+
+fn row(peer: &node::Peer) -> [String; COLUMNS.len()] {
+    let id = short_id(peer);
+    let state = enum_name(&peer.state);
+    let (none, spent) = (|| "-".to_owned(), size(peer.bytes_spent));
+    let Some(connection) = peer.connection.as_option() else {
+        let next = peer.next_dial.as_option().map(|next| format!("next dial {}", rfc3339(next)));
+        let notes = [Some(peer.last_failure.clone()).filter(|failure| !failure.is_empty()), next];
+        let note = notes.into_iter().flatten().collect::<Vec<_>>().join("; ");
+        let backlog = if peer.backlog > 0 { peer.backlog.to_string() } else { none() };
+        return [
+            id,
+            state,
+            peer.addresses.join(","),
+            none(),
+            none(),
+            none(),
+            backlog,
+            none(),
+            none(),
+            none(),
+            spent,
+            note,
+        ];
+    };
+    let direction = if connection.direction.is_known() { enum_name(&connection.direction) } else { String::new() };
+    let certificate = connection.certificate.as_option();
+    let not_after = certificate.and_then(|certificate| certificate.not_after.as_option());
+    [
+        id,
+        format!("{state} {direction}"),
+        connection.remote_address.clone(),
+        link::round_trip(connection).unwrap_or_else(none),
+        size(connection.bytes_sent),
+        size(connection.bytes_received),
+        peer.backlog.to_string(),
+        connection.connected_since.as_option().map(rfc3339).unwrap_or_default(),
+        link::rate(connection).unwrap_or_else(none),
+        link::loss(connection),
+        spent,
+        link::outage(connection)
+            .or_else(|| Some(format!("certificate until {}", rfc3339(not_after?))))
+            .unwrap_or_default(),
+    ]
+}
+
+/// A message in proto3 JSON. Serialisation fails only for messages with maps, which these do not have.
+fn to_json(message: &impl Serialize) -> Value {
+    serde_json::to_value(message).unwrap_or_default()
+}
+
+/// A protobuf timestamp in RFC 3339.
+fn rfc3339(time: &impl Serialize) -> String {
+    to_json(time).as_str().unwrap_or_default().to_owned()
+}

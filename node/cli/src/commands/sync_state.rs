@@ -1,0 +1,92 @@
+//! The state of sync in words, and `peat-node first-sync`.
+
+use super::CommandError;
+use super::output::{Printer, plural};
+use crate::ClientArgs;
+use buffa_types::google::protobuf::Timestamp;
+use peat_proto::sidecar::peat::node::v1::{AwaitFirstSyncRequest, FirstSync, Peer, PeersResponse};
+use serde_json::json;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+pub(super) async fn wait(args: &ClientArgs) -> Result<(), CommandError> {
+    let client = super::connect(args)?;
+    let end = Instant::now() + client.timeout();
+    // The node ends every call after its --rpc-max-timeout-secs.
+    loop {
+        let (wait, options) = client.wait_options(end.saturating_duration_since(Instant::now()));
+        let request = AwaitFirstSyncRequest { wait: Some(wait).into(), ..Default::default() };
+        let answer = client.call(client.node.await_first_sync_with_options(request, options)).await?.into_owned();
+        let state = answer.state;
+        if state == FirstSync::FIRST_SYNC_DONE {
+            let text = if answer.partial {
+                "the first sync is done, of the part that the node holds"
+            } else {
+                "the first sync is done"
+            };
+            return Printer::new(args.output).line(text, || json!({"firstSync": "done"}));
+        } else if Instant::now() >= end {
+            let peers = super::peers::details(&client).await?;
+            let advice = if !peers.covered && peers.peers.iter().any(|peer| peer.partial) {
+                "no connected peer holds all that this node holds: connect one that does, or hold less"
+            } else {
+                "`peat-node status` lists the peers"
+            };
+            return Err(CommandError::Failed(format!("the first sync is {}: {advice}", first_sync(state.as_known()))));
+        }
+    }
+}
+
+pub(super) const fn first_sync(state: Option<FirstSync>) -> &'static str {
+    match state {
+        Some(FirstSync::FIRST_SYNC_ALONE) => "not begun, no peer is known",
+        Some(FirstSync::FIRST_SYNC_WAITING) => "waiting for a peer",
+        Some(FirstSync::FIRST_SYNC_RUNNING) => "running",
+        Some(FirstSync::FIRST_SYNC_DONE) => "done",
+        Some(FirstSync::FIRST_SYNC_UNSPECIFIED) | None => "unknown",
+    }
+}
+
+pub(super) fn unsent(peers: &PeersResponse) -> String {
+    let documents = plural(peers.unsent_documents, "document", "documents");
+    match peers.oldest_unsent.as_option() {
+        Some(oldest) => format!("{documents}, the oldest written {}", ago(oldest, SystemTime::now())),
+        None => documents,
+    }
+}
+
+/// The lines of the status of a node that holds a part.
+pub(super) fn part(peers: &PeersResponse) -> Vec<(&'static str, String)> {
+    let covered = if peers.covered { "yes" } else { "no connected peer holds all of that" };
+    let mut lines = vec![("holds", peers.hold.join(", ")), ("covered", covered.to_owned())];
+    if peers.leftover_documents > 0 {
+        let documents = plural(peers.leftover_documents, "document waits", "documents wait");
+        lines.push((
+            "leftovers",
+            format!("{documents} for a peer that holds and accepts it; a file for one with `--files all`"),
+        ));
+    }
+    if peers.hold.is_empty() { Vec::new() } else { lines }
+}
+
+/// Whether the peer has the documents of this node.
+pub(super) fn of_peer(peer: &Peer) -> String {
+    let is_reachable = peer.connection.as_option().is_some_and(|connection| !connection.silent_for.is_set());
+    match peer.last_seen.as_option() {
+        _ if peer.has_clone => "has a clone".to_owned(),
+        _ if peer.up_to_date && peer.partial => "up to date in its part".to_owned(),
+        _ if peer.up_to_date => "up to date".to_owned(),
+        _ if is_reachable => "syncing".to_owned(),
+        Some(time) => format!("last seen {}", ago(time, SystemTime::now())),
+        None => "never seen".to_owned(),
+    }
+}
+
+fn ago(time: &Timestamp, now: SystemTime) -> String {
+    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    match now.saturating_sub(u64::try_from(time.seconds).unwrap_or_default()) {
+        seconds @ ..120 => format!("{seconds} s ago"),
+        seconds @ ..7200 => format!("{} min ago", seconds / 60),
+        seconds @ ..172_800 => format!("{} h ago", seconds / 3600),
+        seconds => format!("{} days ago", seconds / 86_400),
+    }
+}

@@ -1,0 +1,53 @@
+//! Flags of peat-node 0.4.15 for features that this node does not have.
+//!
+//! They are accepted, and hidden in the help, so that an existing command line keeps working.
+//! `config::unsupported` decides which of them are errors.
+
+use clap::Args;
+
+/// A group of hidden flags.
+macro_rules! hidden_flags {
+    ($(#[$doc:meta])* $name:ident { $($flag:ident),* }) => {
+        $(#[$doc])*
+        #[derive(Debug, Clone, Default, Args)]
+        #[allow(missing_docs, reason = "the names say it all")]
+        pub struct $name {
+            $(#[arg(long, hide = true)]
+            pub $flag: Option<String>,)*
+        }
+
+        impl $name {
+            /// Whether any flag of the group has a value.
+            pub fn is_set(&self) -> bool {
+                let texts = [$(&self.$flag,)*];
+                texts.into_iter().flatten().any(|text| !text.trim().is_empty())
+            }
+        }
+    };
+}
+
+hidden_flags! {
+    /// A bridge to NATS.
+    NatsFlags { nats_url, nats_mapping, nats_shutdown_timeout_secs }
+}
+
+hidden_flags! {
+    /// Selection of pods for `--enable-kubernetes-discovery`.
+    PodDiscoveryFlags { discovery_namespace, discovery_label_selector, discovery_annotation_prefix }
+}
+
+/// Flags of features that this node does not have.
+#[derive(Debug, Clone, Default, Args)]
+#[allow(missing_docs, reason = "the names say it all")]
+pub struct UnsupportedFlags {
+    #[command(flatten)]
+    pub nats: NatsFlags,
+    #[command(flatten)]
+    pub pod_discovery: PodDiscoveryFlags,
+    #[arg(long, hide = true, num_args = 0..=1, default_missing_value = "true")]
+    pub enable_kubernetes_discovery: Option<String>,
+    #[arg(long, hide = true)]
+    pub allocator_stats_interval_secs: Option<String>,
+    #[arg(long, hide = true)]
+    pub blob_stall_timeout_secs: Option<String>,
+}

@@ -1,0 +1,94 @@
+//! Reads only some fields from the text of a document. Skipping the others is what makes a scan fast.
+//!
+//! Stored documents are valid JSON, so this only looks for the ends of values. serde_json checks what it skips, which
+//! takes almost as long as reading it.
+
+use super::path::FieldPath;
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+
+/// The members of an object that are needed.
+#[derive(Debug, Default)]
+pub struct Projection {
+    members: BTreeMap<String, Self>,
+    /// A path ends here, so every member is needed.
+    is_whole: bool,
+}
+
+impl Projection {
+    /// The projection that keeps these fields.
+    pub fn new<'a>(paths: impl IntoIterator<Item = &'a FieldPath>) -> Self {
+        let mut root = Self::default();
+        for path in paths {
+            let end = path.names().iter().fold(&mut root, |outer, name| outer.members.entry(name.clone()).or_default());
+            end.is_whole = true;
+        }
+        root
+    }
+
+    /// A part of the document, in which each path finds what it finds in the whole. Empty for ciphertext.
+    pub fn read(&self, json: &str) -> Map<String, Value> {
+        let mut found = Map::new();
+        let mut rest = json.trim_ascii_start().strip_prefix('{').unwrap_or_default();
+        while found.len() < self.members.len()
+            && let Some((name, after)) = split(rest)
+            && let Some((value, after)) = split(after)
+        {
+            let needed = match plain_string(name) {
+                Some(name) => self.members.get_key_value(name),
+                None => serde_json::from_str::<String>(name).ok().and_then(|name| self.members.get_key_value(&name)),
+            };
+            if let Some((name, inner)) = needed {
+                found.insert(name.clone(), inner.read_value(value.trim_ascii_start()));
+            }
+            rest = after;
+        }
+        found
+    }
+
+    fn read_value(&self, json: &str) -> Value {
+        if json.starts_with('{') && !self.is_whole {
+            return Value::Object(self.read(json));
+        }
+        let simple = plain_string(json).map(Value::from).or_else(|| json.parse::<i64>().ok().map(Value::from));
+        simple.unwrap_or_else(|| serde_json::from_str(json).unwrap_or_default())
+    }
+}
+
+/// The text of a string without escapes.
+fn plain_string(json: &str) -> Option<&str> {
+    match json.as_bytes() {
+        [b'"', text @ .., b'"'] if !text.contains(&b'\\') => json.get(1..=text.len()),
+        _ => None,
+    }
+}
+
+/// The name or value at the start of `members`, and what follows the mark after it. None at the end of the object.
+fn split(members: &str) -> Option<(&str, &str)> {
+    let (mut rest, mut depth) = (members.as_bytes(), 0_usize);
+    while let [byte, after @ ..] = rest {
+        rest = after;
+        match byte {
+            b':' | b',' | b'}' if depth == 0 => {
+                let end = members.len() - rest.len();
+                return Some((&members[..end - 1], &members[end..]));
+            }
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' => depth = depth.checked_sub(1)?,
+            b'"' => rest = after_string(rest),
+            _ => {}
+        }
+    }
+    None
+}
+
+/// What follows the quote that closes a string.
+const fn after_string(mut rest: &[u8]) -> &[u8] {
+    loop {
+        match rest {
+            [b'"', after @ ..] => return after,
+            [b'\\', _, after @ ..] | [_, after @ ..] => rest = after,
+            [] => return rest,
+        }
+    }
+}

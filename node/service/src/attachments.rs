@@ -1,0 +1,66 @@
+//! Attachments: files that go from a folder of one node into the inboxes of others.
+//!
+//! A distribution is a file with targets, whose content travels like that of any other. The [`Sender`] puts it, and
+//! learns its status from the receipts that each [`inbox`] writes. [`documents`] has what they store.
+
+mod config;
+mod documents;
+mod folders;
+mod inbox;
+mod ledger;
+mod outbox;
+mod request;
+mod sender;
+
+pub use config::AttachmentConfig;
+pub use documents::Status;
+pub(crate) use documents::is_attachment;
+pub use ledger::{NodeReport, Report};
+pub use request::{AttachmentError, FileRequest, Request, Scope};
+pub use sender::Sender;
+
+use crate::handle::{FileError, HandleError, NodeHandle};
+use peat_cli::output::ErrorChain;
+use std::path::Path;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// Starts the parts that `config` turns on. They run until `stop`.
+pub fn start(
+    config: &AttachmentConfig,
+    sender: Option<Sender>,
+    (node, node_id): (&NodeHandle, &str),
+    data_dir: &Path,
+    stop: &CancellationToken,
+) {
+    if let Some(folder) = config.inbox.clone() {
+        let (node, node_id, interval) = (node.clone(), node_id.to_owned(), config.inbox_interval);
+        spawn("inbox", stop, move || inbox::run(node.clone(), node_id.clone(), folder.clone(), interval));
+    }
+    let Some(sender) = sender else { return };
+    if config.outbox_interval.is_some() {
+        let (sender, data_dir) = (sender.clone(), data_dir.to_owned());
+        spawn("outbox", stop, move || outbox::run(sender.clone(), data_dir.clone()));
+    }
+    spawn("sender", stop, move || sender.clone().run());
+}
+
+/// Runs a part, and starts it again after a failure.
+fn spawn<F>(part: &'static str, stop: &CancellationToken, run: impl Fn() -> F + Send + 'static)
+where
+    F: Future<Output = Result<(), FileError>> + Send,
+{
+    tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+        loop {
+            let running = run();
+            match running.await {
+                Ok(()) | Err(FileError::Node(HandleError::Stopped)) => return,
+                Err(error) => warn!(part, error = %ErrorChain(&error), "attachments have failed; the node tries again"),
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }));
+}

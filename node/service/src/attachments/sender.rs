@@ -1,0 +1,304 @@
+//! Sends bundles, and keeps their [`Ledger`] in step with the store.
+
+use super::documents::{Bundle, Distribution, LIFETIME, Status, Subject, follow, now, short};
+use super::folders::open_below;
+use super::ledger::{Ledger, Report, ended};
+use super::request::{AttachmentError, FileRequest, Request, at_most, require};
+use crate::attachments::AttachmentConfig;
+use crate::changes::{Change, FeedEvent};
+use crate::handle::{FileError, HandleError, NewFile, NodeHandle};
+use futures::stream::{self, Stream, TryStreamExt as _};
+use peat_content::{Hash, Lease, PutError, Upload, View};
+use peat_node_core::docs::lifecycle::Ttl;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::{Mutex, MutexGuard, Semaphore, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+/// Most bundles that are read at a time, each with about a MiB of memory.
+const MAX_READS: usize = 4;
+
+const READ_BYTES: usize = 256 * 1024;
+
+/// Least and most time between two looks at all bundles.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+
+#[derive(Debug)]
+struct Shared {
+    node: NodeHandle,
+    endpoint: String,
+    config: AttachmentConfig,
+    ledger: watch::Sender<Ledger>,
+    /// Held from a decision about a bundle until store and ledger have its result.
+    changing: Mutex<()>,
+    reads: Semaphore,
+}
+
+/// The sending side of attachments. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Sender(Arc<Shared>);
+
+impl Sender {
+    /// None if the node has no root. Calls wait until [`super::start`].
+    pub fn new(config: &AttachmentConfig, node: &NodeHandle) -> Option<Self> {
+        let (node, endpoint, config) = (node.clone(), node.status().endpoint.to_string(), config.clone());
+        let (ledger, changing, reads) = (watch::Sender::default(), Mutex::default(), Semaphore::new(MAX_READS));
+        (!config.roots.is_empty()).then(|| Self(Arc::new(Shared { node, endpoint, config, ledger, changing, reads })))
+    }
+
+    pub(super) fn config(&self) -> &AttachmentConfig {
+        &self.0.config
+    }
+
+    /// Stores the files of a request and offers them to their receivers: all, or none.
+    pub async fn send(&self, request: Request) -> Result<Bundle, AttachmentError> {
+        self.send_within(request, self.0.config.queues).await
+    }
+
+    /// `queues`: whether it may wait behind `--attachment-max-concurrent-distributions` others.
+    pub(super) async fn send_within(&self, request: Request, queues: bool) -> Result<Bundle, AttachmentError> {
+        let (targets, identity) = (request.check(&self.0.config)?, request.identity());
+        let _permit = self.0.reads.acquire().await;
+        self.loaded().await;
+        if let Some(sent) = self.admit(&request.bundle_id, identity, queues)? {
+            return Ok(sent);
+        }
+        let (mut files, mut contents) = (Vec::new(), Vec::new());
+        for (index, file) in request.files.iter().enumerate() {
+            let (view, lease) = self.read(index, file).await?;
+            let name = file.display_name.as_ref().unwrap_or(&file.path);
+            files.push(Distribution::new(short(&self.0.endpoint), name, view.size, view.sha256));
+            contents.push((view, lease));
+        }
+        let (sender, bundle) = (self.clone(), Bundle { identity, targets, sent: now(), files });
+        // A caller that gives up must not leave half a bundle.
+        let publish = tokio::spawn(async move {
+            let _changing = sender.0.changing.lock().await;
+            if let Some(sent) = sender.admit(&request.bundle_id, identity, queues)? {
+                return Ok(sent);
+            }
+            sender.forget(&request.bundle_id).await?;
+            if let Err(error) = sender.publish(&request, &bundle, &contents).await {
+                let _ = sender.forget(&request.bundle_id).await;
+                return Err(error.into());
+            }
+            Ok(bundle)
+        });
+        publish.await.map_err(|_| HandleError::Stopped)?
+    }
+
+    /// The state of a distribution.
+    pub async fn report(&self, distribution: &str) -> Result<Report, AttachmentError> {
+        self.loaded().await;
+        let ledger = self.0.ledger.borrow();
+        let (_, bundle, index) = ledger.find(distribution).ok_or_else(|| not_found("distribution", distribution))?;
+        Ok(ledger.report(bundle, &bundle.files[index], now()))
+    }
+
+    /// The states of a bundle's distributions: now, and whenever they may have changed, until all are final.
+    pub async fn watch(
+        &self,
+        id: String,
+    ) -> impl Stream<Item = Result<Vec<(Distribution, Report)>, AttachmentError>> + use<> {
+        self.loaded().await;
+        let mut ledger = self.0.ledger.subscribe();
+        ledger.mark_changed();
+        stream::try_unfold(Some((ledger, id)), async |state| {
+            let Some((mut receiver, id)) = state else { return Ok(None) };
+            // Time changes a status too.
+            let _ = timeout(PAUSES.1, receiver.changed()).await;
+            let ledger = receiver.borrow_and_update();
+            let bundle = ledger.bundles.get(&id).ok_or_else(|| not_found("bundle", &id))?;
+            let reports = bundle.files.iter().map(|file| (file.clone(), ledger.report(bundle, file, now()))).collect();
+            let is_open = ended(bundle).is_none();
+            drop(ledger);
+            Ok(Some((reports, is_open.then_some((receiver, id)))))
+        })
+    }
+
+    /// Withdraws a distribution. Returns false if it has ended before.
+    pub async fn cancel(&self, distribution: String) -> Result<bool, AttachmentError> {
+        let sender = self.clone();
+        let cancel = tokio::spawn(async move {
+            sender.loaded().await;
+            let changing = sender.0.changing.lock().await;
+            sender.store_ends(&changing).await?;
+            let found =
+                sender.0.ledger.borrow().find(&distribution).map(|(id, all, at)| (id.to_owned(), all.clone(), at));
+            let (id, mut bundle, index) = found.ok_or_else(|| not_found("distribution", &distribution))?;
+            if bundle.files[index].end.is_some() {
+                return Ok(false);
+            }
+            sender.0.node.delete(bundle.files[index].key()?).await?;
+            bundle.files[index].end = Some((Status::Cancelled, now()));
+            sender.store(id, bundle).await?;
+            Ok(true)
+        });
+        cancel.await.map_err(|_| HandleError::Stopped)?
+    }
+
+    /// Loads the ledger and follows the store. Records what has ended, and forgets old bundles.
+    pub(super) async fn run(self) -> Result<(), FileError> {
+        let Shared { node, endpoint, config, ledger, changing, .. } = &*self.0;
+        let apply = |ledger: &mut Ledger, Change { key, json, .. }: Change| {
+            Subject::of(&key).is_some_and(|subject| ledger.apply(subject, json.as_deref()))
+        };
+        let (guard, mut events) = (changing.lock().await, follow(node)?);
+        let mut loaded = Ledger::new(endpoint.clone(), config.grace.as_secs());
+        while let FeedEvent::Change(change) = events.try_next().await?.ok_or(HandleError::Stopped)? {
+            apply(&mut loaded, change);
+        }
+        loaded.is_loaded = true;
+        ledger.send_replace(loaded);
+        drop(guard);
+        let follow = async {
+            while let Some(event) = events.try_next().await? {
+                if let FeedEvent::Change(change) = event {
+                    ledger.send_if_modified(|ledger| apply(ledger, change));
+                }
+            }
+            Ok(())
+        };
+        tokio::select! {
+            result = follow => result,
+            result = self.reconcile() => result,
+        }
+    }
+
+    async fn reconcile(&self) -> Result<(), FileError> {
+        let (config, mut changes) = (&self.0.config, self.0.ledger.subscribe());
+        loop {
+            let changing = self.0.changing.lock().await;
+            let obsolete = changes.borrow_and_update().obsolete(config.retention.as_secs(), config.max_bundles, now());
+            for id in obsolete {
+                self.forget(&id).await?;
+            }
+            self.store_ends(&changing).await?;
+            drop(changing);
+            sleep(PAUSES.0).await;
+            let _ = timeout(PAUSES.1, changes.changed()).await;
+        }
+    }
+
+    async fn loaded(&self) {
+        // Never fails: this has the sending end.
+        let _ = self.0.ledger.subscribe().wait_for(|ledger| ledger.is_loaded).await;
+    }
+
+    /// Returns the bundle that answers a repeated request, or None if the request may be sent.
+    fn admit(&self, id: &str, identity: Hash, queues: bool) -> Result<Option<Bundle>, AttachmentError> {
+        let (ledger, config) = (self.0.ledger.borrow(), &self.0.config);
+        let is_lost = |file: &Distribution| matches!(file.end, Some((Status::Failed | Status::Cancelled, _)));
+        let stands = |bundle: &&Bundle| ended(bundle).is_none() || !bundle.files.iter().any(is_lost);
+        if let Some(bundle) = ledger.bundles.get(id).filter(stands) {
+            return if bundle.identity == identity {
+                Ok(Some(bundle.clone()))
+            } else {
+                Err(AttachmentError::Exists(id.into()))
+            };
+        }
+        let (limit, flag) = match queues {
+            true => (config.max_bundles, "--attachment-max-known-bundles"),
+            false => (config.max_unfinished, "--attachment-max-concurrent-distributions"),
+        };
+        let count = ledger.unfinished();
+        if count < limit { Ok(None) } else { Err(AttachmentError::Busy { count, flag }) }
+    }
+
+    /// Stores the content of a file. The lease keeps it until it has a description.
+    async fn read(&self, index: usize, request: &FileRequest) -> Result<(View, Lease), AttachmentError> {
+        let unreadable = |error: io::Error| AttachmentError::Invalid(format!("files[{index}].relative_path: {error}"));
+        let (root, path) = (self.0.config.roots.get(&request.root).cloned().unwrap_or_default(), request.path.clone());
+        let opened = spawn_blocking(move || open_below(&root, &path)).await.map_err(|_| HandleError::Stopped)?;
+        let mut file = tokio::fs::File::from_std(opened.map_err(unreadable)?);
+        let before = file.metadata().await.map_err(unreadable)?;
+        let size = before.len();
+        require(size == request.size, format_args!("files[{index}].size_bytes: the file has {size} bytes"))?;
+        let field = format!("files[{index}].size_bytes is");
+        at_most(size, self.0.config.max_file_bytes, field, "--attachment-max-file-bytes")?;
+        let (mut upload, mut buffer, mut done) = (self.upload(size).await?, vec![0; READ_BYTES], 0);
+        while let count @ 1.. = file.read(&mut buffer).await.map_err(unreadable)?
+            && done <= size
+        {
+            upload = upload.write(&buffer[..count]).await.map_err(FileError::from)?;
+            done += count as u64;
+        }
+        let is_unchanged =
+            done == size && file.metadata().await.map_err(unreadable)?.modified().ok() == before.modified().ok();
+        require(is_unchanged, format_args!("files[{index}]: the file changed while it was read"))?;
+        let expected = request.sha256.as_deref().and_then(|bytes| bytes.try_into().ok()).map(Hash);
+        upload.finish(request.content_type.clone(), expected).await.map_err(|error| match error {
+            PutError::WrongHash(_) => AttachmentError::Invalid(format!("files[{index}].sha256: {error}")),
+            error => FileError::from(error).into(),
+        })
+    }
+
+    /// Begins a put. Where space lacks, files that have been delivered give way. Their status stays.
+    async fn upload(&self, size: u64) -> Result<Upload, FileError> {
+        let Shared { node, ledger, .. } = &*self.0;
+        loop {
+            let upload = node.upload(size);
+            let lacks_space = matches!(upload, Err(FileError::Put(PutError::NoSpace(_))));
+            let delivered = lacks_space.then(|| ledger.borrow().oldest_delivered(now()).cloned()).flatten();
+            let Some(file) = delivered else { return upload };
+            let key = file.key()?;
+            node.delete(key.clone()).await?;
+            // The feeds will say the same, but later.
+            node.contents()?.describe(key.doc_id(), None);
+            ledger.send_modify(|ledger| _ = ledger.described.remove(&file.id));
+        }
+    }
+
+    /// Writes the bundle first, so that no file travels without a handle.
+    async fn publish(&self, request: &Request, bundle: &Bundle, contents: &[(View, Lease)]) -> Result<(), FileError> {
+        self.store(request.bundle_id.clone(), bundle.clone()).await?;
+        for (file, (view, _)) in bundle.files.iter().zip(contents) {
+            let new = NewFile {
+                content_type: view.content_type.clone(),
+                priority: request.priority.unwrap_or(self.0.config.priority),
+                targets: bundle.targets.clone(),
+                ttl: Ttl::from_secs(LIFETIME.as_secs()),
+                sha256: None,
+            };
+            self.0.node.describe_file(file.key()?, view.clone(), new).await?;
+            self.0.ledger.send_modify(|ledger| _ = ledger.described.insert(file.id.clone()));
+        }
+        Ok(())
+    }
+
+    async fn store_ends(&self, _changing: &MutexGuard<'_, ()>) -> Result<(), FileError> {
+        let ended = self.0.ledger.borrow().newly_ended(now());
+        for (id, bundle) in ended {
+            self.store(id, bundle).await?;
+        }
+        Ok(())
+    }
+
+    async fn store(&self, id: String, bundle: Bundle) -> Result<(), FileError> {
+        self.subject(&id).write(&self.0.node, &bundle, LIFETIME + self.0.config.retention).await?;
+        self.0.ledger.send_modify(|ledger| drop(ledger.bundles.insert(id, bundle)));
+        Ok(())
+    }
+
+    /// Deletes a bundle with its files, if there is one.
+    async fn forget(&self, id: &str) -> Result<(), FileError> {
+        let Some(bundle) = self.0.ledger.borrow().bundles.get(id).cloned() else { return Ok(()) };
+        for file in &bundle.files {
+            self.0.node.delete(file.key()?).await?;
+        }
+        self.0.node.delete(self.subject(id).key()?).await?;
+        self.0.ledger.send_modify(|ledger| drop(ledger.bundles.remove(id)));
+        Ok(())
+    }
+
+    fn subject<'a>(&'a self, id: &'a str) -> Subject<'a> {
+        Subject::Bundle { sender: short(&self.0.endpoint), id }
+    }
+}
+
+fn not_found(kind: &'static str, id: &str) -> AttachmentError {
+    AttachmentError::NotFound { kind, id: id.chars().take(255).flat_map(char::escape_debug).collect() }
+}

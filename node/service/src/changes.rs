@@ -1,0 +1,312 @@
+//! The change feed: first the stored documents as a snapshot, then every change.
+//!
+//! A feed reads from the store, so a slow subscriber costs no memory: it needs only its position. The store keeps one
+//! log entry (sequence number to key) for each document. A subscriber that keeps up gets every version, from
+//! [`RecentChanges`]; one that is behind gets the last version of each document, from the log.
+
+mod recent;
+mod subscribers;
+
+pub use recent::RecentChanges;
+pub use subscribers::Subscribers;
+
+use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
+use peat_node_core::docs::row::{RowView, Version};
+use peat_node_core::ids::is_reserved;
+use peat_node_core::ids::{Collection, Key};
+use peat_store::encryption::documents::DocumentCipher;
+use peat_store::{PAGE_BYTES, Position, Row, Seq, Store, StoreError, StoreId};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+use subscribers::Cursor;
+use tokio::sync::watch;
+
+/// Log entries of one page: few enough to hold for a slow subscriber, enough to be worth a switch of threads.
+const LOG_PAGE: usize = 256;
+
+/// Most changes during a snapshot that a feed remembers so as not to repeat them: about 1 MB. With more, which takes a
+/// slow subscriber and a busy node, the others are sent twice with equal versions.
+const MAX_SENT_EARLY: usize = 65_536;
+
+/// Why a feed ended.
+#[derive(Debug, thiserror::Error)]
+pub enum FeedError {
+    /// The store could not be read.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// Damaged documents were quarantined, which the log does not show.
+    #[error("damaged documents were quarantined: subscribe again, beginning with a snapshot")]
+    ResyncRequired,
+    /// The driver has ended.
+    #[error("the node is shutting down")]
+    Stopped,
+}
+
+/// The collections of a feed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CollectionFilter {
+    /// All except those of the node itself.
+    All,
+    /// These, each with the position of its first row.
+    Collections(BTreeMap<String, Position>),
+}
+
+impl CollectionFilter {
+    /// Selects the ids with a prefix in these collections. Without collections it selects all documents.
+    pub fn new(collections: impl IntoIterator<Item = Collection>, id_prefix: &str) -> Self {
+        let first_row = |name: Collection| (name.as_str().to_owned(), Position::with_prefix(&name, id_prefix));
+        let selected: BTreeMap<_, _> = collections.into_iter().map(first_row).collect();
+        if selected.is_empty() { Self::All } else { Self::Collections(selected) }
+    }
+
+    fn matches(&self, key: &Key) -> bool {
+        match self {
+            Self::All => !is_reserved(key.collection()),
+            Self::Collections(selected) => selected.get(key.collection()).is_some_and(|range| range.contains(key)),
+        }
+    }
+
+    fn positions(&self) -> Vec<Position> {
+        match self {
+            Self::All => vec![Position::first()],
+            Self::Collections(selected) => selected.values().cloned().collect(),
+        }
+    }
+}
+
+/// One version of one document.
+#[derive(Debug, Clone)]
+pub struct Change {
+    /// Sequence number from which the feed can be resumed. None in the snapshot, which is in the order of keys.
+    pub resume: Option<Seq>,
+    /// The document.
+    pub key: Key,
+    /// Its version.
+    pub version: Version,
+    /// When it was last written or deleted, by the clock of the node that did it.
+    pub written: SystemTime,
+    /// Canonical JSON, or ciphertext if the document is encrypted with another key; `None` when it is deleted.
+    pub json: Option<String>,
+}
+
+/// An event of the feed.
+#[derive(Debug, Clone)]
+pub enum FeedEvent {
+    /// One version of one document.
+    Change(Change),
+    /// End of the snapshot: every document that was stored at the start and not deleted since has been sent, in that
+    /// version or a later one. Not sent by feeds that resume from a sequence number.
+    SnapshotComplete {
+        /// Sequence number from which the feed can be resumed. Changes made during the snapshot are then sent again.
+        resume: Seq,
+    },
+}
+
+/// What feeds read from.
+#[derive(Debug, Clone)]
+pub struct FeedSource {
+    /// The rows and their log.
+    pub store: Arc<dyn Store>,
+    /// The highest committed sequence number.
+    pub committed: watch::Receiver<Seq>,
+    /// The latest changes up to that number.
+    pub recent: Arc<RecentChanges>,
+    /// All open feeds.
+    pub subscribers: Arc<Subscribers>,
+}
+
+impl FeedSource {
+    /// See [`crate::handle::NodeHandle::changes`].
+    pub(crate) fn follow(
+        self,
+        after: Option<Seq>,
+        filter: CollectionFilter,
+        cipher: DocumentCipher,
+    ) -> impl Stream<Item = Result<FeedEvent, FeedError>> + Send + 'static {
+        // `Feed::new` may fail. The first step returns its error, as the only item of the stream.
+        let pages = stream::try_unfold(Feed::new(self, after, filter), async |feed| {
+            let mut feed = feed?;
+            let page = feed.next_page().await?;
+            Ok::<_, FeedError>(Some((stream::iter(page).map(Ok), Ok(feed))))
+        });
+        pages
+            .try_flatten()
+            .try_filter_map(move |item| std::future::ready(item.decode(&cipher).map_err(FeedError::from)))
+    }
+}
+
+/// One subscriber's feed.
+struct Feed {
+    source: FeedSource,
+    filter: CollectionFilter,
+    /// The sequence number up to which the log is sent.
+    cursor: Cursor,
+    stage: Stage,
+    /// The store replaces its id when documents disappear without a log entry.
+    log_id: StoreId,
+    /// The highest sequence number that the snapshot has sent.
+    newest_in_snapshot: Seq,
+    /// Sequence numbers beyond `cursor` that the snapshot has sent, so that the log does not repeat them.
+    sent_early: BTreeSet<Seq>,
+}
+
+enum Stage {
+    /// Sends the stored documents of these ranges, the last one first.
+    Snapshot(Vec<Position>),
+    /// Sends changes.
+    Live,
+}
+
+/// An event before its row is decoded.
+enum Item {
+    /// A row of the snapshot.
+    Stored(Key, Row),
+    /// The end of the snapshot.
+    Complete(Seq),
+    /// A row of the log.
+    Changed(Key, Row),
+}
+
+impl Feed {
+    /// Fails while the store is opened again, since a gap in the log could not be noticed without its id.
+    fn new(source: FeedSource, after: Option<Seq>, filter: CollectionFilter) -> Result<Self, StoreError> {
+        let log_id = source.store.id()?;
+        let (seq, stage) = match after {
+            Some(after) => (after, Stage::Live),
+            None => (*source.committed.borrow(), Stage::Snapshot(filter.positions().into_iter().rev().collect())),
+        };
+        let cursor = source.subscribers.add(seq);
+        Ok(Self { source, filter, cursor, stage, log_id, newest_in_snapshot: 0, sent_early: BTreeSet::new() })
+    }
+
+    /// The next events, perhaps none. Waits for a change once everything is sent.
+    async fn next_page(&mut self) -> Result<Vec<Item>, FeedError> {
+        let Stage::Snapshot(ranges) = &mut self.stage else { return self.next_changes().await };
+        let Some(range) = ranges.pop() else {
+            self.stage = Stage::Live;
+            return Ok(vec![Item::Complete(self.cursor.get())]);
+        };
+        let store = Arc::clone(&self.source.store);
+        let (mut rows, rest) = blocking(move || store.page(&range)).await?;
+        ranges.extend(rest);
+        rows.retain(|(key, _)| self.filter.matches(key));
+        self.newest_in_snapshot = rows.iter().map(|(_, row)| row.seq).fold(self.newest_in_snapshot, Seq::max);
+        // Rows written since the start are sent too. Otherwise a document that is rewritten all the time would be
+        // missing when the snapshot is reported complete.
+        let start = self.cursor.get();
+        let newer = rows.iter().filter(|(_, row)| row.seq > start && is_live(row)).map(|(_, row)| row.seq);
+        let capacity = MAX_SENT_EARLY.saturating_sub(self.sent_early.len());
+        self.sent_early.extend(newer.take(capacity));
+        Ok(rows.into_iter().map(|(key, row)| Item::Stored(key, row)).collect())
+    }
+
+    async fn next_changes(&mut self) -> Result<Vec<Item>, FeedError> {
+        let after = self.cursor.get();
+        let until = *self.source.committed.wait_for(|seq| *seq > after).await.map_err(|_| FeedError::Stopped)?;
+        // `recent` may have older versions than the snapshot has sent. The log has only the last versions.
+        let is_past_snapshot = after >= self.newest_in_snapshot;
+        let recent = if is_past_snapshot { self.source.recent.page(after, until, &self.filter) } else { None };
+        let LogPage { rows, end } = match recent {
+            Some(page) => page,
+            None => {
+                let (store, filter) = (Arc::clone(&self.source.store), self.filter.clone());
+                blocking(move || log_page(&*store, after, until, &filter)).await?
+            }
+        };
+        // Checked after the read, since rows quarantined during it are missing in it.
+        if self.source.store.id().is_ok_and(|id| id != self.log_id) {
+            return Err(FeedError::ResyncRequired);
+        }
+        let rows = rows.into_iter().filter(|(_, row)| !self.sent_early.contains(&row.seq));
+        let page = rows.map(|(key, row)| Item::Changed(key, row)).collect();
+        self.sent_early = self.sent_early.split_off(&(end + 1));
+        self.cursor.set(end);
+        Ok(page)
+    }
+}
+
+impl Item {
+    /// None for a deleted document in the snapshot.
+    fn decode(self, cipher: &DocumentCipher) -> Result<Option<FeedEvent>, StoreError> {
+        Ok(match self {
+            Self::Stored(key, row) => {
+                let change = Change { resume: None, ..change(key, &row, cipher)? };
+                change.json.is_some().then_some(FeedEvent::Change(change))
+            }
+            Self::Complete(resume) => Some(FeedEvent::SnapshotComplete { resume }),
+            Self::Changed(key, row) => Some(FeedEvent::Change(change(key, &row, cipher)?)),
+        })
+    }
+}
+
+/// False for an unreadable row, which is reported when it is decoded.
+fn is_live(row: &Row) -> bool {
+    RowView::parse(&row.bytes).is_ok_and(|view| view.is_live())
+}
+
+/// A part of the log.
+struct LogPage {
+    /// The changed rows of the selected collections, by sequence number.
+    rows: Vec<(Key, Row)>,
+    /// The sequence number up to which the log was read.
+    end: Seq,
+}
+
+/// Reads the rows that changed after the number `after` and up to `until`: at most [`LOG_PAGE`] entries or about
+/// [`PAGE_BYTES`].
+fn log_page(store: &dyn Store, after: Seq, until: Seq, filter: &CollectionFilter) -> Result<LogPage, StoreError> {
+    let entries = store.log(after, until, LOG_PAGE)?;
+    let is_last = entries.len() < LOG_PAGE;
+    let (mut rows, mut bytes, mut end) = (Vec::new(), 0, after);
+    for (seq, key) in entries {
+        if bytes >= PAGE_BYTES {
+            return Ok(LogPage { rows, end });
+        }
+        end = seq;
+        // A row with another number was written again since, and has a later entry.
+        let row = if filter.matches(&key) { store.read(&key)?.filter(|row| row.seq == seq) } else { None };
+        if let Some(row) = row {
+            bytes += row.bytes.len();
+            rows.push((key, row));
+        }
+    }
+    Ok(LogPage { rows, end: if is_last { until } else { end } })
+}
+
+fn change(key: Key, row: &Row, cipher: &DocumentCipher) -> Result<Change, StoreError> {
+    match RowView::parse(&row.bytes) {
+        Ok(view) => {
+            let (written, json) = (UNIX_EPOCH + view.revision.written(), cipher.text(&key, &view));
+            Ok(Change { resume: Some(row.seq), key, version: view.version, written, json: json.map(Cow::into_owned) })
+        }
+        Err(source) => Err(StoreError::Corrupt { key, source: Box::new(source) }),
+    }
+}
+
+/// Streams the rows from `position` to the end of its range, page by page.
+pub(crate) fn rows(
+    store: Arc<dyn Store>,
+    position: Position,
+) -> impl Stream<Item = Result<(Key, Row), StoreError>> + Send + 'static {
+    stream::try_unfold(Some(position), move |position| {
+        let store = Arc::clone(&store);
+        async move {
+            let Some(position) = position else { return Ok(None) };
+            let (page, next) = blocking(move || store.page(&position)).await?;
+            Ok::<_, StoreError>(Some((stream::iter(page).map(Ok), next)))
+        }
+    })
+    .try_flatten()
+}
+
+/// Runs `work` on the blocking pool, where it may wait for the disk.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| StoreError::Closed)?
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,370 @@
+//! The driver: the thread that runs the engine and applies its outputs.
+//!
+//! [`Driver::apply`] owns the order of effects: **persist, then send, then answer**. All waiting messages are handled
+//! before the next commit (group commit), so one `fdatasync` serves many callers. The thread waits for messages and for
+//! the disk, never for a peer.
+
+mod health;
+mod metrics;
+mod storage;
+mod uptime;
+
+pub use health::{CommitState, DriverHealth};
+pub use metrics::DriverMetrics;
+
+use crate::changes::RecentChanges;
+use crate::quota::{QuotaLimits, Quotas};
+use arc_swap::ArcSwapOption;
+use peat_node_core::docs::row;
+use peat_node_core::event::{CloseReason, Reply, RequestError, depends_on_commit};
+use peat_node_core::ids::RequestId;
+use peat_node_core::{Config, Input, MeshEngine, NetworkAction, Now, Outputs};
+use peat_node_messages::{Message, Network, NodeView, Request, changes_view};
+use peat_node_telemetry::traces::SpanTimer;
+use peat_store::{Seq, Store, StoreError};
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use storage::Storage;
+use tokio::sync::{mpsc, oneshot, watch};
+use tracing::{info, warn};
+use uptime::Uptime;
+
+/// Capacity of the driver's queue. When it is full, callers and connections wait, and so do their peers: nothing is
+/// lost.
+pub const QUEUE_CAPACITY: usize = 1024;
+
+/// Most messages of one commit: enough to share the disk's latency, few enough that the first caller does not wait
+/// long.
+const MAX_BATCH: usize = 512;
+
+/// Longest wait for messages while the engine has a deadline. The timer of the wait stops while the machine sleeps; the
+/// deadline does not.
+const MAX_WAIT: Duration = Duration::from_secs(10);
+
+/// Greatest age of the published view while messages keep coming. An idle driver publishes at once.
+const MAX_VIEW_AGE: Duration = Duration::from_millis(100);
+
+/// The parts of a driver.
+pub struct Setup<N> {
+    /// The engine's configuration.
+    pub config: Config,
+    /// How much applications may store.
+    pub quotas: QuotaLimits,
+    /// The store.
+    pub store: Arc<dyn Store>,
+    /// Connections to peers.
+    pub network: N,
+    /// The queue; its senders are with the transport and the node's handle.
+    pub messages: mpsc::Receiver<Message>,
+    /// Where the driver publishes its view of the node.
+    pub view: Arc<ArcSwapOption<NodeView>>,
+    /// Metrics.
+    pub metrics: Arc<DriverMetrics>,
+}
+
+impl<N> std::fmt::Debug for Setup<N> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Setup").field("config", &self.config).finish_non_exhaustive()
+    }
+}
+
+/// A running driver.
+#[derive(Debug)]
+pub struct Running {
+    /// The highest committed sequence number.
+    pub committed: watch::Receiver<Seq>,
+    /// The latest changes up to that number.
+    pub recent: Arc<RecentChanges>,
+    /// Resolves when the thread has ended, also by a panic.
+    pub ended: oneshot::Receiver<()>,
+}
+
+/// Why the driver could not start.
+#[derive(Debug, thiserror::Error)]
+pub enum DriverError {
+    /// The rows could not be read.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The system refused the thread or its timer.
+    #[error("start the driver's thread")]
+    Thread(#[from] io::Error),
+}
+
+/// Starts the driver's thread, and returns once the engine has loaded every stored row.
+///
+/// # Errors
+/// [`DriverError`]; then no thread is left.
+pub async fn start<N: Network>(setup: Setup<N>) -> Result<Running, DriverError> {
+    let (ready, started) = oneshot::channel();
+    let (end, ended) = oneshot::channel::<()>();
+    std::thread::Builder::new().name("driver".to_owned()).spawn(move || {
+        // Dropped last, also by a panic.
+        let _end = end;
+        match Driver::load(setup) {
+            Ok(driver) => {
+                let changes = (driver.storage.committed.subscribe(), Arc::clone(&driver.storage.recent));
+                if ready.send(Ok(changes)).is_ok() {
+                    driver.run();
+                }
+            }
+            Err(error) => drop(ready.send(Err(error))),
+        }
+    })?;
+    let (committed, recent) = started.await.map_err(|_| io::Error::other("the thread ended at once"))??;
+    Ok(Running { committed, recent, ended })
+}
+
+struct Driver<N> {
+    engine: MeshEngine,
+    storage: Storage,
+    network: N,
+    quotas: Quotas,
+    queue: mpsc::Receiver<Message>,
+    /// Callers that wait for an answer.
+    callers: HashMap<RequestId, oneshot::Sender<Result<Reply, RequestError>>>,
+    next_request: u64,
+    view: Arc<ArcSwapOption<NodeView>>,
+    view_published: Instant,
+    is_view_stale: bool,
+    has_met_earlier_release: bool,
+    uptime: Uptime,
+    /// For timeouts: the queue is asynchronous, and this thread is not.
+    runtime: tokio::runtime::Runtime,
+    metrics: Arc<DriverMetrics>,
+}
+
+impl<N: Network> Driver<N> {
+    fn load(setup: Setup<N>) -> Result<Self, DriverError> {
+        let Setup { config, quotas, store, network, messages: queue, view, metrics } = setup;
+        let storage = Storage::new(store, Arc::clone(&metrics));
+        let mut engine = MeshEngine::new(config);
+        let wall = wall_clock();
+        engine.restore(storage.load(engine.hold())?, wall);
+        let now = Instant::now();
+        let mut quotas = Quotas::new(quotas, MAX_BATCH, now, Arc::clone(metrics.quotas()));
+        quotas.update(storage.store.usage(), now);
+        let mut driver = Self {
+            engine,
+            storage,
+            network,
+            quotas,
+            queue,
+            callers: HashMap::new(),
+            next_request: 0,
+            view,
+            view_published: now,
+            is_view_stale: true,
+            has_met_earlier_release: false,
+            uptime: Uptime::start(),
+            runtime: tokio::runtime::Builder::new_current_thread().enable_time().build()?,
+            metrics,
+        };
+        driver.publish_view();
+        info!(rows = driver.engine.stats().rows, "the store is open");
+        Ok(driver)
+    }
+
+    fn run(mut self) {
+        let mut messages = Vec::with_capacity(MAX_BATCH);
+        while self.receive(&mut messages) {
+            self.metrics.health().begin_turn();
+            let must_stop = self.handle(&mut messages);
+            if must_stop {
+                return self.storage.store.close();
+            }
+            self.storage.probe_if_due(&mut self.engine);
+            self.metrics.health().end_turn(self.callers.len());
+        }
+    }
+
+    /// Waits for messages, but not past the engine's deadline, the next view or the next probe of the disk. Returns
+    /// false once all senders are gone.
+    fn receive(&mut self, messages: &mut Vec<Message>) -> bool {
+        let deadline = self.engine.deadline().map(|at| self.uptime.instant(at).min(Instant::now() + MAX_WAIT));
+        let next_view = self.is_view_stale.then(|| self.view_published + MAX_VIEW_AGE);
+        let until = deadline.into_iter().chain(next_view).chain(self.storage.next_probe()).min();
+        let received = self.runtime.block_on(async {
+            let receive = self.queue.recv_many(messages, MAX_BATCH);
+            match until {
+                Some(until) => tokio::time::timeout_at(until.into(), receive).await.ok(),
+                None => Some(receive.await),
+            }
+        });
+        received != Some(0)
+    }
+
+    /// Handles the messages of one turn and applies the outputs. Returns whether the driver must stop.
+    fn handle(&mut self, messages: &mut Vec<Message>) -> bool {
+        let span = SpanTimer::start(None);
+        let mut outputs = Outputs::default();
+        // The memory of each received frame, released at the end of the turn.
+        let mut frame_memory = Vec::new();
+        let mut view_requests = Vec::new();
+        let (mut stops, mut must_publish, mut has_input) = (false, false, false);
+        self.quotas.update(self.storage.store.usage(), Instant::now());
+        for message in messages.drain(..) {
+            let input = match message {
+                Message::Request { request, answer } => match self.refusal(&request, &outputs) {
+                    // Nothing has to be durable before this answer.
+                    Some(refusal) => {
+                        let _ = answer.send(Err(refusal));
+                        continue;
+                    }
+                    None => self.accept(request, answer),
+                },
+                Message::Event(input) => input,
+                Message::Frame { input, .. } if self.storage.drops_frame(&input) => continue,
+                Message::Frame { input, memory } => {
+                    frame_memory.push(memory);
+                    input
+                }
+                Message::View(answer) => {
+                    view_requests.push(answer);
+                    must_publish = true;
+                    continue;
+                }
+                Message::Stop => {
+                    stops = true;
+                    continue;
+                }
+            };
+            must_publish |= changes_view(&input);
+            has_input = true;
+            self.engine.handle(self.now(), input, &self.storage.rows(), &mut outputs);
+        }
+        // Every input handles the timers too, and finding the deadline visits all neighbours.
+        if !has_input && self.engine.deadline().is_some_and(|at| at <= self.uptime.elapsed()) {
+            self.engine.handle(self.now(), Input::Tick, &self.storage.rows(), &mut outputs);
+        }
+        // Before the engine makes frames, which request these documents from neighbours.
+        self.storage.quarantine_damaged(&outputs.writes, &mut self.engine);
+        self.engine.flush(self.now(), &self.storage.rows(), &mut outputs);
+        self.is_view_stale = true;
+        let (written, sent) = (outputs.writes.len(), outputs.actions.len());
+        self.apply(outputs, must_publish);
+        if let Some(span) = span.filter(|_| !frame_memory.is_empty()) {
+            span.end_turn(frame_memory.len(), written, sent);
+        }
+        for answer in view_requests {
+            // The caller may be gone.
+            let _ = self.view.load_full().map(|view| answer.send(view));
+        }
+        stops
+    }
+
+    /// Persists, then sends, then answers. `must_publish`: publishes the view even if it is younger than
+    /// [`MAX_VIEW_AGE`].
+    fn apply(&mut self, outputs: Outputs, must_publish: bool) {
+        self.metrics.health().set_pending_calls(self.callers.len());
+        let Outputs { writes, actions, answers } = outputs;
+        let has_writes = !writes.is_empty();
+        if let Err(failure) = self.storage.commit(writes, &mut self.engine) {
+            self.drop_frames(actions);
+            self.publish_view();
+            for (request, answer) in answers {
+                self.answer(request, if depends_on_commit(&answer) { Err(failure.clone()) } else { answer });
+            }
+            return;
+        }
+        if has_writes {
+            self.quotas.update(self.storage.store.usage(), Instant::now());
+        }
+        for action in actions {
+            if let NetworkAction::Close { peer, reason: CloseReason::EarlierRelease, .. } = &action
+                && !std::mem::replace(&mut self.has_met_earlier_release, true)
+            {
+                warn!(peer = %peer.short(), "a peer runs an earlier release, which cannot sync with a node that has --hold: upgrade it");
+            }
+            self.network.execute(action);
+        }
+        if must_publish || self.view_published.elapsed() >= MAX_VIEW_AGE {
+            self.publish_view();
+        }
+        answers.into_iter().for_each(|(request, answer)| self.answer(request, answer));
+    }
+
+    /// Drops frames of a failed commit, since they may contain rows that were not stored. Neighbours get what they miss
+    /// at the next comparison of digests. Dials and closes are still carried out.
+    fn drop_frames(&mut self, actions: Vec<NetworkAction>) {
+        for action in actions {
+            match action {
+                NetworkAction::Send { conn, peer, priority, frame } => {
+                    self.engine.release_window(conn, peer, priority, frame.len())
+                }
+                action @ (NetworkAction::Dial { .. } | NetworkAction::Close { .. }) => self.network.execute(action),
+            }
+        }
+    }
+
+    /// Refuses a write if the store is closed or a quota is exceeded. Documents that this turn has written count as
+    /// stored.
+    fn refusal(&mut self, request: &Request, outputs: &Outputs) -> Option<RequestError> {
+        let Request::Write { key, edit, .. } = request else { return None };
+        if let Some(closed) = self.storage.closed() {
+            return Some(closed.clone());
+        }
+        let store = &self.storage.store;
+        let is_live = |row: &[u8]| matches!(row::live_and_size(row), Some((true, _)));
+        let exists = || match outputs.writes.get(key) {
+            Some(write) => is_live(&write.row),
+            None => match store.read(key) {
+                Ok(row) => row.is_some_and(|row| is_live(&row.bytes)),
+                // Not a new document. The engine reports the error.
+                Err(_) => true,
+            },
+        };
+        self.quotas.admit(key, edit, exists).err().map(|exceeded| RequestError::Quota(exceeded.to_string()))
+    }
+
+    /// Registers the caller, and returns the request as the engine gets it.
+    fn accept(&mut self, request: Request, answer: oneshot::Sender<Result<Reply, RequestError>>) -> Input {
+        self.next_request += 1;
+        let id = RequestId(self.next_request);
+        self.callers.insert(id, answer);
+        match request {
+            Request::Write { key, edit, options } => Input::Write { request: id, key, edit, options },
+            Request::Conflicts { key } => Input::ReadConflicts { request: id, key },
+            Request::Await { key, concern, limit } => Input::AwaitConcern { request: id, key, concern, limit },
+            Request::Connect { peer, addresses } => Input::Connect { request: id, peer, addresses },
+            Request::Disconnect { peer } => Input::Disconnect { request: id, peer },
+            Request::Sync { active } => Input::Sync { request: id, active },
+        }
+    }
+
+    fn answer(&mut self, request: RequestId, answer: Result<Reply, RequestError>) {
+        if let Some(caller) = self.callers.remove(&request) {
+            // The caller may be gone.
+            let _ = caller.send(answer);
+        }
+    }
+
+    fn publish_view(&mut self) {
+        let published = Instant::now();
+        self.view_published = published;
+        self.is_view_stale = false;
+        let known_time = self.engine.clock_checkpoint(self.now());
+        let (peers, stats) = (self.engine.peers(), self.engine.stats());
+        let was_ahead = self.view.load().as_ref().is_some_and(|view| view.stats.timestamps_ahead > 0);
+        if stats.timestamps_ahead > 0 && !was_ahead {
+            warn!(
+                "a peer sent a document with a timestamp more than five minutes ahead of this node's clock: check the \
+                 clocks of both. If this one is behind, documents written here with a TTL expire too early elsewhere"
+            );
+        }
+        let started = self.uptime.instant(Duration::ZERO);
+        self.view.store(Some(Arc::new(NodeView { peers, stats, started, known_time, published })));
+    }
+
+    fn now(&self) -> Now {
+        Now { wall: wall_clock(), uptime: self.uptime.elapsed() }
+    }
+}
+
+fn wall_clock() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,244 @@
+//! Finds documents that have expired, and tombstones that are due for garbage collection.
+//!
+//! The engine keeps no list of its documents by age, which would cost memory for each. So this task reads collections
+//! from time to time and names the keys that may be due to the engine, which checks them again and decides.
+
+use crate::changes;
+use futures::future::ready;
+use futures::stream::{StreamExt as _, TryStreamExt as _};
+use peat_node_core::Input;
+use peat_node_core::docs::row::{RowView, State};
+use peat_node_core::ids::POLICY_COLLECTION;
+use peat_node_core::ids::{Collection, Key};
+use peat_node_core::policy::{DEFAULT_POLICIES, Policy};
+use peat_node_core::timestamp::is_unset;
+use peat_node_messages::Message;
+use peat_store::{Position, Store, StoreError};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+/// A collection is read ten times in the lifetime of its documents, so they expire at most a tenth of it late.
+const SCANS_PER_LIFETIME: u32 = 10;
+
+const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Longest time between two looks at the collections' policies.
+const MAX_POLICY_AGE: Duration = Duration::from_secs(10);
+
+/// Scanning all rows for tombstones takes at most one fiftieth of the time.
+const TOMBSTONE_SCAN_SHARE: u32 = 50;
+
+/// Garbage collection of tombstones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GcConfig {
+    /// How long tombstones are kept, unless the collection has a policy.
+    pub tombstone_ttl: Duration,
+    /// Least time between two searches for older tombstones.
+    pub interval: Duration,
+    /// Most tombstones that are collected at a time.
+    pub batch: usize,
+}
+
+/// Scans until `stop` is cancelled or the driver has ended.
+pub async fn run(store: Arc<dyn Store>, messages: mpsc::Sender<Message>, config: GcConfig, stop: CancellationToken) {
+    let (scanned, next_tombstone_scan) = (BTreeMap::new(), Instant::now());
+    let mut scanner = Scanner { store, messages, config, scanned, next_tombstone_scan };
+    let work = async {
+        loop {
+            let pause = match scanner.scan().await {
+                Ok(pause) => pause,
+                Err(ScanError::DriverEnded) => return,
+                Err(ScanError::Store(error)) => {
+                    log(&error);
+                    MAX_POLICY_AGE
+                }
+            };
+            tokio::time::sleep(pause).await;
+        }
+    };
+    stop.run_until_cancelled(work).await;
+}
+
+fn log(error: &StoreError) {
+    let cause: &dyn std::error::Error = error;
+    warn!(cause, "the scan for expired documents could not read the store; it is repeated later");
+}
+
+enum ScanError {
+    Store(StoreError),
+    DriverEnded,
+}
+
+impl From<StoreError> for ScanError {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error)
+    }
+}
+
+struct Scanner {
+    store: Arc<dyn Store>,
+    messages: mpsc::Sender<Message>,
+    config: GcConfig,
+    /// The last scan of each collection.
+    scanned: BTreeMap<Collection, LastScan>,
+    next_tombstone_scan: Instant,
+}
+
+struct LastScan {
+    at: Instant,
+    /// The lifetime of documents by which it looked.
+    lifetime: Duration,
+}
+
+impl Scanner {
+    /// Scans every collection that is due. Returns the time until the next call.
+    async fn scan(&mut self) -> Result<Duration, ScanError> {
+        let policies = policies(&self.store).await?;
+        let mut pause = MAX_POLICY_AGE.min(self.config.interval);
+        for (collection, lifetime) in lifetimes(&policies) {
+            let interval = (lifetime / SCANS_PER_LIFETIME).max(MIN_SCAN_INTERVAL);
+            pause = pause.min(interval);
+            let is_recent = |last: &LastScan| last.lifetime == lifetime && last.at.elapsed() < interval;
+            if !self.scanned.get(&collection).is_some_and(is_recent) {
+                let expiry =
+                    move |_: &Key, view: &RowView<'_>| view.is_live().then(|| view.revision.newest().wall() + lifetime);
+                self.send_due(Position::in_collection(&collection), expiry).await?;
+                self.scanned.insert(collection, LastScan { at: Instant::now(), lifetime });
+            }
+        }
+        let started = Instant::now();
+        if started >= self.next_tombstone_scan {
+            let default = self.config.tombstone_ttl;
+            let policy = move |name: &str| policies.get(name).copied().unwrap_or_default();
+            let expiry = move |key: &Key, view: &RowView<'_>| {
+                let is_tombstone = view.state == State::Deleted;
+                is_tombstone.then(|| policy(key.collection()).tombstone_deadline(view.revision.newest(), default))
+            };
+            self.send_due(Position::first(), expiry).await?;
+            let interval = self.config.interval.max(started.elapsed() * TOMBSTONE_SCAN_SHARE);
+            self.next_tombstone_scan = Instant::now() + interval;
+        }
+        Ok(pause)
+    }
+
+    /// Sends the engine the keys from `position` on whose `expiry` has passed. An error of the store is only logged: an
+    /// unreadable collection must not delay the others.
+    async fn send_due(
+        &self,
+        position: Position,
+        expiry: impl Fn(&Key, &RowView<'_>) -> Option<Duration> + Send,
+    ) -> Result<(), ScanError> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        // The engine may know the time from other nodes, and decides in any case.
+        let now = if is_unset(now) { Duration::MAX } else { now };
+        let due = changes::rows(Arc::clone(&self.store), position).try_filter_map(|(key, row)| {
+            // Corrupt rows are skipped: the next read of them reports them.
+            let is_due = RowView::parse(&row.bytes).is_ok_and(|view| expiry(&key, &view).is_some_and(|at| at <= now));
+            ready(Ok(is_due.then_some(key)))
+        });
+        let mut due = pin!(due.ready_chunks(self.config.batch));
+        while let Some(keys) = due.next().await {
+            match keys.into_iter().collect::<Result<Vec<Key>, StoreError>>() {
+                Ok(keys) => self.send(keys).await?,
+                Err(error) => {
+                    log(&error);
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends `keys` and waits until the driver has handled them. Reading is faster than writing, and all waiting keys
+    /// would become one batch in memory.
+    async fn send(&self, keys: Vec<Key>) -> Result<(), ScanError> {
+        let (done, is_done) = oneshot::channel();
+        for message in [Message::Event(Input::Expire { keys }), Message::View(done)] {
+            self.messages.send(message).await.map_err(|_| ScanError::DriverEnded)?;
+        }
+        is_done.await.map(drop).map_err(|_| ScanError::DriverEnded)
+    }
+}
+
+/// The policy of each collection that has one, configured or built in.
+async fn policies(store: &Arc<dyn Store>) -> Result<BTreeMap<String, Policy>, StoreError> {
+    let mut policies: BTreeMap<String, Policy> =
+        DEFAULT_POLICIES.map(|(name, policy)| (name.to_owned(), policy)).into();
+    let Ok(reserved) = Collection::parse(POLICY_COLLECTION) else { return Ok(policies) };
+    let mut rows = pin!(changes::rows(Arc::clone(store), Position::in_collection(&reserved)));
+    while let Some(row) = rows.next().await {
+        let (key, row) = row?;
+        let document = RowView::parse(&row.bytes).and_then(|view| view.document()).unwrap_or_default();
+        if let Some(policy) = document.as_ref().and_then(Policy::from_document) {
+            policies.insert(key.doc_id().to_owned(), policy);
+        }
+    }
+    Ok(policies)
+}
+
+/// The collections whose documents expire, with their lifetime.
+fn lifetimes(policies: &BTreeMap<String, Policy>) -> Vec<(Collection, Duration)> {
+    let lifetime =
+        |(name, policy): (&String, &Policy)| Some((Collection::parse(name).ok()?, policy.document_lifetime()?));
+    policies.iter().filter_map(lifetime).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use peat_node_core::docs::row::{HistoryLayout, Revision, encode};
+    use peat_node_core::event::Write;
+    use peat_node_core::ids::PeerId;
+    use peat_node_core::timestamp::Timestamp;
+    use peat_store::{MemoryStore, PAGE_ROWS};
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    /// Stores a document with an old timestamp.
+    fn put_old(store: &MemoryStore, collection: &Collection, id: &str, json: &str) {
+        let have = Revision::Latest { timestamp: Timestamp(1), writer: PeerId([1; 32]), ttl: None };
+        let write = Write { row: encode(&have, HistoryLayout::default(), Some(json)), history: None, visible: true };
+        store.commit(&[(Key::new(collection, id).unwrap(), write)].into()).unwrap();
+    }
+
+    #[tokio::test]
+    async fn unreadable_collection_does_not_delay_others() {
+        let store = MemoryStore::default();
+        let [policies, beacons, zones] =
+            [POLICY_COLLECTION, "beacons", "zones"].map(|name| Collection::parse(name).unwrap());
+        put_old(&store, &policies, "zones", &DEFAULT_POLICIES[0].1.to_document().to_json());
+        put_old(&store, &beacons, "one", "{}");
+        put_old(&store, &zones, "one", "{}");
+        store.fail_pages(Position::in_collection(&beacons));
+        let (messages, mut inbox) = mpsc::channel(64);
+        let config = GcConfig { tombstone_ttl: HOUR, interval: HOUR, batch: 1000 };
+        let scanner = run(Arc::new(store), messages, config, CancellationToken::new());
+        let driver = async {
+            let Some(Message::Event(Input::Expire { keys })) = inbox.recv().await else { panic!("no key was sent") };
+            assert_eq!(keys, [Key::new(&zones, "one").unwrap()]);
+        };
+        tokio::select! { () = scanner => panic!("the scanner ended before its driver"), () = driver => {} }
+    }
+
+    #[tokio::test]
+    async fn keys_are_sent_in_batches_that_the_driver_has_handled() {
+        let store = MemoryStore::default();
+        let beacons = Collection::parse("beacons").unwrap();
+        (0..3 * PAGE_ROWS).for_each(|id| put_old(&store, &beacons, &id.to_string(), "{}"));
+        let (messages, mut inbox) = mpsc::channel(64);
+        let config = GcConfig { tombstone_ttl: HOUR, interval: HOUR, batch: 1000 };
+        let scanner = run(Arc::new(store), messages, config, CancellationToken::new());
+        let driver = async {
+            let Some(Message::Event(Input::Expire { keys })) = inbox.recv().await else { panic!("no key was sent") };
+            assert!((1..=config.batch).contains(&keys.len()), "{}", keys.len());
+            let Some(Message::View(_done)) = inbox.recv().await else { panic!("the scanner does not wait") };
+            assert!(inbox.try_recv().is_err(), "it waits for the answer");
+        };
+        tokio::select! { () = scanner => panic!("the scanner ended before its driver"), () = driver => {} }
+    }
+}

@@ -1,0 +1,402 @@
+//! Documents of a node: reads, writes, lists, changes and backups.
+
+use super::{Backend, HandleError, NodeHandle};
+use crate::changes::{self, CollectionFilter, FeedEvent, FeedSource, blocking};
+use crate::command_policy::CommandPolicy;
+use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
+use peat_node_core::docs::full::Conflict;
+use peat_node_core::docs::row::{RowError, RowView, Version};
+use peat_node_core::docs::rules::RuleError;
+use peat_node_core::docs::{Document, Kind, encrypted};
+use peat_node_core::event::{Condition, Edit, Reply, RequestError, WriteConcern, WriteOptions};
+use peat_node_core::hold::Hold;
+use peat_node_core::ids::{Collection, Key, RECEIPT_COLLECTION, is_reserved};
+use peat_node_identity::hold::{self, Part};
+use peat_node_messages::Request;
+use peat_store::backup::Encoder;
+use peat_store::encryption::documents::{Content, DocumentCipher};
+use peat_store::{Incarnation, Position, Row, Seq, StoreError, StoreId};
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A stream of results.
+pub type Items<T> = BoxStream<'static, Result<T, HandleError>>;
+
+/// A live document, as it is stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedDocument {
+    /// Its key.
+    pub key: Key,
+    /// Its version, for [`Condition::Version`].
+    pub version: Version,
+    /// Canonical JSON, or ciphertext if the document is encrypted with another key.
+    pub json: String,
+}
+
+impl NodeHandle {
+    /// Reads a document. `None`: it does not exist, or is deleted.
+    ///
+    /// # Errors
+    /// [`HandleError::Store`], also for a corrupt row; `Starting`.
+    pub async fn get(&self, key: Key) -> Result<Option<Content>, HandleError> {
+        let node = self.clone();
+        let found = blocking(move || Ok(node.get_blocking(&key))).await??;
+        Ok(found.map(|(content, _)| content))
+    }
+
+    /// Like [`NodeHandle::get`], with the version for [`Condition::Version`]. Blocks: call it on the blocking pool.
+    ///
+    /// # Errors
+    /// As [`NodeHandle::get`].
+    pub fn get_blocking(&self, key: &Key) -> Result<Option<(Content, Version)>, HandleError> {
+        let backend = self.backend()?;
+        let Some(row) = backend.read(key)? else { return Ok(None) };
+        Ok(content(&backend.document_cipher, key, &row)?)
+    }
+
+    /// Whether a document exists. Blocks: call it on the blocking pool.
+    ///
+    /// # Errors
+    /// As [`NodeHandle::get`].
+    pub fn exists(&self, key: &Key) -> Result<bool, HandleError> {
+        let Some(row) = self.backend()?.read(key)? else { return Ok(false) };
+        Ok(parse(key, &row)?.is_live())
+    }
+
+    /// Lists the ids of a collection in byte order.
+    ///
+    /// A document that is written while the stream runs may or may not be in it. None is in it twice.
+    ///
+    /// # Errors
+    /// `Starting`; then [`HandleError::Store`] as an item. The stream goes on after a corrupt document, and ends after
+    /// any other error.
+    pub fn list(&self, collection: &Collection) -> Result<Items<String>, HandleError> {
+        self.rows(Position::in_collection(collection), |_, key, row| {
+            Ok(parse(&key, row)?.is_live().then(|| key.doc_id().to_owned()))
+        })
+    }
+
+    /// Lists the documents of a collection with their ids, as [`NodeHandle::list`] does.
+    ///
+    /// # Errors
+    /// As [`NodeHandle::list`].
+    pub fn list_contents(&self, collection: &Collection) -> Result<Items<(String, Content)>, HandleError> {
+        self.holds_part_of(collection.as_str(), "")?;
+        self.rows(Position::in_collection(collection), |cipher, key, row| {
+            Ok(content(cipher, &key, row)?.map(|(content, _)| (key.doc_id().to_owned(), content)))
+        })
+    }
+
+    /// Lists the stored documents of a collection after the key `after`, as [`NodeHandle::list`] does.
+    ///
+    /// # Errors
+    /// As [`NodeHandle::list`].
+    pub fn list_documents(
+        &self,
+        collection: &Collection,
+        after: Option<&Key>,
+    ) -> Result<Items<ListedDocument>, HandleError> {
+        let start = Position::in_collection(collection);
+        let start = after.map_or_else(|| start.clone(), |key| start.after(key.as_bytes()));
+        self.rows(start, |cipher, key, row| {
+            let view = parse(&key, row)?;
+            let (version, json) = (view.version, cipher.text(&key, &view).map(std::borrow::Cow::into_owned));
+            Ok(json.map(|json| ListedDocument { key, version, json }))
+        })
+    }
+
+    /// Streams what `read` makes of each row from `start` to the end of its range.
+    fn rows<T: Send + 'static>(
+        &self,
+        start: Position,
+        read: impl Fn(&DocumentCipher, Key, &Row) -> Result<Option<T>, StoreError> + Send + 'static,
+    ) -> Result<Items<T>, HandleError> {
+        let backend = self.backend()?;
+        let cipher = backend.document_cipher.clone();
+        let rows = changes::rows(Arc::clone(&backend.store), start);
+        let node = self.clone();
+        let rows = rows.try_filter(move |(key, row)| {
+            ready(node.backend().is_ok_and(|backend| backend.hold.has(key) && backend.shows(key, row)))
+        });
+        let items = rows.filter_map(move |row| {
+            let item = row.and_then(|(key, row)| read(&cipher, key, &row));
+            ready(item.map_err(HandleError::from).transpose())
+        });
+        Ok(items.boxed())
+    }
+
+    /// Replaces a document. Returns when that is durable.
+    ///
+    /// # Errors
+    /// [`HandleError::Request`] (`Storage`, `Quota`, `Shape`, `TooLarge`), `Store`, `Encrypt`, `Starting`, `Stopped`.
+    pub async fn put(&self, key: Key, document: Document) -> Result<(), HandleError> {
+        self.write(key, Edit::Put(document), Condition::Always).await.map(drop)
+    }
+
+    /// Deletes a document here and on all peers. Returns when that is durable. No effect if there is none.
+    ///
+    /// # Errors
+    /// As [`NodeHandle::put`], and [`HandleError::Request`] with `Immutable`.
+    pub async fn delete(&self, key: Key) -> Result<(), HandleError> {
+        self.write(key, Edit::Delete, Condition::Always).await.map(drop)
+    }
+
+    /// Applies `edit` atomically with its precondition. Returns the new version when it is durable.
+    ///
+    /// # Errors
+    /// As [`NodeHandle::delete`], and [`HandleError::Request`] with `Conflict`, which has the present version,
+    /// `OverLimit` or `Encrypted`.
+    pub async fn write(
+        &self,
+        key: Key,
+        edit: Edit,
+        options: impl Into<WriteOptions>,
+    ) -> Result<Option<Version>, HandleError> {
+        let backend = self.backend()?;
+        let edit = match backend.policy_of(&key) {
+            Some(policy) => policy.authorize(&key, edit)?,
+            None => edit,
+        };
+        let options @ WriteOptions { condition, ttl } = options.into();
+        // Nodes without the key need the other reserved collections.
+        let is_plain = is_reserved(key.collection()) && key.collection() != RECEIPT_COLLECTION;
+        if !backend.document_cipher.is_enabled() || is_plain {
+            return self.submit(key, edit, options).await;
+        }
+        loop {
+            let (store, row_key) = (Arc::clone(&backend.store), key.clone());
+            let row = blocking(move || store.read(&row_key)).await?;
+            let document = EncryptedDocument { cipher: &backend.document_cipher, key: &key, row: row.as_ref() };
+            // The engine sees only ciphertext. A merge is made here, and holds only while the row stays as it was read.
+            let (encrypted, engine_condition) = match &edit {
+                Edit::Put(new) => (document.put(new)?, condition),
+                Edit::Merge { patch, limit } => document.merge(patch, *limit, condition)?,
+                Edit::Update { .. } => return Err(RequestError::Rule(RuleError::Encrypted).into()),
+                Edit::Encrypt(_) | Edit::Delete => (edit.clone(), condition),
+            };
+            match self.submit(key.clone(), encrypted, WriteOptions { condition: engine_condition, ttl }).await {
+                // Another write came after the read, and the caller did not ask for this condition: merge again.
+                Err(HandleError::Request(RequestError::Conflict { .. })) if engine_condition != condition => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// The writes of a document that lost against concurrent ones.
+    ///
+    /// # Errors
+    /// [`HandleError::Request`] with `Storage`; `Starting` and `Stopped`.
+    pub async fn conflicts(&self, key: Key) -> Result<Vec<Conflict>, HandleError> {
+        // No issuer has signed the values that lost.
+        if self.backend()?.policy_of(&key).is_some() && self.hold().has(&key) {
+            return Ok(Vec::new());
+        }
+        Ok(match self.request(Request::Conflicts { key }).await? {
+            Reply::Conflicts(conflicts) => conflicts,
+            Reply::Done | Reply::Written(_) | Reply::Stored { .. } => Vec::new(),
+        })
+    }
+
+    /// Checks that new documents of `collection` merge field by field here, as merge rules need it.
+    ///
+    /// # Errors
+    /// [`HandleError::Request`] with `Rule`; `Starting`.
+    pub fn check_merges_fields(&self, collection: &Collection) -> Result<(), HandleError> {
+        if self.backend()?.document_cipher.is_enabled() {
+            return Err(RequestError::Rule(RuleError::Encrypted).into());
+        }
+        match self.kinds()?.of(collection.as_str()) {
+            Kind::Full => Ok(()),
+            Kind::Latest => Err(RequestError::Rule(RuleError::Replaced).into()),
+        }
+    }
+
+    async fn submit(&self, key: Key, edit: Edit, options: WriteOptions) -> Result<Option<Version>, HandleError> {
+        Ok(match self.request(Request::Write { key, edit, options }).await? {
+            Reply::Written(version) => version,
+            Reply::Done | Reply::Stored { .. } | Reply::Conflicts(_) => None,
+        })
+    }
+
+    /// Waits until `concern` is met for the present state of `key` or a later one, at most for
+    /// `limit`. Returns the number of peers that have stored it, and whether the concern is met.
+    ///
+    /// # Errors
+    /// [`HandleError::Request`] with `Storage`; `Starting` and `Stopped`.
+    pub async fn await_concern(
+        &self,
+        key: Key,
+        concern: WriteConcern,
+        limit: Duration,
+    ) -> Result<(usize, bool), HandleError> {
+        Ok(match self.request(Request::Await { key, concern, limit }).await? {
+            Reply::Stored { peers, enough } => (peers, enough),
+            Reply::Done | Reply::Written(_) | Reply::Conflicts(_) => (0, false),
+        })
+    }
+
+    /// The id of the log that [`NodeHandle::changes`] reads, and its last durable sequence number.
+    ///
+    /// # Errors
+    /// [`HandleError::Store`]; `Starting`.
+    pub fn log_position(&self) -> Result<(StoreId, Seq), HandleError> {
+        let backend = self.backend()?;
+        let id = u128::from_be_bytes(backend.store.id()?) ^ backend.epoch;
+        Ok((id.to_be_bytes(), *backend.committed.borrow()))
+    }
+
+    /// The incarnation of the store that assigned a sequence number. A restored copy of the store may assign the same
+    /// number to another change.
+    pub fn incarnation(&self, seq: Seq) -> Option<Incarnation> {
+        self.0.backend.get()?.store.incarnation(seq)
+    }
+
+    /// Subscribes to changes: to all after the sequence number `after`, or to a snapshot and then all changes.
+    ///
+    /// # Guarantees
+    /// - Memory is constant, however slow the subscriber is.
+    /// - There is no gap. No version comes twice, unless more than 65,536 documents change during one snapshot.
+    /// - A subscriber less than 1 MiB of changes behind gets every committed version. One that is further behind gets
+    ///   the last version of each document.
+    /// - The snapshot has live documents in the order of keys, and [`FeedEvent::SnapshotComplete`] at its end. Changes
+    ///   come by sequence number, deletes included.
+    /// - `resume` is valid as `after` for the same log id ([`NodeHandle::log_position`]) and incarnation of the store.
+    ///
+    /// # Errors
+    /// `Starting`; then [`HandleError::Store`], `ResyncRequired` or `Stopped` as the last item.
+    pub fn changes(&self, after: Option<Seq>, filter: CollectionFilter) -> Result<Items<FeedEvent>, HandleError> {
+        let backend = self.backend()?;
+        let source = FeedSource {
+            store: Arc::clone(&backend.store),
+            committed: backend.committed.clone(),
+            recent: Arc::clone(&backend.recent),
+            subscribers: Arc::clone(&self.0.subscribers),
+        };
+        let hold = Arc::clone(&backend.hold);
+        let is_held =
+            move |event: &FeedEvent| ready(!matches!(event, FeedEvent::Change(change) if !hold.has(&change.key)));
+        let events = source.follow(after, filter, backend.document_cipher.clone());
+        Ok(events.try_filter(is_held).map_err(HandleError::from).boxed())
+    }
+
+    /// Whether applications may read a document of [`NodeHandle::changes`] or [`NodeHandle::scan`]. It may verify a
+    /// signature, so call it after cheaper filters.
+    pub fn shows(&self, key: &Key, json: &str) -> bool {
+        let allows = |policy: &CommandPolicy| {
+            // No application can execute ciphertext.
+            json.starts_with(encrypted::PREFIX)
+                || Document::parse(json).is_ok_and(|command| policy.allows(key, &command))
+        };
+        self.backend().is_ok_and(|backend| backend.policy_of(key).is_none_or(allows))
+    }
+
+    /// The number of open change feeds, and the number of changes that the slowest has not read yet.
+    pub fn subscriber_lag(&self) -> (usize, Seq) {
+        let (subscribers, slowest) = self.0.subscribers.slowest();
+        let last = self.0.backend.get().map_or(0, |backend| *backend.committed.borrow());
+        (subscribers, slowest.map_or(0, |position| last.saturating_sub(position)))
+    }
+
+    /// Streams a backup of the store as it is now.
+    ///
+    /// # Errors
+    /// `Starting` and [`HandleError::Store`]; later that as the last item, and then the backup is incomplete.
+    pub async fn backup(&self) -> Result<Items<Vec<u8>>, HandleError> {
+        let Backend { store, hold, epoch, .. } = self.backend()?;
+        let store = Arc::clone(store);
+        let mut encoder = blocking(move || Ok(Encoder::new(store.entries()?))).await?;
+        if !hold.is_all() {
+            let part = Part { hold: Hold::clone(hold), invited: Hold::ALL };
+            encoder = encoder.of_part(hold::text(&part, *epoch).as_bytes());
+        }
+        let pieces = stream::try_unfold(encoder, async |mut encoder| {
+            let (piece, encoder) = blocking(move || Ok((encoder.piece()?, encoder))).await?;
+            Ok(piece.map(|piece| (piece, encoder)))
+        });
+        Ok(pieces.boxed())
+    }
+}
+
+impl Backend {
+    /// None: the document needs no signature.
+    fn policy_of(&self, key: &Key) -> Option<&CommandPolicy> {
+        self.commands.as_ref().filter(|_| peat_issuers::has_commands(key.collection()))
+    }
+
+    /// Reads a row for an application.
+    fn read(&self, key: &Key) -> Result<Option<Row>, HandleError> {
+        if !self.hold.has(key) {
+            return Err(RequestError::not_held(key).into());
+        }
+        Ok(self.store.read(key)?.filter(|row| self.shows(key, row)))
+    }
+
+    /// False for a command that no issuer has signed.
+    fn shows(&self, key: &Key, row: &Row) -> bool {
+        let Some(policy) = self.policy_of(key) else { return true };
+        match content(&self.document_cipher, key, row) {
+            Ok(Some((Content::Plain(document), _))) => policy.allows(key, &document),
+            // No application can execute these.
+            Ok(Some((Content::Encrypted(_), _)) | None) => true,
+            Err(_) => false,
+        }
+    }
+}
+
+/// A document that this node encrypts. The engine sees only ciphertext, so it is compared and merged here.
+struct EncryptedDocument<'a> {
+    cipher: &'a DocumentCipher,
+    key: &'a Key,
+    /// The stored row, if there is one.
+    row: Option<&'a Row>,
+}
+
+impl EncryptedDocument<'_> {
+    fn view(&self) -> Result<Option<RowView<'_>>, StoreError> {
+        self.row.map(|row| parse(self.key, row)).transpose()
+    }
+
+    fn put(&self, document: &Document) -> Result<Edit, HandleError> {
+        let encrypted = self.cipher.encrypt(self.key, document, self.view()?.as_ref())?;
+        Ok(encrypted.map_or_else(|| Edit::Put(document.clone()), Edit::Encrypt))
+    }
+
+    /// Merges `patch` into the stored document. The returned condition is that the document has not changed since.
+    fn merge(&self, patch: &Document, limit: usize, condition: Condition) -> Result<(Edit, Condition), HandleError> {
+        let live = self.view()?.filter(|view| view.is_live());
+        let version = live.as_ref().map(|view| view.version);
+        let is_weak = matches!(condition, Condition::Initial | Condition::Default);
+        let is_unchanged = version.map_or(if is_weak { condition } else { Condition::Absent }, Condition::Version);
+        if condition != Condition::Always && condition != is_unchanged {
+            return Err(RequestError::Conflict { version }.into());
+        }
+        let stored = self.row.map(|row| content(self.cipher, self.key, row)).transpose()?.flatten();
+        let mut document = match stored {
+            None => Document::default(),
+            Some((Content::Plain(document), _)) => document,
+            Some((Content::Encrypted(_), _)) => return Err(RequestError::Encrypted.into()),
+        };
+        document.merge(patch);
+        let size = document.to_json().len();
+        if size > limit {
+            return Err(RequestError::OverLimit { size, limit }.into());
+        }
+        Ok((self.put(&document)?, is_unchanged))
+    }
+}
+
+/// The content and version of a row; none for a deleted document.
+fn content(cipher: &DocumentCipher, key: &Key, row: &Row) -> Result<Option<(Content, Version)>, StoreError> {
+    let view = parse(key, row)?;
+    let content = cipher.content(key, &view).map_err(|source| corrupt(key, source))?;
+    Ok(content.map(|content| (content, view.version)))
+}
+
+fn parse<'a>(key: &Key, row: &'a Row) -> Result<RowView<'a>, StoreError> {
+    RowView::parse(&row.bytes).map_err(|source| corrupt(key, source))
+}
+
+fn corrupt(key: &Key, source: RowError) -> StoreError {
+    StoreError::Corrupt { key: key.clone(), source: Box::new(source) }
+}

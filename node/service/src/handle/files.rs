@@ -1,0 +1,166 @@
+//! Files of a node: their descriptions in the store, and their content.
+
+use super::{HandleError, NodeHandle};
+use crate::changes::blocking;
+use peat_content::{
+    ContentKey, Contents, Description, DescriptionError, Hash, Lease, Priority, PutError, State, Status, Upload, View,
+};
+use peat_node_core::docs::lifecycle::Ttl;
+use peat_node_core::event::{Condition, Edit, WriteOptions};
+use peat_node_core::ids::{Collection, FILE_COLLECTION, Key};
+use peat_store::Position;
+use std::ops::ControlFlow;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often a caller that waits for content looks whether the file was replaced or deleted.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Why an operation on a file failed.
+#[expect(missing_docs, reason = "the messages describe the variants")]
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    #[error("this node stores no files: start it with `--files wanted` or `--files all`")]
+    Off,
+    #[error("the name of the file {0}")]
+    Name(&'static str),
+    #[error("there is no such file")]
+    NotFound,
+    #[error(transparent)]
+    Description(#[from] DescriptionError),
+    #[error(transparent)]
+    Put(#[from] PutError),
+    #[error(transparent)]
+    Node(#[from] HandleError),
+}
+
+/// What a caller says about a file that it puts.
+#[derive(Debug, Clone)]
+pub struct NewFile {
+    /// Its media type.
+    pub content_type: String,
+    /// Its priority on links.
+    pub priority: Priority,
+    /// The nodes that fetch it without being asked.
+    pub targets: Vec<String>,
+    /// When it expires.
+    pub ttl: Option<Ttl>,
+    /// The hash that it must have.
+    pub sha256: Option<Hash>,
+}
+
+/// A file, seen from this node.
+#[derive(Debug)]
+pub struct File {
+    /// Its document in `peat.files`.
+    pub description: Description,
+    /// None if this node cannot decrypt it.
+    pub view: Option<View>,
+    /// How much of the content is here.
+    pub status: Status,
+}
+
+/// The key of the description of a file.
+pub fn file_key(name: &str) -> Result<Key, FileError> {
+    peat_client::files::check_name(name).map_err(FileError::Name)?;
+    Key::new(&collection()?, name).map_err(|_| FileError::Name("is not valid"))
+}
+
+fn collection() -> Result<Collection, FileError> {
+    Collection::parse(FILE_COLLECTION).map_err(|_| FileError::Off)
+}
+
+impl NodeHandle {
+    /// The content of files. Fails with `--files none`.
+    pub fn contents(&self) -> Result<&Contents, FileError> {
+        self.backend()?.contents.as_ref().ok_or(FileError::Off)
+    }
+
+    /// Begins a put of `size` bytes, or of an unknown number (0).
+    pub fn upload(&self, size: u64) -> Result<Upload, FileError> {
+        Ok(self.contents()?.upload(size, ContentKey::of(&self.backend()?.document_cipher))?)
+    }
+
+    /// Ends a put. Returns when content and description are durable.
+    pub async fn put_file(&self, key: Key, upload: Upload, new: NewFile) -> Result<File, FileError> {
+        let (view, _lease) = upload.finish(new.content_type.clone(), new.sha256).await?;
+        self.describe_file(key, view, new).await
+    }
+
+    /// A put of the bytes that the file has already. None unless it is here, with the hash of `new` and the present key.
+    pub async fn keep_file(&self, key: &Key, new: NewFile) -> Result<Option<File>, FileError> {
+        let (contents, cipher) = (self.contents()?, &self.backend()?.document_cipher);
+        let is_same = |view: &View| Some(view.sha256) == new.sha256 && view.key == ContentKey::of(cipher);
+        let found = self.file(key).await.ok().filter(|file| file.status.state == State::Here);
+        let Some(view) = found.and_then(|file| file.view).filter(is_same) else { return Ok(None) };
+        let _lease = contents.request(view.content);
+        self.describe_file(key.clone(), View { content_type: new.content_type.clone(), ..view }, new).await.map(Some)
+    }
+
+    /// Writes the description of a content that is here.
+    pub(crate) async fn describe_file(&self, key: Key, view: View, new: NewFile) -> Result<File, FileError> {
+        let mut description = Description::new(&key, &view, &self.backend()?.document_cipher)?;
+        (description.priority, description.targets) = (new.priority, new.targets);
+        let options = WriteOptions { condition: Condition::Always, ttl: new.ttl };
+        self.write(key, Edit::Put(description.to_document()?), options).await?;
+        Ok(File { description, status: self.contents()?.status(&view.content), view: Some(view) })
+    }
+
+    /// The file as it is now.
+    pub async fn file(&self, key: &Key) -> Result<File, FileError> {
+        self.read_file(key, &self.get(key.clone()).await?.ok_or(FileError::NotFound)?.to_json())
+    }
+
+    /// Fetches a file, and waits at most `limit` for it. The lease keeps it if it is here.
+    pub async fn fetch_file(&self, key: &Key, limit: Duration) -> Result<(File, Lease), FileError> {
+        let end = Instant::now() + limit;
+        loop {
+            let mut file = self.file(key).await?;
+            let (content, contents) = (file.view.as_ref().ok_or(DescriptionError::NoKey)?.content, self.contents()?);
+            let lease = contents.request(content);
+            contents.wait(&lease, POLL_INTERVAL.min(end.saturating_duration_since(Instant::now()))).await;
+            file.status = contents.status(&content);
+            if !matches!(file.status.state, State::Fetching | State::Searching) || Instant::now() >= end {
+                return Ok((file, lease));
+            }
+        }
+    }
+
+    /// Up to `limit` files whose names have a prefix, in byte order after the name `after`.
+    pub async fn list_files(
+        &self,
+        prefix: &str,
+        after: &str,
+        limit: usize,
+    ) -> Result<Vec<(Key, Result<File, FileError>)>, FileError> {
+        let (collection, node) = (collection()?, self.clone());
+        let start = Position::with_prefix(&collection, prefix);
+        let mut rest = Some(match Key::new(&collection, after) {
+            Ok(key) if after >= prefix => start.after(key.as_bytes()),
+            _ => start,
+        });
+        let mut list = move || {
+            let mut files = Vec::new();
+            while let Some(position) = rest.take().filter(|_| files.len() < limit) {
+                let scan = node.scan(&position, |found| {
+                    let file = |key: Key| (key.clone(), node.read_file(&key, found.json));
+                    files.extend(Key::decode(found.key).map(file));
+                    if files.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                })?;
+                rest = scan.rest;
+            }
+            Ok(files)
+        };
+        blocking(move || Ok(list())).await.map_err(HandleError::from)?
+    }
+
+    fn read_file(&self, key: &Key, json: &str) -> Result<File, FileError> {
+        let (backend, description) = (self.backend()?, Description::parse(json)?);
+        let view = match description.view(key, &backend.document_cipher) {
+            Err(DescriptionError::NoKey) => None,
+            view => Some(view?),
+        };
+        let status = backend.contents.as_ref().map(|contents| contents.status(&description.content));
+        Ok(File { description, view, status: status.unwrap_or(Status::ELSEWHERE) })
+    }
+}

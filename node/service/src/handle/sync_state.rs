@@ -1,0 +1,95 @@
+//! The first sync of the node, its unsent writes, and the peers that it has seen.
+
+use super::{HandleError, NodeHandle, Phase};
+use peat_node_core::FirstSync;
+use peat_node_core::ids::PeerId;
+use peat_node_messages::{Contact, Message};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+/// How often a waiting caller looks at the driver's view.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+impl NodeHandle {
+    /// Waits until the first sync is done, at most for `limit`.
+    ///
+    /// # Errors
+    /// `Starting` and `Stopped`.
+    pub async fn await_first_sync(&self, limit: Duration) -> Result<FirstSync, HandleError> {
+        let end = Instant::now() + limit;
+        self.first_sync_when(|state| state == FirstSync::Done || Instant::now() >= end).await
+    }
+
+    /// Holds back calls until [`Self::release_after_first_sync`]. Call it before the API starts.
+    pub fn hold_calls(&self) {
+        self.0.is_held.send_replace(true);
+    }
+
+    /// Resolves when the store is open and calls are not held back.
+    pub async fn wait_until_released(&self) {
+        self.wait_until_started().await;
+        // Never fails: the sender lives as long as this handle.
+        let _ = self.0.is_held.subscribe().wait_for(|is_held| !is_held).await;
+    }
+
+    /// Lets calls through once the first sync is done, at the latest after `limit`.
+    ///
+    /// `is_managed`: an operator names all peers, so that a node without any has nothing to wait for.
+    pub async fn release_after_first_sync(self, limit: Duration, is_managed: bool) {
+        let wait = async {
+            loop {
+                // Read first: the driver has the operator's peers by the time that this is true.
+                let knows_all_peers = is_managed && *self.backend()?.peers_known.borrow();
+                match self.first_sync_when(|_| true).await? {
+                    FirstSync::Done => return Ok::<_, HandleError>("the first sync is done"),
+                    FirstSync::Alone if knows_all_peers => return Ok("the node is alone in its mesh"),
+                    FirstSync::Alone | FirstSync::Waiting | FirstSync::Running => sleep(4 * POLL_INTERVAL).await,
+                }
+            }
+        };
+        info!(?limit, "calls wait for the first sync");
+        match timeout(limit, wait).await {
+            Ok(Ok(reason)) => info!(reason, "calls are answered now"),
+            Ok(Err(_)) => {}
+            Err(_) => warn!(?limit, "the first sync is not done in time: calls are answered, and may miss documents"),
+        }
+        self.0.is_held.send_replace(false);
+    }
+
+    /// Waits while the node has only a part of the documents of a peer.
+    ///
+    /// # Errors
+    /// `Starting` and `Stopped`.
+    pub async fn await_no_partial_sync(&self) -> Result<(), HandleError> {
+        self.first_sync_when(|state| state != FirstSync::Running).await.map(drop)
+    }
+
+    /// The state of the first sync, once `holds` for it. It is never older than a document that the caller has read.
+    async fn first_sync_when(&self, holds: impl Fn(FirstSync) -> bool) -> Result<FirstSync, HandleError> {
+        let (backend, published) = (self.backend()?, || self.view().map(|view| view.stats.first_sync));
+        if published() == Some(FirstSync::Done) {
+            return Ok(FirstSync::Done);
+        }
+        let (answer, view) = oneshot::channel();
+        backend.messages.send(Message::View(answer)).await.map_err(|_| HandleError::Stopped)?;
+        let mut state = view.await.map_err(|_| HandleError::Stopped)?.stats.first_sync;
+        while !holds(state) {
+            if self.status().phase == Phase::ShuttingDown {
+                return Err(HandleError::Stopped);
+            }
+            sleep(POLL_INTERVAL).await;
+            state = published().unwrap_or(state);
+        }
+        Ok(state)
+    }
+
+    /// Peers that have dialled this node before, and that it does not know otherwise.
+    pub fn absent_peers(&self) -> Vec<(PeerId, Contact)> {
+        let known = self.peers();
+        let mut all = self.0.traffic.contacts();
+        all.retain(|(id, _)| known.binary_search_by_key(id, |known| known.peer).is_err());
+        all
+    }
+}

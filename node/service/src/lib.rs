@@ -1,0 +1,16 @@
+//! A running node, without its network and its API.
+//!
+//! The [`driver`] runs the engine on one thread and commits to the store. All other parts reach it through the
+//! [`handle`], and follow the store through [`changes`]. The remaining modules are the tasks and checks around these.
+
+mod agent_sync;
+pub mod attachments;
+pub mod changes;
+pub mod checkpoint;
+pub mod command_policy;
+pub mod drain;
+pub mod driver;
+pub mod expiry;
+pub mod files;
+pub mod handle;
+pub mod quota;

@@ -1,0 +1,256 @@
+//! How a node proves its membership and verifies that of its peers.
+//!
+//! There are two modes, and nodes of different modes do not connect. In a mesh configured by flags, both sides prove
+//! the shared key (see [`Keyring`]). In a mesh managed by an operator, both sides present a certificate of the mesh.
+//! Nodes of a hub and its sites add a passport (see [`Sites`]), and a machine has only that.
+
+use super::certificate::{CertificateError, TrustBundle};
+use super::close::Refusal;
+use super::keyring::{ChannelBinding, Keyring, MemberKey};
+use super::sites::{Sites, Visitor};
+use arc_swap::ArcSwapOption;
+use peat_federation::Passport;
+use peat_node_core::ids::PeerId;
+use peat_node_messages::Svid;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Duration;
+
+/// How members authenticate each other, as the byte in a Hello.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    SharedKey = 1,
+    Certificate = 2,
+    /// No membership: a site asks for its certificate.
+    Request = 3,
+}
+
+/// What a peer proved in the handshake.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum PeerProof {
+    /// It has this shared key.
+    SharedKey(MemberKey),
+    /// This certificate was issued to it.
+    Certificate(Svid),
+    /// It is of another place.
+    Visitor(Box<Visitor>),
+}
+
+impl PeerProof {
+    pub(super) fn into_certificate(self) -> Option<Svid> {
+        match self {
+            Self::Certificate(svid) => Some(svid),
+            Self::Visitor(visitor) => Some(visitor.svid),
+            Self::SharedKey(_) => None,
+        }
+    }
+}
+
+/// The credentials of this node.
+#[derive(Debug, Clone)]
+pub enum Credentials {
+    /// There are none: the node refuses all peers.
+    Absent,
+    /// The shared keys of a mesh configured by flags.
+    SharedKey(Arc<Keyring>),
+    /// The certificate in a mesh managed by an operator.
+    Certificate(Arc<MeshCredentials>),
+    /// Those of a machine that joins a hub.
+    Machine(Arc<Sites>),
+}
+
+/// The credentials of a node in a managed mesh: its certificate, the trust bundle and the revoked peers. The operator
+/// updates all of them while the node runs.
+pub struct MeshCredentials {
+    /// Identity of the mesh, and the trust domain of its certificates: `spec.meshID` of the PeatMesh, else its UID.
+    mesh_id: String,
+    /// For nodes outside the cluster.
+    pub sites: Arc<Sites>,
+    issued: ArcSwapOption<IssuedCertificate>,
+    revoked: RwLock<BTreeSet<PeerId>>,
+    /// Revoked peers that were refused since the last [`MeshCredentials::take_turned_away`].
+    turned_away: Mutex<BTreeSet<PeerId>>,
+    /// Whether a peer is a dial candidate of this node. Only for those, an expired certificate has a grace period.
+    is_candidate: Box<dyn Fn(&PeerId) -> bool + Send + Sync>,
+}
+
+/// What the operator issued to this node.
+#[derive(Debug)]
+pub struct IssuedCertificate {
+    /// The certificate of this node, DER.
+    pub certificate: Vec<u8>,
+    /// The certificate authorities of the mesh.
+    pub trust_bundle: TrustBundle,
+    /// How long a dial candidate is accepted after its certificate has expired.
+    pub expiry_grace: Duration,
+}
+
+impl std::fmt::Debug for MeshCredentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MeshCredentials")
+            .field("mesh_id", &self.mesh_id)
+            .field("issued", &self.issued)
+            .finish_non_exhaustive()
+    }
+}
+
+impl MeshCredentials {
+    /// Starts without a certificate. `is_candidate`: whether this node has a peer as a dial candidate.
+    pub fn new(mesh_id: String, is_candidate: impl Fn(&PeerId) -> bool + Send + Sync + 'static) -> Self {
+        Self {
+            mesh_id,
+            sites: Arc::default(),
+            issued: ArcSwapOption::empty(),
+            revoked: RwLock::default(),
+            turned_away: Mutex::default(),
+            is_candidate: Box::new(is_candidate),
+        }
+    }
+
+    /// Uses `issued` for all handshakes from now on. Live connections continue.
+    pub fn install(&self, issued: IssuedCertificate) {
+        self.issued.store(Some(Arc::new(issued)));
+    }
+
+    /// Whether the operator has issued a certificate.
+    pub fn is_issued(&self) -> bool {
+        self.issued.load().is_some()
+    }
+
+    /// Refuses these peers until they are reinstated. The engine closes their live connections.
+    pub fn revoke(&self, peers: impl IntoIterator<Item = PeerId>) {
+        self.revoked.write().unwrap_or_else(PoisonError::into_inner).extend(peers);
+    }
+
+    /// Accepts these peers again.
+    pub fn reinstate(&self, peers: &BTreeSet<PeerId>) {
+        self.revoked.write().unwrap_or_else(PoisonError::into_inner).retain(|peer| !peers.contains(peer));
+        self.lock_turned_away().retain(|peer| !peers.contains(peer));
+    }
+
+    /// At most `limit` revoked peers that were refused since they were last returned here.
+    pub fn take_turned_away(&self, limit: usize) -> Vec<PeerId> {
+        let mut turned_away = self.lock_turned_away();
+        std::iter::from_fn(|| turned_away.pop_first()).take(limit).collect()
+    }
+
+    fn lock_turned_away(&self) -> MutexGuard<'_, BTreeSet<PeerId>> {
+        self.turned_away.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn verify(
+        &self,
+        peer: &PeerId,
+        certificate: &[u8],
+        passport: Option<&Passport>,
+        now: Duration,
+    ) -> Result<PeerProof, Refusal> {
+        if self.revoked.read().unwrap_or_else(PoisonError::into_inner).contains(peer) {
+            self.lock_turned_away().insert(*peer);
+            return Err(Refusal::Revoked);
+        }
+        let issued = self.issued.load();
+        let issued = issued.as_ref().ok_or(Refusal::NoCertificateYet)?;
+        let verify = |grace| issued.trust_bundle.verify(certificate, peer, &self.mesh_id, now, grace);
+        let verified = match verify(Duration::ZERO) {
+            Err(CertificateError::Expired) if (self.is_candidate)(peer) => verify(issued.expiry_grace),
+            verified => verified,
+        };
+        match (verified, passport) {
+            (Ok(svid), _) => Ok(PeerProof::Certificate(svid)),
+            (Err(error), None) => Err(error.into()),
+            (Err(error), Some(passport)) => {
+                Ok(PeerProof::Visitor(Box::new(self.sites.verify(peer, passport, certificate, now)?.ok_or(error)?)))
+            }
+        }
+    }
+}
+
+impl Credentials {
+    /// How this node authenticates.
+    ///
+    /// # Errors
+    /// [`Refusal`] if it has no credentials, so that it neither dials nor accepts peers.
+    pub(super) fn mode(&self) -> Result<Mode, Refusal> {
+        match self {
+            Self::Absent => Err(Refusal::NoKey),
+            Self::SharedKey(_) => Ok(Mode::SharedKey),
+            Self::Certificate(credentials) if credentials.is_issued() => Ok(Mode::Certificate),
+            Self::Certificate(_) => Err(Refusal::NoCertificateYet),
+            Self::Machine(sites) => sites.passport().map(|_| Mode::Certificate).ok_or_else(|| sites.not_joined()),
+        }
+    }
+
+    pub(super) fn sites(&self) -> Option<&Sites> {
+        match self {
+            Self::Absent | Self::SharedKey(_) => None,
+            Self::Certificate(credentials) => Some(&credentials.sites),
+            Self::Machine(sites) => Some(sites),
+        }
+    }
+
+    /// The proof of this node: its certificate, or a proof of the shared key. `dialer`: for an acceptor, the proof of
+    /// the dialer, which it answers with the same key.
+    pub(super) fn prove(&self, binding: &ChannelBinding, dialer: Option<&PeerProof>) -> Result<Vec<u8>, Refusal> {
+        match self {
+            Self::Absent => Err(Refusal::NoKey),
+            Self::SharedKey(keyring) => {
+                let key = dialer.and_then(|proof| match proof {
+                    PeerProof::SharedKey(key) => Some(key),
+                    PeerProof::Certificate(_) | PeerProof::Visitor(_) => None,
+                });
+                Ok(keyring.prove(binding, key))
+            }
+            Self::Certificate(credentials) => {
+                let issued = credentials.issued.load();
+                issued.as_ref().map(|issued| issued.certificate.clone()).ok_or(Refusal::NoCertificateYet)
+            }
+            Self::Machine(_) => Ok(Vec::new()),
+        }
+    }
+
+    /// Verifies the proof of the peer. `now`: wall-clock time since the Unix epoch.
+    pub(super) fn verify(
+        &self,
+        binding: &ChannelBinding,
+        proof: &[u8],
+        passport: Option<&Passport>,
+        now: Duration,
+    ) -> Result<PeerProof, Refusal> {
+        match self {
+            Self::Absent => Err(Refusal::NoKey),
+            Self::SharedKey(keyring) => keyring.verify(binding, proof).map(PeerProof::SharedKey),
+            Self::Certificate(credentials) => credentials.verify(&binding.peer, proof, passport, now),
+            Self::Machine(sites) => {
+                let unknown = || Refusal::Site("the peer's mesh has not joined the hub of this node".to_owned());
+                let visitor = sites.verify(&binding.peer, passport.ok_or_else(unknown)?, proof, now)?;
+                Ok(PeerProof::Visitor(Box::new(visitor.ok_or_else(unknown)?)))
+            }
+        }
+    }
+
+    /// Whether the shared key that a peer proved is still accepted. Always true for certificates: the engine closes the
+    /// connections of revoked peers.
+    pub(super) fn accepts_key(&self, proof: &PeerProof) -> bool {
+        match (self, proof) {
+            (Self::SharedKey(keyring), PeerProof::SharedKey(key)) => keyring.contains(key),
+            (_, _) => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::keyring::tests::bindings;
+    use super::*;
+
+    #[test]
+    fn node_without_credentials_refuses_all_peers() {
+        let (dialer, _) = bindings(9);
+        assert_eq!(Credentials::Absent.mode(), Err(Refusal::NoKey));
+        assert_eq!(Credentials::Absent.prove(&dialer, None), Err(Refusal::NoKey));
+        let waiting = Credentials::Certificate(Arc::new(MeshCredentials::new("mesh".to_owned(), |_| true)));
+        assert_eq!(waiting.mode(), Err(Refusal::NoCertificateYet));
+        assert_eq!(waiting.prove(&dialer, None), Err(Refusal::NoCertificateYet));
+    }
+}

@@ -1,0 +1,324 @@
+//! Dialling a peer: name resolution, an [echo](super::echo), QUIC and the mesh handshake.
+//!
+//! One dial asks at all addresses at once, and connects to the first that answers. The driver receives `Connected` or
+//! `DialFailed`, and the engine decides when to dial again. A connection through the relay is replaced by a direct one
+//! as soon as there can be one.
+
+mod error;
+
+pub(super) use error::DialFailures;
+
+use super::close::{self, CloseCode, Refusal};
+use super::congestion::Meter;
+use super::connection::Connection;
+use super::echo::{Echo, MAX_FIRST_ANSWER};
+use super::handshake::HandshakeError;
+use super::keyring::Role;
+use super::metrics::HandshakeOutcome;
+use super::session::AuthenticatedConnection;
+use super::{Shared, handshake_timeout, relay};
+use error::DialError;
+use futures::future::join_all;
+use iroh::EndpointId;
+use peat_node_core::event::{Address, Direction, Input};
+use peat_node_core::ids::PeerId;
+use peat_node_core::peers::backoff::TIMEOUT as USUAL_TIMEOUT;
+use peat_node_messages::Message;
+use peat_node_messages::address::{is_dialable, is_relay_url};
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::lookup_host;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tracing::{debug, info, warn};
+
+/// Timeout of name resolution, so that a resolver that does not answer does not delay the other addresses.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// When the stream of a handshake ends, the close code with the reason may arrive a little later.
+const CLOSE_REASON_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The first interval between two echo requests of a dial.
+pub(super) const ECHO_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Where the first answer takes this long, a failed handshake is worth a longer pause.
+const SLOW_ANSWER: Duration = Duration::from_millis(300);
+
+/// Direct addresses have this long to answer before the relay is tried too.
+const RELAY_DELAY: Duration = Duration::from_millis(300);
+
+/// Longest interval between echo requests while the relay carries a connection.
+const DIRECT_RETRY: Duration = Duration::from_secs(60);
+
+/// A peer to dial.
+#[derive(Debug)]
+pub(super) struct DialRequest {
+    pub(super) peer: PeerId,
+    /// `host:port`, or the URL of a relay.
+    pub(super) addresses: Vec<Address>,
+    /// How long to wait for a first answer.
+    pub(super) timeout: Duration,
+    /// Whether to ask more than once during that time.
+    pub(super) repeats: bool,
+    /// Whether a user or the operator named the peer. Otherwise it was discovered.
+    pub(super) is_configured: bool,
+}
+
+/// Dials a peer once, and serves the connection until it closes.
+pub(super) async fn run(shared: &Arc<Shared>, request: DialRequest) {
+    let DialRequest { peer, is_configured, .. } = request;
+    let dialled = tokio::select! {
+        () = shared.stop.cancelled() => return,
+        dialled = dial(shared, &request) => dialled,
+    };
+    match dialled {
+        Ok((authenticated, sockets)) => {
+            shared.dial_failures.clear(peer);
+            serve(shared, authenticated, sockets).await;
+        }
+        Err(error) => {
+            shared.metrics.dial_failed(error.category());
+            if let Some(sites) =
+                shared.credentials.sites().filter(|sites| error.is_permanent() && sites.is_gateway(&peer))
+            {
+                sites.refused.notify_one();
+            }
+            if !is_configured || matches!(error, DialError::Refused(Refusal::NotJoined(_))) {
+                debug!(peer = %peer.short(), reason = %error, "cannot connect to a peer");
+            } else if shared.dial_failures.record(peer, &error.to_string()) {
+                warn!(peer = %peer.short(), reason = %error, "cannot connect to a peer; the node tries again");
+            }
+            let failed = Input::DialFailed { peer, failure: error.into() };
+            let _ = shared.messages.send(Message::Event(failed)).await;
+        }
+    }
+}
+
+/// Serves a connection. If the relay carries it, looks for a direct one meanwhile, which the engine then prefers.
+async fn serve(shared: &Arc<Shared>, authenticated: AuthenticatedConnection, mut sockets: Vec<SocketAddr>) {
+    let connection = authenticated.connection.clone();
+    if !connection.is_relayed() {
+        return shared.serve(authenticated, Direction::Out, &sockets).await;
+    }
+    sockets.extend(
+        authenticated.handshake.offer.addresses.iter().filter(|address| shared.endpoints.towards(**address).is_some()),
+    );
+    sockets.sort_unstable();
+    sockets.dedup();
+    let relayed = Arc::clone(shared);
+    shared.tasks.spawn(async move { relayed.serve(authenticated, Direction::Out, &[]).await });
+    let direct = async {
+        loop {
+            let echo = shared.echo(connection.peer, &sockets, (ECHO_INTERVAL, DIRECT_RETRY)).await;
+            match dial_at(shared, connection.peer, echo).await {
+                Ok(direct) => return direct,
+                Err(DialError::Connect(_)) => sleep(DIRECT_RETRY).await,
+                // Another node has that address in this network, or only small datagrams pass.
+                Err(_) => sockets.retain(|socket| *socket != echo.address),
+            }
+        }
+    };
+    let direct = tokio::select! {
+        () = connection.closed() => return,
+        () = shared.stop.cancelled() => return,
+        direct = direct => direct,
+    };
+    shared.serve(direct, Direction::Out, &sockets).await;
+}
+
+/// Returns the connection, and the direct addresses of the peer.
+async fn dial(shared: &Shared, request: &DialRequest) -> Result<(AuthenticatedConnection, Vec<SocketAddr>), DialError> {
+    let DialRequest { peer, addresses, .. } = request;
+    // Fails without credentials, because this node could not authenticate.
+    shared.credentials.mode().map_err(DialError::Refused)?;
+    let id = EndpointId::from_bytes(&peer.0).map_err(|_| DialError::InvalidKey)?;
+    let usable: Vec<_> = addresses.iter().filter(|address| is_dialable(address, shared.relay_url().as_ref())).collect();
+    if usable.is_empty() && !addresses.is_empty() {
+        return Err(DialError::OtherRelay(addresses.join(", ")));
+    }
+    let Resolved { sockets, tried, unusable } = resolve(shared, &usable).await;
+    if tried.is_empty() {
+        return Err(DialError::Unresolved(unusable.join("; ")));
+    }
+    let mut direct = pin!(dial_directly(shared, request, sockets.clone()));
+    let mut relayed = pin!(async {
+        let relay = shared.relay.as_ref().filter(|_| usable.iter().any(|address| is_relay_url(address)))?;
+        if !sockets.is_empty() {
+            sleep(RELAY_DELAY).await;
+        }
+        let connected = timeout(request.timeout.max(relay::FIRST_ANSWER), relay.connect(id)).await.ok()?;
+        Some(connected.map_err(DialError::Connect))
+    });
+    let result = tokio::select! {
+        first = &mut direct => match first {
+            Some(Ok(_) | Err(DialError::RefusedByPeer { .. } | DialError::Refused(_))) => first,
+            Some(Err(_)) | None => over_relay(shared, relayed.await).await.or(first),
+        },
+        first = &mut relayed => match first {
+            Some(Ok(_)) => over_relay(shared, first).await,
+            Some(Err(error)) => direct.await.or(Some(Err(error))),
+            None => direct.await,
+        },
+    };
+    let silent = || DialError::Timeout([&[tried.join(", ")][..], &unusable].concat().join("; "));
+    Ok((result.ok_or_else(silent)??, sockets.clone()))
+}
+
+/// Authenticates the peer, if the relay has brought an answer.
+async fn over_relay(
+    shared: &Shared,
+    connected: Option<Result<Connection, DialError>>,
+) -> Option<Result<AuthenticatedConnection, DialError>> {
+    match connected? {
+        Ok(connection) => Some(authenticate(shared, &connection, relay::FIRST_ANSWER).await),
+        Err(error) => Some(Err(error)),
+    }
+}
+
+/// Tries each address that answers, until the peer is found. None if none answers.
+async fn dial_directly(
+    shared: &Shared,
+    request: &DialRequest,
+    mut sockets: Vec<SocketAddr>,
+) -> Option<Result<AuthenticatedConnection, DialError>> {
+    let interval = if request.repeats { ECHO_INTERVAL } else { request.timeout * 2 };
+    let (mut end, mut failure) = (Instant::now() + request.timeout, None);
+    while !sockets.is_empty() {
+        let Ok(echo) = timeout_at(end, shared.echo(request.peer, &sockets, (interval, Duration::MAX))).await else {
+            break;
+        };
+        // After failures the engine allows more time, and so does the handshake: echoes may have flattered the link.
+        let first_answer =
+            echo.first_answer.max(request.timeout.saturating_sub(USUAL_TIMEOUT) / 3).min(MAX_FIRST_ANSWER);
+        let (echo, started) = (Echo { first_answer, ..echo }, Instant::now());
+        match dial_at(shared, request.peer, echo).await {
+            Err(error @ (DialError::OtherNode { .. } | DialError::OnlySmallDatagrams(_) | DialError::Connect(_))) => {
+                failure.get_or_insert(error);
+            }
+            result => return Some(result),
+        }
+        sockets.retain(|socket| *socket != echo.address);
+        end += started.elapsed();
+    }
+    failure.map(Err)
+}
+
+/// Connects at an address that has answered. If full packets do not pass, tries once more with split ones.
+async fn dial_at(shared: &Shared, peer: PeerId, echo: Echo) -> Result<AuthenticatedConnection, DialError> {
+    let (address, splitting) = (echo.address, &shared.endpoints.splitting);
+    let mut result = shake_hands(shared, peer, echo).await;
+    if matches!(result, Err(DialError::OnlySmallDatagrams(_))) && splitting.start(address) {
+        result = shake_hands(shared, peer, echo).await;
+        match result {
+            Ok(_) => info!(peer = %peer.short(), %address, "full packets do not reach a peer; the node splits them"),
+            Err(_) => splitting.stop(address),
+        }
+    }
+    let is_dear = shared.is_metered || echo.first_answer >= SLOW_ANSWER;
+    if is_dear && !matches!(result, Ok(_) | Err(DialError::Connect(_))) {
+        let _ = shared.messages.send(Message::Event(Input::HandshakeWasted { peer })).await;
+    }
+    result
+}
+
+async fn shake_hands(shared: &Shared, peer: PeerId, echo: Echo) -> Result<AuthenticatedConnection, DialError> {
+    let (address, meter) = (echo.address, Arc::<Meter>::default());
+    let connected = timeout(handshake_timeout(echo.first_answer), shared.endpoints.connect(echo, Arc::clone(&meter)));
+    let error = match connected.await {
+        Ok(Ok(connection)) if connection.peer == peer => {
+            return authenticate(shared, &connection, echo.first_answer).await;
+        }
+        Ok(Ok(connection)) => {
+            CloseCode::OTHER_NODE.close(&connection);
+            shared.traffic.count_failed(peer, &connection);
+            return Err(DialError::OtherNode { found: connection.peer, address });
+        }
+        Ok(Err(reason)) => DialError::Connect(reason),
+        Err(_) => {
+            let (addresses, limit) = ([address], echo.first_answer + ECHO_INTERVAL * 4);
+            match timeout(limit, shared.echo(peer, &addresses, (ECHO_INTERVAL, limit))).await {
+                Ok(_) => DialError::OnlySmallDatagrams(address),
+                Err(_) => DialError::Connect(format!("the link to {address} failed during the handshake")),
+            }
+        }
+    };
+    let (packets, bytes) = meter.estimate().sent();
+    shared.traffic.count_sent(peer, packets, bytes, address.is_ipv6());
+    Err(error)
+}
+
+async fn authenticate(
+    shared: &Shared,
+    connection: &Connection,
+    first_answer: Duration,
+) -> Result<AuthenticatedConnection, DialError> {
+    let handshake = timeout(handshake_timeout(first_answer), async {
+        let (send, recv) = connection.open_bi().await.map_err(|error| HandshakeError::Interrupted(error.into()))?;
+        shared.authenticate(connection, send, recv, Role::Dialer).await
+    });
+    let result = handshake.await;
+    if !matches!(result, Ok(Ok(_))) {
+        shared.traffic.count_failed(connection.peer, connection);
+    }
+    let refusal = match result {
+        Ok(Ok(authenticated)) => return Ok(authenticated),
+        Ok(Err(HandshakeError::Refused(refusal))) => refusal,
+        Ok(Err(HandshakeError::Request(_))) => Refusal::Malformed,
+        Ok(Err(HandshakeError::Interrupted(error))) => {
+            // A peer refuses by closing the connection. The close code has the reason.
+            shared.metrics.handshake(HandshakeOutcome::RefusedByPeer);
+            let _ = timeout(CLOSE_REASON_TIMEOUT, connection.closed()).await;
+            let reason = close::reason(connection).unwrap_or_else(|| error.to_string());
+            return Err(DialError::RefusedByPeer { reason, is_permanent: close::is_permanently_refused(connection) });
+        }
+        Err(_) => Refusal::Timeout,
+    };
+    shared.metrics.handshake(HandshakeOutcome::Refused(refusal.category()));
+    close::refuse(connection, &refusal);
+    Err(DialError::Refused(refusal))
+}
+
+/// The addresses of a peer, as far as this node can dial them.
+#[derive(Default)]
+pub(super) struct Resolved<'a> {
+    pub(super) sockets: Vec<SocketAddr>,
+    /// The addresses that gave them, and the relay.
+    pub(super) tried: Vec<&'a str>,
+    /// The others, each with what is wrong with it.
+    pub(super) unusable: Vec<String>,
+}
+
+/// Resolves host names. Iroh resolves the name of the relay when it connects to it.
+pub(super) async fn resolve<'a>(shared: &Shared, addresses: &[&'a Address]) -> Resolved<'a> {
+    let lookups = addresses.iter().map(|address| async move {
+        if is_relay_url(address) {
+            return Ok(Vec::new());
+        }
+        let found: Vec<_> = match timeout(RESOLVE_TIMEOUT, lookup_host(address.as_str())).await {
+            Ok(Ok(found)) => found.collect(),
+            Ok(Err(_)) | Err(_) => return Err(format!("no address of {address} could be resolved")),
+        };
+        let usable: Vec<_> =
+            found.iter().copied().filter(|target| shared.endpoints.towards(*target).is_some()).collect();
+        let family = if found.iter().any(SocketAddr::is_ipv4) { "IPv4" } else { "IPv6" };
+        if usable.is_empty() {
+            Err(format!("{address} needs {family}, which this node does not use"))
+        } else {
+            Ok(usable)
+        }
+    });
+    let mut resolved = Resolved::default();
+    for (address, found) in addresses.iter().zip(join_all(lookups).await) {
+        match found {
+            Ok(sockets) => {
+                resolved.sockets.extend(sockets);
+                resolved.tried.push(address.as_str());
+            }
+            Err(reason) => resolved.unusable.push(reason),
+        }
+    }
+    resolved.sockets.sort_unstable();
+    resolved.sockets.dedup();
+    resolved
+}

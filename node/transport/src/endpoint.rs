@@ -1,0 +1,160 @@
+//! The endpoints of direct connections: one UDP socket for each address family, with Iroh's QUIC library.
+//!
+//! On the wire they are endpoints of Iroh without multipath and hole punching, whose timers do not fit slow links. See
+//! `docs/adr/0021-thin-links.md`.
+
+use super::congestion::Meter;
+use super::connection::{Connection, configure};
+use super::echo::{Echo, Echoes, MAX_FIRST_ANSWER};
+use super::socket::{Sender, Socket};
+use super::split::Splitting;
+use super::tls::Tls;
+use crate::config::Config;
+use noq::{ClientConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, Incoming, ServerConfig};
+use noq::{TokioRuntime, TransportConfig, ValidationTokenConfig};
+use peat_cli::output::root_cause;
+use peat_files::hkdf;
+use peat_node_identity::Identity;
+use ring::hmac;
+use std::error::Error;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Least time that a handshake is expected to need for its first answer: a busy machine takes that long.
+const MIN_FIRST_ANSWER: Duration = Duration::from_millis(200);
+
+/// The first connection id of a dial begins with this, and then has [`Echo::first_answer`] in milliseconds. Without
+/// that, the acceptor would repeat its answer before it can have arrived.
+const HINT: [u8; 2] = *b"p4";
+
+/// The transport could not start.
+#[derive(Debug, thiserror::Error)]
+pub enum TransportError {
+    /// The UDP socket could not be bound.
+    #[error("bind UDP {address} for the mesh (--iroh-udp-port, --mesh-listen)")]
+    Bind {
+        /// The configured address.
+        address: SocketAddr,
+        /// The cause.
+        source: Box<dyn Error + Send + Sync>,
+    },
+}
+
+/// One socket with its endpoint.
+#[derive(Debug)]
+pub(super) struct Endpoint {
+    pub(super) quic: noq::Endpoint,
+    pub(super) address: SocketAddr,
+    server: ServerConfig,
+    sender: Arc<Sender>,
+}
+
+/// All sockets.
+#[derive(Debug)]
+pub(super) struct Endpoints {
+    pub(super) all: Vec<Endpoint>,
+    pub(super) echoes: Arc<Echoes>,
+    pub(super) splitting: Arc<Splitting>,
+    tls: Tls,
+}
+
+impl Endpoints {
+    /// Binds the UDP sockets. Nothing is sent before the first dial.
+    pub(super) fn bind(identity: &Identity, config: &Config) -> Result<Self, TransportError> {
+        let (echoes, splitting, tls) = (Arc::default(), Arc::default(), Tls::new(identity));
+        let bind = |ip| {
+            let address = SocketAddr::new(ip, config.udp_port);
+            let socket = Socket::bind(address, Arc::clone(&echoes), Arc::clone(&splitting)).map_err(Into::into);
+            socket
+                .and_then(|socket| Endpoint::new(socket, identity, &tls))
+                .map_err(|source| TransportError::Bind { address, source })
+        };
+        let mut all = vec![bind(config.bind.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)))?];
+        if config.bind.is_none() {
+            // Optional, because some hosts have no IPv6.
+            all.extend(bind(Ipv6Addr::UNSPECIFIED.into()));
+        }
+        Ok(Self { all, echoes, splitting, tls })
+    }
+
+    /// The endpoint that can reach `address`.
+    pub(super) fn towards(&self, address: SocketAddr) -> Option<&Endpoint> {
+        self.all.iter().find(|endpoint| endpoint.address.is_ipv4() == address.is_ipv4())
+    }
+
+    pub(super) fn send(&self, address: SocketAddr, datagram: &[u8]) {
+        self.towards(address).into_iter().for_each(|endpoint| endpoint.sender.send(address, None, datagram));
+    }
+
+    /// Connects to whichever node has answered. The error is for people.
+    pub(super) async fn connect(&self, echo: Echo, meter: Arc<Meter>) -> Result<Connection, String> {
+        let endpoint = self.towards(echo.address).ok_or("no socket")?;
+        let mut config = ClientConfig::new(Arc::new(self.tls.client().map_err(|error| root_cause(&error))?));
+        let millis = u16::try_from(echo.first_answer.as_millis()).unwrap_or(u16::MAX).to_be_bytes();
+        let first_id = move || ConnectionId::new(&[&HINT[..], &millis, &rand::random::<[u8; 8]>()].concat());
+        config.transport_config(transport(&meter, echo.first_answer)).initial_dst_cid_provider(Arc::new(first_id));
+        let connecting = endpoint.quic.connect_with(config, echo.address, "peer.invalid");
+        let connection = connecting.map_err(|error| root_cause(&error))?.await.map_err(|error| root_cause(&error))?;
+        Connection::direct(connection, meter).ok_or_else(|| "the peer has no key".to_owned())
+    }
+}
+
+impl Endpoint {
+    fn new(socket: Socket, identity: &Identity, tls: &Tls) -> Result<Self, Box<dyn Error + Send + Sync>> {
+        let (address, sender) = (noq::AsyncUdpSocket::local_addr(&socket)?, Arc::clone(&socket.sender));
+        // The same after a restart, so that peers learn from their next packet that the connection is gone.
+        let reset_key =
+            hkdf::derive(&[], &identity.secret().to_bytes(), format!("stateless reset {address}").as_bytes());
+        let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &reset_key)));
+        // Iroh takes packets without that bit for another protocol.
+        config.grease_quic_bit(false).cid_generator(Arc::new(|| Box::new(ShortIds)));
+        let mut server = ServerConfig::with_crypto(Arc::new(tls.server()?));
+        let mut tokens = ValidationTokenConfig::default();
+        tokens.sent(0);
+        server.validation_token_config(tokens);
+        let quic = noq::Endpoint::new_with_abstract_socket(
+            config,
+            Some(server.clone()),
+            Box::new(socket),
+            Arc::new(TokioRuntime),
+        )?;
+        Ok(Self { quic, address, server, sender })
+    }
+
+    /// How long the dialer expects to wait for the first answer, and the connection once it is made.
+    pub(super) fn accept(&self, incoming: Incoming) -> (Duration, impl Future<Output = Option<Connection>> + use<>) {
+        let hint = incoming.orig_dst_cid().strip_prefix(&HINT).and_then(<[u8]>::first_chunk).copied();
+        let first_answer = Duration::from_millis(hint.map_or(0, u16::from_be_bytes).into()).min(MAX_FIRST_ANSWER);
+        let (mut server, meter) = (self.server.clone(), Arc::default());
+        server.transport_config(transport(&meter, first_answer));
+        (
+            first_answer,
+            async move { Connection::direct(incoming.accept_with(Arc::new(server)).ok()?.await.ok()?, meter) },
+        )
+    }
+}
+
+fn transport(meter: &Arc<Meter>, first_answer: Duration) -> Arc<TransportConfig> {
+    let mut config = TransportConfig::default();
+    // QUIC repeats its first packet after three times this value.
+    configure!(config, meter, first_answer.max(MIN_FIRST_ANSWER) / 2);
+    Arc::new(config)
+}
+
+/// Connection ids of four random bytes. Every packet has one.
+struct ShortIds;
+
+impl ConnectionIdGenerator for ShortIds {
+    fn generate_cid(&mut self) -> ConnectionId {
+        ConnectionId::new(&rand::random::<[u8; 4]>())
+    }
+
+    fn cid_len(&self) -> usize {
+        4
+    }
+
+    fn cid_lifetime(&self) -> Option<Duration> {
+        None
+    }
+}

@@ -1,0 +1,315 @@
+//! QUIC connections between the nodes of a mesh.
+//!
+//! The engine decides which peers to dial and when. This crate dials them, accepts peers that dial this node,
+//! authenticates both sides and carries frames. A node contacts only addresses that it was given, and no relay but the
+//! one of `--relay`.
+
+mod accept;
+pub mod certificate;
+mod close;
+mod config;
+mod congestion;
+mod connection;
+mod credentials;
+mod dial;
+mod echo;
+mod endpoint;
+mod estimate;
+mod files;
+mod handshake;
+mod history;
+mod key_file;
+mod keyring;
+mod metrics;
+mod network;
+mod notices;
+mod path;
+mod relay;
+mod request;
+mod session;
+mod sites;
+mod socket;
+mod split;
+mod stats;
+mod streams;
+mod tls;
+
+pub use close::Refusal;
+pub use config::{Config, Relay};
+pub use credentials::{Credentials, IssuedCertificate, MeshCredentials};
+pub use endpoint::TransportError;
+pub use files::Files;
+pub use handshake::PROTOCOL_VERSIONS;
+pub use keyring::Keyring;
+pub use metrics::TransportMetrics;
+pub use sites::SiteRequest;
+pub use sites::Sites;
+pub use stats::ConnectionStats;
+pub use tls::ALPN;
+
+use close::CloseCode;
+use connection::Connection;
+use credentials::PeerProof;
+use dial::{DialFailures, DialRequest};
+use echo::Echo;
+use endpoint::Endpoints;
+use futures::future::{join, join_all};
+use network::Interfaces;
+use peat_node_core::event::{Address, Input, NetworkAction, Priority};
+use peat_node_core::ids::{ConnId, PeerId};
+use peat_node_identity::Identity;
+use peat_node_messages::{Message, Network};
+use relay::RelayEndpoint;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use streams::{FrameQueue, ReceiveBudget};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::debug;
+
+/// Timeout of the QUIC handshake, and that of the mesh handshake, on a link on which the first answer takes this long.
+/// For a peer that dials this node, both together have this long.
+fn handshake_timeout(first_answer: Duration) -> Duration {
+    Duration::from_secs(10) + first_answer * 8
+}
+
+/// When a node shuts down, its peers have this long to persist what they received.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// What [`Transport::bind`] needs.
+#[derive(Debug)]
+pub struct Setup<'a> {
+    /// The key of this node.
+    pub identity: &'a Identity,
+    /// Its node id, which peers show to people.
+    pub name: &'a str,
+    /// Addresses to bind, and the relay.
+    pub config: &'a Config,
+    /// How this node and its peers prove their membership.
+    pub credentials: Credentials,
+    /// Receives connections, frames and failures.
+    pub messages: mpsc::Sender<Message>,
+    /// Statistics of each connection.
+    pub traffic: Arc<ConnectionStats>,
+    /// Counters.
+    pub metrics: Arc<TransportMetrics>,
+    /// None: the node exchanges no content of files.
+    pub files: Option<Files>,
+    /// Stops all tasks.
+    pub stop: CancellationToken,
+}
+
+/// A connection that frames can be sent on.
+struct LiveConnection {
+    queue: FrameQueue,
+    /// For urgent frames. None if the peer accepts no priority stream.
+    urgent_queue: Option<FrameQueue>,
+    connection: Connection,
+    proof: PeerProof,
+    since: Instant,
+}
+
+struct Shared {
+    endpoints: Endpoints,
+    interfaces: Interfaces,
+    is_metered: bool,
+    is_partial: bool,
+    local_id: PeerId,
+    name: String,
+    /// Tells this process from others with the same key.
+    process: u64,
+    credentials: Credentials,
+    relay: Option<RelayEndpoint>,
+    messages: mpsc::Sender<Message>,
+    traffic: Arc<ConnectionStats>,
+    metrics: Arc<TransportMetrics>,
+    files: Option<Files>,
+    connections: Mutex<BTreeMap<ConnId, LiveConnection>>,
+    dial_failures: DialFailures,
+    /// Whether the last echo came over a link that Iroh's search for the relay would fill.
+    has_slow_echo: AtomicBool,
+    next_conn: AtomicU64,
+    receive_budget: ReceiveBudget,
+    runtime: tokio::runtime::Handle,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+    /// Cancelled when an endpoint closed although the node did not close it.
+    lost: CancellationToken,
+}
+
+/// The network of one node. Clones share it.
+#[derive(Clone)]
+pub struct Transport(Arc<Shared>);
+
+impl std::fmt::Debug for Transport {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Transport").field(&self.0.local_id).finish()
+    }
+}
+
+impl Transport {
+    /// Binds the UDP sockets. Connections are accepted from [`Transport::listen`] on.
+    ///
+    /// # Errors
+    /// [`TransportError::Bind`], for example if the port is in use.
+    pub async fn bind(setup: Setup<'_>) -> Result<Self, TransportError> {
+        let Setup { identity, name, config, credentials, messages, traffic, metrics, files, stop } = setup;
+        Ok(Self(Arc::new(Shared {
+            endpoints: Endpoints::bind(identity, config)?,
+            interfaces: Interfaces::watch().await,
+            is_metered: config.is_metered,
+            is_partial: config.is_partial,
+            local_id: identity.id(),
+            name: name.to_owned(),
+            process: rand::random(),
+            credentials,
+            relay: RelayEndpoint::bind(identity, config).await?,
+            messages,
+            traffic,
+            metrics,
+            files,
+            connections: Mutex::default(),
+            dial_failures: DialFailures::default(),
+            has_slow_echo: AtomicBool::new(false),
+            next_conn: AtomicU64::new(1),
+            receive_budget: ReceiveBudget::default(),
+            runtime: tokio::runtime::Handle::current(),
+            tasks: TaskTracker::new(),
+            stop,
+            lost: CancellationToken::new(),
+        })))
+    }
+
+    /// The bound UDP sockets.
+    pub fn bound_sockets(&self) -> Vec<SocketAddr> {
+        self.0.bound_sockets()
+    }
+
+    /// Where peers can reach this node: `IP:PORT`, and the URL of its relay. Loopback addresses only if there is no other.
+    pub fn addresses(&self) -> Vec<Address> {
+        let sockets = self.0.interfaces.addresses(&self.bound_sockets());
+        sockets.iter().map(ToString::to_string).chain(self.0.relay_url()).collect()
+    }
+
+    /// Starts to accept connections, and to watch the relay and the network.
+    pub fn listen(&self) {
+        let shared = Arc::clone(&self.0);
+        self.0.tasks.spawn(async move {
+            let relay = join_all(shared.relay.iter().map(|relay| relay.monitor(&shared.metrics, &shared.stop)));
+            let network = shared.interfaces.on_change(|| shared.on_network_change());
+            let discovery = join_all(shared.relay.iter().map(|relay| relay.limit_discovery(|| shared.uses())));
+            tokio::join!(relay, shared.stop.run_until_cancelled(join(network, discovery)));
+        });
+        self.0.tasks.spawn(accept::run(Arc::clone(&self.0)));
+    }
+
+    /// Closes the connection to a gateway that this node does not need.
+    pub fn leave_gateway(&self, gateway: &PeerId) {
+        let connections = self.0.connections();
+        let live = connections.values().filter(|live| live.connection.peer == *gateway);
+        live.for_each(|live| CloseCode::NOT_NEEDED.close(&live.connection));
+    }
+
+    /// Resolves when an endpoint has closed by itself. The node is unreachable until it binds new sockets.
+    pub async fn lost(&self) {
+        self.0.lost.cancelled().await;
+    }
+
+    /// Sends all queued frames, closes the connections and then the sockets, all within `limit`.
+    pub async fn close(&self, limit: Duration) {
+        self.0.stop.cancel();
+        // A writer finishes its stream when its queue is dropped and empty.
+        drop(std::mem::take(&mut *self.0.connections()));
+        self.0.tasks.close();
+        let finish = async {
+            self.0.tasks.wait().await;
+            let direct = join_all(self.0.endpoints.all.iter().map(|endpoint| {
+                endpoint.quic.close(0_u32.into(), b"");
+                endpoint.quic.wait_all_draining()
+            }));
+            tokio::join!(direct, join_all(self.0.relay.iter().map(|relay| relay.endpoint.close())));
+        };
+        if timeout(limit, finish).await.is_err() {
+            debug!(?limit, "the node stops with open connections: they did not close in time");
+        }
+    }
+}
+
+impl Network for Transport {
+    fn execute(&self, action: NetworkAction) {
+        match action {
+            NetworkAction::Send { conn, peer: _, priority, frame } => {
+                let connections = self.0.connections();
+                // None: the connection has closed, and the driver will receive `Disconnected`.
+                let Some(live) = connections.get(&conn) else { return };
+                let queue = match (priority, &live.urgent_queue) {
+                    (Priority::Urgent, Some(urgent_queue)) => urgent_queue,
+                    (Priority::Urgent, None) | (Priority::Normal, _) => &live.queue,
+                };
+                if queue.try_send((priority, frame)).is_err() {
+                    CloseCode::BROKEN.close(&live.connection);
+                }
+            }
+            NetworkAction::Close { conn, peer: _, reason } => {
+                if let Some(live) = self.0.connections().get(&conn) {
+                    CloseCode::from(reason).close(&live.connection);
+                }
+            }
+            NetworkAction::Dial { peer, addresses, timeout, repeats, is_configured } => {
+                let request = DialRequest { peer, addresses, timeout, repeats, is_configured };
+                let shared = Arc::clone(&self.0);
+                self.0.tasks.spawn_on(async move { dial::run(&shared, request).await }, &self.0.runtime);
+            }
+        }
+    }
+}
+
+impl Shared {
+    fn connections(&self) -> MutexGuard<'_, BTreeMap<ConnId, LiveConnection>> {
+        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn bound_sockets(&self) -> Vec<SocketAddr> {
+        self.endpoints.all.iter().map(|endpoint| endpoint.address).collect()
+    }
+
+    fn relay_url(&self) -> Option<Address> {
+        self.relay.as_ref().map(|relay| relay.url.to_string())
+    }
+
+    fn uses(&self) -> Vec<relay::Use> {
+        let used = |live: &LiveConnection| relay::Use {
+            is_relayed: live.connection.is_relayed(),
+            is_thin: live.connection.meter.estimate().link(self.is_metered).is_thin(),
+            age: live.since.elapsed(),
+        };
+        let dial = relay::Use { is_relayed: false, is_thin: true, age: Duration::ZERO };
+        let dial = self.has_slow_echo.load(Ordering::Relaxed).then_some(dial);
+        self.connections().values().map(used).chain(dial).collect()
+    }
+
+    /// Connections continue from the new addresses, and peers without one are dialled now.
+    async fn on_network_change(&self) {
+        self.endpoints.all.iter().for_each(|endpoint| endpoint.quic.handle_network_change(None));
+        let _ = self.messages.send(Message::Event(Input::NetworkChanged)).await;
+    }
+
+    /// Resolves when something answers at one of the addresses of `peer`.
+    async fn echo(&self, peer: PeerId, addresses: &[SocketAddr], intervals: (Duration, Duration)) -> Echo {
+        let send = |address: SocketAddr, datagram: &[u8]| {
+            self.traffic.count_sent(peer, 1, datagram.len() as u64, address.is_ipv6());
+            self.endpoints.send(address, datagram);
+        };
+        let echo = self.endpoints.echoes.ask(addresses, intervals, send).await;
+        self.has_slow_echo.store(echo.first_answer > relay::FIRST_ANSWER / 2, Ordering::Relaxed);
+        echo
+    }
+}
+
+#[cfg(test)]
+mod tests;

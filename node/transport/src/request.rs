@@ -1,0 +1,93 @@
+//! A site asks a gateway for its certificate, on a connection that carries nothing else.
+//!
+//! The site accepts any node at a gateway's address, since the answer is signed. So it also finds a gateway that has
+//! lost its key.
+
+use super::close;
+use super::connection::Connection;
+use super::dial::{ECHO_INTERVAL, resolve};
+use super::handshake::{self, HandshakeError};
+use super::sites::OPERATOR_TIMEOUT;
+use super::{Shared, Transport, handshake_timeout, relay};
+use iroh::EndpointId;
+use peat_federation::{Answer, Gateway, Message as _, Request};
+use peat_node_core::ids::PeerId;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long a site waits for a first sign of any gateway, and how long if it can try the relay next.
+const ECHO_TIMEOUT: Duration = Duration::from_secs(12);
+const ECHO_TIMEOUT_WITH_RELAY: Duration = Duration::from_secs(2);
+
+impl Transport {
+    /// Asks `gateways` until one has a lasting answer. Any failure is a temporary refusal.
+    pub async fn ask_hub(&self, gateways: &[Gateway], request: &Request) -> Answer {
+        let shared = &self.0;
+        let addresses: Vec<_> = gateways.iter().flat_map(|gateway| &gateway.addresses).collect();
+        let resolved = resolve(shared, &addresses).await;
+        let (mut sockets, tried) = (resolved.sockets, resolved.tried.join(", "));
+        let silent = (!sockets.is_empty()).then(|| format!("no answer from {tried} (UDP)"));
+        let mut answer = Answer::later(silent.into_iter().chain(resolved.unusable).collect::<Vec<_>>().join("; "));
+        let ids = gateways.iter().filter_map(|gateway| Some(PeerId(gateway.id[..].try_into().ok()?)));
+        let ids: Vec<PeerId> = ids.collect();
+        let limit = if shared.relay.is_some() { ECHO_TIMEOUT_WITH_RELAY } else { ECHO_TIMEOUT };
+        while let Some(first) = ids.first().filter(|_| answer.is_temporary && !sockets.is_empty()) {
+            let Ok(echo) = timeout(limit, shared.echo(*first, &sockets, (ECHO_INTERVAL, limit))).await else { break };
+            sockets.retain(|socket| *socket != echo.address);
+            let connect = || shared.endpoints.connect(echo, Arc::default());
+            answer = match ask(connect(), request, echo.first_answer).await {
+                Some(answer) => answer,
+                None => ask_split(shared, echo.address, ask(connect(), request, echo.first_answer)).await,
+            };
+        }
+        for id in ids.iter().filter_map(|id| EndpointId::from_bytes(&id.0).ok()) {
+            let Some(relay) = shared.relay.as_ref().filter(|_| answer.is_temporary) else { break };
+            let silent = || Answer::later(format!("no answer from {tried} (UDP), nor through the relay {}", relay.url));
+            answer = ask(relay.connect(id), request, relay::FIRST_ANSWER / 4).await.unwrap_or_else(silent);
+        }
+        answer
+    }
+}
+
+/// Asks once more with split packets, since full ones may not pass.
+async fn ask_split(
+    shared: &Shared,
+    address: std::net::SocketAddr,
+    again: impl Future<Output = Option<Answer>>,
+) -> Answer {
+    let splitting = &shared.endpoints.splitting;
+    let is_started = splitting.start(address);
+    let answer = if is_started { again.await } else { None };
+    if is_started && answer.is_none() {
+        splitting.stop(address);
+    }
+    answer.unwrap_or_else(|| Answer::later(format!("{address} answers small datagrams, but no handshake succeeds")))
+}
+
+/// None if there is no connection in time.
+async fn ask(
+    connect: impl Future<Output = Result<Connection, String>>,
+    request: &Request,
+    first_answer: Duration,
+) -> Option<Answer> {
+    let limit = handshake_timeout(first_answer);
+    let connection = match timeout(limit, connect).await.ok()? {
+        Ok(connection) => connection,
+        Err(reason) => return Some(Answer::later(reason)),
+    };
+    let exchange = async {
+        let (mut send, mut recv) = connection.open_bi().await.map_err(std::io::Error::from)?;
+        handshake::request(&mut send, &mut recv, &request.encode_to_vec()).await
+    };
+    let answer = match timeout(limit + OPERATOR_TIMEOUT, exchange).await {
+        Ok(Ok(answer)) => Answer::decode(&answer[..]).unwrap_or_else(Answer::later),
+        Ok(Err(HandshakeError::Interrupted(error))) => {
+            Answer::later(close::reason(&connection).unwrap_or_else(|| error.to_string()))
+        }
+        Ok(Err(error)) => Answer::later(error),
+        Err(_) => Answer::later("the gateway did not answer in time"),
+    };
+    connection.close(0, "");
+    Some(answer)
+}

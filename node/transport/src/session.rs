@@ -1,0 +1,233 @@
+//! The life of one connection: the mesh handshake, its frames, and its end.
+
+use super::close::{self, CloseCode, Refusal};
+use super::connection::Connection;
+use super::credentials::PeerProof;
+use super::handshake::{HandshakeData, HandshakeError, Offer, answer, handshake};
+use super::history::Cloned;
+use super::keyring::{ChannelBinding, Role};
+use super::metrics::HandshakeOutcome;
+use super::streams::{OutgoingStream, StreamError, Streams};
+use super::{LiveConnection, SHUTDOWN_TIMEOUT, Shared, notices, path, sites};
+use noq::{RecvStream, SendStream};
+use peat_node_core::access::{Origin, Place};
+use peat_node_core::capability::{Capabilities, Capability};
+use peat_node_core::event::{CloseReason, Direction, Input};
+use peat_node_core::ids::{ConnId, PeerId};
+use peat_node_messages::Message;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+/// Label of the TLS exporter that binds a proof to its connection.
+pub(super) const EXPORTER_LABEL: &[u8] = b"EXPORTER-peat-mesh-proof";
+
+/// The first and the longest interval between echo requests while a connection is silent.
+const BYPASS_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
+
+const CLONE_ADVICE: &str = "each copy of a disk needs a key of its own; see docs/operate/storage.md#make-a-disk-image";
+
+/// A connection whose peer has proved its membership.
+pub(super) struct AuthenticatedConnection {
+    pub(super) connection: Connection,
+    pub(super) handshake: HandshakeData,
+    /// The stream of the handshake, which carries frames from then on.
+    send: SendStream,
+    recv: RecvStream,
+}
+
+impl Shared {
+    /// Runs the mesh handshake on the first stream of `connection`.
+    pub(super) async fn authenticate(
+        &self,
+        connection: &Connection,
+        mut send: SendStream,
+        mut recv: RecvStream,
+        role: Role,
+    ) -> Result<AuthenticatedConnection, HandshakeError> {
+        let exporter = connection.exporter(EXPORTER_LABEL).ok_or(Refusal::Malformed)?;
+        let binding = ChannelBinding { role, local: self.local_id, peer: connection.peer, exporter };
+        let capabilities = Capabilities::own(self.is_metered).with(Capability::Files, self.files.is_some());
+        let capabilities = capabilities.with(Capability::Partial, self.is_partial);
+        let name = self.name.clone();
+        let sites = self.credentials.sites();
+        let passport = sites.and_then(|sites| sites.passport());
+        let mut offer = Offer { capabilities, addresses: Vec::new(), name, process: self.process, passport };
+        if connection.is_relayed() && role == Role::Acceptor {
+            offer.addresses = self.interfaces.addresses(&self.bound_sockets());
+        }
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let data = handshake(&mut send, &mut recv, &self.credentials, &binding, &offer, now).await;
+        if let Err(HandshakeError::Request(asked)) = &data {
+            answer(&mut send, &sites::answer(sites, &self.local_id, asked.clone()).await).await?;
+            // The site closes it when it has the answer.
+            connection.closed().await;
+        }
+        let data = data?;
+        connection.open_window();
+        self.metrics.handshake(HandshakeOutcome::Accepted);
+        Ok(AuthenticatedConnection { connection: connection.clone(), handshake: data, send, recv })
+    }
+
+    /// Reports the connection to the driver, carries its frames, and reports its end. `addresses`: those at which this
+    /// node would dial the peer again.
+    pub(super) async fn serve(
+        &self,
+        authenticated: AuthenticatedConnection,
+        direction: Direction,
+        addresses: &[SocketAddr],
+    ) {
+        let AuthenticatedConnection { connection, handshake: HandshakeData { version, offer, proof }, send, recv } =
+            authenticated;
+        let (peer, capabilities) = (connection.peer, offer.capabilities);
+        let is_metered = self.is_metered || capabilities.has(Capability::Metered);
+        let conn = ConnId(self.next_conn.fetch_add(1, Ordering::Relaxed));
+        let (queue, main) = OutgoingStream::new(send);
+        let (urgent_queue, urgent) = OutgoingStream::open_urgent(&connection).unzip();
+        let live = LiveConnection {
+            queue,
+            urgent_queue,
+            connection: connection.clone(),
+            proof: proof.clone(),
+            since: Instant::now(),
+        };
+        let certificate = proof.clone().into_certificate();
+        let origin = certificate.as_ref().map(|certificate| certificate.origin.clone()).unwrap_or_default();
+        let name = match (&origin, &certificate) {
+            (Origin::Other { place: Place::Site(site), .. }, Some(svid)) if svid.spiffe_id.is_empty() => {
+                site.to_string()
+            }
+            (Origin::Other { place: Place::Site(site), .. }, _) => format!("{site}/{}", offer.name),
+            (Origin::Other { place: Place::Hub, .. }, _) => format!("hub/{}", offer.name),
+            (Origin::OwnSite, _) => offer.name.clone(),
+        };
+        self.recognise(peer, Offer { name, ..offer });
+        self.connections().insert(conn, live);
+        // The shared key may have been withdrawn before the insert. From now on, a withdrawal finds the connection.
+        if !self.credentials.accepts_key(&proof) {
+            CloseCode::KEY_WITHDRAWN.close(&connection);
+        }
+        self.traffic.add(conn, &connection, version, capabilities, certificate);
+        let outages = self.traffic.with_history(peer, |history| history.outages(Instant::now()));
+        connection.meter.estimate().outages = outages;
+        let link = connection.meter.first_report(is_metered);
+        info!(peer = %peer.short(), ?direction, round_trip_ms = link.round_trip.as_millis(), "connected to a peer");
+        let connected = Input::Connected { conn, peer, direction, version, capabilities, link, origin };
+        let mut is_lost = false;
+        if self.messages.send(Message::Event(connected)).await.is_ok() {
+            let (may_pack, messages) = (capabilities.has(Capability::Packing), self.messages.clone());
+            let streams = Streams { conn, connection: connection.clone(), may_pack, is_metered, messages };
+            let each_second = || {
+                streams.report_link();
+                self.check_for_black_hole(&connection, capabilities);
+            };
+            let lost = async {
+                tokio::select! {
+                    () = path::lost(&connection, direction, is_metered, each_second) => {
+                        self.traffic.with_history(peer, |history| history.count_outage(Instant::now()));
+                    }
+                    () = path::bypassed(&connection, || self.echo(peer, addresses, BYPASS_INTERVALS)), if !addresses.is_empty() => {}
+                }
+            };
+            let notices = async {
+                match (self.credentials.sites(), &proof) {
+                    (Some(sites), PeerProof::Visitor(visitor)) => {
+                        notices::run(sites, visitor, &connection, direction).await
+                    }
+                    _ => std::future::pending().await,
+                }
+            };
+            let files = async {
+                if let Some(files) = self.files.as_ref().filter(|_| capabilities.has(Capability::Files)) {
+                    files.serve(&streams, direction).await;
+                }
+                std::future::pending().await
+            };
+            let ended = tokio::select! {
+                () = notices => Ok(()),
+                () = files => Ok(()),
+                ended = streams.write(main, urgent) => ended,
+                ended = streams.read(recv, self.receive_budget.clone()) => ended,
+                () = connection.closed() => Ok(()),
+                () = lost => {
+                    info!(peer = %peer.short(), "a peer no longer answers on its network path; the node connects anew");
+                    is_lost = true;
+                    CloseCode::PATH_LOST.close(&connection);
+                    Ok(())
+                }
+            };
+            if let Err(error @ (StreamError::FrameTooLong(_) | StreamError::Packing(_))) = ended {
+                warn!(peer = %peer.short(), %error, "closing the connection to a peer that breaks the protocol");
+                CloseCode::from(CloseReason::Malformed).close(&connection);
+            }
+            self.finish(&connection).await;
+        }
+        self.connections().remove(&conn);
+        is_lost |= close::is_lost(&connection);
+        CloseCode::BROKEN.close(&connection);
+        self.traffic.remove(conn);
+        if CloseCode::CLONE.has_closed(&connection) {
+            warn!(peer = %peer.short(), "another node has the endpoint id of this one, and a peer keeps only one: {CLONE_ADVICE}");
+        }
+        info!(peer = %peer.short(), reason = close::reason(&connection), "disconnected from a peer");
+        // Fails only when the driver has ended.
+        let _ = self.messages.send(Message::Event(Input::Disconnected { conn, peer, is_lost })).await;
+    }
+
+    /// Remembers who has connected. If it has a clone, tells that one why its connection ends.
+    fn recognise(&self, peer: PeerId, Offer { name, process, .. }: Offer) {
+        let cloned = self.traffic.with_history(peer, |history| {
+            history.contact.name.clone_from(&name);
+            history.connected(process, Instant::now())
+        });
+        let Some(Cloned { must_log }) = cloned else { return };
+        if must_log {
+            warn!(peer = %peer.short(), name, "two nodes have the same endpoint id, and push each other out: {CLONE_ADVICE}");
+        }
+        let connections = self.connections();
+        let earlier = connections.values().filter(|live| live.connection.peer == peer);
+        earlier.for_each(|live| CloseCode::CLONE.close(&live.connection));
+    }
+
+    /// Splits datagrams from now on if full packets have stopped arriving.
+    fn check_for_black_hole(&self, connection: &Connection, capabilities: Capabilities) {
+        if !connection.meter.estimate().take_black_hole() || connection.is_relayed() {
+            return;
+        }
+        let (peer, address) = (connection.peer.short(), connection.path().and_then(|path| path.remote?.parse().ok()));
+        let Some(address) = address else { return };
+        if capabilities.has(Capability::Splitting) && self.endpoints.splitting.start(address) {
+            info!(%peer, %address, "full packets do not reach a peer; the node splits them");
+        } else {
+            // A dial finds the cause, and pauses between its attempts.
+            CloseCode::PATH_LOST.close(connection);
+        }
+    }
+
+    /// Waits until the last frames are persisted.
+    ///
+    /// A node that shuts down finishes its streams. Its peer persists everything that it has received, and then closes
+    /// the connection.
+    async fn finish(&self, connection: &Connection) {
+        if self.stop.is_cancelled() {
+            let _ = timeout(SHUTDOWN_TIMEOUT, connection.closed()).await;
+            CloseCode::SHUTDOWN.close(connection);
+        } else if connection.close_reason().is_none() {
+            self.persist_received().await;
+        }
+    }
+
+    /// Waits until the driver has persisted all frames received so far.
+    ///
+    /// The driver handles messages in order and answers after a commit, so an answer means that the frames before it
+    /// are durable.
+    async fn persist_received(&self) {
+        let (answer, view) = oneshot::channel();
+        if self.messages.send(Message::View(answer)).await.is_ok() {
+            let _ = timeout(SHUTDOWN_TIMEOUT, view).await;
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! The credentials with which a node meets those of other places: its hub, or its hub's sites.
+
+use super::certificate::verify_signed_by;
+use super::close::Refusal;
+use peat_federation::{Answer, Certificate, Claim, Message as _, Passport, Request, Standing, TrustError};
+use peat_node_core::access::{Origin, Place};
+use peat_node_core::ids::PeerId;
+use peat_node_identity::site_state::SiteState;
+use peat_node_messages::Svid;
+use peat_proto::membership::HubLink;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
+use tokio::time::timeout;
+
+/// Requests of sites that wait for the operator. Each holds one of the node's handshakes.
+const WAITING_REQUESTS: usize = 16;
+
+/// How long a gateway waits for its operator.
+pub(super) const OPERATOR_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// How long sites accept the expired certificate of a gateway, so that they connect while the hub's operator is away.
+const GATEWAY_GRACE: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The encoded request of a site, and who waits for the encoded answer.
+pub type SiteRequest = (Vec<u8>, oneshot::Sender<Vec<u8>>);
+
+/// A node of another place, as the handshake has verified it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Visitor {
+    pub(super) svid: Svid,
+    /// None for the hub.
+    site: Option<Certificate>,
+    /// The first key of the hub.
+    hub: Vec<u8>,
+}
+
+impl Visitor {
+    /// Whether its connection may go on. Only a notice ends it; the end of its certificate does not.
+    pub(super) fn is_welcome(&self, standing: &Standing) -> bool {
+        standing.hub.lineage.first == self.hub && self.site.as_ref().is_none_or(|site| standing.check(site, 0).is_ok())
+    }
+}
+
+/// What the transport shares with the tasks that talk to hub and operator.
+#[derive(Debug)]
+pub struct Sites {
+    /// None while the mesh is neither hub nor site.
+    pub state: watch::Sender<Option<Arc<SiteState>>>,
+    /// The connection to the hub. None unless this node makes it for its site.
+    pub hub_link: watch::Sender<Option<HubLink>>,
+    /// Notified when a gateway and this node have not accepted each other.
+    pub refused: Notify,
+    /// Locked by the session with the operator, while there is one.
+    pub requests: Arc<Mutex<mpsc::Receiver<SiteRequest>>>,
+    request_queue: mpsc::Sender<SiteRequest>,
+}
+
+impl Default for Sites {
+    fn default() -> Self {
+        let (request_queue, requests) = mpsc::channel(WAITING_REQUESTS);
+        Self {
+            state: watch::Sender::default(),
+            hub_link: watch::Sender::default(),
+            refused: Notify::new(),
+            requests: Arc::new(Mutex::new(requests)),
+            request_queue,
+        }
+    }
+}
+
+impl Sites {
+    /// The present state. None if the mesh is neither hub nor site.
+    pub fn current(&self) -> Option<Arc<SiteState>> {
+        self.state.borrow().clone()
+    }
+
+    /// Whether `node` is a gateway of the hub.
+    pub fn is_gateway(&self, node: &PeerId) -> bool {
+        self.current().is_some_and(|state| state.standing.hub.gateways.iter().any(|gateway| gateway.id == node.0))
+    }
+
+    /// See [`Standing::learn`].
+    pub fn learn(&self, news: &Answer) -> Result<bool, TrustError> {
+        let mut result = Ok(false);
+        self.state.send_if_modified(|state| {
+            let Some(state) = state else { return false };
+            let mut next = SiteState::clone(state);
+            result = next.standing.learn(news);
+            let is_changed = next != **state;
+            *state = Arc::new(next);
+            is_changed
+        });
+        result
+    }
+
+    pub(super) fn passport(&self) -> Option<Passport> {
+        self.current()?.standing.passport()
+    }
+
+    /// Why this machine has no certificate.
+    pub(super) fn not_joined(&self) -> Refusal {
+        let reason = self.hub_link.borrow().as_ref().map(|link| link.reason.clone()).filter(|text| !text.is_empty());
+        Refusal::NotJoined(reason.unwrap_or_else(|| "it waits for the answer".to_owned()))
+    }
+
+    /// Verifies a peer with its passport and the certificate of its pod, if it has one. None if it claims to be of this
+    /// node's own cluster, which then decides.
+    pub(super) fn verify(
+        &self,
+        peer: &PeerId,
+        passport: &Passport,
+        leaf: &[u8],
+        now: Duration,
+    ) -> Result<Option<Visitor>, Refusal> {
+        let state = self.current().filter(|state| state.standing.passport().is_some()).ok_or(Refusal::NoSites)?;
+        let standing = &state.standing;
+        let refusal = |error: &dyn std::fmt::Display| Refusal::site(error, now);
+        let Claim { site, keys } = standing.verify(passport, now.as_secs()).map_err(|error| refusal(&error))?;
+        let is_own = |site: &Certificate| site.is_cluster && standing.own.keys().contains(&site.key);
+        if site.as_ref().map_or_else(|| standing.is_hub(), is_own) {
+            return Ok(None);
+        }
+        let svid = match &site {
+            Some(site) if !site.is_cluster && site.key == peer.0 => Svid {
+                spiffe_id: String::new(),
+                not_before: Duration::from_secs(site.issued),
+                not_after: Duration::from_secs(site.not_after),
+                origin: Origin::OwnSite,
+            },
+            Some(site) if !site.is_cluster => return Err(refusal(&TrustError::WrongKey(site.name.clone()))),
+            Some(_) | None => {
+                let grace = if site.is_none() && self.is_gateway(peer) { GATEWAY_GRACE } else { Duration::ZERO };
+                let earliest = Duration::from_secs(standing.earliest(now.as_secs()));
+                verify_signed_by(&keys, leaf, peer, earliest, grace).map_err(|error| refusal(&error))?
+            }
+        };
+        let origin = match &site {
+            Some(site) => Origin::Other { place: Place::Site(site.name.as_str().into()), may_order: site.may_order },
+            None => Origin::Other { place: Place::Hub, may_order: true },
+        };
+        Ok(Some(Visitor { svid: Svid { origin, ..svid }, site, hub: standing.hub.lineage.first.clone() }))
+    }
+}
+
+/// The encoded answer of the gateway `local` to a request.
+pub(super) async fn answer(sites: Option<&Sites>, local: &PeerId, request: Vec<u8>) -> Vec<u8> {
+    let state = sites.filter(|sites| sites.is_gateway(local)).and_then(|sites| Some((sites, sites.current()?)));
+    let Some((sites, state)) = state else {
+        return Answer::later("the node at that address is no gateway of a hub").encode_to_vec();
+    };
+    if !Request::decode(&request[..]).is_ok_and(|request| request.is_for(&state.standing.hub.lineage.first)) {
+        return Answer::later("another hub answers at that address").encode_to_vec();
+    }
+    let (answer, answered) = oneshot::channel();
+    let reason = if sites.requests.try_lock().is_ok() {
+        "the hub's operator is away"
+    } else if sites.request_queue.try_send((request, answer)).is_err() {
+        "the hub is busy with other sites"
+    } else if let Ok(Ok(answer)) = timeout(OPERATOR_TIMEOUT, answered).await {
+        return answer;
+    } else {
+        "the hub's operator does not answer"
+    };
+    Answer::later(reason).encode_to_vec()
+}
+
+#[cfg(test)]
+mod tests;
