@@ -39,6 +39,7 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	cargo xtask sim --seeds $(SEEDS) --thin --nodes 8
 	cargo xtask sim --seeds $(SEEDS) --mixed --nodes 8
 	cargo xtask sim --seeds $(SEEDS) --parts --nodes 8
+	cargo xtask sim --seeds $(SEEDS) --combined --nodes 4
 	python3 -B bench/links --node target/debug/peat-node $(LINKS)
 	cargo xtask soak --for $(SOAK)
 

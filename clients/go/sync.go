@@ -35,7 +35,7 @@ const (
 // SyncState is how far a node and its peers are.
 type SyncState struct {
 	FirstSync FirstSync
-	// Unsent counts the documents that were written here and sent to no peer, the oldest of them UnsentAge ago.
+	// Unsent counts the documents that were written here and that no peer has confirmed, the oldest of them UnsentAge ago.
 	Unsent    int
 	UnsentAge time.Duration
 	Peers     []Peer

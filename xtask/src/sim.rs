@@ -50,18 +50,35 @@ pub(crate) struct Args {
     /// Let nodes hold different parts, and others after most restarts.
     #[arg(long, conflicts_with_all = ["files", "calm", "gossip", "thin", "mixed"])]
     parts: bool,
+    /// Let each seed choose a combination of parts, access policies, thin links and releases.
+    #[arg(long, conflicts_with_all = ["files", "calm", "gossip", "thin", "mixed", "parts"])]
+    combined: bool,
 }
 
 /// Runs one scenario.
 pub(crate) async fn run(args: Args) -> Result<()> {
-    let Args { nodes, writes, seeds, first_seed, failing, files, early_faults, calm, gossip, thin, mixed, parts } =
-        args;
+    let Args {
+        nodes,
+        writes,
+        seeds,
+        first_seed,
+        failing,
+        files,
+        early_faults,
+        calm,
+        gossip,
+        thin,
+        mixed,
+        parts,
+        combined,
+    } = args;
     let scenario = match (files, calm, gossip) {
         (true, ..) => "neighbours_with_files",
         (_, true, _) => "where_nothing_fails",
         (.., true) => "nodes_that_know_one_peer",
         _ if thin => "nodes_on_thin_links",
         _ if mixed => "mixed_releases",
+        _ if combined => "combined_features",
         _ if parts => "parts_that_differ",
         _ => "a_hundred_nodes",
     };

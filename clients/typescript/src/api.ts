@@ -514,8 +514,8 @@ export interface PeersResponse {
    * last_seen. */
   absentPeers?: Peer[];
   firstSync?: FirstSync;
-  /** Documents that were written or deleted on this node and have not been sent to any peer since. After a
-   * lost connection or a restart, also those that may not have arrived. */
+  /** Documents that were written or deleted on this node, and that no peer has confirmed since. After a
+   * restart, also those that a peer may have confirmed to the last process. */
   unsentDocuments?: string;
   /** When the oldest of those writes was made. */
   oldestUnsent?: string;
@@ -526,6 +526,20 @@ export interface PeersResponse {
   /** Documents that the node holds no longer. They stay on its disk until a peer that holds them has
    * confirmed them. */
   leftoverDocuments?: string;
+  /** Why there are unsent documents. */
+  unsentReason?: UnsentReason;
+  /** Set if the node belongs to a site: the writes of that site which the hub has not confirmed. A copy on
+   * another node of the site does not count. */
+  notAtHub?: NotAtHub;
+}
+
+/** Writes and deletes of a site that its hub has not confirmed. */
+export interface NotAtHub {
+  /** The number of documents. */
+  documents?: string;
+  /** When the oldest of those writes was made. */
+  oldest?: string;
+  reason?: UnsentReason;
 }
 
 export interface AwaitFirstSyncRequest {
@@ -566,8 +580,8 @@ export interface Peer {
   bytesSpent?: string;
   /** The peer's --node-id, as it says itself. Empty if it was never connected, or is of an earlier release. */
   name?: string;
-  /** Whether the peer answers, both had the same documents on this connection, and nothing waits to be sent
-   * or requested. */
+  /** Whether the peer answers, both had the same documents on this connection, and it has confirmed every
+   * later change. */
   upToDate?: boolean;
   /** When the peer was last connected and answering. */
   lastSeen?: string;
@@ -1203,6 +1217,19 @@ export type Kind =
   | "KIND_UNSPECIFIED"
   | "KIND_FULL"
   | "KIND_LATEST";
+
+/** Why writes are not confirmed. If they have different reasons, it is one that waiting does not remove. */
+export type UnsentReason =
+  | "UNSENT_REASON_UNSPECIFIED"
+  | "UNSENT_REASON_IN_TRANSIT"
+  | "UNSENT_REASON_OFFLINE"
+  | "UNSENT_REASON_SYNC_OFF"
+  | "UNSENT_REASON_REFUSED_BY_POLICY"
+  | "UNSENT_REASON_NOT_HELD"
+  | "UNSENT_REASON_PEER_DISK_FULL"
+  | "UNSENT_REASON_PEER_DISK_FAILED"
+  | "UNSENT_REASON_CLOCK"
+  | "UNSENT_REASON_EARLIER_RELEASE";
 
 /** Whether a node has got the documents of the mesh since its store was new. */
 export type FirstSync =

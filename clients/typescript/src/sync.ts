@@ -21,7 +21,7 @@ export interface Peer {
 
 export interface SyncState {
   firstSync: "ALONE" | "WAITING" | "RUNNING" | "DONE";
-  /** The number of documents that were written here and sent to no peer. */
+  /** The number of documents that were written here and that no peer has confirmed. */
   unsent: number;
   /** The age of the oldest of those writes. */
   unsentAgeSeconds: number;

@@ -25,10 +25,15 @@ pub enum Capability {
     Terms = 8,
     /// It holds a [part](crate::hold) of the mesh, and is sent nothing until its terms say which.
     Partial = 9,
+    /// It accepts [`Frame::ReceiptRequest`](crate::sync::frame::Frame::ReceiptRequest) and all later frames. It also
+    /// confirms documents that this node may only read there.
+    Receipts = 10,
+    /// Its data directory ends with its pod.
+    Ephemeral = 11,
 }
 
 impl Capability {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 11] = [
         Self::Pieces,
         Self::Packing,
         Self::Metered,
@@ -38,6 +43,8 @@ impl Capability {
         Self::Files,
         Self::Terms,
         Self::Partial,
+        Self::Receipts,
+        Self::Ephemeral,
     ];
 }
 
@@ -46,10 +53,10 @@ impl Capability {
 pub struct Capabilities(u64);
 
 impl Capabilities {
-    /// Those of a node of this release that holds everything and exchanges no files.
+    /// Those of a node of this release with a volume that holds everything and exchanges no files.
     pub fn own(is_metered: bool) -> Self {
         let always = |capability: &Capability| {
-            !matches!(capability, Capability::Metered | Capability::Files | Capability::Partial)
+            !matches!(capability, Capability::Metered | Capability::Files | Capability::Partial | Capability::Ephemeral)
         };
         Self::of(Capability::ALL.into_iter().filter(always)).with(Capability::Metered, is_metered)
     }

@@ -2,20 +2,25 @@
 //! frames. The driver then persists, sends and answers.
 
 mod access;
+mod acks;
 mod broadcast;
 mod compare;
 mod content;
+mod deletes;
+mod drain;
 mod first_sync;
 mod flush;
+mod hub;
 mod leftovers;
 mod neighbours;
+mod receipts;
 mod receive;
 mod stats;
-mod write_concern;
 
 use crate::access::{AccessPolicy, Border};
 use crate::batch::PendingRows;
 use crate::capability::Capability;
+use crate::custody::Custody;
 use crate::docs::Kinds;
 use crate::docs::compaction::CompactionLimits;
 use crate::docs::full::FullError;
@@ -31,25 +36,20 @@ use crate::rows::Rows;
 use crate::sync::absent::Absent;
 use crate::sync::broadcast::FirstSenders;
 use crate::sync::digest::Digest;
-use crate::sync::last_ack::LastAck;
 use crate::sync::neighbour::Neighbour;
 use crate::sync::outbox::{Classes, Outbox, Since};
 use crate::sync::recent::Recent;
-use crate::sync::unsent::Unsent;
 use crate::timestamp::{Now, is_unset};
-use leftovers::Leftovers;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use stats::Counters;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use write_concern::Waiters;
 
 pub use crate::peers::{PeerState, PeerView};
-pub use crate::sync::unsent::UnsentWrites;
 pub use first_sync::FirstSync;
-pub use stats::{Replication, Stats};
+pub use stats::Stats;
 
 /// The settings of a node.
 #[derive(Debug, Clone)]
@@ -69,10 +69,13 @@ pub struct Config {
     pub tombstone_ttl: Duration,
     /// The last [`MeshEngine::clock_checkpoint`] of the previous process.
     pub clock_checkpoint: Option<Duration>,
-    /// [`Stats::digest`] of the previous process at a time when [`Stats::replication`] was [`Replication::Replicated`].
+    /// [`Stats::digest`] of the previous process at a time when [`Stats::replication`] was [`Replication::Replicated`](crate::Replication::Replicated).
     pub replicated_digest: Option<Digest>,
-    /// Wall time before which the previous process had sent all its writes. Later rows count as unsent.
+    /// Wall time before which the previous process had receipts for all its writes. Later rows count as unsent, and all
+    /// rows do if this is not known.
     pub unsent_since: Option<Duration>,
+    /// The same for receipts of the hub, if the previous process belonged to a site.
+    pub not_at_hub_since: Option<Duration>,
     /// How far the previous process was with the first sync. An empty store has not begun it.
     pub first_sync: FirstSync,
     /// When histories are compacted.
@@ -85,6 +88,10 @@ pub struct Config {
     pub is_metered: bool,
     /// What this node holds.
     pub hold: Hold,
+    /// Whether the data directory ends with the pod. Other nodes do not hand their rows over to such a node.
+    pub is_ephemeral: bool,
+    /// Whether an operator manages this node. Its neighbours in the cluster are then mostly pods without a volume.
+    pub has_operator: bool,
 }
 
 impl Config {
@@ -100,12 +107,15 @@ impl Config {
             clock_checkpoint: None,
             replicated_digest: None,
             unsent_since: None,
+            not_at_hub_since: None,
             first_sync: FirstSync::Done,
             compaction: CompactionLimits::default(),
             access_policy: AccessPolicy::default(),
             kinds: Kinds::default(),
             is_metered: false,
             hold: Hold::ALL,
+            is_ephemeral: false,
+            has_operator: false,
         }
     }
 }
@@ -130,24 +140,27 @@ pub struct MeshEngine {
     access_policy: AccessPolicy,
     border: Border,
     hold: Arc<Hold>,
-    leftovers: Leftovers,
+    is_ephemeral: bool,
+    has_operator: bool,
+    /// Why commits fail, if they do.
+    disk_fault: Option<StorageFault>,
+    has_disk_failed: bool,
     /// Uptime at the last flush.
     uptime: Duration,
-    replication: Replication,
-    /// Peers that announced their shutdown and have not reconnected since.
-    leaving_peers: BTreeSet<PeerId>,
-    /// [`Config::replicated_digest`].
-    replicated_digest: Option<Digest>,
+    custody: Custody,
+    /// What the previous process knew about receipts. Only [`MeshEngine::restore`] reads it.
+    earlier: receipts::Earlier,
+    /// Uptime before which the unsent writes are not searched again for a refused one.
+    next_review: Duration,
+    /// The row for which the last drain found no copy. The next search begins with it.
+    uncovered: Option<Key>,
+    hub: hub::State,
     /// Documents written while there was no neighbour. The next peer that connects gets them without asking.
     written_alone: Outbox,
-    unsent: Unsent,
-    /// [`Config::unsent_since`].
-    unsent_since: Option<Duration>,
     first_sync: first_sync::State,
     absent: Absent,
     classes: Classes,
     first_senders: FirstSenders,
-    waiters: Waiters,
 }
 
 impl MeshEngine {
@@ -159,7 +172,7 @@ impl MeshEngine {
 
     #[cfg(feature = "sim")]
     pub(crate) const fn offers_leftovers(&self) -> bool {
-        self.leftovers.are_offered
+        self.custody.handoff.is_offered
     }
 
     /// A node without documents or peers.
@@ -174,12 +187,15 @@ impl MeshEngine {
             clock_checkpoint,
             replicated_digest,
             unsent_since,
+            not_at_hub_since,
             first_sync,
             compaction,
             access_policy,
             kinds,
             is_metered,
             hold,
+            is_ephemeral,
+            has_operator,
         } = config;
         let settings = Settings { me, actor, cache_bytes, tombstone_ttl, clock_checkpoint, compaction, kinds };
         Self {
@@ -195,19 +211,21 @@ impl MeshEngine {
             access_policy,
             border: Border::default(),
             hold: Arc::new(hold),
-            leftovers: Leftovers::default(),
+            is_ephemeral,
+            has_operator,
+            disk_fault: None,
+            has_disk_failed: false,
             uptime: Duration::ZERO,
-            replication: Replication::Replicated,
-            leaving_peers: BTreeSet::new(),
-            replicated_digest,
+            custody: Custody::default(),
+            earlier: receipts::Earlier { replicated_digest, unsent_since, not_at_hub_since },
+            next_review: Duration::ZERO,
+            uncovered: None,
+            hub: hub::State::default(),
             written_alone: Outbox::default(),
-            unsent: Unsent::default(),
-            unsent_since,
             first_sync: first_sync::State::new(first_sync),
             absent: Absent::default(),
             classes: Classes::default(),
             first_senders: FirstSenders::default(),
-            waiters: Waiters::default(),
         }
     }
 
@@ -216,25 +234,11 @@ impl MeshEngine {
         if rows.is_empty() {
             self.first_sync = first_sync::State::new(FirstSync::Waiting);
         }
-        for (key, written) in rows.iter().filter_map(RowSummary::written) {
-            if self.unsent_since.is_some_and(|since| since <= written) {
-                self.unsent.add(key, written);
-            }
-        }
-        let is_unsent = |(_, written): &(&Key, Duration)| self.unsent_since.is_some_and(|since| since <= *written);
-        let deleted = rows.iter().filter_map(RowSummary::deleted_outside).filter(is_unsent);
-        let deleted: Vec<_> = deleted.map(|(key, written)| (key.clone(), written)).collect();
+        self.restore_ledgers(&rows);
         self.replica.restore(rows, wall);
-        let root = self.replica.index.root();
-        self.replication = if root == 0 || self.replicated_digest == Some(root) {
-            self.unsent = Unsent::default();
-            Replication::Replicated
-        } else {
-            Replication::Unreplicated
-        };
-        deleted.iter().for_each(|(key, written)| self.unsent.add(key, *written));
-        self.leftovers.count = self.unheld_rows();
-        self.leftovers.are_offered = self.leftovers.count > 0 || !deleted.is_empty();
+        self.restore_replication();
+        self.custody.handoff.count = self.unheld_rows();
+        self.custody.handoff.is_offered = self.custody.handoff.count > 0;
     }
 
     /// What this node holds.
@@ -254,6 +258,7 @@ impl MeshEngine {
             self.replica.discard(key);
             for neighbour in self.neighbours.values_mut() {
                 neighbour.one_way.unmark_merged(key);
+                neighbour.drop_answers();
                 neighbour.request_visible(key);
             }
         }
@@ -295,19 +300,22 @@ impl MeshEngine {
                     options.condition = Condition::Absent;
                 }
                 let result = self.replica.write(&key, &edit, options, batch);
-                self.finish_write(request, &key, result, uptime, batch.outputs);
+                self.finish_write(request, &key, result, uptime, batch);
             }
             Input::AwaitConcern { request, key, concern, limit } => {
                 self.on_await(request, key, concern, uptime.saturating_add(limit), uptime, batch.outputs);
             }
             Input::ReadConflicts { request, key } => match self.replica.conflicts(&key, batch) {
                 Ok(conflicts) => batch.outputs.answers.push((request, Ok(Reply::Conflicts(conflicts)))),
-                Err(error) => self.finish_write(request, &key, Err(error), uptime, batch.outputs),
+                Err(error) => self.finish_write(request, &key, Err(error), uptime, batch),
             },
             Input::Expire { keys } => {
                 // A later `Expire` repeats documents that cannot be read now. A leftover tombstone must reach a holder.
-                let held = keys.iter().filter(|key| self.hold.has(key));
-                held.for_each(|key| self.replica.expire(key, batch).unwrap_or_default());
+                let hold = Arc::clone(&self.hold);
+                for key in keys.iter().filter(|key| hold.has(key)) {
+                    self.replica.expire(key, batch).unwrap_or_default();
+                    self.forget_if_gone(key);
+                }
             }
             Input::Pin { keys } => self.pin(keys),
             // Anybody can announce a peer, so its handshake counts for more.
@@ -317,7 +325,7 @@ impl MeshEngine {
                 self.peers.add_candidate(source, peer, addresses, uptime)
             }
             Input::RemoveCandidate { source, peer } => {
-                let has_left = self.leaving_peers.contains(&peer);
+                let has_left = self.custody.is_leaving(&peer);
                 self.peers.remove_candidate(source, peer, has_left, &mut batch.outputs.answers);
             }
             Input::Connect { request, peer, addresses } => {
@@ -337,7 +345,7 @@ impl MeshEngine {
             Input::ExpectPeers(are_expected) => self.first_sync.expects_peers = are_expected,
             Input::NetworkChanged => self.peers.network_changed(uptime),
             Input::LinkMeasured { conn, peer, link } => self.on_link(conn, peer, link, uptime),
-            // Such a peer would take a part for the whole, in its first sync and when it stops.
+            // Earlier releases do not know `--hold`, and would assume that this node has every document.
             Input::Connected { conn, peer, capabilities, .. }
                 if !self.hold.is_all() && !capabilities.has(Capability::Terms) =>
             {
@@ -358,8 +366,7 @@ impl MeshEngine {
                         }
                         self.peers.remember_link(peer, &link);
                         self.peers.set_partial(peer, capabilities.has(Capability::Partial));
-                        // A connection that is replaced was lost, unless both nodes dialled at once.
-                        self.keep_unfinished(peer, true, uptime);
+                        self.keep_unfinished(peer, uptime);
                         let unfinished = self.absent.take(&peer, uptime);
                         let mut neighbour = Neighbour::new(conn, version, capabilities, link, unfinished);
                         neighbour.origin = origin;
@@ -369,7 +376,7 @@ impl MeshEngine {
             }
             Input::Disconnected { conn, peer, is_lost } => {
                 if self.peers.on_disconnected(conn, peer, is_lost, uptime, &mut self.rng) {
-                    self.keep_unfinished(peer, is_lost, uptime);
+                    self.keep_unfinished(peer, uptime);
                 }
             }
             Input::Frame { conn, peer, frame } => self.receive(now, conn, peer, frame, batch),
@@ -379,7 +386,7 @@ impl MeshEngine {
                 self.apply_permissions(uptime);
             }
             Input::Border(border) => {
-                self.border = border;
+                self.set_border(border);
                 self.apply_permissions(uptime);
             }
             Input::Sync { request, active } => {
@@ -387,7 +394,7 @@ impl MeshEngine {
                 batch.outputs.answers.push((request, Ok(Reply::Done)));
             }
         }
-        self.handle_waiter_timers(uptime, outputs);
+        self.handle_concern_timers(uptime, outputs);
         outputs.actions.extend(self.peers.due(uptime));
     }
 
@@ -425,19 +432,27 @@ impl MeshEngine {
         self.first_sync.stage = self.first_sync.committed;
         self.count_leftovers();
         // A disk that fails is not given one batch of leftovers after the other.
-        if !std::mem::take(&mut self.leftovers.acknowledged).is_empty() {
+        if self.custody.handoff.cancel() {
             self.neighbours.values_mut().for_each(Neighbour::restart_acks);
         }
-        for (peer, neighbour) in &mut self.neighbours {
+        for neighbour in self.neighbours.values_mut() {
             // The frames of the batch were dropped, in both directions.
-            self.unsent.lost(*peer, self.uptime);
             neighbour.restart_first_sync(self.uptime);
             neighbour.recent = Recent::default();
             neighbour.compare_again();
-            neighbour.last_acks.iter_mut().for_each(LastAck::request_again);
             if self.is_leaving {
                 neighbour.announce_shutdown();
             }
+        }
+    }
+
+    /// Commits fail for this reason, or succeed again. Neighbours are notified, so that they can say why their writes are
+    /// not stored.
+    pub fn set_disk_fault(&mut self, fault: Option<StorageFault>) {
+        // The frames of a failed commit are dropped, so each failure repeats the report.
+        if std::mem::replace(&mut self.disk_fault, fault).or(fault).is_some() {
+            self.has_disk_failed = true;
+            self.neighbours.values_mut().for_each(|neighbour| neighbour.report_disk(fault));
         }
     }
 
@@ -452,16 +467,20 @@ impl MeshEngine {
     /// Uptime at which [`Input::Tick`] is due.
     pub fn deadline(&self) -> Option<Duration> {
         let neighbours = self.neighbours.values().map(Neighbour::deadline);
-        let sync = if self.sync_active { neighbours.chain(self.first_sync_deadline()).min() } else { None };
+        let sync = if self.sync_active {
+            neighbours.chain(self.first_sync_deadline()).chain(self.hub.deadline()).min()
+        } else {
+            None
+        };
         let expiry = self.replica.next_expiry().map(|after| self.uptime.saturating_add(after));
-        let drops = (!self.leftovers.acknowledged.is_empty()).then_some(self.uptime);
-        [self.peers.deadline(), sync, self.waiters.deadline(), expiry, drops].into_iter().flatten().min()
+        let drops = self.custody.handoff.has_released().then_some(self.uptime);
+        [self.peers.deadline(), sync, self.custody.concerns.deadline(), expiry, drops].into_iter().flatten().min()
     }
 
     /// Every peer, connected or not.
     pub fn peers(&self) -> Vec<PeerView> {
         let views = self.peers.views().map(|view| {
-            let is_leaving = self.leaving_peers.contains(&view.peer);
+            let is_leaving = self.custody.is_leaving(&view.peer);
             let Some(neighbour) = self.neighbours.get(&view.peer) else {
                 let outbox = self.absent.outbox(&view.peer);
                 let (backlog, backlog_bytes) =
@@ -473,9 +492,8 @@ impl MeshEngine {
                 backlog_bytes: neighbour.outbox.unsent_piece_bytes(),
                 unacknowledged: neighbour.unacknowledged(),
                 is_leaving,
-                is_up_to_date: neighbour.is_up_to_date(self.uptime),
-                covers: self.is_covered_by(neighbour),
-                shares_all: self.shares_all_with(neighbour),
+                is_up_to_date: self.is_up_to_date(neighbour),
+                complete_receipts: neighbour.complete_receipts(),
                 access: (!neighbour.awaits_terms).then(|| neighbour.flow.access()),
                 ..view
             }
@@ -494,13 +512,12 @@ impl MeshEngine {
         key: &Key,
         result: Result<Changed, ReplicaError>,
         uptime: Duration,
-        outputs: &mut Outputs,
+        batch: &mut PendingRows<'_>,
     ) {
         let answer = match result {
             Ok(changed) => {
                 if changed.is_some() {
-                    self.replication = Replication::Unreplicated;
-                    self.unsent.add(key, self.replica.wall());
+                    self.record_change(key, None, batch);
                 }
                 if let Some(since) = &changed
                     && self.neighbours.is_empty()
@@ -528,6 +545,6 @@ impl MeshEngine {
                 | ReplicaError::Document(_)),
             ) => Err(RequestError::Storage { fault: StorageFault::Failed, reason: error.to_string() }),
         };
-        outputs.answers.push((request, answer));
+        batch.outputs.answers.push((request, answer));
     }
 }

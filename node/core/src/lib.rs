@@ -18,6 +18,7 @@
 //!
 //! # The other modules
 //! - [`event`] lists all inputs and outputs, and [`ids`] the names of peers, connections and documents.
+//! - `custody` decides from receipts which rows are stored on another disk.
 //! - [`peers`] is the peer table, which decides whom to dial.
 //! - [`link`] derives timers and sizes from the round trip and rate to a neighbour.
 //! - [`hold`] is the part of the mesh that a node holds.
@@ -28,6 +29,7 @@
 pub mod access;
 mod batch;
 pub mod capability;
+mod custody;
 pub mod docs;
 mod engine;
 pub mod event;
@@ -42,9 +44,12 @@ pub mod rows;
 pub mod sim;
 pub mod sync;
 pub mod timestamp;
+mod unsent;
 
-pub use engine::{Config, FirstSync, MeshEngine, PeerState, PeerView, Replication, Stats, UnsentWrites};
+pub use custody::{Copies, DrainFor, Pending, Replication, Verdict};
+pub use engine::{Config, FirstSync, MeshEngine, PeerState, PeerView, Stats};
 pub use event::{Input, NetworkAction, Outputs};
 pub use replica::RowSummary;
 pub use rows::{ReadError, Rows};
 pub use timestamp::Now;
+pub use unsent::{Obstacle, UnsentWrites};

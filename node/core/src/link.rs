@@ -11,6 +11,9 @@ pub const PACKET_BYTES: u64 = 1200;
 /// A link is slow if a full packet and its acknowledgement take this long.
 const SLOW: Duration = Duration::from_millis(80);
 
+/// The interval of receipts on a link without delay.
+const RECEIPTS: Duration = Duration::from_millis(100);
+
 /// No connection outlasts a longer silence.
 const MAX_SILENCE: Duration = Duration::from_secs(150);
 
@@ -71,6 +74,15 @@ impl Link {
     /// Interval at which a node checks whether to compare its documents with the neighbour.
     pub(crate) fn comparison_interval(&self) -> Duration {
         if self.is_metered { Duration::from_secs(300) } else { self.scaled(200, 5, 60) }
+    }
+
+    /// Shortest time between two requests for a receipt. Outside a data centre, each one costs packets that count.
+    pub(crate) fn receipt_interval(&self) -> Duration {
+        if self.is_thin() || self.is_worth_packing() {
+            self.comparison_interval()
+        } else {
+            self.delay() * 20 + RECEIPTS
+        }
     }
 
     /// How much longer an answer may take than on a fast link: it waits behind other frames in both directions.

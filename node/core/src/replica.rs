@@ -8,8 +8,10 @@
 //! garbage-collected. The store keeps it as a *collected* tombstone, to answer nodes that still have the document.
 
 mod cache;
+mod contains;
 mod deadlines;
 mod defaults;
+mod deletes;
 mod expiry;
 mod history;
 mod load;
@@ -36,6 +38,8 @@ use crate::sync::frame::MAX_FRAME_BYTES;
 use crate::sync::outbox::Since;
 use crate::timestamp::{Clock, Now, Timestamp};
 use cache::Cache;
+pub(crate) use contains::{Containment, rank};
+use deletes::{Deletes, deleted_at};
 use expiry::{Expiry, RETRY_AFTER, deadline};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -114,6 +118,13 @@ pub(crate) struct Merged {
     pub(crate) corrected: Changed,
 }
 
+impl Merged {
+    /// Whether the payload had nothing new, and its sender lacks nothing.
+    pub(crate) const fn is_nothing_new(&self) -> bool {
+        self.changed.is_none() && !self.gaps && !self.sender_behind
+    }
+}
+
 /// The settings of a [`Replica`].
 pub(crate) struct Settings {
     /// This node.
@@ -150,6 +161,7 @@ pub(crate) struct Replica {
     pub(crate) corrects_merges: bool,
     /// The replicated rows: all but collected tombstones.
     pub(crate) index: Index,
+    pub(crate) deletes: Deletes,
     /// Whether the store contains collected tombstones.
     has_collected: bool,
     cache: Cache,
@@ -181,6 +193,7 @@ impl Replica {
             kinds,
             corrects_merges: true,
             index: Index::default(),
+            deletes: Deletes::default(),
             has_collected: false,
             cache: Cache::new(cache_bytes),
             older: Cache::new(OLDER_CACHE),
@@ -199,6 +212,9 @@ impl Replica {
             self.clock.restore(row.newest, wall);
         }
         self.has_collected = rows.iter().any(|row| row.entry.is_none());
+        rows.iter()
+            .filter_map(|row| Some((row.deleted.as_ref()?, row.newest)))
+            .for_each(|(key, at)| self.deletes.add(key, at));
         let deadlines = rows.iter().filter_map(|row| row.deadline.as_ref());
         deadlines.for_each(|(key, deadline)| self.expiry.deadlines.set(key, Some(*deadline)));
         self.index = Index::of(rows.into_iter().filter_map(|row| row.entry).collect());
@@ -235,6 +251,7 @@ impl Replica {
         self.renew_actor();
         self.expiry.deadlines.set(key, None);
         self.index.set(key, None);
+        self.deletes.set(key, None);
     }
 
     /// Reverts `key` to its stored state after a failed commit. Returns false if that cannot be read.
@@ -246,6 +263,7 @@ impl Replica {
             let unknown = self.me.0.first_chunk().copied();
             self.expiry.deadlines.set(key, None);
             self.index.set(key, unknown);
+            self.deletes.set(key, None);
             return false;
         };
         let view = stored.as_ref().and_then(|row| RowView::parse(row).ok());
@@ -254,9 +272,20 @@ impl Replica {
         let earliest = self.expiry.now + RETRY_AFTER;
         let deadline = view.as_ref().and_then(|view| deadline(&view.revision, view.is_live()));
         self.expiry.deadlines.set(key, deadline.map(|deadline| deadline.max(earliest)));
+        self.deletes.set(key, view.as_ref().and_then(|view| deleted_at(&view.revision, view.is_live())));
         let replicated = view.filter(|view| view.state != State::Collected);
         self.index.set(key, replicated.map(|view| view.version));
         true
+    }
+
+    /// Whether only the set of deletes has `key`, because its tombstone is collected.
+    pub(crate) fn is_collected(&self, key: &Key) -> bool {
+        self.index.version(key).is_none() && self.deletes.has(key)
+    }
+
+    /// Whether there is no document and no delete.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.index.count(Bucket::ROOT) == 0 && self.deletes.is_empty()
     }
 
     /// Documents whose damaged history was replaced by their text, since start.

@@ -86,8 +86,21 @@ fn mixed_releases_converge_though_only_some_nodes_correct_merges() {
     for nodes in nodes {
         every_seed(20, |seed| Scenario::mixed(seed, nodes));
     }
-    let all_correct = Scenario { is_mixed: false, ..Scenario::mixed(0, 5) };
-    assert_ne!(run(&Scenario::mixed(0, 5)).unwrap().trace, run(&all_correct).unwrap().trace);
+    let differs = |seed| {
+        let all_correct = Scenario { is_mixed: false, ..Scenario::mixed(seed, 5) };
+        run(&Scenario::mixed(seed, 5)).unwrap().trace != run(&all_correct).unwrap().trace
+    };
+    assert!((0..20).any(differs), "no merge needed a correction, so the check is void");
+}
+
+#[test]
+fn combined_features_lose_nothing_when_disks_go_on_the_verdict() {
+    let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 4], |nodes| vec![nodes as usize]);
+    for nodes in nodes {
+        let (shut_down, removed) = every_seed(40, |seed| Scenario::combined(seed, nodes));
+        println!("{shut_down} nodes left, {removed} of them with their disks");
+        assert!(shut_down < 50 || (1..shut_down).contains(&removed), "a verdict never occurred, so the check is void");
+    }
 }
 
 #[test]
@@ -129,6 +142,9 @@ fn every_seed_that_once_failed_converges() {
     };
     for (seed, nodes, writes, failing) in REGRESSIONS {
         both(Scenario { writes, failing, ..Scenario::faulty(seed, nodes) });
+    }
+    for seed in [279, 669, 798, 1008, 1044, 1557] {
+        run(&Scenario::combined(seed, 3)).unwrap_or_else(|failure| panic!("{failure}"));
     }
     for (seed, nodes, writes) in POLICY_REGRESSIONS {
         both(Scenario { writes, ..Scenario::with_policies(seed, nodes) });

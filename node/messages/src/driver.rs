@@ -63,6 +63,8 @@ pub struct NodeView {
     pub peers: Vec<PeerView>,
     /// Counters and gauges of the engine.
     pub stats: Stats,
+    /// What the receipts of peers show, while a caller drains the node.
+    pub copies: Option<peat_node_core::Copies>,
     /// The instant from which the uptimes in `peers` count.
     pub started: Instant,
     /// Wall time that has certainly been reached, since the Unix epoch.

@@ -5,10 +5,11 @@
 //!   uptime since, unless the machine was rebooted.
 //! - The digest of the documents, if a peer had all of them. If the next process stops with the same documents before
 //!   it meets a peer, it need not wait for one.
-//! - The time before which no write was unsent or in flight. Later rows count as unsent until a peer has them.
+//! - The time before which every write had a receipt. Later rows count as unsent until a peer confirms them.
+//! - The same time for receipts of the hub, if the node belongs to a site.
 //!
 //! Format of the file `clock`: milliseconds since the Unix epoch, boot id, uptime in milliseconds, digest or `-`, and
-//! seconds since the Unix epoch. It is not synced to disk, since an older checkpoint is as good.
+//! those two times in seconds since the Unix epoch. It is not synced to disk, since an older checkpoint is as good.
 //!
 //! The file `first-sync-pending` is there from before the first write until after the first sync. It is empty until
 //! that has begun.
@@ -46,8 +47,10 @@ pub struct Checkpoint {
     pub clock: Option<Duration>,
     /// Digest of documents that a peer had completely.
     pub replicated_digest: Option<u128>,
-    /// Wall time before which all writes had been sent.
+    /// Wall time before which all writes had a receipt.
     pub unsent_since: Option<Duration>,
+    /// Wall time before which the hub had confirmed all writes.
+    pub not_at_hub_since: Option<Duration>,
     /// How far the first sync was.
     pub first_sync: FirstSync,
 }
@@ -57,10 +60,12 @@ impl Checkpoint {
     pub fn read(data_dir: &Path) -> Self {
         let text = fs::read_to_string(data_dir.join(FILE)).unwrap_or_default();
         let digest = text.split_whitespace().nth(3).and_then(|digest| u128::from_str_radix(digest, 16).ok());
+        let time = |field| text.split_whitespace().nth(field)?.parse().ok().map(Duration::from_secs);
         Self {
             clock: MachineUptime::now().and_then(|now| clock(&text, &now)),
             replicated_digest: digest,
-            unsent_since: text.split_whitespace().nth(4).and_then(|since| since.parse().ok()).map(Duration::from_secs),
+            unsent_since: time(4),
+            not_at_hub_since: time(5),
             first_sync: marked_first_sync(data_dir),
         }
     }
@@ -168,8 +173,10 @@ fn write(data_dir: &Path, view: &NodeView) -> io::Result<()> {
     };
     let unfinished = data_dir.join(FILE).with_extension("new");
     let (wall, uptime) = (view.known_time.as_millis(), uptime.as_millis());
-    let unsent_since = view.stats.unconfirmed_since.unwrap_or(view.known_time).as_secs();
-    fs::write(&unfinished, format!("{wall} {boot_id} {uptime} {digest} {unsent_since}\n"))?;
+    let unsent_since = view.stats.unsent.oldest.unwrap_or(view.known_time).as_secs();
+    let not_at_hub_since = view.stats.not_at_hub_since.unwrap_or(view.known_time).as_secs();
+    let hub = view.stats.not_at_hub.map(|_| format!(" {not_at_hub_since}")).unwrap_or_default();
+    fs::write(&unfinished, format!("{wall} {boot_id} {uptime} {digest} {unsent_since}{hub}\n"))?;
     fs::rename(unfinished, data_dir.join(FILE))
 }
 

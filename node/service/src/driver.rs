@@ -141,7 +141,7 @@ impl<N: Network> Driver<N> {
         let storage = Storage::new(store, Arc::clone(&metrics));
         let mut engine = MeshEngine::new(config);
         let wall = wall_clock();
-        engine.restore(storage.load(engine.hold())?, wall);
+        engine.restore(storage.load()?, wall);
         let now = Instant::now();
         let mut quotas = Quotas::new(quotas, MAX_BATCH, now, Arc::clone(metrics.quotas()));
         quotas.update(storage.store.usage(), now);
@@ -345,7 +345,7 @@ impl<N: Network> Driver<N> {
         self.view_published = published;
         self.is_view_stale = false;
         let known_time = self.engine.clock_checkpoint(self.now());
-        let (peers, stats) = (self.engine.peers(), self.engine.stats());
+        let (peers, stats, copies) = (self.engine.peers(), self.engine.stats(), self.engine.copies());
         let was_ahead = self.view.load().as_ref().is_some_and(|view| view.stats.timestamps_ahead > 0);
         if stats.timestamps_ahead > 0 && !was_ahead {
             warn!(
@@ -354,7 +354,7 @@ impl<N: Network> Driver<N> {
             );
         }
         let started = self.uptime.instant(Duration::ZERO);
-        self.view.store(Some(Arc::new(NodeView { peers, stats, started, known_time, published })));
+        self.view.store(Some(Arc::new(NodeView { peers, stats, copies, started, known_time, published })));
     }
 
     fn now(&self) -> Now {

@@ -40,13 +40,14 @@ pub struct MeshConfig {
 
 impl MeshConfig {
     /// The settings that the transport needs.
-    pub(crate) fn transport(&self) -> peat_node_transport::Config {
+    pub(crate) fn transport(&self, mode: &Mode) -> peat_node_transport::Config {
         peat_node_transport::Config {
             udp_port: self.udp_port,
             bind: self.bind,
             relay: self.relay.clone(),
             is_metered: self.is_metered,
             is_partial: !self.part.hold.is_all(),
+            is_ephemeral: mode.is_ephemeral(),
         }
     }
 
@@ -139,6 +140,11 @@ pub struct ManagedMesh {
 }
 
 impl Mode {
+    /// Whether the data directory ends with the pod. The operator gives a volume only to stores.
+    pub(crate) fn is_ephemeral(&self) -> bool {
+        matches!(self, Self::Managed(mesh) if !mesh.pod_name.starts_with(peat_names::STORE_PREFIX))
+    }
+
     /// The operator manages the mesh if any of its flags is set, apart from those that only describe the pod. A machine
     /// without a `relay` gets that of its hub.
     pub(super) fn parse(

@@ -34,6 +34,8 @@ pub(super) struct SiteSession {
     /// The sites of the last report: whether each has been up to date since the last refresh, and has a clone.
     sites: Option<BTreeMap<String, (bool, bool)>>,
     next_refresh: Instant,
+    /// By site: its complete receipts at the last look. Under constant writes, only these show that it keeps up.
+    receipts: BTreeMap<String, u64>,
 }
 
 impl SiteSession {
@@ -47,6 +49,7 @@ impl SiteSession {
             news: Answer::default(),
             hub_link: None,
             sites: None,
+            receipts: BTreeMap::new(),
             next_refresh: Instant::now() + REFRESH_INTERVAL,
         }
     }
@@ -98,14 +101,17 @@ impl SiteSession {
 
     fn report_sites(&mut self) -> Option<Request> {
         let is_due = self.next_refresh <= Instant::now();
+        let earlier = std::mem::take(&mut self.receipts);
         let links = self.node.peer_details().into_iter().filter_map(|peer| {
             let link = peer.link?;
             let Origin::Other { place: Place::Site(name), .. } = link.certificate?.origin else { return None };
             let reported = self.sites.as_ref().and_then(|sites| sites.get(&*name));
             let was_up_to_date = !is_due && matches!(reported, Some((true, _)));
+            let has_receipt = peer.view.complete_receipts > earlier.get(&*name).copied().unwrap_or_default();
+            self.receipts.insert(name.to_string(), peer.view.complete_receipts);
             Some(SiteLink {
                 name: name.into(),
-                up_to_date: was_up_to_date || peer.view.is_up_to_date && link.silent_for.is_none(),
+                up_to_date: was_up_to_date || has_receipt || peer.view.is_up_to_date && link.silent_for.is_none(),
                 round_trip_ms: link.round_trip.unwrap_or_default().as_millis().try_into().unwrap_or(u32::MAX),
                 backlog: peer.view.backlog as u64,
                 has_clone: peer.has_clone,

@@ -1,7 +1,7 @@
 //! Metrics that a scrape reads from the node's handle.
 
 use peat_node_core::event::Source;
-use peat_node_core::{FirstSync, Replication};
+use peat_node_core::{FirstSync, Replication, UnsentWrites};
 use peat_node_service::handle::{NodeHandle, Phase};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -31,7 +31,8 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
     // 0 until the driver runs.
     let stats = view.as_ref().map(|view| view.stats).unwrap_or_default();
     let has_first_sync = view.is_some() && stats.first_sync == FirstSync::Done;
-    let unsent_age = stats.unsent.oldest.and_then(|oldest| (UNIX_EPOCH + oldest).elapsed().ok()).unwrap_or_default();
+    let age = |unsent: UnsentWrites| unsent.oldest.and_then(|oldest| (UNIX_EPOCH + oldest).elapsed().ok());
+    let not_at_hub = stats.not_at_hub.unwrap_or_default();
     let (subscribers, lag) = node.subscriber_lag();
     let (traffic, quarantined) = (node.sync_stats(), node.quarantined());
     let phase = match node.status().phase {
@@ -47,10 +48,22 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
         ("backlog_documents", "Documents in the outboxes of all neighbours", stats.backlog as u64),
         (
             "unsent_documents",
-            "Documents written on this node and not sent to any peer since",
+            "Documents written on this node that no peer has confirmed",
             stats.unsent.documents as u64,
         ),
-        ("unsent_age_seconds", "Age of the oldest of those writes", unsent_age.as_secs()),
+        ("unsent_age_seconds", "Age of the oldest of those writes", age(stats.unsent).unwrap_or_default().as_secs()),
+        ("not_at_hub_documents", "Documents of this site that the hub has not confirmed", not_at_hub.documents as u64),
+        (
+            "not_at_hub_age_seconds",
+            "Age of the oldest write that the hub has not confirmed",
+            age(not_at_hub).unwrap_or_default().as_secs(),
+        ),
+        (
+            "not_at_hub_reason",
+            "Why the hub has not confirmed them: 0 none or in transit, 1 offline, 2 sync off, 3 refused by policy, 4 not \
+             held, 5 disk full, 6 disk failed, 7 clock, 8 earlier release",
+            not_at_hub.obstacle as u64,
+        ),
         ("first_sync_done", "1 once the node has had the documents of the mesh", u64::from(has_first_sync)),
         ("partial", "1 if the node holds only a part of the mesh", u64::from(!node.hold().is_all())),
         ("covered", "1 while a connected peer holds all that this node holds", u64::from(stats.is_covered)),

@@ -303,7 +303,7 @@ impl Setup<'_> {
         let transport = Transport::bind(peat_node_transport::Setup {
             identity: self.identity,
             name: self.node_id,
-            config: &self.config.mesh.transport(),
+            config: &self.config.mesh.transport(&self.config.mode),
             credentials: authentication.credentials(),
             messages: messages.clone(),
             traffic: Arc::clone(self.traffic),
@@ -347,7 +347,8 @@ impl Setup<'_> {
 
     fn engine_config(&self, access_policy: AccessPolicy) -> peat_node_core::Config {
         let config = self.config;
-        let Checkpoint { clock, replicated_digest, unsent_since, first_sync } = Checkpoint::read(&config.data_dir);
+        let Checkpoint { clock, replicated_digest, unsent_since, not_at_hub_since, first_sync } =
+            Checkpoint::read(&config.data_dir);
         peat_node_core::Config {
             me: self.identity.id(),
             actor: rand::random(),
@@ -358,12 +359,15 @@ impl Setup<'_> {
             clock_checkpoint: clock,
             replicated_digest,
             unsent_since,
+            not_at_hub_since,
             first_sync,
             compaction: CompactionLimits::default(),
             access_policy,
             kinds: config.kinds.clone(),
             is_metered: config.mesh.is_metered,
             hold: config.mesh.part.hold.clone(),
+            is_ephemeral: config.mode.is_ephemeral(),
+            has_operator: matches!(config.mode, Mode::Managed(_)),
         }
     }
 

@@ -18,6 +18,8 @@ pub struct Config {
     pub is_metered: bool,
     /// Whether the node is a partial replica.
     pub is_partial: bool,
+    /// Whether the data directory of the node ends with its pod.
+    pub is_ephemeral: bool,
 }
 
 /// The relay of this node.

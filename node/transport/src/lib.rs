@@ -119,6 +119,7 @@ struct Shared {
     interfaces: Interfaces,
     is_metered: bool,
     is_partial: bool,
+    is_ephemeral: bool,
     local_id: PeerId,
     name: String,
     /// Tells this process from others with the same key.
@@ -164,6 +165,7 @@ impl Transport {
             interfaces: Interfaces::watch().await,
             is_metered: config.is_metered,
             is_partial: config.is_partial,
+            is_ephemeral: config.is_ephemeral,
             local_id: identity.id(),
             name: name.to_owned(),
             process: rand::random(),

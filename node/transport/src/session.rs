@@ -51,7 +51,8 @@ impl Shared {
         let exporter = connection.exporter(EXPORTER_LABEL).ok_or(Refusal::Malformed)?;
         let binding = ChannelBinding { role, local: self.local_id, peer: connection.peer, exporter };
         let capabilities = Capabilities::own(self.is_metered).with(Capability::Files, self.files.is_some());
-        let capabilities = capabilities.with(Capability::Partial, self.is_partial);
+        let capabilities =
+            capabilities.with(Capability::Partial, self.is_partial).with(Capability::Ephemeral, self.is_ephemeral);
         let name = self.name.clone();
         let sites = self.credentials.sites();
         let passport = sites.and_then(|sites| sites.passport());

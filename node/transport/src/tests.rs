@@ -45,6 +45,7 @@ impl TestNode {
             relay: None,
             is_metered: false,
             is_partial: false,
+            is_ephemeral: false,
         };
         let setup = Setup {
             identity: &identity,

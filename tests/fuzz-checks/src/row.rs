@@ -8,7 +8,7 @@ use peat_node_core::ids::{Collection, Key};
 pub fn check(bytes: &[u8]) {
     let collection = Collection::parse("ferries").expect("a name");
     let key = Key::new(&collection, "one").expect("a key");
-    let loads = RowSummary::read(key, bytes, &Default::default()).is_ok();
+    let loads = RowSummary::read(key, bytes).is_ok();
     let view = RowView::parse(bytes);
     assert_eq!(loads, view.is_ok(), "a start and a reader see the same");
     if let Ok(view) = view

@@ -18,6 +18,19 @@ Kind = Literal[
     "KIND_LATEST",
 ]
 
+UnsentReason = Literal[
+    "UNSENT_REASON_UNSPECIFIED",
+    "UNSENT_REASON_IN_TRANSIT",
+    "UNSENT_REASON_OFFLINE",
+    "UNSENT_REASON_SYNC_OFF",
+    "UNSENT_REASON_REFUSED_BY_POLICY",
+    "UNSENT_REASON_NOT_HELD",
+    "UNSENT_REASON_PEER_DISK_FULL",
+    "UNSENT_REASON_PEER_DISK_FAILED",
+    "UNSENT_REASON_CLOCK",
+    "UNSENT_REASON_EARLIER_RELEASE",
+]
+
 FirstSync = Literal[
     "FIRST_SYNC_UNSPECIFIED",
     "FIRST_SYNC_ALONE",
@@ -431,8 +444,8 @@ class PeersResponse(TypedDict, total=False):
     last_seen."""
     firstSync: FirstSync
     unsentDocuments: str
-    """Documents that were written or deleted on this node and have not been sent to any peer since. After a
-    lost connection or a restart, also those that may not have arrived."""
+    """Documents that were written or deleted on this node, and that no peer has confirmed since. After a
+    restart, also those that a peer may have confirmed to the last process."""
     oldestUnsent: str
     """When the oldest of those writes was made."""
     hold: list[str]
@@ -442,6 +455,20 @@ class PeersResponse(TypedDict, total=False):
     leftoverDocuments: str
     """Documents that the node holds no longer. They stay on its disk until a peer that holds them has
     confirmed them."""
+    unsentReason: UnsentReason
+    """Why there are unsent documents."""
+    notAtHub: NotAtHub
+    """Set if the node belongs to a site: the writes of that site which the hub has not confirmed. A copy on
+    another node of the site does not count."""
+
+
+class NotAtHub(TypedDict, total=False):
+    """Writes and deletes of a site that its hub has not confirmed."""
+    documents: str
+    """The number of documents."""
+    oldest: str
+    """When the oldest of those writes was made."""
+    reason: UnsentReason
 
 
 class AwaitFirstSyncRequest(TypedDict, total=False):
@@ -483,8 +510,8 @@ class Peer(TypedDict, total=False):
     name: str
     """The peer's --node-id, as it says itself. Empty if it was never connected, or is of an earlier release."""
     upToDate: bool
-    """Whether the peer answers, both had the same documents on this connection, and nothing waits to be sent
-    or requested."""
+    """Whether the peer answers, both had the same documents on this connection, and it has confirmed every
+    later change."""
     lastSeen: str
     """When the peer was last connected and answering."""
     hasClone: bool

@@ -29,7 +29,7 @@ class Peer:
 class SyncState:
     """`first_sync` is `ALONE`, `WAITING`, `RUNNING` or `DONE`.
 
-    `unsent` counts the documents that were written here and sent to no peer, the oldest `unsent_age` seconds ago.
+    `unsent` counts the documents written here that no peer has confirmed, the oldest `unsent_age` seconds ago.
     `hold` has the entries of `--hold`, and none if the node holds everything. `is_covered`: a connected peer holds all
     of that.
     """

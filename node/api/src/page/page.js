@@ -242,7 +242,7 @@ function drawOverview() {
   $("unsent").hidden = !sync.unsentDocuments || all.length === 0;
   if (sync.unsentDocuments) {
     const unsent = count(Number(sync.unsentDocuments), "document");
-    setText($("unsent"), `${unsent} not sent to any peer yet, the oldest written ${ago(Date.parse(sync.oldestUnsent))}`);
+    setText($("unsent"), `${unsent} not confirmed by any peer yet, the oldest written ${ago(Date.parse(sync.oldestUnsent))}`);
   }
 
   drawFleet(draw);

@@ -5,7 +5,7 @@ use buffa_types::google::protobuf::{Duration as ProtoDuration, Timestamp};
 use connectrpc::ConnectError;
 use peat_node_core::event::{Address, Direction, RequestError, Source};
 use peat_node_core::ids::PeerId;
-use peat_node_core::{FirstSync, PeerState, PeerView};
+use peat_node_core::{FirstSync, Obstacle, PeerState, PeerView, UnsentWrites};
 use peat_node_identity::is_public_key;
 use peat_node_messages::address::{is_dialable, parse_peer_address, parse_relay_url};
 use peat_node_messages::{ConnectionInfo, Contact};
@@ -136,7 +136,34 @@ pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
         leftover_documents: stats.map_or(0, |stats| stats.leftovers as u64),
         unsent_documents: unsent.documents as u64,
         oldest_unsent: unsent.oldest.map(|oldest| to_timestamp(UNIX_EPOCH + oldest)).into(),
+        unsent_reason: to_reason(unsent).into(),
+        not_at_hub: stats.and_then(|stats| stats.not_at_hub).map(to_not_at_hub).into(),
         ..Default::default()
+    }
+}
+
+fn to_not_at_hub(unsent: UnsentWrites) -> node::NotAtHub {
+    node::NotAtHub {
+        documents: unsent.documents as u64,
+        oldest: unsent.oldest.map(|oldest| to_timestamp(UNIX_EPOCH + oldest)).into(),
+        reason: to_reason(unsent).into(),
+        ..Default::default()
+    }
+}
+
+const fn to_reason(unsent: UnsentWrites) -> node::UnsentReason {
+    use node::UnsentReason as Reason;
+    match unsent.obstacle {
+        _ if unsent.documents == 0 => Reason::UNSENT_REASON_UNSPECIFIED,
+        Obstacle::InTransit => Reason::UNSENT_REASON_IN_TRANSIT,
+        Obstacle::Offline => Reason::UNSENT_REASON_OFFLINE,
+        Obstacle::SyncOff => Reason::UNSENT_REASON_SYNC_OFF,
+        Obstacle::Policy => Reason::UNSENT_REASON_REFUSED_BY_POLICY,
+        Obstacle::NotHeld => Reason::UNSENT_REASON_NOT_HELD,
+        Obstacle::DiskFull => Reason::UNSENT_REASON_PEER_DISK_FULL,
+        Obstacle::DiskFailed => Reason::UNSENT_REASON_PEER_DISK_FAILED,
+        Obstacle::Clock => Reason::UNSENT_REASON_CLOCK,
+        Obstacle::EarlierRelease => Reason::UNSENT_REASON_EARLIER_RELEASE,
     }
 }
 
@@ -299,8 +326,7 @@ mod tests {
             unacknowledged: 0,
             is_leaving: false,
             is_up_to_date: true,
-            shares_all: true,
-            covers: false,
+            complete_receipts: 0,
             access: None,
         };
         let contact = Contact { name: "ferry".to_owned(), last_seen: Some(at(1_800_000_002)) };

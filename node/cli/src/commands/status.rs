@@ -51,6 +51,15 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
         fields.extend([
             ("unsent", json!(peers.unsent_documents)),
             ("oldestUnsent", to_json(&peers.oldest_unsent.as_option())),
+            ("unsentReason", json!((peers.unsent_documents > 0).then(|| enum_name(&peers.unsent_reason)))),
+            (
+                "notAtHub",
+                json!(peers.not_at_hub.as_option().map(|hub| json!({
+                    "documents": hub.documents,
+                    "oldest": to_json(&hub.oldest.as_option()),
+                    "reason": (hub.documents > 0).then(|| enum_name(&hub.reason)),
+                }))),
+            ),
         ]);
         fields.extend([
             ("hold", json!(peers.hold)),
@@ -60,7 +69,14 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
         return printer.fields(&fields);
     }
     fields.push(("firstSync", json!(sync_state::first_sync(peers.first_sync.as_known()))));
-    fields.push(("unsent", json!(sync_state::unsent(&peers))));
+    let (oldest, reason) = (peers.oldest_unsent.as_option(), peers.unsent_reason.as_known());
+    fields.push(("unsent", json!(sync_state::unsent(peers.unsent_documents, oldest, reason))));
+    if let Some(hub) = peers.not_at_hub.as_option() {
+        fields.push((
+            "notAtHub",
+            json!(sync_state::unsent(hub.documents, hub.oldest.as_option(), hub.reason.as_known())),
+        ));
+    }
     fields.extend(sync_state::part(&peers).into_iter().map(|(name, text)| (name, json!(text))));
     printer.fields(&fields)?;
     if !peers.peers.is_empty() {

@@ -4,7 +4,7 @@ use super::CommandError;
 use super::output::{Printer, plural};
 use crate::ClientArgs;
 use buffa_types::google::protobuf::Timestamp;
-use peat_proto::sidecar::peat::node::v1::{AwaitFirstSyncRequest, FirstSync, Peer, PeersResponse};
+use peat_proto::sidecar::peat::node::v1::{AwaitFirstSyncRequest, FirstSync, Peer, PeersResponse, UnsentReason};
 use serde_json::json;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -46,12 +46,23 @@ pub(super) const fn first_sync(state: Option<FirstSync>) -> &'static str {
     }
 }
 
-pub(super) fn unsent(peers: &PeersResponse) -> String {
-    let documents = plural(peers.unsent_documents, "document", "documents");
-    match peers.oldest_unsent.as_option() {
-        Some(oldest) => format!("{documents}, the oldest written {}", ago(oldest, SystemTime::now())),
-        None => documents,
-    }
+/// Describes writes without a receipt.
+pub(super) fn unsent(documents: u64, oldest: Option<&Timestamp>, reason: Option<UnsentReason>) -> String {
+    let documents = plural(documents, "document", "documents");
+    let Some(oldest) = oldest else { return documents };
+    let reason = match reason {
+        Some(UnsentReason::UNSENT_REASON_IN_TRANSIT) => " (in transit)",
+        Some(UnsentReason::UNSENT_REASON_OFFLINE) => " (offline)",
+        Some(UnsentReason::UNSENT_REASON_SYNC_OFF) => " (sync is off)",
+        Some(UnsentReason::UNSENT_REASON_REFUSED_BY_POLICY) => " (refused by an access policy)",
+        Some(UnsentReason::UNSENT_REASON_NOT_HELD) => " (no connected peer holds them)",
+        Some(UnsentReason::UNSENT_REASON_PEER_DISK_FULL) => " (the peer's disk is full)",
+        Some(UnsentReason::UNSENT_REASON_PEER_DISK_FAILED) => " (the peer's disk fails)",
+        Some(UnsentReason::UNSENT_REASON_CLOCK) => " (expired by the peer's clock: check both clocks)",
+        Some(UnsentReason::UNSENT_REASON_EARLIER_RELEASE) => " (the peer cannot confirm them: upgrade it)",
+        Some(UnsentReason::UNSENT_REASON_UNSPECIFIED) | None => "",
+    };
+    format!("{documents}, the oldest written {}{reason}", ago(oldest, SystemTime::now()))
 }
 
 /// The lines of the status of a node that holds a part.

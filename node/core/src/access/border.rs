@@ -46,6 +46,11 @@ pub struct Border {
 }
 
 impl Border {
+    /// Whether `collection` leaves for other places.
+    pub(crate) fn sends(&self, collection: &str) -> bool {
+        collection == POLICY_COLLECTION || self.send.as_ref().is_none_or(|list| list.contains(collection))
+    }
+
     /// Takes from `granted` what may not pass between this node and a peer of `origin`.
     ///
     /// Collection policies decide about deletes, so all places need the same: the lists do not apply to them.

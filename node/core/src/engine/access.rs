@@ -3,7 +3,7 @@
 //! Every key that is named to a neighbour, or requested from it, passes the checks of
 //! [`Neighbour`]. Everything that a neighbour sends passes [`MeshEngine::filter`].
 
-use super::{MeshEngine, Replication};
+use super::MeshEngine;
 use crate::batch::PendingRows;
 use crate::ids::PeerId;
 use crate::sync::frame::Frame;
@@ -17,7 +17,7 @@ impl MeshEngine {
     /// The terms of this node for a neighbour.
     pub(super) fn terms_for(&self, peer: &PeerId, neighbour: &Neighbour) -> Terms {
         let permissions = self.access_policy.permissions_at(&self.border, peer, &neighbour.origin);
-        Terms { permissions, hold: Arc::clone(&self.hold), has_leftovers: self.leftovers.are_offered }
+        Terms { permissions, hold: Arc::clone(&self.hold), has_leftovers: self.custody.handoff.is_offered }
     }
 
     /// The access policy or the border changed. That applies immediately.
@@ -36,10 +36,9 @@ impl MeshEngine {
         if !neighbour.set_their_terms(terms) {
             return;
         }
-        self.unsent.restrict(peer, |key| neighbour.flow.sends(key));
         // It may be the peer that had everything, and is about to drop some of that.
         if neighbour.flow.theirs().has_leftovers {
-            self.replication = Replication::Unreplicated;
+            self.custody.void_complete_copy();
         }
         self.on_new_flow(peer, uptime);
     }
@@ -66,7 +65,7 @@ impl MeshEngine {
         let Some(neighbour) = self.neighbours.get(peer).filter(|neighbour| !neighbour.awaits_terms) else { return };
         self.replica.index.build_partial_trees(neighbour.flow.scopes());
         self.replica.index.drop_unused_trees(|| self.neighbours.values().flat_map(|other| other.flow.scopes()));
-        self.offer_collected(peer);
+        self.offer_unsent(peer);
     }
 
     /// Removes everything from a frame that its sender may not say, because the document does not flow that way.
@@ -94,7 +93,17 @@ impl MeshEngine {
             Frame::Announce(rows) | Frame::Collected(rows) => rows.retain(|(key, _)| flow.receives(key)),
             Frame::AckRequest(requests) => requests.retain(|(key, _, _)| flow.may_answer(key)),
             Frame::Ack(acks) => acks.retain(|(key, _)| flow.may_ask(key)),
+            Frame::Refusal(refusals) => refusals.retain(|(key, _, _)| flow.may_ask(key)),
+            // The buckets are not confirmed, because some of their deletes are not stored.
+            Frame::Deletes { buckets, tombstones } if tombstones.iter().any(|(key, _)| !flow.may_write(key)) => {
+                tombstones.retain(|(key, _)| flow.may_write(key));
+                buckets.clear();
+            }
+            // A receipt confirms only documents that this node has sent.
+            Frame::Deletes { .. } | Frame::Receipt { .. } => {}
             // These name no documents.
+            Frame::ReceiptRequest(_) | Frame::Disk(_) | Frame::HubReport(_) => {}
+            Frame::ProbeDeletes(_) | Frame::DeletesResult(_) => {}
             Frame::Root(_) | Frame::Children(_) | Frame::SetPushMode(_) | Frame::PartialRoot(..) => {}
             Frame::KnownPermissions(_) | Frame::Permissions(_) | Frame::Terms(_) => {}
             Frame::Probe(_)

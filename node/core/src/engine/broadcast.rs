@@ -2,6 +2,7 @@
 
 use super::MeshEngine;
 use crate::docs::row::Version;
+use crate::event::Outputs;
 use crate::ids::{Key, PeerId};
 use crate::replica::Changed;
 use crate::sync::frame::PushMode;
@@ -17,6 +18,13 @@ impl MeshEngine {
         // have no copy for half a second: one of them gets the content at once.
         let (collection, partition) = (key.collection(), key.partition());
         let gets = |neighbour: &Neighbour| neighbour.flow.sent().is_none_or(|sent| sent.has_in(collection, partition));
+        for (_, neighbour) in self.neighbours.iter_mut().filter(|(peer, it)| Some(**peer) != from && it.covers()) {
+            // The neighbour accepts no such change from this node, but it may have it from another.
+            let needs_receipt = from.is_none() || neighbour.is_hub() || neighbour.must_ack_everything();
+            if needs_receipt && !gets(neighbour) {
+                neighbour.ask_about(key);
+            }
+        }
         let mut receivers: Vec<&mut Neighbour> = self
             .neighbours
             .iter_mut()
@@ -39,17 +47,25 @@ impl MeshEngine {
     }
 
     /// A neighbour announced versions of documents.
-    pub(super) fn on_announce(&mut self, peer: PeerId, theirs: Vec<(Key, Version)>, uptime: Duration) {
+    pub(super) fn on_announce(
+        &mut self,
+        peer: PeerId,
+        theirs: Vec<(Key, Version)>,
+        uptime: Duration,
+        outputs: &mut Outputs,
+    ) {
         let Some(neighbour) = self.neighbours.get_mut(&peer) else { return };
         neighbour.push.answer_delay = neighbour.link.answer_delay();
+        let mut equal = Vec::new();
         for (key, announced) in theirs {
             let ours = self.replica.index.version(&key);
             if ours == Some(announced) {
-                neighbour.mark_equal(&key);
+                equal.push(key);
             } else {
                 neighbour.push.expect(key, announced, ours, uptime);
             }
         }
+        equal.iter().for_each(|key| self.on_equal_version(peer, key, outputs));
     }
 
     /// `peer` sent content. If it was not new because another peer was faster, the link becomes lazy.

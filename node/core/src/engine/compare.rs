@@ -3,6 +3,8 @@
 use super::MeshEngine;
 use crate::access::Permissions;
 use crate::batch::PendingRows;
+use crate::custody::{Extent, Receipt};
+use crate::event::Outputs;
 use crate::ids::{Key, PeerId};
 use crate::sync::digest::{Bucket, Digest, FAN_OUT, Index, IndexView, VersionPrefix, version_prefix};
 use crate::sync::frame::{ProbeOutcome, fingerprint};
@@ -27,20 +29,20 @@ impl MeshEngine {
     }
 
     /// A digest of all rows. Its sender permits everything, and assumes that this node does.
-    pub(super) fn on_root(&mut self, peer: PeerId, theirs: Digest, uptime: Duration) {
+    pub(super) fn on_root(&mut self, peer: PeerId, theirs: Digest, uptime: Duration, outputs: &mut Outputs) {
         self.on_terms(peer, Permissions::ALL.into(), uptime);
-        self.compare_root(peer, fingerprint(&Permissions::ALL.into()), theirs);
+        self.compare_root(peer, fingerprint(&Permissions::ALL.into()), theirs, outputs);
     }
 
     /// A digest of the shared rows, from a neighbour that knows its permissions here by the fingerprint `known`.
-    pub(super) fn on_partial_root(&mut self, peer: PeerId, known: u64, theirs: Digest) {
+    pub(super) fn on_partial_root(&mut self, peer: PeerId, known: u64, theirs: Digest, outputs: &mut Outputs) {
         if let Some(neighbour) = self.neighbours.get_mut(&peer) {
             neighbour.must_send_known_terms = true;
         }
-        self.compare_root(peer, known, theirs);
+        self.compare_root(peer, known, theirs, outputs);
     }
 
-    fn compare_root(&mut self, peer: PeerId, known: u64, theirs: Digest) {
+    fn compare_root(&mut self, peer: PeerId, known: u64, theirs: Digest, outputs: &mut Outputs) {
         let neighbour = self.neighbours.get_mut(&peer).filter(|neighbour| neighbour.can_compare());
         let Some(neighbour) = neighbour else { return };
         neighbour.check_known_terms(known);
@@ -54,10 +56,7 @@ impl MeshEngine {
             }
         } else if let Some(neighbour) = self.neighbours.get_mut(&peer) {
             neighbour.on_equal_roots();
-            self.unsent.confirm(neighbour.flow.shared());
-            if self.leftovers.count == 0 {
-                self.mark_replicated(&peer);
-            }
+            self.on_equal_roots(peer, outputs);
         }
     }
 
@@ -149,12 +148,19 @@ impl MeshEngine {
 
     /// A neighbour asks about buckets that flow from there to here only. If everything is shared, or the probe
     /// `is_of_all`, it asks about all that flows to here.
-    pub(super) fn on_probe(&mut self, peer: PeerId, buckets: Vec<(Bucket, u64)>, is_of_all: bool) {
+    pub(super) fn on_probe(
+        &mut self,
+        peer: PeerId,
+        buckets: Vec<(Bucket, u64)>,
+        is_of_all: bool,
+        outputs: &mut Outputs,
+    ) {
         let Some(neighbour) = self.neighbours.get_mut(&peer).filter(|neighbour| !neighbour.awaits_terms) else {
             return;
         };
         let is_of_all = is_of_all || neighbour.flow.is_all();
-        let inbound = if is_of_all { neighbour.flow.received() } else { Some(neighbour.flow.probed_here()) }.cloned();
+        let inbound =
+            if is_of_all { neighbour.flow.confirmable_here() } else { Some(neighbour.flow.probed_here()) }.cloned();
         // If nothing flows in, the neighbour does not know its permissions yet. It asks again.
         if inbound.as_ref().is_some_and(Scope::is_empty) {
             return;
@@ -163,25 +169,37 @@ impl MeshEngine {
             // Before the answer, because the neighbour relies on that.
             neighbour.announce_shutdown();
         }
-        let view = self.replica.index.view(inbound.as_ref());
+        let (view, mut has_equal_rows) = (self.replica.index.view(inbound.as_ref()), false);
         for (bucket, theirs) in buckets {
             let outcome = match view.count(bucket) {
                 _ if view.short_digest(bucket) == theirs => ProbeOutcome::Same,
                 0 => ProbeOutcome::Empty,
                 _ => ProbeOutcome::Differs,
             };
-            if outcome == ProbeOutcome::Differs && !is_of_all && view.is_listable(bucket, MAX_LISTED) {
-                // The only way to learn of tombstones that the neighbour has collected is to request the documents, as
-                // far as it may read them.
+            has_equal_rows |= bucket == Bucket::ROOT && outcome == ProbeOutcome::Same;
+            let sends_deletes = is_of_all || neighbour.has_receipts();
+            if outcome == ProbeOutcome::Differs && !sends_deletes && view.is_listable(bucket, MAX_LISTED) {
+                // The only way to learn of tombstones that an earlier release has collected is to request the
+                // documents, as far as it may read them.
                 view.below(bucket, None).for_each(|(key, _)| neighbour.request_visible(key));
             }
             neighbour.one_way.queue_answer(bucket, theirs, outcome);
         }
+        if has_equal_rows {
+            let is_hub = neighbour.is_hub();
+            let extent = Extent::Scope(inbound.as_ref(), &|key| !self.replica.is_collected(key));
+            self.custody.accept(&Receipt { peer, is_hub, extent, as_of: self.custody.mark() }, outputs);
+        }
     }
 
     /// A neighbour answers for buckets that it was asked about.
-    pub(super) fn on_probe_result(&mut self, peer: PeerId, results: Vec<(Bucket, u64, ProbeOutcome)>) {
-        let is_leaving = self.leaving_peers.contains(&peer);
+    pub(super) fn on_probe_result(
+        &mut self,
+        peer: PeerId,
+        results: Vec<(Bucket, u64, ProbeOutcome)>,
+        outputs: &mut Outputs,
+    ) {
+        let is_leaving = self.custody.is_leaving(&peer);
         let Some(neighbour) = self.neighbours.get_mut(&peer) else { return };
         let scope = neighbour.ack_scope().cloned();
         let (view, mut stored) = (self.replica.index.view(scope.as_ref()), Vec::new());
@@ -190,7 +208,7 @@ impl MeshEngine {
                 continue;
             }
             match outcome {
-                ProbeOutcome::Same if self.leftovers.count == 0 => {}
+                ProbeOutcome::Same if self.custody.handoff.count == 0 => {}
                 ProbeOutcome::Same => stored.extend(view.below(bucket, None).map(|(key, _)| key.clone())),
                 ProbeOutcome::Empty if is_leaving => neighbour.one_way.retry_bucket_later(bucket),
                 ProbeOutcome::Empty if !neighbour.must_ack_everything() => {
@@ -198,7 +216,8 @@ impl MeshEngine {
                 }
                 // One more probe after all documents costs less than an acknowledgement for each.
                 ProbeOutcome::Empty if neighbour.one_way.mark_filled(bucket) => {
-                    view.below(bucket, None).for_each(|(key, _)| neighbour.outbox.add(key, Since::Start));
+                    let keys = view.below(bucket, None).filter(|(key, _)| neighbour.flow.sends(key));
+                    keys.for_each(|(key, _)| neighbour.outbox.add(key, Since::Start));
                     neighbour.one_way.probe_bucket(bucket);
                 }
                 ProbeOutcome::Differs if !view.is_listable(bucket, MAX_LISTED) => {
@@ -209,8 +228,8 @@ impl MeshEngine {
                 // forgotten here.
                 ProbeOutcome::Empty | ProbeOutcome::Differs => {
                     for (key, _) in view.below(bucket, None) {
-                        // A leftover that may not flow is asked about once. The neighbour may never have it.
-                        if neighbour.flow.sends(key) {
+                        // An earlier release cannot refuse a leftover that may not flow, so it is asked only once.
+                        if neighbour.flow.confirms(key) {
                             neighbour.one_way.require_ack(key);
                         }
                         neighbour.request_ack(key);
@@ -218,7 +237,7 @@ impl MeshEngine {
                 }
             }
         }
-        self.release_leftovers(&peer, stored);
-        self.check_replicated(&peer);
+        self.accept_leftovers(peer, stored, outputs);
+        self.check_complete(peer, outputs);
     }
 }

@@ -54,17 +54,15 @@ impl MeshEngine {
             }
             if let Some(rest) = rest {
                 neighbour.enqueue_exactly(&key, rest);
-            } else if !neighbour.needs_pieces(bytes) && !neighbour.first_sync.is_paused {
-                self.unsent.sent(&key, *peer, self.uptime);
+            } else if !neighbour.needs_pieces(bytes) {
+                neighbour.record_sent(priority, &key, &version, self.custody.next_mark(), self.uptime);
             }
-            if self.waiters.has(&key) || neighbour.needs_ack_at_once(&key) {
+            if self.custody.concerns.has(&key) || neighbour.needs_ack_at_once(&key) {
                 neighbour.request_ack(&key);
             }
             request_after_content(neighbour, &key);
         }
-        let (last, version, _) = docs.last()?;
-        neighbour.record_sent(priority, last, *version);
-        Some(Frame::Docs(docs))
+        (!docs.is_empty()).then_some(Frame::Docs(docs))
     }
 
     fn piece_frame(&mut self, peer: &PeerId, priority: Priority) -> Option<Frame> {
@@ -73,10 +71,10 @@ impl MeshEngine {
         let slot = neighbour.outbox.transfer(priority);
         let piece = slot.as_mut()?.next_piece(priority, most);
         if let Some(Transfer { key, version, .. }) = slot.take_if(|transfer| transfer.remaining() == 0) {
-            neighbour.record_sent(priority, &key, version);
             neighbour.recent.refresh_sent(&key, self.uptime);
-            if !neighbour.outbox.contains(&key) && !neighbour.first_sync.is_paused {
-                self.unsent.sent(&key, *peer, self.uptime);
+            // A receipt is for the present state, and the document may have changed during the transfer.
+            if self.replica.index.version(&key) == Some(version) && !neighbour.outbox.contains(&key) {
+                neighbour.record_sent(priority, &key, &version, self.custody.next_mark(), self.uptime);
             }
             request_after_content(neighbour, &key);
         }

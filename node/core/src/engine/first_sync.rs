@@ -87,6 +87,7 @@ impl MeshEngine {
             }
             self.first_sync.has_met_mesh |=
                 neighbour.first_sync.has_heard && neighbour.covers() && neighbour.stage() == Some(Stage::Done);
+            neighbour.prompt_for_deletes();
             neighbour.ask_if_due(self.first_sync.bulk, uptime);
         }
         let is_caught_up_at =

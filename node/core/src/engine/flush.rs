@@ -17,13 +17,13 @@ use crate::sync::pieces::Assembly;
 use crate::timestamp::{Now, is_unset};
 
 /// Most buckets in one frame, with sixteen digests each.
-const MAX_BUCKETS: usize = 128;
+pub(super) const MAX_BUCKETS: usize = 128;
 /// Most announcements, or collected tombstones, in one frame.
 const MAX_ANNOUNCED: usize = 1024;
 /// Usual size of one of them.
 const ANNOUNCED_BYTES: usize = 40;
 /// Most requests in one frame.
-const MAX_REQUESTS: usize = 256;
+pub(super) const MAX_REQUESTS: usize = 256;
 
 impl MeshEngine {
     /// Makes frames of what neighbours lack, as far as their windows allow. Call once for each batch, after the last
@@ -38,6 +38,7 @@ impl MeshEngine {
         self.drop_leftovers(batch);
         self.apply_priorities(batch);
         self.advance_first_sync(now.uptime);
+        self.review_refusals(None);
         if !self.sync_active {
             let untold = self
                 .neighbours
@@ -48,6 +49,7 @@ impl MeshEngine {
             }
             return;
         }
+        self.exchange_hub_reports();
         let has_work =
             |neighbour: &Neighbour| neighbour.has_work(now.uptime) || neighbour.must_tell(self.first_sync.stage);
         let with_work = self.neighbours.iter().filter(|(_, neighbour)| has_work(neighbour));
@@ -102,6 +104,10 @@ impl MeshEngine {
         neighbour.must_send_clock |= is_unset(self.replica.wall());
         // A pending root stays pending, however long the window is full.
         neighbour.must_send_root |= neighbour.is_worth_comparing(root, now.uptime);
+        if self.has_disk_failed && (self.disk_fault.is_some() || !link.is_thin()) {
+            neighbour.report_disk(self.disk_fault);
+        }
+        self.ask_about_overdue(peer);
     }
 
     fn urgent_frame(&mut self, peer: &PeerId, batch: &PendingRows<'_>) -> Option<Frame> {
@@ -125,7 +131,10 @@ impl MeshEngine {
         if neighbour.awaits_terms {
             return None;
         }
-        if let Some(frame) = neighbour.first_sync_frame(self.first_sync.stage) {
+        if self.replica.deletes.is_empty() && !neighbour.deletes.is_complete() {
+            neighbour.deletes.restart(false);
+        }
+        if let Some(frame) = neighbour.first_sync_frame(self.first_sync.stage).or_else(|| neighbour.receipt_frame()) {
             return Some(frame);
         }
         if let Some(mode) = neighbour.push.mode_request.take() {
@@ -160,11 +169,19 @@ impl MeshEngine {
         if !neighbour.requests.is_empty() {
             return self.want_frame(peer, batch);
         }
-        neighbour.request_last_acks();
+        if let Some(frame) = neighbour.receipt_request(|| self.custody.next_mark(), self.uptime) {
+            return Some(frame);
+        }
+        if neighbour.take_must_list_all() {
+            let view = self.replica.index.view(neighbour.flow.sent());
+            let keys: Vec<Key> = view.below(Bucket::ROOT, None).map(|(key, _)| key.clone()).collect();
+            keys.iter().for_each(|key| neighbour.ask_about(key));
+        }
         self.ack_frame(peer, Priority::Normal, batch)
             .or_else(|| self.one_way_frame(peer))
             .or_else(|| self.content_frame(peer, Priority::Normal, batch))
             .or_else(|| self.announce_frame(peer))
+            .or_else(|| self.deletes_frame(peer, batch))
     }
 
     /// The root digest of what is shared with `peer`.
@@ -193,45 +210,6 @@ impl MeshEngine {
             requests.push((key, revision));
         }
         Some(Frame::Want(requests))
-    }
-
-    /// Acknowledges documents, or requests acknowledgements.
-    fn ack_frame(&mut self, peer: &PeerId, priority: Priority, batch: &PendingRows<'_>) -> Option<Frame> {
-        let neighbour = self.neighbours.get_mut(peer)?;
-        let acks = &mut neighbour.acks[priority as usize];
-        if !acks.is_empty() {
-            return Some(Frame::Ack(std::iter::from_fn(|| acks.pop_first()).take(MAX_REQUESTS).collect()));
-        }
-        // Higher than that of every waiting caller, so the answers cover what they wrote.
-        let number = self.waiters.next_number();
-        let (mut requests, mut size) = (Vec::new(), 0);
-        for key in neighbour.take_ack_requests(priority, MAX_REQUESTS) {
-            if size >= neighbour.frame_bytes() {
-                neighbour.ack_requests[priority as usize].insert(key);
-                continue;
-            }
-            let is_awaited =
-                self.waiters.has(&key) || neighbour.one_way.awaits_ack(&key) || neighbour.is_last_sent(&key);
-            if !is_awaited && neighbour.flow.sends(&key) {
-                continue;
-            }
-            match self.replica.revision(&key, batch) {
-                Ok(Some(revision)) => {
-                    neighbour.next_ack_repeat = self.uptime + neighbour.link.answer_delay();
-                    neighbour.one_way.ack_requested(&key, number);
-                    neighbour.last_acks.iter_mut().for_each(|last| last.requested(&key, number));
-                    size += key.as_bytes().len() + heads_size(&revision);
-                    requests.push((key, number, revision));
-                }
-                Ok(None) => {
-                    neighbour.one_way.forget(&key);
-                    neighbour.last_acks.iter_mut().for_each(|last| last.forget(&key));
-                }
-                // The request is repeated later.
-                Err(_) => {}
-            }
-        }
-        (!requests.is_empty()).then_some(Frame::AckRequest(requests))
     }
 
     /// Answers or asks about buckets that flow one way.
@@ -283,7 +261,7 @@ impl MeshEngine {
 }
 
 /// Size of the heads in bytes: the variable part of a request.
-fn heads_size(revision: &Revision) -> usize {
+pub(super) fn heads_size(revision: &Revision) -> usize {
     match revision {
         Revision::Full { heads, .. } => size_of_val(heads.as_slice()),
         Revision::Latest { .. } => 0,

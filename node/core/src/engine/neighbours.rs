@@ -14,9 +14,6 @@ use std::time::Duration;
 /// On a fast link, the node with the larger id compares this many times less often.
 const LARGER_ID_INTERVALS: u32 = 4;
 
-/// The transport reports a lost connection at most this long after its limit of silence.
-const LOSS_MARGIN: Duration = Duration::from_secs(1);
-
 impl MeshEngine {
     /// Adds a neighbour. What was in flight on an earlier connection is found again by comparing roots.
     pub(super) fn attach(&mut self, peer: PeerId, mut neighbour: Neighbour, uptime: Duration) {
@@ -27,10 +24,15 @@ impl MeshEngine {
         neighbour.must_send_root = self.me < peer && neighbour.can_compare();
         neighbour.first_sync.catch_up = (!self.first_sync.is_done()).then(|| CatchUp::new(uptime));
         neighbour.set_awaited(self.draining_callers > 0);
+        neighbour.restart_acks();
         if self.is_leaving {
             neighbour.announce_shutdown();
         }
-        self.waiters.keys().for_each(|key| neighbour.request_ack(key));
+        self.custody.concerns.missing_at(&peer).for_each(|key| neighbour.request_ack(key));
+        neighbour.deletes.begins = uptime + neighbour.link.comparison_interval();
+        if self.disk_fault.is_some() {
+            neighbour.report_disk(self.disk_fault);
+        }
         if self.sync_active {
             // Queued at once, so that callers that wait for the peer see what it lacks.
             for (key, since) in self.written_alone.take_documents() {
@@ -43,26 +45,23 @@ impl MeshEngine {
             }
         }
         self.neighbours.insert(peer, neighbour);
-        self.leaving_peers.remove(&peer);
+        self.custody.record_return(&peer);
         self.prepare_flow(&peer);
     }
 
-    /// Removes a neighbour whose connection has ended, and keeps what the next one can continue. `is_lost`: the network
-    /// failed some time ago.
-    pub(super) fn keep_unfinished(&mut self, peer: PeerId, is_lost: bool, uptime: Duration) {
-        // A node that shuts down closes its connections without knowing whether they are alive.
-        let neighbour = self.remove_neighbour(peer, is_lost || self.is_leaving, uptime);
-        if let Some(unfinished) = neighbour.and_then(Neighbour::into_unfinished) {
+    /// Removes a neighbour whose connection has ended, and keeps what the next one can continue.
+    pub(super) fn keep_unfinished(&mut self, peer: PeerId, uptime: Duration) {
+        if let Some(unfinished) = self.neighbours.remove(&peer).and_then(Neighbour::into_unfinished) {
             self.absent.insert(peer, unfinished, uptime);
         }
     }
 
-    /// Every connection ends here, so that writes that were in flight count as unsent again.
-    fn remove_neighbour(&mut self, peer: PeerId, may_be_dead: bool, uptime: Duration) -> Option<Neighbour> {
-        let neighbour = self.neighbours.remove(&peer)?;
-        let silence = if may_be_dead { neighbour.link.silence_limit() + LOSS_MARGIN } else { Duration::ZERO };
-        self.unsent.lost(peer, uptime.saturating_sub(silence + neighbour.link.delay()));
-        Some(neighbour)
+    /// A neighbour announces its shutdown. Its copies may soon be gone.
+    pub(super) fn on_leave(&mut self, peer: PeerId) {
+        let is_known = |peer: &PeerId| self.peers.is_candidate(peer) || self.neighbours.contains_key(peer);
+        if self.custody.record_leaving(peer, is_known) && !self.replica.is_empty() {
+            self.custody.doubt_complete_copy();
+        }
     }
 
     pub(super) fn on_link(&mut self, conn: ConnId, peer: PeerId, link: Link, uptime: Duration) {
@@ -74,9 +73,12 @@ impl MeshEngine {
         }
     }
 
-    /// Closes a connection, which may have been dead for some time.
+    /// Closes a connection.
     pub(super) fn detach(&mut self, peer: PeerId, conn: ConnId, reason: CloseReason, outputs: &mut Outputs) {
-        self.remove_neighbour(peer, true, self.uptime);
+        self.neighbours.remove(&peer);
+        if reason == CloseReason::Revoked && !self.replica.is_empty() {
+            self.custody.doubt_complete_copy();
+        }
         outputs.actions.push(NetworkAction::Close { conn, peer, reason });
     }
 

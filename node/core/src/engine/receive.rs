@@ -3,17 +3,16 @@
 //! Handlers only change what is stored or pending. The flush makes the frames, from the state at that moment. A handler
 //! that fails because of the store does nothing more: the next comparison of roots repeats its work.
 
-use super::{MeshEngine, Replication};
+use super::MeshEngine;
 use crate::batch::PendingRows;
-use crate::docs::Kind;
 use crate::docs::row::{Revision, Version};
 use crate::event::CloseReason;
 use crate::ids::{ConnId, Key, PeerId};
-use crate::replica::{Merged, ReplicaError};
+use crate::replica::{Merged, ReplicaError, rank};
 use crate::sync::digest::Bucket;
 use crate::sync::frame::{Frame, FrameError, Payload};
 use crate::sync::outbox::Since;
-use crate::timestamp::{Now, Timestamp, is_later, is_unset};
+use crate::timestamp::{Now, is_later, is_unset};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -27,7 +26,7 @@ impl MeshEngine {
         let (length, frame) = (frame.len(), Frame::decode(frame));
         if matches!(frame, Ok(Frame::Paused)) {
             (neighbour.first_sync.is_paused, neighbour.was_equal) = (true, false);
-            return self.unsent.lost(peer, now.uptime.saturating_sub(neighbour.link.delay()));
+            return;
         }
         neighbour.first_sync.is_paused &= !matches!(frame, Ok(Frame::FirstSync { .. }));
         if !self.sync_active {
@@ -50,17 +49,27 @@ impl MeshEngine {
             neighbour.postpone_comparison(now.uptime);
         }
         match frame.map(|frame| self.filter(peer, frame, batch)) {
-            Ok(Frame::Root(theirs)) => self.on_root(peer, theirs, now.uptime),
-            Ok(Frame::PartialRoot(known, theirs)) => self.on_partial_root(peer, known, theirs),
+            Ok(Frame::Root(theirs)) => self.on_root(peer, theirs, now.uptime, batch.outputs),
+            Ok(Frame::PartialRoot(known, theirs)) => self.on_partial_root(peer, known, theirs, batch.outputs),
             Ok(Frame::Permissions(permissions)) => self.on_terms(peer, permissions.into(), now.uptime),
             Ok(Frame::Terms(terms)) => self.on_terms(peer, terms, now.uptime),
             Ok(Frame::KnownPermissions(known)) => self.on_known_terms(peer, known),
             Ok(Frame::Leave) => self.on_leave(peer),
             Ok(Frame::Paused) => {}
             Ok(Frame::Clock(millis)) => self.on_clock(peer, Duration::from_millis(millis), now.uptime, batch),
-            Ok(Frame::Probe(buckets)) => self.on_probe(peer, buckets, false),
-            Ok(Frame::ProbeAll(buckets)) => self.on_probe(peer, buckets, true),
-            Ok(Frame::ProbeResult(results)) => self.on_probe_result(peer, results),
+            Ok(Frame::Probe(buckets)) => self.on_probe(peer, buckets, false, batch.outputs),
+            Ok(Frame::ProbeAll(buckets)) => self.on_probe(peer, buckets, true, batch.outputs),
+            Ok(Frame::ProbeResult(results)) => self.on_probe_result(peer, results, batch.outputs),
+            Ok(Frame::ProbeDeletes(buckets)) => self.on_probe_deletes(peer, buckets),
+            Ok(Frame::DeletesResult(results)) => self.on_deletes_result(peer, results, batch.outputs),
+            Ok(Frame::Deletes { buckets, tombstones }) => self.on_deletes(peer, buckets, tombstones, batch),
+            Ok(Frame::ReceiptRequest(number)) => self.on_receipt_request(peer, number),
+            Ok(Frame::Receipt { number, sum, differing }) => {
+                self.on_receipt(peer, number, sum, differing, batch.outputs)
+            }
+            Ok(Frame::Refusal(refusals)) => self.on_refusal(peer, refusals, batch),
+            Ok(Frame::Disk(fault)) => self.neighbours.get_mut(&peer).into_iter().for_each(|it| it.on_disk(fault)),
+            Ok(Frame::HubReport(report)) => self.on_hub_report(peer, report),
             Ok(Frame::Children(theirs)) => self.on_children(peer, &theirs, now.uptime),
             Ok(Frame::Keys { bucket, after, upto, rows }) => {
                 let theirs = self.report_collected(peer, rows, batch);
@@ -78,6 +87,11 @@ impl MeshEngine {
                 for (key, version, payload) in docs {
                     let result = self.on_doc(now, peer, &key, version, payload, batch);
                     self.count_failure(&result);
+                    let is_stored = self.replica.index.version(&key) == Some(version);
+                    self.neighbours
+                        .get_mut(&peer)
+                        .into_iter()
+                        .for_each(|it| it.record_received(&key, &version, is_stored));
                 }
                 if is_large && self.replica.index.count(Bucket::ROOT) > rows {
                     self.first_sync.bulk = now.uptime;
@@ -94,9 +108,13 @@ impl MeshEngine {
                 for (key, version) in theirs {
                     // After a failed read, the next comparison names the tombstone again.
                     self.replica.collect_with_peer(&key, version, batch).unwrap_or_default();
+                    if self.replica.collected_version(&key, batch) == Some(version) {
+                        self.on_equal_version(peer, &key, batch.outputs);
+                        self.forget_if_gone(&key);
+                    }
                 }
             }
-            Ok(Frame::Announce(theirs)) => self.on_announce(peer, theirs, now.uptime),
+            Ok(Frame::Announce(theirs)) => self.on_announce(peer, theirs, now.uptime, batch.outputs),
             Ok(Frame::SetPushMode(mode)) => {
                 if let Some(neighbour) = self.neighbours.get_mut(&peer) {
                     neighbour.push.set_mode(mode);
@@ -129,7 +147,7 @@ impl MeshEngine {
         self.date_writes(uptime, batch);
     }
 
-    fn count_failure(&mut self, result: &Result<(), ReplicaError>) {
+    pub(super) fn count_failure(&mut self, result: &Result<(), ReplicaError>) {
         self.counters.merges_failed += u64::from(result.is_err());
     }
 
@@ -146,7 +164,9 @@ impl MeshEngine {
         let Some(neighbour) = self.neighbours.get_mut(&peer) else { return Ok(()) };
         let is_on_its_way = neighbour.is_on_its_way(key, self.replica.index.version(key), theirs.as_ref(), uptime);
         let (has_asked, can_ask) = (neighbour.recent.take_asked(key), neighbour.flow.receives(key) && !self.is_leaving);
+        let is_asked_about = neighbour.one_way.awaits_ack(key) || self.custody.concerns.has(key);
         let (send, request) = match (ours, theirs) {
+            (None, _) if is_asked_about && self.replica.is_collected(key) => (Some(Since::Start), false),
             (None, theirs) => (None, theirs.is_some()),
             (Some(_), None) => (Some(Since::Start), false),
             (Some(ours), Some(theirs)) if ours == theirs => (None, false),
@@ -209,17 +229,15 @@ impl MeshEngine {
             let merged = self.replica.merge(key, payload, batch)?;
             let peer_has_more = self.record_merged(peer, key, version, &merged);
             self.record_sender(key, version, peer, merged.changed.is_some());
-            if merged.changed.is_some() && self.leaving_peers.contains(&peer) {
-                self.unmark_replicated();
+            if merged.changed.is_some() {
+                self.record_change(key, Some((peer, version)), batch);
             }
-            // A peer that holds less may hold even less after its next start.
-            if merged.changed.is_some() && self.neighbours.get(&peer).is_some_and(|neighbour| !neighbour.covers()) {
-                self.replication = Replication::Unreplicated;
-            }
-            self.broadcast(key, merged.changed, Some(peer), now.uptime);
+            self.broadcast(key, merged.changed.clone(), Some(peer), now.uptime);
             // The index has no collected tombstones, and the store has them.
-            let is_collected =
-                self.replica.index.version(key).is_none() && self.replica.version(key, batch)? == Some(version);
+            let is_collected = self
+                .replica
+                .collected_version(key, batch)
+                .is_some_and(|ours| ours == version || merged.is_nothing_new());
             let Some(neighbour) = self.neighbours.get_mut(&peer) else { return Ok(()) };
             if is_collected {
                 neighbour.report_collected(key, version);
@@ -233,12 +251,9 @@ impl MeshEngine {
                 neighbour.enqueue(key, since);
             }
         }
-        if let Some(neighbour) = self.neighbours.get_mut(&peer)
-            && self.replica.index.version(key) == Some(version)
-        {
-            // Both are equal now. Most echoes of a change that arrives by several links end here.
-            neighbour.mark_equal(key);
-            self.unsent.remove(key);
+        if self.replica.index.version(key) == Some(version) {
+            // Most echoes of a change that arrives by several links end here.
+            self.on_equal_version(peer, key, batch.outputs);
         }
         Ok(())
     }
@@ -272,14 +287,14 @@ impl MeshEngine {
         let is_unknown = merged.changed.is_none() && self.replica.index.version(key).is_none();
         let has_older = self.replica.has_older(key);
         // A peer that shuts down learns of no more deletes. It would repeat its request for ever.
-        let is_leaving = self.leaving_peers.contains(&peer);
+        let is_leaving = self.custody.is_leaving(&peer);
         let Some(neighbour) = self.neighbours.get_mut(&peer) else { return false };
         let is_repeated = neighbour.repeats_gaps(key, version, merged.gaps);
         if neighbour.flow.receives_only(key) || is_leaving {
             // The peer's version was older, or only a collected tombstone is left here.
             let is_hidden = merged.sender_behind || is_unknown;
             // A part must not be acknowledged as the whole. If other neighbours sent the same older generation, a part
-            // may come without gaps: then `covers` looks up the heads in the cached history.
+            // may come without gaps: then `containment` looks up the heads in the cached history.
             let is_complete = !(merged.gaps || has_older);
             if is_hidden && is_complete {
                 neighbour.one_way.mark_merged(key, version);
@@ -289,13 +304,4 @@ impl MeshEngine {
         }
         merged.gaps && !is_repeated
     }
-}
-
-/// Orders rows of which one wins as a whole, in the same way as the replica.
-pub(super) fn rank(revision: &Revision) -> (Timestamp, Kind, Option<PeerId>, Timestamp) {
-    let writer = match revision {
-        Revision::Latest { writer, .. } => Some(*writer),
-        Revision::Full { .. } => None,
-    };
-    (revision.newest().without_expiry(), revision.kind(), writer, revision.newest())
 }

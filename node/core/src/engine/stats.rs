@@ -1,25 +1,12 @@
-//! Statistics of a node, and whether its documents have copies elsewhere.
+//! Statistics of a node.
 
 use super::MeshEngine;
 use super::first_sync::FirstSync;
-use crate::ids::PeerId;
+use crate::custody::Replication;
 use crate::sync::digest::Bucket;
 use crate::sync::neighbour::Neighbour;
-use crate::sync::unsent::UnsentWrites;
+use crate::unsent::UnsentWrites;
 use std::time::Duration;
-
-/// Whether all documents of this node have copies on another one.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Replication {
-    /// A peer that stays had everything that is here. Ends with a local write, or when a peer announces its shutdown.
-    #[default]
-    Replicated,
-    /// As before, but a peer has announced its shutdown since: possibly that one. Ends when another has everything, or
-    /// with a local write.
-    PeerLeaving,
-    /// There is a local write that no peer is known to have. Ends when a peer has everything.
-    Unreplicated,
-}
 
 /// Events since the process started; see the fields of [`Stats`] with these names.
 #[derive(Debug, Default)]
@@ -47,12 +34,12 @@ pub struct Stats {
     pub replication: Replication,
     /// How far the first sync is.
     pub first_sync: FirstSync,
-    /// Local writes that have not left this node.
+    /// Writes that no peer has confirmed.
     pub unsent: UnsentWrites,
-    /// Wall time of the oldest local write that is unsent or in flight. The next process counts from there.
-    pub unconfirmed_since: Option<Duration>,
-    /// Whether an unsent write may go to no neighbour. Known only while the node drains.
-    pub withholds: bool,
+    /// Writes of this site that the hub has not confirmed. None unless this node belongs to a site.
+    pub not_at_hub: Option<UnsentWrites>,
+    /// The next [`Config::not_at_hub_since`](super::Config::not_at_hub_since), if the hub lacks a row of this node.
+    pub not_at_hub_since: Option<Duration>,
     /// Whether a neighbour holds all that this node holds.
     pub is_covered: bool,
     /// Rows that this node holds no longer, and keeps until a neighbour that holds them has acknowledged them.
@@ -94,13 +81,13 @@ impl MeshEngine {
             connected_peers: self.neighbours.len(),
             backlog: self.neighbours.values().map(|neighbour| neighbour.backlog(self.uptime)).sum(),
             sync_active: self.sync_active,
-            replication: self.replication,
+            replication: self.custody.replication(),
             first_sync: self.first_sync(),
-            unsent: self.unsent.count(),
-            unconfirmed_since: self.unsent.oldest_unconfirmed(),
-            withholds: self.draining_callers > 0 && self.withholds(),
+            unsent: self.custody.unsent.count(self.common_obstacle(self.neighbours.values())),
+            not_at_hub: self.not_at_hub().map(|(unsent, _)| unsent),
+            not_at_hub_since: self.custody.not_at_hub.as_ref().and_then(|ledger| ledger.oldest()),
             is_covered: self.neighbours.values().any(Neighbour::covers),
-            leftovers: self.leftovers.count,
+            leftovers: self.custody.handoff.count,
             frames_malformed: self.counters.frames_malformed,
             frames_unknown: self.counters.frames_unknown,
             merges_failed: self.counters.merges_failed,
@@ -114,54 +101,6 @@ impl MeshEngine {
             cache_hits,
             cache_misses,
             digest: self.replica.index.root(),
-        }
-    }
-
-    fn withholds(&self) -> bool {
-        let flows = || self.neighbours.values().map(|neighbour| &neighbour.flow);
-        !flows().any(|flow| flow.is_all()) && self.unsent.keys().any(|key| !flows().any(|flow| flow.sends(key)))
-    }
-
-    /// Whether a neighbour holds every row that is here.
-    pub(super) fn is_covered_by(&self, neighbour: &Neighbour) -> bool {
-        neighbour.covers() && (self.leftovers.count == 0 || neighbour.flow.theirs().hold.is_all())
-    }
-
-    /// Whether every row that is here flows to a neighbour.
-    pub(super) fn shares_all_with(&self, neighbour: &Neighbour) -> bool {
-        self.is_covered_by(neighbour) && neighbour.flow.is_unrestricted()
-    }
-
-    /// A neighbour has all that flows to it. That counts if it is everything, and the neighbour is not shutting down.
-    pub(super) fn mark_replicated(&mut self, peer: &PeerId) {
-        let shares_all = self.neighbours.get(peer).is_some_and(|neighbour| self.shares_all_with(neighbour));
-        if shares_all && !self.leaving_peers.contains(peer) {
-            self.replication = Replication::Replicated;
-        }
-    }
-
-    /// Checks whether a neighbour that was asked to acknowledge everything has done so.
-    pub(super) fn check_replicated(&mut self, peer: &PeerId) {
-        let has_everything = |neighbour: &Neighbour| neighbour.must_ack_everything() && neighbour.unacknowledged() == 0;
-        if let Some(neighbour) = self.neighbours.get(peer).filter(|neighbour| has_everything(neighbour)) {
-            self.unsent.confirm(neighbour.flow.sent());
-            self.mark_replicated(peer);
-        }
-    }
-
-    /// A neighbour announces its shutdown. Its copies may soon be gone.
-    pub(super) fn on_leave(&mut self, peer: PeerId) {
-        self.leaving_peers.retain(|peer| self.peers.is_candidate(peer) || self.neighbours.contains_key(peer));
-        let is_new = self.leaving_peers.insert(peer);
-        if is_new && self.replica.index.root() != 0 {
-            self.unmark_replicated();
-        }
-    }
-
-    /// The copies of a neighbour that shuts down no longer count.
-    pub(super) fn unmark_replicated(&mut self) {
-        if self.replication == Replication::Replicated {
-            self.replication = Replication::PeerLeaving;
         }
     }
 }

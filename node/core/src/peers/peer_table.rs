@@ -442,8 +442,7 @@ impl PeerTable {
             unacknowledged: 0,
             is_leaving: false,
             is_up_to_date: false,
-            covers: false,
-            shares_all: false,
+            complete_receipts: 0,
             access: None,
         })
     }

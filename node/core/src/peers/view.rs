@@ -47,12 +47,11 @@ pub struct PeerView {
     pub unacknowledged: usize,
     /// Whether it announced its shutdown and has not reconnected since: its copy may be gone.
     pub is_leaving: bool,
-    /// Whether it is connected, had the same documents on this connection, and nothing waits to be sent or requested.
+    /// Whether it is connected, had the same documents on this connection, and has confirmed every later change.
     pub is_up_to_date: bool,
-    /// Whether it is connected and holds every document of this node; see [`crate::hold`].
-    pub covers: bool,
-    /// Whether it does, and may read every document; see [`AccessPolicy`](crate::access::AccessPolicy).
-    pub shares_all: bool,
+    /// How often it has confirmed all that was pending when it was asked, on this connection. Under constant writes
+    /// this number grows, although the peer is never up to date.
+    pub complete_receipts: u64,
     /// What it holds and may do, while it is connected and that is known.
     pub access: Option<Access>,
 }

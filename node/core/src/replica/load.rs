@@ -44,6 +44,18 @@ impl Replica {
         Ok((view.state != State::Collected).then_some(view.revision))
     }
 
+    /// The same, including collected tombstones. These have no history, and so no heads.
+    pub(crate) fn stored_revision(&self, key: &Key, batch: &PendingRows<'_>) -> Result<Option<Revision>, ReplicaError> {
+        let Some(row) = self.row(key, batch)? else { return Ok(None) };
+        let view = RowView::parse(&row)?;
+        Ok(Some(match view.revision {
+            Revision::Full { lifecycle, .. } if view.state == State::Collected => {
+                Revision::Full { heads: Vec::new(), lifecycle }
+            }
+            revision @ (Revision::Full { .. } | Revision::Latest { .. }) => revision,
+        }))
+    }
+
     /// The version of a row, including collected tombstones.
     pub(crate) fn version(&self, key: &Key, batch: &PendingRows<'_>) -> Result<Option<Version>, ReplicaError> {
         if let Some(version) = self.index.version(key) {

@@ -1,6 +1,7 @@
 //! Turns changed documents into rows and history records, and updates index, cache and deadlines with them.
 
 use super::Replica;
+use super::deletes::deleted_at;
 use super::expiry::deadline;
 use super::loaded::{Full, Latest, Loaded};
 use crate::batch::PendingRows;
@@ -83,6 +84,7 @@ impl Replica {
         let history = layout.add(added, pending.and_then(|write| write.history), encode_all);
         let row = row::encode(&revision, layout, text.as_deref());
         self.index.set(key, Some(revision.version()));
+        self.deletes.set(key, deleted_at(&revision, text.is_some()));
         self.expiry.deadlines.set(key, deadline(&revision, text.is_some()));
         batch.outputs.writes.insert(key.clone(), Write { row, history, visible });
     }
@@ -94,6 +96,7 @@ impl Replica {
         let text = latest.text.as_deref().and_then(|text| std::str::from_utf8(text).ok());
         let row = row::encode(&revision, HistoryLayout::default(), text);
         self.index.set(key, Some(revision.version()));
+        self.deletes.set(key, deleted_at(&revision, text.is_some()));
         self.expiry.deadlines.set(key, deadline(&revision, text.is_some()));
         let pending = batch.outputs.writes.remove(key);
         let visible = visible || pending.as_ref().is_some_and(|write| write.visible);

@@ -1,8 +1,8 @@
 //! Summaries of stored rows, from which a process starts.
 
+use super::deletes::deleted_at;
 use super::expiry::deadline;
 use crate::docs::row::{RowError, RowView, State};
-use crate::hold::Hold;
 use crate::ids::Key;
 use crate::sync::digest::Entry;
 use crate::timestamp::Timestamp;
@@ -13,8 +13,8 @@ use std::time::Duration;
 pub struct RowSummary {
     /// None for a collected tombstone.
     pub(super) entry: Option<Entry>,
-    /// The key of a collected tombstone that is not held.
-    unheld: Option<Box<Key>>,
+    /// The key, if the row is a [delete](super::deletes).
+    pub(super) deleted: Option<Box<Key>>,
     pub(super) newest: Timestamp,
     /// The same as a write would have it: that of a default differs.
     written: Timestamp,
@@ -23,31 +23,26 @@ pub struct RowSummary {
 }
 
 impl RowSummary {
-    /// Reads the header of the row of `key`, for a node that holds `hold`.
+    /// Reads the header of the row of `key`.
     ///
     /// # Errors
     /// [`RowError`] if the row is damaged. The store quarantines it, and a neighbour sends the document again.
-    pub fn read(key: Key, row: &[u8], hold: &Hold) -> Result<Self, RowError> {
+    pub fn read(key: Key, row: &[u8]) -> Result<Self, RowError> {
         let view = RowView::parse(row)?;
         let deadline = deadline(&view.revision, view.is_live()).map(|deadline| (key.clone(), deadline));
-        let unheld = (view.state == State::Collected && !hold.has(&key)).then(|| Box::new(key.clone()));
+        let deleted = deleted_at(&view.revision, view.is_live()).map(|_| Box::new(key.clone()));
         let entry = (view.state != State::Collected).then(|| Entry::new(key, view.version));
         Ok(Self {
             entry,
-            unheld,
+            deleted,
             newest: view.revision.newest(),
             written: Timestamp::at(view.revision.written()),
             deadline,
         })
     }
 
-    /// The key of a replicated row, and the wall time of its last write.
+    /// The key of a document or a delete, and the wall time of its last write.
     pub(crate) fn written(&self) -> Option<(&Key, Duration)> {
-        Some((self.entry.as_ref()?.key(), self.written.wall()))
-    }
-
-    /// The same of a collected tombstone that is not held.
-    pub(crate) fn deleted_outside(&self) -> Option<(&Key, Duration)> {
-        Some((self.unheld.as_ref()?, self.written.wall()))
+        Some((self.entry.as_ref().map(Entry::key).or(self.deleted.as_deref())?, self.written.wall()))
     }
 }

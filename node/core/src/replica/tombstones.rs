@@ -2,19 +2,20 @@
 //!
 //! A tombstone costs memory, and bytes in every comparison with a peer, for as long as it is replicated: for a time
 //! that the policy of its collection sets. Then it is *collected*: the index forgets it, its history is dropped, and
-//! only a short row stays in the store. A node that still has the document, however long it was away, learns of the
+//! only a short row stays in the store, with its key in the [set of deletes](super::deletes). A node that still has the document, however long it was away, learns of the
 //! delete when it shows the document to a node with that row. So nothing comes back; and since the row rejects only
 //! edits from before the delete, no edit is lost that the delete has not seen.
 
 use super::expiry::{RETRY_AFTER, lifetime};
 use super::loaded::Latest;
 use super::save::FullRow;
-use super::{Replica, ReplicaError};
+use super::{Changed, Replica, ReplicaError};
 use crate::batch::PendingRows;
 use crate::docs::lifecycle::Lifecycle;
 use crate::docs::row::{self, Revision, RowView, State, Version};
 use crate::event::{History, Write};
 use crate::ids::Key;
+use crate::sync::frame::Payload;
 use crate::timestamp::{Timestamp, is_unset};
 use std::time::Duration;
 
@@ -99,6 +100,25 @@ impl Replica {
         Ok(())
     }
 
+    /// Merges a tombstone that a peer has collected. Unless the index has the document, it is collected here at once.
+    /// Returns which changes neighbours lack.
+    pub(crate) fn merge_collected(
+        &mut self,
+        key: &Key,
+        payload: Payload,
+        batch: &mut PendingRows<'_>,
+    ) -> Result<Changed, ReplicaError> {
+        let was_indexed = self.index.version(key).is_some();
+        let changed = self.merge(key, payload, batch)?.changed;
+        if let Some(row) = (!was_indexed && changed.is_some()).then(|| batch.read(key)).transpose()?.flatten() {
+            let view = RowView::parse(&row)?;
+            if view.state == State::Deleted {
+                self.collect(key, &view, batch);
+            }
+        }
+        Ok(changed)
+    }
+
     fn collect(&mut self, key: &Key, view: &RowView<'_>, batch: &mut PendingRows<'_>) {
         self.cache.take(key);
         self.index.set(key, None);
@@ -108,13 +128,13 @@ impl Replica {
 
     /// Removes a row that this node holds no longer, with its history. Returns whether there was one.
     pub(crate) fn drop_row(&mut self, key: &Key, batch: &mut PendingRows<'_>) -> Result<bool, ReplicaError> {
-        let Some(row) = self.index.version(key).map(|_| batch.read(key)).transpose()?.flatten() else {
-            return Ok(false);
-        };
+        let is_known = self.index.version(key).is_some() || self.deletes.has(key);
+        let Some(row) = is_known.then(|| batch.read(key)).transpose()?.flatten() else { return Ok(false) };
         replace_without_history(key, &RowView::parse(&row)?, Vec::new(), batch);
         self.uncache(key);
         self.expiry.deadlines.set(key, None);
         self.index.set(key, None);
+        self.deletes.set(key, None);
         Ok(true)
     }
 }

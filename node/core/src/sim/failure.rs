@@ -20,6 +20,8 @@ pub enum ScenarioKind {
     Mixed,
     /// [`super::Scenario::with_parts`].
     WithParts,
+    /// [`super::Scenario::combined`].
+    Combined,
 }
 
 /// A run that violated an invariant. The text says how to replay it.
@@ -50,6 +52,7 @@ impl fmt::Display for Failure {
             ScenarioKind::Thin => format!(" --failing {failing} --thin"),
             ScenarioKind::Mixed => format!(" --failing {failing} --mixed"),
             ScenarioKind::WithParts => format!(" --failing {failing} --parts"),
+            ScenarioKind::Combined => format!(" --failing {failing} --combined"),
             ScenarioKind::Calm => " --calm".to_owned(),
             ScenarioKind::Gossiping => " --gossip".to_owned(),
         };
@@ -138,6 +141,14 @@ pub enum Problem {
         key: String,
         /// The leaf.
         what: String,
+    },
+    /// A node said that its disk may be removed.
+    #[error("node {node:?} said that its rows are safe, but no other disk has its last write of {key}")]
+    OnlyCopy {
+        /// The node.
+        node: PeerId,
+        /// The document.
+        key: String,
     },
     /// An intact history was taken for a damaged one.
     #[error("node {node:?} repaired {documents} documents whose histories were intact")]

@@ -19,6 +19,8 @@ pub use failure::{Failure, Problem, ScenarioKind};
 
 use crate::docs::compaction::CompactionLimits;
 use crate::timestamp::Now;
+use rand::{Rng as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 use world::World;
@@ -75,6 +77,9 @@ pub struct Scenario {
     pub is_mixed: bool,
     /// Whether nodes hold different parts, and others after most restarts.
     pub has_parts: bool,
+    /// Whether some links lack receipts as with release `f2beaf90`, connections are reported as lost, and processes start
+    /// from checkpoints.
+    pub is_combined: bool,
 }
 
 impl Scenario {
@@ -105,6 +110,7 @@ impl Scenario {
             rate: None,
             is_mixed: false,
             has_parts: false,
+            is_combined: false,
         }
     }
 
@@ -136,6 +142,25 @@ impl Scenario {
         Self { is_mixed: true, structured: 0.8, writes: nodes * 40, ..Self::faulty(seed, nodes) }
     }
 
+    /// [`Scenario::faulty`] with many shutdowns. The seed chooses which other features it has, in any combination.
+    pub fn combined(seed: u64, nodes: usize) -> Self {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let links = if rng.random_bool(0.2) { Self::thin(seed, nodes) } else { Self::faulty(seed, nodes) };
+        Self {
+            is_combined: true,
+            has_parts: rng.random(),
+            is_mixed: rng.random_bool(0.2),
+            policy_changes: if rng.random() { nodes } else { 0 },
+            loss: if rng.random() { links.loss } else { 0.01 },
+            failing: if rng.random() { links.failing } else { 0.05 },
+            crashes: rng.random_range(0..=nodes * 2),
+            shutdowns: nodes * 2,
+            writes: nodes * 30,
+            short_lived: 0.3,
+            ..links
+        }
+    }
+
     /// A mesh without faults, in which each node has about sixteen neighbours.
     pub fn calm(seed: u64, nodes: usize) -> Self {
         let (peers, writes, tombstone_ttl) = (7, nodes * 8, Duration::from_secs(300));
@@ -150,7 +175,9 @@ impl Scenario {
     }
 
     fn kind(&self) -> ScenarioKind {
-        if self.gossip {
+        if self.is_combined {
+            ScenarioKind::Combined
+        } else if self.gossip {
             ScenarioKind::Gossiping
         } else if self.has_parts {
             ScenarioKind::WithParts

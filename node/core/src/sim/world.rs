@@ -131,6 +131,8 @@ struct SimNode {
     core: Option<MeshEngine>,
     /// That of the last process.
     clock_checkpoint: Option<Duration>,
+    /// The digest and the time that an earlier process left in its checkpoint.
+    checkpoint: (Option<u128>, Option<Duration>),
     disk: MemoryRows,
     commits: Commits,
     inbox: VecDeque<Input>,

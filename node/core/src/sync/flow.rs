@@ -26,10 +26,13 @@ pub(crate) struct Flow {
     received: Scope,
     /// What is outbound or [checked](Terms::check_at) by this node, and what is inbound or checked by the neighbour.
     probed: [Scope; 2],
+    /// What the neighbour can confirm to this node, and what this node can confirm to the neighbour.
+    confirmable: [Scope; 2],
 }
 
 impl Flow {
-    pub(crate) fn new(ours: Terms, theirs: Terms) -> Self {
+    /// `has_receipts`: whether the neighbour has [`Capability::Receipts`](crate::capability::Capability::Receipts).
+    pub(crate) fn new(ours: Terms, theirs: Terms, has_receipts: bool) -> Self {
         let mut names = Names::default();
         [&ours, &theirs].into_iter().for_each(|terms| terms.add_names(&mut names));
         let [shared, outbound, inbound] = [(true, true), (true, false), (false, true)].map(|directions| {
@@ -39,7 +42,11 @@ impl Flow {
         });
         let (sent, received) = (shared.union(&outbound, &names), shared.union(&inbound, &names));
         let probed = [(&outbound, &ours, &theirs), (&inbound, &theirs, &ours)].map(|(one_way, from, to)| {
-            one_way.union(&Scope::new(&names, |name, partition| from.check_at(to, name, partition)), &names)
+            one_way.union(&Scope::new(&names, |name, partition| from.check_at(to, name, partition, false)), &names)
+        });
+        let confirmable = [(&sent, &ours, &theirs), (&received, &theirs, &ours)].map(|(flowing, from, to)| {
+            let is_checked = |name: &str, partition: &str| has_receipts && from.check_at(to, name, partition, true);
+            flowing.union(&Scope::new(&names, is_checked), &names)
         });
         let is_plain = ours.are_plain() && theirs.are_plain();
         let is_all = is_plain && ours.permissions == Permissions::ALL && theirs.permissions == Permissions::ALL;
@@ -57,6 +64,7 @@ impl Flow {
             sent,
             received,
             probed,
+            confirmable,
         }
     }
 
@@ -112,7 +120,7 @@ impl Flow {
         &self.probed[0]
     }
 
-    /// The same of the neighbour.
+    /// What the neighbour asks this node about.
     pub(crate) const fn probed_here(&self) -> &Scope {
         &self.probed[1]
     }
@@ -122,14 +130,24 @@ impl Flow {
         (!self.is_all).then_some(&self.sent)
     }
 
-    /// All that flows from the neighbour; none: everything.
-    pub(crate) fn received(&self) -> Option<&Scope> {
-        (!self.is_all).then_some(&self.received)
+    /// All that the neighbour can confirm: what flows to it, and what this node may only read there. None: everything.
+    pub(crate) fn confirmable_there(&self) -> Option<&Scope> {
+        (!self.is_all).then_some(&self.confirmable[0])
+    }
+
+    /// All that this node can confirm to the neighbour; none: everything.
+    pub(crate) fn confirmable_here(&self) -> Option<&Scope> {
+        (!self.is_all).then_some(&self.confirmable[1])
+    }
+
+    /// Whether the neighbour can confirm `key`.
+    pub(crate) fn confirms(&self, key: &Key) -> bool {
+        self.is_all || self.confirmable[0].has(key)
     }
 
     /// The scopes that need partial trees.
     pub(crate) fn scopes(&self) -> impl Iterator<Item = &Scope> {
-        [&self.shared, self.probed_there(), self.probed_here()].into_iter().filter(|_| !self.is_all)
+        [&self.shared].into_iter().chain(&self.probed).chain(&self.confirmable).filter(|_| !self.is_all)
     }
 
     /// Whether `key` is sent to the neighbour.
@@ -144,12 +162,12 @@ impl Flow {
 
     /// Whether the neighbour may be asked to acknowledge `key`.
     pub(crate) fn may_ask(&self, key: &Key) -> bool {
-        self.sends(key) || self.probed_there().has(key)
+        self.confirms(key) || self.probed_there().has(key)
     }
 
     /// Whether the neighbour may ask that of this node.
     pub(crate) fn may_answer(&self, key: &Key) -> bool {
-        self.receives(key) || self.probed_here().has(key)
+        self.is_all || self.confirmable[1].has(key) || self.probed_here().has(key)
     }
 
     /// Whether the neighbour's copy of a leftover can replace that of this node. If it may not write it here, the document
@@ -209,7 +227,7 @@ mod tests {
 
     #[test]
     fn everything_is_shared_without_policies() {
-        let flow = Flow::new(Permissions::ALL.into(), Permissions::ALL.into());
+        let flow = Flow::new(Permissions::ALL.into(), Permissions::ALL.into(), true);
         assert!(flow.is_all() && flow.covers() && flow.scopes().count() == 0);
         assert!(keys().iter().all(|key| flow.shares(key) && flow.sends(key) && !flow.sends_only(key)));
     }
@@ -219,7 +237,8 @@ mod tests {
         let (rng, mut index) = (&mut ChaCha8Rng::seed_from_u64(1), Index::default());
         for round in 0..300 {
             let (here, there) = (random_terms(rng), random_terms(rng));
-            let (one, other) = (Flow::new(here.clone(), there.clone()), Flow::new(there.clone(), here.clone()));
+            let (one, other) =
+                (Flow::new(here.clone(), there.clone(), true), Flow::new(there.clone(), here.clone(), true));
             index.build_partial_trees(one.scopes());
             for key in &keys() {
                 index.set(key, rng.random_bool(0.8).then_some([round as u8; 16]));
@@ -229,7 +248,8 @@ mod tests {
                 assert_eq!(one.sends_only(key), one.sends(key) && !one.receives(key));
             }
             assert_eq!((one.shared(), one.outbound()), (other.shared(), other.inbound()));
-            for scope in one.scopes().chain(one.sent()).chain(one.received()) {
+            assert_eq!(one.confirmable_there(), other.confirmable_here());
+            for scope in one.scopes().chain(one.sent()) {
                 let mut only = Index::default();
                 keys().iter().filter(|key| scope.has(key)).for_each(|key| only.set(key, index.version(key)));
                 let view = index.view(Some(scope));

@@ -7,6 +7,7 @@
 mod compression;
 pub mod packing;
 mod permissions;
+mod receipts;
 mod wire;
 
 use super::digest::{Bucket, Digest, FAN_OUT, VersionPrefix};
@@ -15,12 +16,15 @@ use crate::access::Permissions;
 use crate::docs::Kind;
 use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{Revision, Version};
-use crate::event::Priority;
+use crate::event::{Priority, StorageFault};
 use crate::ids::{Key, PeerId};
 use crate::timestamp::Timestamp;
+use crate::unsent::{Obstacle, UnsentWrites};
 use bytes::{BufMut, Bytes, BytesMut};
 pub(crate) use permissions::fingerprint;
 use permissions::{put_permissions, put_probe, put_terms, take_outcome, take_permissions, take_probe, take_terms};
+use receipts::{put_hub_report, take_fault, take_hub_report, take_obstacle};
+use std::time::Duration;
 use wire::*;
 
 /// Longest frame in bytes. A longer one is rejected before it is read.
@@ -105,6 +109,7 @@ pub enum Frame {
         /// How far the first sync of the sender is.
         stage: Stage,
         /// Whether the receiver has what the sender had, when they connected, of collections that flow to it only.
+        /// With the capability `Receipts`, that includes all deletes.
         has_sent_one_way: bool,
         /// Whether the receiver is to answer with the same.
         asks: bool,
@@ -114,8 +119,50 @@ pub enum Frame {
     /// Takes the place of [`Frame::Permissions`] if the sender holds a part, or permits single partitions. Needs the
     /// capability `Terms`, like the next.
     Terms(Terms),
-    /// As [`Frame::Probe`], of all rows that flow to the receiver.
+    /// As [`Frame::Probe`], of all rows that the receiver can confirm: those that flow to it and, with the capability
+    /// `Receipts`, those that the sender may only read there.
     ProbeAll(Vec<(Bucket, u64)>),
+    /// Asks for a [`Frame::Receipt`] under this number. Needs the capability `Receipts`, like all frames below.
+    ReceiptRequest(u64),
+    /// Confirms the documents that have arrived since the last request.
+    Receipt {
+        /// The number of the request.
+        number: u64,
+        /// The sum of their versions.
+        sum: u64,
+        /// Those that are not stored in the version that was sent.
+        differing: Vec<Key>,
+    },
+    /// Answers [`Frame::AckRequest`] for states that the sender lacks and will not store, with the reason.
+    Refusal(Vec<(Key, u64, Obstacle)>),
+    /// The commits of the sender fail, or succeed again.
+    Disk(Option<StorageFault>),
+    /// As [`Frame::ProbeAll`], of deletes. An empty list asks the receiver to begin its own probes.
+    ProbeDeletes(Vec<(Bucket, u64)>),
+    /// Answers [`Frame::ProbeDeletes`] and [`Frame::Deletes`].
+    DeletesResult(Vec<(Bucket, u64, ProbeOutcome)>),
+    /// Collected tombstones. A receiver that has stored all of them answers [`ProbeOutcome::Same`] for each bucket.
+    Deletes {
+        /// The buckets that they are from, each with a number that the answer repeats.
+        buckets: Vec<(Bucket, u64)>,
+        /// The tombstones.
+        tombstones: Vec<(Key, Payload)>,
+    },
+    /// Sent within a site: what has not reached the hub.
+    HubReport(HubReport),
+}
+
+/// What a node of a site knows about the writes that have not reached the hub.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HubReport {
+    /// The digest of the rows that the sender shares with the receiver.
+    pub root: Digest,
+    /// The hub has those of these rows that were last written before this wall time. None: it has all of them.
+    pub stored_before: Option<Duration>,
+    /// The number of nodes between the sender and the hub. None: it knows of no connection.
+    pub hops: Option<u8>,
+    /// The writes of the site, as the node with the connection counts them.
+    pub unsent: UnsentWrites,
 }
 
 /// How far a node is with its first sync, as its neighbours need to know it.
@@ -265,6 +312,14 @@ const FIRST_SYNC: u8 = 21;
 const PAUSED: u8 = 22;
 const TERMS: u8 = 23;
 const PROBE_ALL: u8 = 24;
+const RECEIPT_REQUEST: u8 = 25;
+const RECEIPT: u8 = 26;
+const REFUSAL: u8 = 27;
+const DISK: u8 = 28;
+const PROBE_DELETES: u8 = 29;
+const DELETES_RESULT: u8 = 30;
+const DELETES: u8 = 31;
+const HUB_REPORT: u8 = 32;
 
 /// Frames with fewer bytes of documents are not compressed: one small document hardly shrinks.
 const MIN_COMPRESSED: usize = 4 << 10;
@@ -354,16 +409,44 @@ impl Frame {
                 out.put_u8(TERMS);
                 put_terms(&mut out, terms);
             }
-            Self::Probe(buckets) | Self::ProbeAll(buckets) => {
-                out.put_u8(if matches!(self, Self::Probe(_)) { PROBE } else { PROBE_ALL });
-                put_list(&mut out, buckets, |out, (bucket, digest)| put_probe(out, *bucket, *digest));
-            }
-            Self::ProbeResult(buckets) => {
-                out.put_u8(PROBE_RESULT);
+            Self::Probe(buckets) => put_probes(&mut out, PROBE, buckets),
+            Self::ProbeAll(buckets) => put_probes(&mut out, PROBE_ALL, buckets),
+            Self::ProbeDeletes(buckets) => put_probes(&mut out, PROBE_DELETES, buckets),
+            Self::ProbeResult(buckets) | Self::DeletesResult(buckets) => {
+                out.put_u8(if matches!(self, Self::ProbeResult(_)) { PROBE_RESULT } else { DELETES_RESULT });
                 put_list(&mut out, buckets, |out, (bucket, digest, outcome)| {
                     put_probe(out, *bucket, *digest);
                     out.put_u8(*outcome as u8);
                 });
+            }
+            Self::Deletes { buckets, tombstones } => {
+                put_probes(&mut out, DELETES, buckets);
+                put_list(&mut out, tombstones, |out, (key, payload)| {
+                    put_key(out, key);
+                    put_payload(out, payload);
+                });
+            }
+            Self::ReceiptRequest(number) => {
+                out.put_u8(RECEIPT_REQUEST);
+                out.put_u64(*number);
+            }
+            Self::Receipt { number, sum, differing } => {
+                out.put_u8(RECEIPT);
+                out.put_u64(*number);
+                out.put_u64(*sum);
+                put_list(&mut out, differing, put_key);
+            }
+            Self::Refusal(refusals) => {
+                out.put_u8(REFUSAL);
+                put_list(&mut out, refusals, |out, (key, number, obstacle)| {
+                    put_numbered(out, key, *number);
+                    out.put_u8(*obstacle as u8);
+                });
+            }
+            Self::Disk(fault) => out.extend([DISK, fault.map_or(0, |fault| 1 + fault as u8)]),
+            Self::HubReport(report) => {
+                out.put_u8(HUB_REPORT);
+                put_hub_report(&mut out, report);
             }
             Self::Leave => out.put_u8(LEAVE),
             Self::Paused => out.put_u8(PAUSED),
@@ -387,9 +470,9 @@ impl Frame {
         out.freeze()
     }
 
-    /// Whether these bytes are [`Frame::Docs`] or a piece of it, provided that they are a frame.
+    /// Whether these bytes are [`Frame::Docs`], a piece of it or [`Frame::Deletes`], provided that they are a frame.
     pub fn has_documents(frame: &[u8]) -> bool {
-        matches!(frame.first(), Some(&(DOCS | COMPRESSED | PIECE)))
+        matches!(frame.first(), Some(&(DOCS | COMPRESSED | PIECE | DELETES)))
     }
 
     /// Decodes one whole frame.
@@ -443,10 +526,24 @@ impl Frame {
             PROBE => Self::Probe(take_list(input, 11, take_probe)?),
             TERMS => Self::Terms(take_terms(input)?),
             PROBE_ALL => Self::ProbeAll(take_list(input, 11, take_probe)?),
-            PROBE_RESULT => Self::ProbeResult(take_list(input, 12, |input| {
-                let (bucket, digest) = take_probe(input)?;
-                Ok((bucket, digest, take_outcome(input)?))
+            PROBE_RESULT => Self::ProbeResult(take_results(input)?),
+            PROBE_DELETES => Self::ProbeDeletes(take_list(input, 11, take_probe)?),
+            DELETES_RESULT => Self::DeletesResult(take_results(input)?),
+            DELETES => Self::Deletes {
+                buckets: take_list(input, 11, take_probe)?,
+                tombstones: take_list(input, 20, |input| Ok((take_key(input)?, take_payload(input)?)))?,
+            },
+            RECEIPT_REQUEST => Self::ReceiptRequest(take_u64(input)?),
+            RECEIPT => Self::Receipt {
+                number: take_u64(input)?,
+                sum: take_u64(input)?,
+                differing: take_list(input, 4, take_key)?,
+            },
+            REFUSAL => Self::Refusal(take_list(input, 13, |input| {
+                Ok((take_key(input)?, take_u64(input)?, take_obstacle(input)?))
             })?),
+            DISK => Self::Disk(take_fault(input)?),
+            HUB_REPORT => Self::HubReport(take_hub_report(input)?),
             LEAVE => Self::Leave,
             PAUSED => Self::Paused,
             CLOCK => Self::Clock(take_u64(input)?),
@@ -464,6 +561,18 @@ impl Frame {
         };
         if input.is_empty() { Ok(decoded) } else { Err(FrameError::Trailing(input.len())) }
     }
+}
+
+fn put_probes(out: &mut BytesMut, tag: u8, buckets: &[(Bucket, u64)]) {
+    out.put_u8(tag);
+    put_list(out, buckets, |out, (bucket, digest)| put_probe(out, *bucket, *digest));
+}
+
+fn take_results(input: &mut Bytes) -> Result<Vec<(Bucket, u64, ProbeOutcome)>, FrameError> {
+    take_list(input, 12, |input| {
+        let (bucket, digest) = take_probe(input)?;
+        Ok((bucket, digest, take_outcome(input)?))
+    })
 }
 
 #[cfg(test)]

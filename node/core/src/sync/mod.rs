@@ -9,6 +9,7 @@
 //!   state, so the next comparison of roots, a few seconds later, makes up for any lost message.
 //! - **Parts and access policies**: neighbours tell each other their [`terms`], and compare what they share ([`flow`]).
 //!   The receiver of documents that flow one way acknowledges them ([`one_way`]).
+//! - **Receipts**: a [`tally`] confirms the documents that were sent, many at a time.
 //! - **Thin links**: a large document travels in [`pieces`], no document travels twice ([`recent`]), and the outbox
 //!   outlasts a connection ([`absent`]).
 
@@ -18,12 +19,11 @@ pub(crate) mod catch_up;
 pub mod digest;
 pub(crate) mod flow;
 pub mod frame;
-pub(crate) mod last_ack;
 pub(crate) mod neighbour;
 pub(crate) mod one_way;
 pub(crate) mod outbox;
 pub(crate) mod pieces;
 pub(crate) mod recent;
 pub(crate) mod scope;
+pub(crate) mod tally;
 pub mod terms;
-pub(crate) mod unsent;

@@ -9,7 +9,6 @@ use super::broadcast::PushState;
 use super::digest::Bucket;
 use super::flow::Flow;
 use super::frame::{VERSION_2, VERSION_3};
-use super::last_ack::LastAck;
 use super::one_way::OneWay;
 use super::outbox::{Outbox, Since};
 use super::pieces::Assembly;
@@ -21,12 +20,16 @@ use crate::event::Priority;
 use crate::ids::{ConnId, Key};
 use crate::link::Link;
 use comparison::Comparisons;
+use deletes::DeleteProbes;
+use receipts::Receipts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 mod acks;
 mod comparison;
+mod deletes;
 mod first_sync;
+mod receipts;
 mod terms;
 
 /// Most bytes that may wait in the transport for one peer: enough to keep a link of 1 Gbit/s and 20 ms round trip busy
@@ -78,9 +81,8 @@ pub(crate) struct Neighbour {
     pub(crate) ack_requests: [BTreeSet<Key>; 2],
     /// By priority: acknowledgements to send to the peer, with the numbers of its requests.
     pub(crate) acks: [BTreeMap<Key, u64>; 2],
-    /// By priority: the peer's acknowledgement of the document that was sent last. Not used while
-    /// [`Neighbour::must_ack_everything`] holds.
-    pub(crate) last_acks: [LastAck; 2],
+    receipts: Receipts,
+    pub(crate) deletes: DeleteProbes,
     /// Whether a caller waits until the peer has everything.
     is_awaited: bool,
     /// Whether to tell the peer that this node shuts down.
@@ -150,14 +152,15 @@ impl Neighbour {
             push: PushState::new(),
             ack_requests: Default::default(),
             acks: Default::default(),
-            last_acks: Default::default(),
+            receipts: Receipts::default(),
+            deletes: DeleteProbes::default(),
             is_awaited: false,
             must_send_shutdown: false,
             must_send_clock: true,
             supports_version_2: version >= VERSION_2,
             with_gaps: BTreeMap::new(),
             supports_version_3: version >= VERSION_3,
-            flow: Flow::new(Permissions::ALL.into(), Permissions::ALL.into()),
+            flow: Flow::new(Permissions::ALL.into(), Permissions::ALL.into(), capabilities.has(Capability::Receipts)),
             awaits_terms: capabilities.has(Capability::Partial),
             one_way: OneWay::default(),
             must_send_terms: false,
@@ -297,13 +300,18 @@ impl Neighbour {
     }
 
     /// Whether both had the same documents on this connection, and nothing waits to be sent or requested since.
-    pub(crate) fn is_up_to_date(&self, uptime: Duration) -> bool {
-        self.was_equal && self.is_settled() && self.backlog(uptime) == 0 && self.one_way.has_finished_first_pass()
+    fn has_sent_everything(&self, uptime: Duration) -> bool {
+        self.was_equal
+            && self.is_settled()
+            && self.backlog(uptime) == 0
+            && self.one_way.has_finished_first_pass()
+            && self.deletes.is_complete()
     }
 
     /// Uptime of its next timer.
     pub(crate) fn deadline(&self) -> Duration {
-        [self.push.deadline(), self.one_way.deadline()].into_iter().flatten().fold(self.next_root, Duration::min)
+        let timers = [self.push.deadline(), self.one_way.deadline(), self.deletes.deadline(), self.receipt_deadline()];
+        timers.into_iter().flatten().fold(self.next_root, Duration::min)
     }
 
     /// Whether a flush has anything to do for this peer.
@@ -313,7 +321,8 @@ impl Neighbour {
             || !self.collected.is_empty()
             || self.has_ack_requests()
             || self.acks.iter().any(|acks| !acks.is_empty())
-            || self.last_acks.iter().any(|last| last.due().is_some())
+            || self.has_receipt_work(uptime)
+            || self.deletes.has_work(uptime)
             || self.must_send_terms
             || self.must_send_known_terms
             || self.must_send_shutdown
@@ -337,7 +346,7 @@ impl Neighbour {
         self.acks = Default::default();
         self.collected.clear();
         self.push = PushState::new();
-        self.one_way.drop_answers();
+        self.drop_answers();
         self.restart_acks();
     }
 

@@ -14,6 +14,7 @@ use super::digest::Bucket;
 use super::frame::ProbeOutcome;
 use crate::docs::row::Version;
 use crate::ids::Key;
+use crate::unsent::Obstacle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -49,7 +50,9 @@ pub(crate) struct OneWay {
     buckets: BTreeMap<Bucket, Option<u64>>,
     /// Documents to be acknowledged.
     keys: BTreeMap<Key, Pending>,
-    /// Those of them that were pending when the last bucket was answered. Unlike `keys`, it empties under constant writes.
+    /// Documents that the neighbour has refused, each with the number of that request and the reason.
+    refused: BTreeMap<Key, (u64, Obstacle)>,
+    /// Those of `keys` that were pending when the last bucket was answered. Unlike `keys`, it empties under constant writes.
     first_pass: Option<BTreeSet<Key>>,
     /// Buckets to ask about now.
     to_probe: BTreeSet<Bucket>,
@@ -96,11 +99,58 @@ impl OneWay {
 
     /// `key` changed, or the neighbour may lack it.
     pub(crate) fn require_ack(&mut self, key: &Key) {
+        self.refused.remove(key);
         self.keys.entry(key.clone()).or_default().asked = None;
     }
 
+    /// The neighbour will not store `key` as it was asked about under `number`.
+    pub(crate) fn refuse(&mut self, key: &Key, number: u64, obstacle: Obstacle) {
+        if self.is_answered(key, number) {
+            self.forget(key);
+            self.refused.insert(key.clone(), (number, obstacle));
+        }
+    }
+
+    pub(crate) fn refusal(&self, key: &Key) -> Option<Obstacle> {
+        self.refused.get(key).map(|(_, obstacle)| *obstacle)
+    }
+
+    pub(crate) fn has_refusals(&self) -> bool {
+        !self.refused.is_empty()
+    }
+
+    pub(crate) fn refusals(&self) -> impl Iterator<Item = (&Key, Obstacle)> {
+        self.refused.iter().map(|(key, (_, obstacle))| (key, *obstacle))
+    }
+
+    /// The neighbour has all documents for which `is_stored` holds.
+    pub(crate) fn forget_all(&mut self, is_stored: impl Fn(&Key) -> bool) {
+        self.keys.retain(|key, _| !is_stored(key));
+        self.refused.retain(|key, _| !is_stored(key));
+        self.first_pass.iter_mut().for_each(|keys| keys.retain(|key| !is_stored(key)));
+    }
+
+    /// Content stands in for a probe of the bucket. The answer repeats `number`.
+    pub(crate) fn bucket_sent(&mut self, bucket: Bucket, number: u64) {
+        self.buckets.insert(bucket, Some(number));
+    }
+
+    /// There is nothing to ask about the bucket.
+    pub(crate) fn forget_bucket(&mut self, bucket: Bucket) {
+        self.buckets.remove(&bucket);
+        self.to_probe.remove(&bucket);
+    }
+
+    /// The present state of `key` has left at the mark `number`. A receipt for it is an acknowledgement.
+    pub(crate) fn content_sent(&mut self, key: &Key, number: u64) {
+        if let Some(pending) = self.keys.get_mut(key) {
+            pending.asked.get_or_insert(number);
+        }
+    }
+
+    /// Whether the neighbour has not answered for `key`, or has refused it.
     pub(crate) fn awaits_ack(&self, key: &Key) -> bool {
-        self.keys.contains_key(key)
+        self.keys.contains_key(key) || self.refused.contains_key(key)
     }
 
     /// Whether to request the acknowledgement of `key` directly after its content.
@@ -111,6 +161,7 @@ impl OneWay {
     /// There is nothing left to replicate of `key`.
     pub(crate) fn forget(&mut self, key: &Key) {
         self.keys.remove(key);
+        self.refused.remove(key);
         self.first_pass.as_mut().map(|keys| keys.remove(key));
     }
 
@@ -119,7 +170,7 @@ impl OneWay {
         self.is_complete() || self.first_pass.as_ref().is_some_and(BTreeSet::is_empty)
     }
 
-    /// Whether the neighbour has acknowledged everything.
+    /// Whether the neighbour has acknowledged or refused everything.
     pub(crate) fn is_complete(&self) -> bool {
         self.buckets.is_empty() && self.keys.is_empty()
     }
@@ -170,10 +221,16 @@ impl OneWay {
     /// The neighbour acknowledged `key` under `number`.
     pub(crate) fn acknowledged(&mut self, key: &Key, number: u64) {
         self.first_pass.as_mut().map(|keys| keys.remove(key));
-        if self.keys.get(key).is_some_and(|pending| pending.asked.is_some_and(|asked| asked <= number)) {
+        if self.is_answered(key, number) {
             self.interval = Duration::ZERO;
-            self.keys.remove(key);
+            self.forget(key);
         }
+    }
+
+    /// Whether an answer under `number` is about the present state of `key`.
+    fn is_answered(&self, key: &Key, number: u64) -> bool {
+        let asked = self.keys.get(key).map_or_else(|| Some(self.refused.get(key)?.0), |pending| pending.asked);
+        asked.is_some_and(|asked| asked <= number)
     }
 
     /// Handles the timers. Returns the documents to ask about again. `is_busy`: more content is on its way, so rather

@@ -73,12 +73,11 @@ impl Terms {
             && theirs.hold.has_in(collection, partition)
     }
 
-    /// Whether the node with these terms asks that with `theirs` to confirm leftovers of a partition, which it may only read
-    /// there. Their content never flows.
-    pub(super) fn check_at(&self, theirs: &Self, collection: &str, partition: &str) -> bool {
+    /// Whether the node with these terms may ask that with `theirs` to confirm rows of a partition, which it may only read
+    /// there. Their content never flows. That applies to its leftovers, and with `is_held` also to the rows that it holds.
+    pub(super) fn check_at(&self, theirs: &Self, collection: &str, partition: &str, is_held: bool) -> bool {
         let permitted = theirs.permissions.at(collection, partition);
-        self.has_leftovers
-            && !self.hold.has_in(collection, partition)
+        (if self.hold.has_in(collection, partition) { is_held } else { self.has_leftovers })
             && theirs.hold.has_in(collection, partition)
             && self.permissions.at(collection, partition).read
             && permitted.read

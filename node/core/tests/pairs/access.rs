@@ -6,6 +6,7 @@ use peat_node_core::event::{Condition, Edit, Reply, WriteConcern};
 use peat_node_core::ids::{POLICY_COLLECTION, PeerId};
 use peat_node_core::policy::{Deletion, Policy};
 use peat_node_core::sync::frame::{Frame, Payload, VERSION_2, VERSION_3, VERSION_4};
+use peat_node_core::{Pending, Verdict};
 use std::time::Duration;
 
 const LEADER: PeerId = PeerId([1; 32]);
@@ -72,7 +73,8 @@ fn document_that_left_before_the_permissions_came_is_withheld() {
     sensor.put("reports/one", r#"{"n":1}"#);
     sync_permitted(&mut sensor, &mut leader);
     sensor.await_peers(true);
-    assert_eq!((sensor.stats().unsent.documents, sensor.stats().withholds), (1, true));
+    exchange(&mut sensor, &mut leader, 20);
+    assert_eq!((sensor.stats().unsent.documents, sensor.verdict()), (1, Verdict::Wait(Pending::Withheld)));
 }
 
 #[test]

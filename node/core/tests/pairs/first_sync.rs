@@ -153,7 +153,7 @@ fn both_sides_know_when_they_are_up_to_date() {
 }
 
 #[test]
-fn writes_are_unsent_until_they_leave_and_again_if_the_link_was_dead() {
+fn writes_are_unsent_until_a_peer_confirms_them() {
     let (mut a, mut b) = (TestNode::new(1), TestNode::new(2));
     let unsent = |node: &TestNode| node.stats().unsent.documents;
     a.put("first", "{}");
@@ -164,12 +164,13 @@ fn writes_are_unsent_until_they_leave_and_again_if_the_link_was_dead() {
     sync(&mut a, &mut b);
     assert_eq!((unsent(&a), unsent(&b), a.stats().unsent.oldest), (0, 0, None));
 
+    a.advance(Duration::from_secs(1));
     a.put("arrives", "{}");
     assert!(exchange(&mut a, &mut b, 10));
     a.advance(Duration::from_secs(20));
     a.put("vanishes", "{}");
     a.advance(Duration::from_secs(7));
-    assert_eq!(unsent(&a), 0);
+    assert_eq!((unsent(&a), a.is_up_to_date()), (1, false));
     a.lose_link();
     b.lose_link();
     assert_eq!(unsent(&a), 1);

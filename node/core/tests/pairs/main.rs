@@ -7,6 +7,7 @@ mod catch_up;
 mod compaction;
 mod concurrent_writes;
 mod conditions;
+mod custody;
 mod damage;
 mod defaults;
 mod encryption;

@@ -1,20 +1,22 @@
 //! A core with an in-memory store, and a lossless connection between two of them.
 
 use bytes::Bytes;
-use peat_node_core::access::AccessPolicy;
+use peat_node_core::access::{AccessPolicy, Origin};
 use peat_node_core::capability::{Capabilities, Capability};
 use peat_node_core::docs::Document;
 use peat_node_core::docs::compaction::CompactionLimits;
 use peat_node_core::docs::full::Conflict;
 use peat_node_core::docs::row::{Revision, RowView, State, Version};
-use peat_node_core::event::{Condition, Direction, Edit, Priority, Reply, RequestError, WriteConcern, WriteOptions};
+use peat_node_core::event::{
+    Condition, Direction, Edit, Priority, Reply, RequestError, StorageFault, WriteConcern, WriteOptions,
+};
 use peat_node_core::hold::Hold;
 use peat_node_core::ids::{Collection, ConnId, Key, PeerId, RequestId};
 use peat_node_core::link::Link;
 use peat_node_core::rows::{MemoryRows, Unreadable};
 use peat_node_core::sync::frame::{Frame, VERSION_4};
 use peat_node_core::{
-    Config, Input, MeshEngine, NetworkAction, Now, Outputs, PeerView, Replication, RowSummary, Stats,
+    Config, DrainFor, Input, MeshEngine, NetworkAction, Now, Outputs, Replication, RowSummary, Stats, Verdict,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,6 +44,9 @@ pub(crate) struct TestNode {
     pub(crate) version: u16,
     /// The link to the peer.
     pub(crate) link: Link,
+    /// Where its peer takes it to be, and whether its disk ends with its pod.
+    pub(crate) origin: Origin,
+    pub(crate) is_ephemeral: bool,
     /// What its next process holds.
     hold: Hold,
     /// Writes that changed what readers see.
@@ -115,6 +120,8 @@ impl TestNode {
             sent,
             version,
             link: Link::FAST,
+            origin: Origin::OwnSite,
+            is_ephemeral: false,
             hold: Hold::ALL,
             events,
             edits,
@@ -139,10 +146,6 @@ impl TestNode {
     /// The documents on its disk, with tombstones, as `collection/id`.
     pub(crate) fn keys(&self) -> Vec<String> {
         self.disk.rows.keys().map(|key| format!("{key:?}")).collect()
-    }
-
-    pub(crate) fn peers(&self) -> Vec<PeerView> {
-        self.core.peers()
     }
 
     pub(crate) fn stats(&self) -> Stats {
@@ -353,9 +356,8 @@ impl TestNode {
     }
 
     fn start(&mut self, number: u8) {
-        let rows =
-            self.disk.rows.iter().map(|(key, row)| RowSummary::read(key.clone(), row, &self.hold).unwrap()).collect();
-        let unsent_since = self.stats().unconfirmed_since;
+        let rows = self.disk.rows.iter().map(|(key, row)| RowSummary::read(key.clone(), row).unwrap()).collect();
+        let unsent_since = self.stats().unsent.oldest.or_else(|| Some(self.now().wall));
         self.core = MeshEngine::new(Config { unsent_since, hold: self.hold.clone(), ..config(self.me, number) });
         self.core.restore(rows, self.now().wall);
         self.out.clear();
@@ -397,9 +399,11 @@ impl TestNode {
             peer: peer.me,
             direction,
             version,
-            capabilities: capabilities.with(Capability::Partial, !peer.hold.is_all()),
+            capabilities: capabilities
+                .with(Capability::Partial, !peer.hold.is_all())
+                .with(Capability::Ephemeral, peer.is_ephemeral),
             link: self.link,
-            origin: Default::default(),
+            origin: peer.origin.clone(),
         }
     }
 
@@ -441,6 +445,17 @@ impl TestNode {
     /// Peers that have not acknowledged everything, while a caller waits for that.
     pub(crate) fn unacknowledged(&self) -> usize {
         self.core.peers().iter().filter(|view| view.unacknowledged > 0).count()
+    }
+
+    /// The verdict for a client, while a caller waits.
+    pub(crate) fn verdict(&mut self) -> Verdict {
+        self.core.copies().unwrap().verdict(DrainFor::Client, true)
+    }
+
+    /// Reports that commits fail, or succeed again.
+    pub(crate) fn set_disk_fault(&mut self, fault: Option<StorageFault>) {
+        self.core.set_disk_fault(fault);
+        self.advance(Duration::ZERO);
     }
 
     /// Whether there are local writes that no peer is known to have.

@@ -170,8 +170,8 @@ fn partial_neighbour_neither_lets_a_full_node_stop_nor_meets_a_concern_for_other
     tablet.put("reports/a:new", "{}");
     [&mut hub, &mut tablet].into_iter().for_each(|node| node.await_peers(true));
     connect(&mut hub, &mut tablet);
-    assert_eq!((hub.peers()[0].covers, hub.replication()), (false, Replication::Unreplicated));
-    assert_eq!((tablet.peers()[0].covers, tablet.replication()), (true, Replication::Replicated));
+    assert_eq!((hub.stats().is_covered, hub.replication()), (false, Replication::Unreplicated));
+    assert_eq!((tablet.stats().is_covered, tablet.replication()), (true, Replication::Replicated));
 }
 
 #[test]

@@ -8,7 +8,6 @@ use super::{CommitState, DriverMetrics};
 use crate::changes::RecentChanges;
 use peat_cli::output::ErrorChain;
 use peat_node_core::event::{RequestError, StorageFault, Write};
-use peat_node_core::hold::Hold;
 use peat_node_core::ids::{Collection, Key};
 use peat_node_core::sync::frame::Frame;
 use peat_node_core::{Input, MeshEngine, ReadError, RowSummary, Rows};
@@ -63,10 +62,10 @@ impl Storage {
     }
 
     /// Every sound row, for the engine's start. The store quarantines the others.
-    pub(super) fn load(&self, hold: &Hold) -> Result<Vec<RowSummary>, StoreError> {
+    pub(super) fn load(&self) -> Result<Vec<RowSummary>, StoreError> {
         let rows = Mutex::new(Vec::new());
         self.store.load(&|key, row| {
-            let read = RowSummary::read(key, row, hold);
+            let read = RowSummary::read(key, row);
             let is_sound = read.is_ok();
             rows.lock().unwrap_or_else(PoisonError::into_inner).extend(read);
             is_sound
@@ -129,7 +128,7 @@ impl Storage {
                     "the store could not write, and callers got an error: check the disk and its free space"
                 );
                 self.metrics.commit_failed(failure.category());
-                self.commit_failed(&failure);
+                self.commit_failed(&failure, engine);
                 self.unverified.extend(writes.into_keys());
                 self.revert_unverified(engine);
                 Err(RequestError::Storage { fault: failure.fault(), reason: ErrorChain(&failure).to_string() })
@@ -149,7 +148,7 @@ impl Storage {
             Some(Err(failure)) => {
                 let cause: &dyn std::error::Error = &failure;
                 debug!(cause, "the store still cannot write");
-                self.commit_failed(&failure);
+                self.commit_failed(&failure, engine);
             }
             // Nothing is stored that could be written again, so the next document of a peer is the probe. `drops_frame`
             // accepts it as long as there was only one failure.
@@ -179,7 +178,11 @@ impl Storage {
         (!writes.is_empty()).then_some(writes)
     }
 
-    fn commit_failed(&mut self, failure: &StoreError) {
+    fn commit_failed(&mut self, failure: &StoreError, engine: &mut MeshEngine) {
+        // A store that could not be opened again reports that, and no longer the cause.
+        if self.closed.is_none() {
+            engine.set_disk_fault(Some(failure.fault()));
+        }
         self.closed = self.store.is_closed().then(|| RequestError::Storage {
             fault: StorageFault::Failed,
             reason: format!("the store takes no writes until it can be opened again: {}", ErrorChain(failure)),
@@ -197,6 +200,7 @@ impl Storage {
         let Some(Outage { next_probe, failures }) = self.outage else { return };
         if failures > 0 {
             info!("the store can write again");
+            engine.set_disk_fault(None);
             self.metrics.health().set_commits(CommitState::Durable);
         } else if Instant::now() < next_probe {
             // Only unverified keys are left. They wait for the next probe: reading them is slow on such a disk.

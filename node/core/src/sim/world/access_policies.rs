@@ -109,7 +109,7 @@ impl World {
     }
 
     pub(super) fn flow(&self, a: Node, b: Node) -> Flow {
-        Flow::new(self.terms(a, b), self.terms(b, a))
+        Flow::new(self.terms(a, b), self.terms(b, a), self.has_receipts(a, b))
     }
 
     fn record_possible_flows(&mut self) {
@@ -140,8 +140,8 @@ impl World {
             let permissions = self.nodes[node].access_policy.permissions(peer);
             let (sent, requested) = named_keys(&frame);
             let leak = sent.into_iter().find(|key| !permissions.at(key.collection(), key.partition()).read);
-            // A node may have its leftovers confirmed where it may only read.
-            let confirms = self.scenario.has_parts && matches!(frame, Frame::Ack(_));
+            // A node may have its rows confirmed where it may only read.
+            let confirms = matches!(frame, Frame::Ack(_) | Frame::Refusal(_));
             let is_permitted = |key: &Key| {
                 let permission = permissions.at(key.collection(), key.partition());
                 permission.write || confirms && permission.read
@@ -204,7 +204,7 @@ impl World {
     /// Whether a node has everything in `theirs`, or something later that replaces it.
     fn covers(&mut self, node: Node, key: &Key, theirs: &Revision) -> bool {
         let SimNode { core: Some(core), disk, .. } = &mut self.nodes[node] else { return false };
-        if core.covers(key, theirs, &PendingRows { rows: disk, outputs: &mut Outputs::default() }).unwrap_or(false) {
+        if core.contains(key, theirs, &PendingRows { rows: disk, outputs: &mut Outputs::default() }) {
             return true;
         }
         let Some(view) = disk.rows.get(key).and_then(|row| RowView::parse(row).ok()) else { return false };
@@ -231,6 +231,13 @@ pub(super) fn named_keys(frame: &Frame) -> (Vec<&Key>, Vec<&Key>) {
         Frame::AckRequest(questions) => (questions.iter().map(|(key, _, _)| key).collect(), Vec::new()),
         Frame::Want(keys) => (Vec::new(), keys.iter().map(|(key, _)| key).collect()),
         Frame::Ack(answers) => (Vec::new(), answers.iter().map(|(key, _)| key).collect()),
+        Frame::Refusal(answers) => (Vec::new(), answers.iter().map(|(key, _, _)| key).collect()),
+        Frame::Deletes { tombstones, .. } => (tombstones.iter().map(|(key, _)| key).collect(), Vec::new()),
+        // A receipt repeats only keys that its receiver has sent.
+        Frame::Receipt { .. } | Frame::ReceiptRequest(_) | Frame::Disk(_) | Frame::HubReport(_) => {
+            (Vec::new(), Vec::new())
+        }
+        Frame::ProbeDeletes(_) | Frame::DeletesResult(_) => (Vec::new(), Vec::new()),
         Frame::Root(_) | Frame::Children(_) | Frame::SetPushMode(_) | Frame::Permissions(_) => (Vec::new(), Vec::new()),
         Frame::PartialRoot(..)
         | Frame::KnownPermissions(_)

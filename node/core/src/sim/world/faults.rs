@@ -3,6 +3,7 @@
 use super::bounds::CACHE;
 use super::links::Cut;
 use super::{Event, Node, SimNode, World};
+use crate::custody::Replication;
 use crate::engine::{Config, MeshEngine};
 use crate::event::{Input, Source};
 use crate::ids::{ConnId, PeerId};
@@ -34,6 +35,12 @@ impl World {
     pub(super) fn crash(&mut self, node: Node) {
         let Some(mut core) = self.nodes[node].core.take() else { return };
         self.nodes[node].clock_checkpoint = Some(core.clock_checkpoint(now(self.uptime, self.nodes[node].skew)));
+        // Otherwise the checkpoint is stale or missing.
+        if self.scenario.is_combined && self.third_rng.random() {
+            let stats = core.stats();
+            let digest = (stats.replication == Replication::Replicated).then_some(stats.digest);
+            self.nodes[node].checkpoint = (digest, stats.unsent.oldest.or(self.nodes[node].clock_checkpoint));
+        }
         self.nodes[node].inbox.clear();
         self.nodes[node].writing = false;
         self.in_flight.forget(node);
@@ -54,16 +61,18 @@ impl World {
         let (actor, seed) = (self.rng.random(), self.rng.random());
         let peers: Vec<PeerId> = self.nodes[node].peers.iter().map(|&peer| self.nodes[peer].me).collect();
         let wall = now(self.uptime, self.nodes[node].skew).wall;
+        let (replicated_digest, unsent_since) = self.nodes[node].checkpoint;
         let SimNode { me, boot, core, clock_checkpoint, disk, inbox, access_policy, hold, is_leaving, .. } =
             &mut self.nodes[node];
         *boot += 1;
         *is_leaving = false;
         let config = Config {
             clock_checkpoint: *clock_checkpoint,
+            replicated_digest,
+            unsent_since,
             compaction: self.scenario.compaction,
             access_policy: access_policy.clone(),
             hold: hold.clone(),
-            unsent_since: self.scenario.has_parts.then_some(Duration::ZERO),
             ..Config::new(*me, actor, seed, CACHE, self.scenario.tombstone_ttl)
         };
         let mut fresh = MeshEngine::new(config);
@@ -71,7 +80,7 @@ impl World {
             fresh.merge_as_released();
         }
         let rows =
-            disk.rows.iter().filter_map(|(key, row)| RowSummary::read(key.clone(), row, hold).ok()).collect::<Vec<_>>();
+            disk.rows.iter().filter_map(|(key, row)| RowSummary::read(key.clone(), row).ok()).collect::<Vec<_>>();
         debug_assert_eq!(rows.len(), disk.rows.len(), "the simulated disk damages nothing");
         fresh.restore(rows, wall);
         *core = Some(fresh);

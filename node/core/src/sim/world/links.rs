@@ -93,6 +93,12 @@ impl World {
         self.after(queued + latency, Event::Arrive { node: to, boot, input });
     }
 
+    /// Whether the link between two nodes has receipts. In every third combined run, those of the last node have none.
+    pub(super) const fn has_receipts(&self, a: Node, b: Node) -> bool {
+        let last = self.nodes.len() - 1;
+        !(self.scenario.is_combined && self.scenario.seed.is_multiple_of(3) && (a == last || b == last))
+    }
+
     pub(super) fn dialled(&mut self, from: Node, boot: u32, to: Node) {
         if !self.runs(from, boot) {
             return;
@@ -109,12 +115,15 @@ impl World {
         self.conns.insert(conn, (from, to));
         let their_boot = self.nodes[to].boot;
         let link = self.scenario.rate.map_or(Link::FAST, |rate| Link { rate, ..Link::FAST });
+        let mut numbers = Capabilities::own(false).numbers();
+        numbers.retain(|number| *number != Capability::Receipts as u8 || self.has_receipts(from, to));
+        let capabilities = Capabilities::from_numbers(&numbers);
         let connected = |other: Node, direction| Input::Connected {
             conn,
             peer: self.nodes[other].me,
             direction,
             version: VERSION_4,
-            capabilities: Capabilities::own(false).with(Capability::Partial, !self.nodes[other].hold.is_all()),
+            capabilities: capabilities.with(Capability::Partial, !self.nodes[other].hold.is_all()),
             link,
             origin: Origin::OwnSite,
         };
@@ -126,8 +135,9 @@ impl World {
     /// Closes a connection. Both sides learn of it, each in its own time.
     pub(super) fn close(&mut self, conn: ConnId) {
         let Some((a, b)) = self.conns.remove(&conn) else { return };
+        let is_lost = self.scenario.is_combined && self.is_apart(a, b);
         for (node, other) in [(a, b), (b, a)] {
-            let input = Input::Disconnected { conn, peer: self.nodes[other].me, is_lost: false };
+            let input = Input::Disconnected { conn, peer: self.nodes[other].me, is_lost };
             // Later than any message in transit, including the report that the connection is up.
             let delay = Duration::from_millis(1_001) + self.latency();
             let boot = self.nodes[node].boot;

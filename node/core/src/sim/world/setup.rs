@@ -45,6 +45,7 @@ impl World {
                     boot: 0,
                     core: None,
                     clock_checkpoint: None,
+                    checkpoint: (None, None),
                     disk: MemoryRows::default(),
                     commits: Commits::new(second_rng.random_bool(scenario.stalling)),
                     inbox: VecDeque::new(),

@@ -4,7 +4,6 @@
 use super::apps::key;
 use super::recreation::{content, is_recreated};
 use super::{Event, Node, World};
-use crate::docs::row::{RowView, State};
 use crate::event::{Condition, Edit, Input};
 use crate::ids::{Key, RequestId};
 use rand::Rng;
@@ -35,16 +34,6 @@ impl World {
     /// Documents that were deleted for good.
     pub(in crate::sim) fn deleted(&self) -> &[Key] {
         self.short_lived.deleted()
-    }
-
-    /// The disk of `node` is removed. A delete of which it has the only trace, a collected tombstone, goes with it: no peer
-    /// acknowledges those. That needs a node that was away from all other holders for longer than tombstones are kept.
-    pub(super) fn forget_collected_deletes(&mut self, node: Node) {
-        let state = |node: Node, key: &Key| Some(RowView::parse(self.nodes[node].disk.rows.get(key)?).ok()?.state);
-        let knows = |other: Node, key: &Key| matches!(state(other, key), Some(State::Deleted | State::Collected));
-        let is_known = |key: &Key| (0..self.nodes.len()).any(|other| other != node && knows(other, key));
-        let is_lost = |key: &Key| state(node, key) == Some(State::Collected) && !is_known(key);
-        self.short_lived.deleted.retain(|key| !(self.scenario.has_parts && is_lost(key)));
     }
 
     /// Accompanies some writes with a short-lived document.

@@ -1,13 +1,16 @@
 //! Nodes that shut down, like a pod that is deleted.
 //!
-//! If a peer that stays has everything, as the node's own shutdown sees it, the disk is removed with the node, and
-//! nothing may be lost. Two disks that rely on each other are never both removed.
+//! If the node's own verdict is that its rows are safe, the disk is removed with the node. Each of its rows must then be
+//! on another disk.
 
 use super::disks::Commits;
 use super::{Event, Node, SimNode, World, Written};
+use crate::custody::{DrainFor, Verdict};
+use crate::docs::row::{Revision, RowView};
 use crate::event::Input;
-use crate::ids::RequestId;
+use crate::ids::{Key, RequestId};
 use crate::rows::MemoryRows;
+use crate::sim::failure::Problem;
 use std::time::Duration;
 
 /// How often the node checks its peers, and for how long.
@@ -34,17 +37,28 @@ impl World {
             return;
         }
         let is_busy = self.nodes[node].writing || !self.nodes[node].inbox.is_empty();
-        let peers = self.nodes[node].core.as_ref().map(|core| core.peers()).unwrap_or_default();
-        let mut staying = peers.iter().filter(|peer| peer.covers && !peer.is_leaving);
-        // With access policies, a peer may have all that it is allowed to have, and yet not everything.
-        let can_go = !is_busy && self.scenario.policy_changes == 0;
-        if can_go && staying.any(|peer| peer.backlog == 0 && peer.unacknowledged == 0) {
+        let copies = self.nodes[node].core.as_mut().filter(|_| !is_busy).and_then(|core| core.copies());
+        if copies.is_some_and(|copies| copies.verdict(DrainFor::Shutdown, true) == Verdict::Safe) {
+            if let Some(key) = self.only_copy(node) {
+                self.violation = Some(Problem::OnlyCopy { node: self.nodes[node].me, key: format!("{key:?}") });
+            }
             self.remove_with_disk(node);
         } else if self.uptime >= until {
             self.crash(node);
         } else {
             self.after(CHECK_INTERVAL, Event::CheckPeers { node, boot, until });
         }
+    }
+
+    /// A row of `node` whose last write or delete is on no other disk.
+    fn only_copy(&self, node: Node) -> Option<&Key> {
+        let written =
+            |row: &[u8]| RowView::parse(row).ok().map(|view| Revision::newest(&view.revision).without_expiry());
+        let has = |other: Node, key: &Key, row: &[u8]| {
+            other != node && self.nodes[other].disk.rows.get(key).and_then(|row| written(row)) >= written(row)
+        };
+        let mut rows = self.nodes[node].disk.rows.iter();
+        rows.find(|(key, row)| !(0..self.nodes.len()).any(|other| has(other, key, row))).map(|(key, _)| key)
     }
 
     /// Ends the node and removes its disk.
@@ -57,7 +71,7 @@ impl World {
         let acknowledged: Vec<RequestId> =
             self.awaited.iter().filter(|(_, written)| had_stored(written)).map(|(id, _)| *id).collect();
         acknowledged.iter().for_each(|request| drop(self.awaited.remove(request)));
-        self.forget_collected_deletes(node);
+        self.nodes[node].checkpoint = (None, None);
         let SimNode { disk, commits, clock_checkpoint, .. } = &mut self.nodes[node];
         (*disk, *commits, *clock_checkpoint) = (MemoryRows::default(), Commits::new(false), None);
     }

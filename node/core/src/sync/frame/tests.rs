@@ -39,6 +39,23 @@ fn samples() -> Vec<Frame> {
             has_leftovers: true,
         }),
         Frame::ProbeAll(vec![(Bucket::ROOT, 8)]),
+        Frame::ProbeDeletes(vec![(Bucket::ROOT, 8)]),
+        Frame::DeletesResult(vec![(Bucket::ROOT, 8, ProbeOutcome::Same)]),
+        Frame::Deletes {
+            buckets: vec![(Bucket::ROOT, 8)],
+            tombstones: vec![(key.clone(), Payload::Changes { lifecycle: Lifecycle::default(), changes: Vec::new() })],
+        },
+        Frame::ReceiptRequest(7),
+        Frame::Receipt { number: 7, sum: u64::MAX, differing: vec![key.clone()] },
+        Frame::Refusal(vec![(key.clone(), 7, Obstacle::Clock)]),
+        Frame::Disk(Some(StorageFault::DiskFull)),
+        Frame::Disk(Some(StorageFault::Failed)),
+        Frame::HubReport(HubReport {
+            root: 9,
+            stored_before: None,
+            hops: Some(1),
+            unsent: UnsentWrites { documents: 3, oldest: Some(Duration::from_secs(5)), obstacle: Obstacle::DiskFull },
+        }),
         Frame::Permissions(Permissions::new(
             Permission::NONE,
             [("ships", Permission::ALL), ("c", Permission { read: true, write: false })],

@@ -1,16 +1,18 @@
 //! Acknowledgements of a neighbour: when to request them, and for which documents.
 //!
 //! A write concern, a shutdown, and a collection that flows one way need the peer to acknowledge what it has stored.
-//! [`crate::sync::one_way`] and [`crate::sync::last_ack`] handle the answers.
+//! [`crate::sync::one_way`] handles the answers.
 
 use super::Neighbour;
 use crate::capability::Capability;
-use crate::docs::row::Version;
 use crate::event::Priority;
 use crate::ids::Key;
-use crate::sync::last_ack::LastAck;
 use crate::sync::scope::Scope;
+use crate::unsent::Obstacle;
 use std::time::Duration;
+
+/// Most refused documents that are asked about again with each comparison.
+const MAX_REPEATED: usize = 256;
 
 impl Neighbour {
     pub(super) fn needs_ack(&self, key: &Key) -> bool {
@@ -25,18 +27,15 @@ impl Neighbour {
         }
     }
 
-    /// Whether the peer is asked to acknowledge everything, from the root of the hash tree down: what was sent to it
-    /// says nothing about frames lost with an earlier connection. If it holds less than this node, or does not
-    /// support this, the acknowledgement of the last sent document counts instead.
+    /// Whether the peer is asked to acknowledge everything: what was sent to it says nothing about frames lost with an
+    /// earlier connection. A peer that holds less than this node is not asked.
     pub(crate) const fn must_ack_everything(&self) -> bool {
-        let can_probe = self.flow.is_all() || self.covers() && self.capabilities.has(Capability::Terms);
-        self.is_awaited && self.supports_version_3 && can_probe
+        self.is_awaited && self.covers()
     }
 
-    /// Whether only equal roots can show that the peer has the shared documents from before this connection. That is so
-    /// under an access policy, for a release that does not know `ProbeAll`.
-    const fn awaits_equal_roots(&self) -> bool {
-        self.covers() && !self.flow.is_all() && !self.must_ack_everything() && !self.was_equal
+    /// Whether the peer can be asked about everything by digests. An earlier release is asked about each document.
+    const fn can_probe_all(&self) -> bool {
+        self.supports_version_3 && (self.flow.is_all() || self.capabilities.has(Capability::Terms))
     }
 
     /// Whether to request the acknowledgement of `key` directly after its content.
@@ -46,24 +45,32 @@ impl Neighbour {
 
     /// What the peer is asked to acknowledge; none: everything.
     pub(crate) fn ack_scope(&self) -> Option<&Scope> {
-        if self.must_ack_everything() { self.flow.sent() } else { Some(self.flow.probed_there()) }
+        if self.must_ack_everything() { self.flow.confirmable_there() } else { Some(self.flow.probed_there()) }
     }
 
     /// Starts over, as if the peer had acknowledged nothing.
     pub(crate) fn restart_acks(&mut self) {
-        self.one_way.restart(self.ack_scope().is_none_or(|out| !out.is_empty()));
-        let is_wanted = self.is_awaited && !self.must_ack_everything();
-        self.last_acks.iter_mut().for_each(|last| last.set_wanted(is_wanted));
+        self.receipts.must_list_all = self.must_ack_everything() && !self.can_probe_all();
+        self.one_way.restart(!self.receipts.must_list_all && self.ack_scope().is_none_or(|out| !out.is_empty()));
+        self.deletes.restart(self.has_receipts());
     }
 
-    /// How much the peer has not acknowledged, while a caller waits for that.
+    /// Whether to request an acknowledgement of every document now. True once.
+    pub(crate) fn take_must_list_all(&mut self) -> bool {
+        std::mem::take(&mut self.receipts.must_list_all)
+    }
+
+    /// How many questions the peer has not answered, while a caller waits for that.
     pub(crate) fn unacknowledged(&self) -> usize {
-        let missing = self.last_acks.iter().filter(|last| last.is_missing()).count();
-        if self.is_awaited {
-            self.one_way.pending_count() + missing + usize::from(self.awaits_equal_roots())
-        } else {
-            0
-        }
+        let pending = self.one_way.pending_count() + self.deletes.pending_count();
+        if self.is_awaited { pending + usize::from(self.receipts.must_list_all) } else { 0 }
+    }
+
+    /// The queued answers no longer describe the local rows. The peer asks again.
+    pub(crate) fn drop_answers(&mut self) {
+        self.one_way.drop_answers();
+        self.deletes.probes.drop_answers();
+        self.receipts.drop_answers();
     }
 
     /// The local state of `key` was reverted, so queued acknowledgements of it are dropped. A peer that does not
@@ -73,7 +80,7 @@ impl Neighbour {
             acks.remove(key);
         }
         self.one_way.unmark_merged(key);
-        self.one_way.drop_answers();
+        self.drop_answers();
         if self.flow.sends(key) && self.needs_ack(key) {
             self.one_way.require_ack(key);
         }
@@ -83,7 +90,13 @@ impl Neighbour {
     pub(crate) fn handle_ack_timers(&mut self, uptime: Duration) {
         let is_busy = !self.is_settled() || self.has_ack_requests();
         self.one_way.answer_delay = self.link.answer_delay();
-        for key in self.one_way.handle_timers(uptime, is_busy, self.is_awaited) {
+        self.deletes.handle_timers(uptime, self.link.answer_delay(), self.is_awaited);
+        while let Some(lost) = self.receipts.sent.take_lost(uptime) {
+            lost.documents.iter().for_each(|(key, _)| self.ask_about(key));
+        }
+        // A peer whose disk fails would request every document again.
+        let most = if self.disk_fault().is_some() { 1 } else { usize::MAX };
+        for key in self.one_way.handle_timers(uptime, is_busy, self.is_awaited).take(most) {
             self.ack_requests[self.outbox.priority(key) as usize].insert(key.clone());
         }
     }
@@ -95,30 +108,24 @@ impl Neighbour {
         }
     }
 
+    /// Asks the peer about `key` until it acknowledges or refuses it.
+    pub(crate) fn ask_about(&mut self, key: &Key) {
+        if self.flow.confirms(key) {
+            self.one_way.require_ack(key);
+            self.request_ack(key);
+        }
+    }
+
+    /// Asks again about some refused documents. Those that expired there expire here too in the end. The others are
+    /// asked about only while a caller waits, because the peer may have got them from another node.
+    pub(crate) fn repeat_refused(&mut self) {
+        let due = self.one_way.refusals().filter(|(_, obstacle)| self.is_awaited || *obstacle == Obstacle::Clock);
+        let keys: Vec<Key> = due.map(|(key, _)| key.clone()).take(MAX_REPEATED).collect();
+        keys.iter().for_each(|key| self.request_ack(key));
+    }
+
     pub(super) fn has_ack_requests(&self) -> bool {
         self.ack_requests.iter().any(|keys| !keys.is_empty())
-    }
-
-    /// Records the last document that was sent at this priority. A peer that does not support acknowledgements is never
-    /// asked.
-    pub(crate) fn record_sent(&mut self, priority: Priority, key: &Key, version: Version) {
-        if self.supports_version_2 {
-            self.last_acks[priority as usize].sent(key, version);
-        }
-    }
-
-    /// Whether `key` was sent last at its priority, and its acknowledgement, which covers all before it, is due.
-    pub(crate) fn is_last_sent(&self, key: &Key) -> bool {
-        self.last_acks.iter().any(|last| last.due() == Some(key))
-    }
-
-    /// Requests acknowledgements of the last documents once nothing more is pending.
-    pub(crate) fn request_last_acks(&mut self) {
-        if self.outbox.is_empty() {
-            for key in self.last_acks.iter().filter_map(LastAck::due).filter(|key| self.flow.sends(key)) {
-                self.ack_requests[self.outbox.priority(key) as usize].insert(key.clone());
-            }
-        }
     }
 
     /// Takes up to `most` documents whose acknowledgement can be requested now, because their content has been sent.

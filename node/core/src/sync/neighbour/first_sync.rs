@@ -21,7 +21,7 @@ pub(crate) struct Progress {
     has_reported_pause: bool,
     /// None until the peer has named it.
     theirs: Option<Stage>,
-    /// Whether the peer has said that this node has the collections that flow to it only.
+    /// Whether the peer has said that this node has its deletes, and the collections that flow to it only.
     has_inbound: bool,
     /// The last report that this node sent to the peer.
     reported: Option<(Stage, bool)>,
@@ -41,9 +41,17 @@ impl Neighbour {
     pub(crate) fn has_caught_up(&self) -> bool {
         let Progress { catch_up, has_inbound, .. } = &self.first_sync;
         let has_capability = self.capabilities.has(Capability::FirstSync);
-        let has_inbound =
-            self.flow.inbound().is_empty() || if has_capability { *has_inbound } else { self.requests.is_empty() };
+        let has_nothing_inbound = self.flow.inbound().is_empty() && !self.has_receipts();
+        let has_inbound = has_nothing_inbound || if has_capability { *has_inbound } else { self.requests.is_empty() };
         has_inbound && self.stage().is_some() && catch_up.as_ref().is_some_and(CatchUp::is_complete)
+    }
+
+    /// Asks the peer for its deletes once its documents are here.
+    pub(crate) fn prompt_for_deletes(&mut self) {
+        let Progress { catch_up, has_inbound, .. } = &self.first_sync;
+        if self.has_receipts() && !has_inbound && catch_up.as_ref().is_some_and(CatchUp::is_complete) {
+            self.deletes.has_prompted.get_or_insert(false);
+        }
     }
 
     /// Forgets what was proved, and what was reported to the peer.
@@ -102,6 +110,12 @@ impl Neighbour {
     }
 
     fn has_sent_one_way(&self) -> bool {
-        !self.flow.outbound().is_empty() && self.one_way.has_finished_first_pass()
+        let is_sent = self.flow.outbound().is_empty() || self.one_way.has_finished_first_pass();
+        is_sent
+            && if self.has_receipts() {
+                self.deletes.probes.has_finished_first_pass()
+            } else {
+                !self.flow.outbound().is_empty()
+            }
     }
 }

@@ -21,7 +21,7 @@ impl Neighbour {
         let changes = terms != *self.flow.ours();
         if changes {
             self.must_send_terms = self.supports_version_3;
-            self.set_flow(Flow::new(terms, self.flow.theirs().clone()));
+            self.set_flow(Flow::new(terms, self.flow.theirs().clone(), self.has_receipts()));
         }
         changes
     }
@@ -32,7 +32,7 @@ impl Neighbour {
         let changes = self.supports_version_3 && is_as_announced && terms != *self.flow.theirs();
         if changes {
             self.awaits_terms = false;
-            self.set_flow(Flow::new(self.flow.ours().clone(), terms));
+            self.set_flow(Flow::new(self.flow.ours().clone(), terms, self.has_receipts()));
         }
         changes
     }
@@ -62,14 +62,13 @@ impl Neighbour {
         self.outbox.retain(|key| flow.sends(key));
         self.ack_requests.iter_mut().for_each(|keys| keys.retain(|key| flow.sends(key)));
         self.collected.retain(|key, _| flow.sends(key));
-        self.last_acks.iter_mut().for_each(|last| last.retain(|key| flow.sends(key)));
         self.requests.retain(|key| flow.receives(key));
         self.acks.iter_mut().for_each(|acks| acks.retain(|key, _| flow.receives(key)));
         self.push.retain(|key| flow.sends(key), |key| flow.receives(key));
         self.digests.clear();
         self.key_lists.clear();
         self.compare_again();
-        self.one_way.drop_answers();
+        self.drop_answers();
         (self.flow, self.was_equal) = (flow, false);
         self.restart_acks();
     }

@@ -79,6 +79,87 @@ func (Kind) EnumDescriptor() ([]byte, []int) {
 	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{0}
 }
 
+// Why writes are not confirmed. If they have different reasons, it is one that waiting does not remove.
+type UnsentReason int32
+
+const (
+	// There are no such writes.
+	UnsentReason_UNSENT_REASON_UNSPECIFIED UnsentReason = 0
+	// Nothing is wrong: the writes or their receipts are on their way.
+	UnsentReason_UNSENT_REASON_IN_TRANSIT UnsentReason = 1
+	// The peer is not connected.
+	UnsentReason_UNSENT_REASON_OFFLINE UnsentReason = 2
+	// Sync is off, on this node or on the peer.
+	UnsentReason_UNSENT_REASON_SYNC_OFF UnsentReason = 3
+	// An access policy refuses them.
+	UnsentReason_UNSENT_REASON_REFUSED_BY_POLICY UnsentReason = 4
+	// The peer does not hold them.
+	UnsentReason_UNSENT_REASON_NOT_HELD UnsentReason = 5
+	// The peer's disk is full.
+	UnsentReason_UNSENT_REASON_PEER_DISK_FULL UnsentReason = 6
+	// The peer's disk fails for another reason.
+	UnsentReason_UNSENT_REASON_PEER_DISK_FAILED UnsentReason = 7
+	// They have expired by the peer's clock, but not by the clock of this node.
+	UnsentReason_UNSENT_REASON_CLOCK UnsentReason = 8
+	// The peer runs an earlier release, which cannot confirm them.
+	UnsentReason_UNSENT_REASON_EARLIER_RELEASE UnsentReason = 9
+)
+
+// Enum value maps for UnsentReason.
+var (
+	UnsentReason_name = map[int32]string{
+		0: "UNSENT_REASON_UNSPECIFIED",
+		1: "UNSENT_REASON_IN_TRANSIT",
+		2: "UNSENT_REASON_OFFLINE",
+		3: "UNSENT_REASON_SYNC_OFF",
+		4: "UNSENT_REASON_REFUSED_BY_POLICY",
+		5: "UNSENT_REASON_NOT_HELD",
+		6: "UNSENT_REASON_PEER_DISK_FULL",
+		7: "UNSENT_REASON_PEER_DISK_FAILED",
+		8: "UNSENT_REASON_CLOCK",
+		9: "UNSENT_REASON_EARLIER_RELEASE",
+	}
+	UnsentReason_value = map[string]int32{
+		"UNSENT_REASON_UNSPECIFIED":       0,
+		"UNSENT_REASON_IN_TRANSIT":        1,
+		"UNSENT_REASON_OFFLINE":           2,
+		"UNSENT_REASON_SYNC_OFF":          3,
+		"UNSENT_REASON_REFUSED_BY_POLICY": 4,
+		"UNSENT_REASON_NOT_HELD":          5,
+		"UNSENT_REASON_PEER_DISK_FULL":    6,
+		"UNSENT_REASON_PEER_DISK_FAILED":  7,
+		"UNSENT_REASON_CLOCK":             8,
+		"UNSENT_REASON_EARLIER_RELEASE":   9,
+	}
+)
+
+func (x UnsentReason) Enum() *UnsentReason {
+	p := new(UnsentReason)
+	*p = x
+	return p
+}
+
+func (x UnsentReason) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (UnsentReason) Descriptor() protoreflect.EnumDescriptor {
+	return file_peat_node_v1_node_proto_enumTypes[1].Descriptor()
+}
+
+func (UnsentReason) Type() protoreflect.EnumType {
+	return &file_peat_node_v1_node_proto_enumTypes[1]
+}
+
+func (x UnsentReason) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use UnsentReason.Descriptor instead.
+func (UnsentReason) EnumDescriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{1}
+}
+
 // Whether a node has got the documents of the mesh since its store was new.
 type FirstSync int32
 
@@ -124,11 +205,11 @@ func (x FirstSync) String() string {
 }
 
 func (FirstSync) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_node_v1_node_proto_enumTypes[1].Descriptor()
+	return file_peat_node_v1_node_proto_enumTypes[2].Descriptor()
 }
 
 func (FirstSync) Type() protoreflect.EnumType {
-	return &file_peat_node_v1_node_proto_enumTypes[1]
+	return &file_peat_node_v1_node_proto_enumTypes[2]
 }
 
 func (x FirstSync) Number() protoreflect.EnumNumber {
@@ -137,7 +218,7 @@ func (x FirstSync) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FirstSync.Descriptor instead.
 func (FirstSync) EnumDescriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{1}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{2}
 }
 
 type PeerState int32
@@ -187,11 +268,11 @@ func (x PeerState) String() string {
 }
 
 func (PeerState) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_node_v1_node_proto_enumTypes[2].Descriptor()
+	return file_peat_node_v1_node_proto_enumTypes[3].Descriptor()
 }
 
 func (PeerState) Type() protoreflect.EnumType {
-	return &file_peat_node_v1_node_proto_enumTypes[2]
+	return &file_peat_node_v1_node_proto_enumTypes[3]
 }
 
 func (x PeerState) Number() protoreflect.EnumNumber {
@@ -200,7 +281,7 @@ func (x PeerState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PeerState.Descriptor instead.
 func (PeerState) EnumDescriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{2}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{3}
 }
 
 // What asked a node to connect to a peer.
@@ -255,11 +336,11 @@ func (x PeerSource) String() string {
 }
 
 func (PeerSource) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_node_v1_node_proto_enumTypes[3].Descriptor()
+	return file_peat_node_v1_node_proto_enumTypes[4].Descriptor()
 }
 
 func (PeerSource) Type() protoreflect.EnumType {
-	return &file_peat_node_v1_node_proto_enumTypes[3]
+	return &file_peat_node_v1_node_proto_enumTypes[4]
 }
 
 func (x PeerSource) Number() protoreflect.EnumNumber {
@@ -268,7 +349,7 @@ func (x PeerSource) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PeerSource.Descriptor instead.
 func (PeerSource) EnumDescriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{3}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{4}
 }
 
 // Which node opened a connection.
@@ -307,11 +388,11 @@ func (x Direction) String() string {
 }
 
 func (Direction) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_node_v1_node_proto_enumTypes[4].Descriptor()
+	return file_peat_node_v1_node_proto_enumTypes[5].Descriptor()
 }
 
 func (Direction) Type() protoreflect.EnumType {
-	return &file_peat_node_v1_node_proto_enumTypes[4]
+	return &file_peat_node_v1_node_proto_enumTypes[5]
 }
 
 func (x Direction) Number() protoreflect.EnumNumber {
@@ -320,7 +401,7 @@ func (x Direction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Direction.Descriptor instead.
 func (Direction) EnumDescriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{4}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{5}
 }
 
 type WriteRequest struct {
@@ -2019,8 +2100,8 @@ type PeersResponse struct {
 	// Peers with the shared key that have dialled this node, and are away now. They have only id, name and last_seen.
 	AbsentPeers []*Peer   `protobuf:"bytes,2,rep,name=absent_peers,json=absentPeers,proto3" json:"absent_peers,omitempty"`
 	FirstSync   FirstSync `protobuf:"varint,3,opt,name=first_sync,json=firstSync,proto3,enum=peat.node.v1.FirstSync" json:"first_sync,omitempty"`
-	// Documents that were written or deleted on this node and have not been sent to any peer since. After a lost connection
-	// or a restart, also those that may not have arrived.
+	// Documents that were written or deleted on this node, and that no peer has confirmed since. After a restart, also
+	// those that a peer may have confirmed to the last process.
 	UnsentDocuments uint64 `protobuf:"varint,4,opt,name=unsent_documents,json=unsentDocuments,proto3" json:"unsent_documents,omitempty"`
 	// When the oldest of those writes was made.
 	OldestUnsent *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=oldest_unsent,json=oldestUnsent,proto3" json:"oldest_unsent,omitempty"`
@@ -2030,8 +2111,13 @@ type PeersResponse struct {
 	Covered bool `protobuf:"varint,7,opt,name=covered,proto3" json:"covered,omitempty"`
 	// Documents that the node holds no longer. They stay on its disk until a peer that holds them has confirmed them.
 	LeftoverDocuments uint64 `protobuf:"varint,8,opt,name=leftover_documents,json=leftoverDocuments,proto3" json:"leftover_documents,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Why there are unsent documents.
+	UnsentReason UnsentReason `protobuf:"varint,9,opt,name=unsent_reason,json=unsentReason,proto3,enum=peat.node.v1.UnsentReason" json:"unsent_reason,omitempty"`
+	// Set if the node belongs to a site: the writes of that site which the hub has not confirmed. A copy on another node of
+	// the site does not count.
+	NotAtHub      *NotAtHub `protobuf:"bytes,10,opt,name=not_at_hub,json=notAtHub,proto3" json:"not_at_hub,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PeersResponse) Reset() {
@@ -2120,6 +2206,83 @@ func (x *PeersResponse) GetLeftoverDocuments() uint64 {
 	return 0
 }
 
+func (x *PeersResponse) GetUnsentReason() UnsentReason {
+	if x != nil {
+		return x.UnsentReason
+	}
+	return UnsentReason_UNSENT_REASON_UNSPECIFIED
+}
+
+func (x *PeersResponse) GetNotAtHub() *NotAtHub {
+	if x != nil {
+		return x.NotAtHub
+	}
+	return nil
+}
+
+// Writes and deletes of a site that its hub has not confirmed.
+type NotAtHub struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of documents.
+	Documents uint64 `protobuf:"varint,1,opt,name=documents,proto3" json:"documents,omitempty"`
+	// When the oldest of those writes was made.
+	Oldest        *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	Reason        UnsentReason           `protobuf:"varint,3,opt,name=reason,proto3,enum=peat.node.v1.UnsentReason" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NotAtHub) Reset() {
+	*x = NotAtHub{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NotAtHub) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NotAtHub) ProtoMessage() {}
+
+func (x *NotAtHub) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NotAtHub.ProtoReflect.Descriptor instead.
+func (*NotAtHub) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *NotAtHub) GetDocuments() uint64 {
+	if x != nil {
+		return x.Documents
+	}
+	return 0
+}
+
+func (x *NotAtHub) GetOldest() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Oldest
+	}
+	return nil
+}
+
+func (x *NotAtHub) GetReason() UnsentReason {
+	if x != nil {
+		return x.Reason
+	}
+	return UnsentReason_UNSENT_REASON_UNSPECIFIED
+}
+
 type AwaitFirstSyncRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How long to wait; zero asks for the present state. Absent: nine tenths of the call's deadline.
@@ -2130,7 +2293,7 @@ type AwaitFirstSyncRequest struct {
 
 func (x *AwaitFirstSyncRequest) Reset() {
 	*x = AwaitFirstSyncRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[25]
+	mi := &file_peat_node_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2142,7 +2305,7 @@ func (x *AwaitFirstSyncRequest) String() string {
 func (*AwaitFirstSyncRequest) ProtoMessage() {}
 
 func (x *AwaitFirstSyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[25]
+	mi := &file_peat_node_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2155,7 +2318,7 @@ func (x *AwaitFirstSyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitFirstSyncRequest.ProtoReflect.Descriptor instead.
 func (*AwaitFirstSyncRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AwaitFirstSyncRequest) GetWait() *durationpb.Duration {
@@ -2176,7 +2339,7 @@ type AwaitFirstSyncResponse struct {
 
 func (x *AwaitFirstSyncResponse) Reset() {
 	*x = AwaitFirstSyncResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[26]
+	mi := &file_peat_node_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2188,7 +2351,7 @@ func (x *AwaitFirstSyncResponse) String() string {
 func (*AwaitFirstSyncResponse) ProtoMessage() {}
 
 func (x *AwaitFirstSyncResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[26]
+	mi := &file_peat_node_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2201,7 +2364,7 @@ func (x *AwaitFirstSyncResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitFirstSyncResponse.ProtoReflect.Descriptor instead.
 func (*AwaitFirstSyncResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AwaitFirstSyncResponse) GetState() FirstSync {
@@ -2245,7 +2408,7 @@ type Peer struct {
 	BytesSpent uint64 `protobuf:"varint,11,opt,name=bytes_spent,json=bytesSpent,proto3" json:"bytes_spent,omitempty"`
 	// The peer's --node-id, as it says itself. Empty if it was never connected, or is of an earlier release.
 	Name string `protobuf:"bytes,12,opt,name=name,proto3" json:"name,omitempty"`
-	// Whether the peer answers, both had the same documents on this connection, and nothing waits to be sent or requested.
+	// Whether the peer answers, both had the same documents on this connection, and it has confirmed every later change.
 	UpToDate bool `protobuf:"varint,13,opt,name=up_to_date,json=upToDate,proto3" json:"up_to_date,omitempty"`
 	// When the peer was last connected and answering.
 	LastSeen *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=last_seen,json=lastSeen,proto3" json:"last_seen,omitempty"`
@@ -2261,7 +2424,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[27]
+	mi := &file_peat_node_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2273,7 +2436,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[27]
+	mi := &file_peat_node_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2286,7 +2449,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Peer) GetEndpointId() string {
@@ -2437,7 +2600,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[28]
+	mi := &file_peat_node_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2449,7 +2612,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[28]
+	mi := &file_peat_node_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2462,7 +2625,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Connection) GetRemoteAddress() string {
@@ -2555,7 +2718,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[29]
+	mi := &file_peat_node_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2567,7 +2730,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[29]
+	mi := &file_peat_node_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2580,7 +2743,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -2612,7 +2775,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[30]
+	mi := &file_peat_node_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2624,7 +2787,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[30]
+	mi := &file_peat_node_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2637,7 +2800,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 type BackupPiece struct {
@@ -2650,7 +2813,7 @@ type BackupPiece struct {
 
 func (x *BackupPiece) Reset() {
 	*x = BackupPiece{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[31]
+	mi := &file_peat_node_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2662,7 +2825,7 @@ func (x *BackupPiece) String() string {
 func (*BackupPiece) ProtoMessage() {}
 
 func (x *BackupPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[31]
+	mi := &file_peat_node_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2675,7 +2838,7 @@ func (x *BackupPiece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupPiece.ProtoReflect.Descriptor instead.
 func (*BackupPiece) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BackupPiece) GetData() []byte {
@@ -2695,7 +2858,7 @@ type DrainRequest struct {
 
 func (x *DrainRequest) Reset() {
 	*x = DrainRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[32]
+	mi := &file_peat_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2707,7 +2870,7 @@ func (x *DrainRequest) String() string {
 func (*DrainRequest) ProtoMessage() {}
 
 func (x *DrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[32]
+	mi := &file_peat_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2720,7 +2883,7 @@ func (x *DrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
 func (*DrainRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DrainRequest) GetWait() *durationpb.Duration {
@@ -2738,7 +2901,7 @@ type DrainResponse struct {
 
 func (x *DrainResponse) Reset() {
 	*x = DrainResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[33]
+	mi := &file_peat_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2750,7 +2913,7 @@ func (x *DrainResponse) String() string {
 func (*DrainResponse) ProtoMessage() {}
 
 func (x *DrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[33]
+	mi := &file_peat_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2763,7 +2926,7 @@ func (x *DrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResponse.ProtoReflect.Descriptor instead.
 func (*DrainResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 type SetLogLevelRequest struct {
@@ -2776,7 +2939,7 @@ type SetLogLevelRequest struct {
 
 func (x *SetLogLevelRequest) Reset() {
 	*x = SetLogLevelRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[34]
+	mi := &file_peat_node_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2788,7 +2951,7 @@ func (x *SetLogLevelRequest) String() string {
 func (*SetLogLevelRequest) ProtoMessage() {}
 
 func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[34]
+	mi := &file_peat_node_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2801,7 +2964,7 @@ func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelRequest.ProtoReflect.Descriptor instead.
 func (*SetLogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SetLogLevelRequest) GetLevel() string {
@@ -2821,7 +2984,7 @@ type SetLogLevelResponse struct {
 
 func (x *SetLogLevelResponse) Reset() {
 	*x = SetLogLevelResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[35]
+	mi := &file_peat_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2833,7 +2996,7 @@ func (x *SetLogLevelResponse) String() string {
 func (*SetLogLevelResponse) ProtoMessage() {}
 
 func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[35]
+	mi := &file_peat_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2846,7 +3009,7 @@ func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelResponse.ProtoReflect.Descriptor instead.
 func (*SetLogLevelResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SetLogLevelResponse) GetPrevious() string {
@@ -2996,7 +3159,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12&\n" +
 	"\x04kind\x18\x04 \x01(\x0e2\x12.peat.node.v1.KindR\x04kind\x12\x18\n" +
 	"\apartial\x18\x05 \x01(\bR\apartial\"\x0e\n" +
-	"\fPeersRequest\"\xf1\x02\n" +
+	"\fPeersRequest\"\xe8\x03\n" +
 	"\rPeersResponse\x12(\n" +
 	"\x05peers\x18\x01 \x03(\v2\x12.peat.node.v1.PeerR\x05peers\x125\n" +
 	"\fabsent_peers\x18\x02 \x03(\v2\x12.peat.node.v1.PeerR\vabsentPeers\x126\n" +
@@ -3006,7 +3169,15 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\roldest_unsent\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\foldestUnsent\x12\x12\n" +
 	"\x04hold\x18\x06 \x03(\tR\x04hold\x12\x18\n" +
 	"\acovered\x18\a \x01(\bR\acovered\x12-\n" +
-	"\x12leftover_documents\x18\b \x01(\x04R\x11leftoverDocuments\"F\n" +
+	"\x12leftover_documents\x18\b \x01(\x04R\x11leftoverDocuments\x12?\n" +
+	"\runsent_reason\x18\t \x01(\x0e2\x1a.peat.node.v1.UnsentReasonR\funsentReason\x124\n" +
+	"\n" +
+	"not_at_hub\x18\n" +
+	" \x01(\v2\x16.peat.node.v1.NotAtHubR\bnotAtHub\"\x90\x01\n" +
+	"\bNotAtHub\x12\x1c\n" +
+	"\tdocuments\x18\x01 \x01(\x04R\tdocuments\x122\n" +
+	"\x06oldest\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x122\n" +
+	"\x06reason\x18\x03 \x01(\x0e2\x1a.peat.node.v1.UnsentReasonR\x06reason\"F\n" +
 	"\x15AwaitFirstSyncRequest\x12-\n" +
 	"\x04wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"a\n" +
 	"\x16AwaitFirstSyncResponse\x12-\n" +
@@ -3071,7 +3242,18 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_FULL\x10\x01\x12\x0f\n" +
-	"\vKIND_LATEST\x10\x02*\x82\x01\n" +
+	"\vKIND_LATEST\x10\x02*\xc5\x02\n" +
+	"\fUnsentReason\x12\x1d\n" +
+	"\x19UNSENT_REASON_UNSPECIFIED\x10\x00\x12\x1c\n" +
+	"\x18UNSENT_REASON_IN_TRANSIT\x10\x01\x12\x19\n" +
+	"\x15UNSENT_REASON_OFFLINE\x10\x02\x12\x1a\n" +
+	"\x16UNSENT_REASON_SYNC_OFF\x10\x03\x12#\n" +
+	"\x1fUNSENT_REASON_REFUSED_BY_POLICY\x10\x04\x12\x1a\n" +
+	"\x16UNSENT_REASON_NOT_HELD\x10\x05\x12 \n" +
+	"\x1cUNSENT_REASON_PEER_DISK_FULL\x10\x06\x12\"\n" +
+	"\x1eUNSENT_REASON_PEER_DISK_FAILED\x10\a\x12\x17\n" +
+	"\x13UNSENT_REASON_CLOCK\x10\b\x12!\n" +
+	"\x1dUNSENT_REASON_EARLIER_RELEASE\x10\t*\x82\x01\n" +
 	"\tFirstSync\x12\x1a\n" +
 	"\x16FIRST_SYNC_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10FIRST_SYNC_ALONE\x10\x01\x12\x16\n" +
@@ -3122,121 +3304,127 @@ func file_peat_node_v1_node_proto_rawDescGZIP() []byte {
 	return file_peat_node_v1_node_proto_rawDescData
 }
 
-var file_peat_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_peat_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_peat_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
+var file_peat_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_peat_node_v1_node_proto_goTypes = []any{
 	(Kind)(0),                      // 0: peat.node.v1.Kind
-	(FirstSync)(0),                 // 1: peat.node.v1.FirstSync
-	(PeerState)(0),                 // 2: peat.node.v1.PeerState
-	(PeerSource)(0),                // 3: peat.node.v1.PeerSource
-	(Direction)(0),                 // 4: peat.node.v1.Direction
-	(*WriteRequest)(nil),           // 5: peat.node.v1.WriteRequest
-	(*Concern)(nil),                // 6: peat.node.v1.Concern
-	(*Edit)(nil),                   // 7: peat.node.v1.Edit
-	(*Update)(nil),                 // 8: peat.node.v1.Update
-	(*Increment)(nil),              // 9: peat.node.v1.Increment
-	(*Append)(nil),                 // 10: peat.node.v1.Append
-	(*Delete)(nil),                 // 11: peat.node.v1.Delete
-	(*Absent)(nil),                 // 12: peat.node.v1.Absent
-	(*WriteResponse)(nil),          // 13: peat.node.v1.WriteResponse
-	(*WriteResult)(nil),            // 14: peat.node.v1.WriteResult
-	(*Error)(nil),                  // 15: peat.node.v1.Error
-	(*ReadRequest)(nil),            // 16: peat.node.v1.ReadRequest
-	(*Reference)(nil),              // 17: peat.node.v1.Reference
-	(*ReadResponse)(nil),           // 18: peat.node.v1.ReadResponse
-	(*ReadResult)(nil),             // 19: peat.node.v1.ReadResult
-	(*Conflict)(nil),               // 20: peat.node.v1.Conflict
-	(*WatchRequest)(nil),           // 21: peat.node.v1.WatchRequest
-	(*WatchEvent)(nil),             // 22: peat.node.v1.WatchEvent
-	(*ListRequest)(nil),            // 23: peat.node.v1.ListRequest
-	(*ListResponse)(nil),           // 24: peat.node.v1.ListResponse
-	(*ListedDocument)(nil),         // 25: peat.node.v1.ListedDocument
-	(*DigestRequest)(nil),          // 26: peat.node.v1.DigestRequest
-	(*DigestResponse)(nil),         // 27: peat.node.v1.DigestResponse
-	(*PeersRequest)(nil),           // 28: peat.node.v1.PeersRequest
-	(*PeersResponse)(nil),          // 29: peat.node.v1.PeersResponse
-	(*AwaitFirstSyncRequest)(nil),  // 30: peat.node.v1.AwaitFirstSyncRequest
-	(*AwaitFirstSyncResponse)(nil), // 31: peat.node.v1.AwaitFirstSyncResponse
-	(*Peer)(nil),                   // 32: peat.node.v1.Peer
-	(*Connection)(nil),             // 33: peat.node.v1.Connection
-	(*Certificate)(nil),            // 34: peat.node.v1.Certificate
-	(*BackupRequest)(nil),          // 35: peat.node.v1.BackupRequest
-	(*BackupPiece)(nil),            // 36: peat.node.v1.BackupPiece
-	(*DrainRequest)(nil),           // 37: peat.node.v1.DrainRequest
-	(*DrainResponse)(nil),          // 38: peat.node.v1.DrainResponse
-	(*SetLogLevelRequest)(nil),     // 39: peat.node.v1.SetLogLevelRequest
-	(*SetLogLevelResponse)(nil),    // 40: peat.node.v1.SetLogLevelResponse
-	(*durationpb.Duration)(nil),    // 41: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),  // 42: google.protobuf.Timestamp
-	(*v1.SubscriptionQuery)(nil),   // 43: peat.sidecar.v1.SubscriptionQuery
-	(v1.ChangeType)(0),             // 44: peat.sidecar.v1.ChangeType
+	(UnsentReason)(0),              // 1: peat.node.v1.UnsentReason
+	(FirstSync)(0),                 // 2: peat.node.v1.FirstSync
+	(PeerState)(0),                 // 3: peat.node.v1.PeerState
+	(PeerSource)(0),                // 4: peat.node.v1.PeerSource
+	(Direction)(0),                 // 5: peat.node.v1.Direction
+	(*WriteRequest)(nil),           // 6: peat.node.v1.WriteRequest
+	(*Concern)(nil),                // 7: peat.node.v1.Concern
+	(*Edit)(nil),                   // 8: peat.node.v1.Edit
+	(*Update)(nil),                 // 9: peat.node.v1.Update
+	(*Increment)(nil),              // 10: peat.node.v1.Increment
+	(*Append)(nil),                 // 11: peat.node.v1.Append
+	(*Delete)(nil),                 // 12: peat.node.v1.Delete
+	(*Absent)(nil),                 // 13: peat.node.v1.Absent
+	(*WriteResponse)(nil),          // 14: peat.node.v1.WriteResponse
+	(*WriteResult)(nil),            // 15: peat.node.v1.WriteResult
+	(*Error)(nil),                  // 16: peat.node.v1.Error
+	(*ReadRequest)(nil),            // 17: peat.node.v1.ReadRequest
+	(*Reference)(nil),              // 18: peat.node.v1.Reference
+	(*ReadResponse)(nil),           // 19: peat.node.v1.ReadResponse
+	(*ReadResult)(nil),             // 20: peat.node.v1.ReadResult
+	(*Conflict)(nil),               // 21: peat.node.v1.Conflict
+	(*WatchRequest)(nil),           // 22: peat.node.v1.WatchRequest
+	(*WatchEvent)(nil),             // 23: peat.node.v1.WatchEvent
+	(*ListRequest)(nil),            // 24: peat.node.v1.ListRequest
+	(*ListResponse)(nil),           // 25: peat.node.v1.ListResponse
+	(*ListedDocument)(nil),         // 26: peat.node.v1.ListedDocument
+	(*DigestRequest)(nil),          // 27: peat.node.v1.DigestRequest
+	(*DigestResponse)(nil),         // 28: peat.node.v1.DigestResponse
+	(*PeersRequest)(nil),           // 29: peat.node.v1.PeersRequest
+	(*PeersResponse)(nil),          // 30: peat.node.v1.PeersResponse
+	(*NotAtHub)(nil),               // 31: peat.node.v1.NotAtHub
+	(*AwaitFirstSyncRequest)(nil),  // 32: peat.node.v1.AwaitFirstSyncRequest
+	(*AwaitFirstSyncResponse)(nil), // 33: peat.node.v1.AwaitFirstSyncResponse
+	(*Peer)(nil),                   // 34: peat.node.v1.Peer
+	(*Connection)(nil),             // 35: peat.node.v1.Connection
+	(*Certificate)(nil),            // 36: peat.node.v1.Certificate
+	(*BackupRequest)(nil),          // 37: peat.node.v1.BackupRequest
+	(*BackupPiece)(nil),            // 38: peat.node.v1.BackupPiece
+	(*DrainRequest)(nil),           // 39: peat.node.v1.DrainRequest
+	(*DrainResponse)(nil),          // 40: peat.node.v1.DrainResponse
+	(*SetLogLevelRequest)(nil),     // 41: peat.node.v1.SetLogLevelRequest
+	(*SetLogLevelResponse)(nil),    // 42: peat.node.v1.SetLogLevelResponse
+	(*durationpb.Duration)(nil),    // 43: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),  // 44: google.protobuf.Timestamp
+	(*v1.SubscriptionQuery)(nil),   // 45: peat.sidecar.v1.SubscriptionQuery
+	(v1.ChangeType)(0),             // 46: peat.sidecar.v1.ChangeType
 }
 var file_peat_node_v1_node_proto_depIdxs = []int32{
-	7,  // 0: peat.node.v1.WriteRequest.edits:type_name -> peat.node.v1.Edit
-	6,  // 1: peat.node.v1.WriteRequest.concern:type_name -> peat.node.v1.Concern
-	41, // 2: peat.node.v1.Concern.wait:type_name -> google.protobuf.Duration
-	11, // 3: peat.node.v1.Edit.delete:type_name -> peat.node.v1.Delete
-	8,  // 4: peat.node.v1.Edit.update:type_name -> peat.node.v1.Update
-	12, // 5: peat.node.v1.Edit.if_absent:type_name -> peat.node.v1.Absent
-	9,  // 6: peat.node.v1.Update.increments:type_name -> peat.node.v1.Increment
-	10, // 7: peat.node.v1.Update.appends:type_name -> peat.node.v1.Append
-	14, // 8: peat.node.v1.WriteResponse.results:type_name -> peat.node.v1.WriteResult
-	15, // 9: peat.node.v1.WriteResult.error:type_name -> peat.node.v1.Error
-	17, // 10: peat.node.v1.ReadRequest.documents:type_name -> peat.node.v1.Reference
-	19, // 11: peat.node.v1.ReadResponse.results:type_name -> peat.node.v1.ReadResult
-	15, // 12: peat.node.v1.ReadResult.error:type_name -> peat.node.v1.Error
-	20, // 13: peat.node.v1.ReadResult.conflicts:type_name -> peat.node.v1.Conflict
-	42, // 14: peat.node.v1.Conflict.written:type_name -> google.protobuf.Timestamp
-	43, // 15: peat.node.v1.WatchRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	44, // 16: peat.node.v1.WatchEvent.change_type:type_name -> peat.sidecar.v1.ChangeType
-	42, // 17: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
-	43, // 18: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	25, // 19: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
+	8,  // 0: peat.node.v1.WriteRequest.edits:type_name -> peat.node.v1.Edit
+	7,  // 1: peat.node.v1.WriteRequest.concern:type_name -> peat.node.v1.Concern
+	43, // 2: peat.node.v1.Concern.wait:type_name -> google.protobuf.Duration
+	12, // 3: peat.node.v1.Edit.delete:type_name -> peat.node.v1.Delete
+	9,  // 4: peat.node.v1.Edit.update:type_name -> peat.node.v1.Update
+	13, // 5: peat.node.v1.Edit.if_absent:type_name -> peat.node.v1.Absent
+	10, // 6: peat.node.v1.Update.increments:type_name -> peat.node.v1.Increment
+	11, // 7: peat.node.v1.Update.appends:type_name -> peat.node.v1.Append
+	15, // 8: peat.node.v1.WriteResponse.results:type_name -> peat.node.v1.WriteResult
+	16, // 9: peat.node.v1.WriteResult.error:type_name -> peat.node.v1.Error
+	18, // 10: peat.node.v1.ReadRequest.documents:type_name -> peat.node.v1.Reference
+	20, // 11: peat.node.v1.ReadResponse.results:type_name -> peat.node.v1.ReadResult
+	16, // 12: peat.node.v1.ReadResult.error:type_name -> peat.node.v1.Error
+	21, // 13: peat.node.v1.ReadResult.conflicts:type_name -> peat.node.v1.Conflict
+	44, // 14: peat.node.v1.Conflict.written:type_name -> google.protobuf.Timestamp
+	45, // 15: peat.node.v1.WatchRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	46, // 16: peat.node.v1.WatchEvent.change_type:type_name -> peat.sidecar.v1.ChangeType
+	44, // 17: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
+	45, // 18: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	26, // 19: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
 	0,  // 20: peat.node.v1.DigestResponse.kind:type_name -> peat.node.v1.Kind
-	32, // 21: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
-	32, // 22: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
-	1,  // 23: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
-	42, // 24: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
-	41, // 25: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
-	1,  // 26: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
-	2,  // 27: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
-	3,  // 28: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
-	33, // 29: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
-	42, // 30: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
-	42, // 31: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
-	4,  // 32: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
-	42, // 33: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
-	41, // 34: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
-	34, // 35: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
-	41, // 36: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
-	42, // 37: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
-	42, // 38: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	41, // 39: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
-	5,  // 40: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
-	16, // 41: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
-	21, // 42: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
-	23, // 43: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
-	26, // 44: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
-	28, // 45: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
-	30, // 46: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
-	37, // 47: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
-	39, // 48: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
-	35, // 49: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
-	13, // 50: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
-	18, // 51: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
-	22, // 52: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
-	24, // 53: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
-	27, // 54: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
-	29, // 55: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
-	31, // 56: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
-	38, // 57: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
-	40, // 58: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
-	36, // 59: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
-	50, // [50:60] is the sub-list for method output_type
-	40, // [40:50] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	34, // 21: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
+	34, // 22: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
+	2,  // 23: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
+	44, // 24: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
+	1,  // 25: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
+	31, // 26: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
+	44, // 27: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
+	1,  // 28: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
+	43, // 29: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
+	2,  // 30: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
+	3,  // 31: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
+	4,  // 32: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
+	35, // 33: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
+	44, // 34: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
+	44, // 35: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
+	5,  // 36: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
+	44, // 37: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
+	43, // 38: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
+	36, // 39: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
+	43, // 40: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
+	44, // 41: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
+	44, // 42: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	43, // 43: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
+	6,  // 44: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
+	17, // 45: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
+	22, // 46: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
+	24, // 47: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
+	27, // 48: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
+	29, // 49: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
+	32, // 50: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
+	39, // 51: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
+	41, // 52: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
+	37, // 53: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
+	14, // 54: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
+	19, // 55: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
+	23, // 56: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
+	25, // 57: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
+	28, // 58: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
+	30, // 59: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
+	33, // 60: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
+	40, // 61: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
+	42, // 62: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
+	38, // 63: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
+	54, // [54:64] is the sub-list for method output_type
+	44, // [44:54] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_peat_node_v1_node_proto_init() }
@@ -3260,8 +3448,8 @@ func file_peat_node_v1_node_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peat_node_v1_node_proto_rawDesc), len(file_peat_node_v1_node_proto_rawDesc)),
-			NumEnums:      5,
-			NumMessages:   36,
+			NumEnums:      6,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,157 @@
+//! Custody: which rows of this node are stored on another disk.
+//!
+//! Only a [`Receipt`] proves a copy. Sending, silence and an empty outbox prove nothing. The unsent count, write
+//! concerns, handoff and the verdict of a drain all follow from receipts, and no other module judges a copy. This module
+//! knows no frames: `engine/receipts.rs` turns the answers of neighbours into receipts.
+//!
+//! Custody keeps one entry for each unconfirmed write and each waiting caller, never one for each row and peer.
+
+mod concerns;
+mod handoff;
+mod ledger;
+mod verdict;
+
+pub(crate) use concerns::Concerns;
+pub(crate) use handoff::Handoff;
+pub(crate) use ledger::Ledger;
+pub use verdict::{Copies, DrainFor, Pending, Verdict};
+
+use crate::event::Outputs;
+use crate::ids::{Key, PeerId};
+use crate::sync::scope::Scope;
+use crate::unsent::Mark;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Proof that the disk of a peer has some rows, as they were at the mark `as_of`.
+pub(crate) struct Receipt<'a> {
+    pub(crate) peer: PeerId,
+    /// Whether the peer is the hub of this site.
+    pub(crate) is_hub: bool,
+    pub(crate) extent: Extent<'a>,
+    pub(crate) as_of: Mark,
+}
+
+/// The rows of a [`Receipt`].
+#[derive(Clone, Copy)]
+pub(crate) enum Extent<'a> {
+    /// One row. The flag says whether the peer's copy may replace it, if this node holds it no longer.
+    Key(&'a Key, bool),
+    /// The rows of a scope, or of all scopes, for which the function is true.
+    Scope(Option<&'a Scope>, &'a dyn Fn(&Key) -> bool),
+}
+
+/// Whether one peer had every row of this node. It may shorten a shutdown, and never permits a deletion.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Replication {
+    /// A peer that stays had everything. Ends with a local write, or when a peer announces its shutdown.
+    #[default]
+    Replicated,
+    /// A peer has announced its shutdown since, possibly that one. Ends when another has everything, or with a local
+    /// write.
+    PeerLeaving,
+    /// There is a write that no such peer is known to have. Ends when a peer has everything.
+    Unreplicated,
+}
+
+/// What this node knows about the copies of its rows.
+#[derive(Debug, Default)]
+pub(crate) struct Custody {
+    mark: Mark,
+    /// Writes that no peer has confirmed.
+    pub(crate) unsent: Ledger,
+    /// Writes of this site that its hub has not confirmed. None unless this node belongs to a site.
+    pub(crate) not_at_hub: Option<Ledger>,
+    replication: Replication,
+    /// Peers that announced their shutdown and have not reconnected since.
+    leaving: BTreeSet<PeerId>,
+    pub(crate) concerns: Concerns,
+    pub(crate) handoff: Handoff,
+}
+
+impl Custody {
+    /// The present mark.
+    pub(crate) const fn mark(&self) -> Mark {
+        self.mark
+    }
+
+    /// A new mark, for a change or a question.
+    pub(crate) const fn next_mark(&mut self) -> Mark {
+        self.mark += 1;
+        self.mark
+    }
+
+    pub(crate) const fn replication(&self) -> Replication {
+        self.replication
+    }
+
+    /// `key` was written at this wall time, and this node may have the only copy.
+    pub(crate) fn record_write(&mut self, key: &Key, written: Duration) {
+        let mark = self.next_mark();
+        self.unsent.add(key, written, mark);
+    }
+
+    /// `key` has changed, and the hub may lack the change.
+    pub(crate) fn record_for_hub(&mut self, key: &Key, written: Duration) {
+        let mark = self.next_mark();
+        self.not_at_hub.iter_mut().for_each(|ledger| ledger.add(key, written, mark));
+    }
+
+    /// There is nothing left to deliver of `key`.
+    pub(crate) fn forget(&mut self, key: &Key) {
+        self.unsent.remove(key);
+        self.not_at_hub.iter_mut().for_each(|ledger| ledger.remove(key));
+    }
+
+    /// Applies a receipt. That of a peer that shuts down counts for nothing, because its disk may go with it.
+    pub(crate) fn accept(&mut self, receipt: &Receipt<'_>, outputs: &mut Outputs) {
+        let Receipt { peer, is_hub, extent, as_of } = *receipt;
+        if self.is_leaving(&peer) {
+            return;
+        }
+        self.unsent.confirm(extent, as_of);
+        if let Some(ledger) = self.not_at_hub.as_mut().filter(|_| is_hub) {
+            ledger.confirm(extent, as_of);
+        }
+        if let Extent::Key(key, may_take_over) = extent {
+            self.concerns.acknowledged(peer, key, as_of, outputs);
+            if may_take_over {
+                self.handoff.release(key);
+            }
+        }
+    }
+
+    /// The receipts of `peer` cover every row that it can be asked about, and it may have all of them.
+    pub(crate) fn record_complete_copy(&mut self, peer: &PeerId) {
+        if !self.is_leaving(peer) && self.unsent.is_empty() {
+            self.replication = Replication::Replicated;
+        }
+    }
+
+    /// There is a row that no peer with everything is known to have.
+    pub(crate) const fn void_complete_copy(&mut self) {
+        self.replication = Replication::Unreplicated;
+    }
+
+    /// The peer that had everything may be one that shuts down.
+    pub(crate) fn doubt_complete_copy(&mut self) {
+        if self.replication == Replication::Replicated {
+            self.replication = Replication::PeerLeaving;
+        }
+    }
+
+    pub(crate) fn is_leaving(&self, peer: &PeerId) -> bool {
+        self.leaving.contains(peer)
+    }
+
+    /// `peer` announces its shutdown. Forgets earlier peers unless they are `known`. Returns whether that is news.
+    pub(crate) fn record_leaving(&mut self, peer: PeerId, known: impl Fn(&PeerId) -> bool) -> bool {
+        self.leaving.retain(known);
+        self.leaving.insert(peer)
+    }
+
+    /// `peer` has a new connection.
+    pub(crate) fn record_return(&mut self, peer: &PeerId) {
+        self.leaving.remove(peer);
+    }
+}

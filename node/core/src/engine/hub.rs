@@ -1,0 +1,132 @@
+//! What the nodes of a site know about the writes that have not reached the hub.
+//!
+//! Each node counts the changes that it has made or got from its site. Only receipts of the hub remove them, and only
+//! some nodes have a connection to it. So the nodes of a site send each other [reports](HubReport). A report is a
+//! receipt of the hub at second hand: it counts if its sender has exactly the same rows. Any node can therefore take
+//! over the connection during an outage, and continue the count.
+
+use super::MeshEngine;
+use crate::access::{Border, Place};
+use crate::custody::Ledger;
+use crate::ids::{Key, PeerId};
+use crate::sync::digest::{Bucket, Digest};
+use crate::sync::frame::HubReport;
+use crate::unsent::{Mark, Obstacle, UnsentWrites};
+use std::time::Duration;
+
+/// Shortest time between two reports, and the time after which an unchanged one is repeated.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Most nodes between one that shows a report and the hub. It ends a loop of reports after the connection is gone.
+const MAX_HOPS: u8 = 4;
+
+/// When this node reports.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// What the last reports were made of, and the uptime at which they were.
+    reported: Option<(Summary, Duration)>,
+    /// The uptime of the next reports, if something has changed.
+    due: Option<Duration>,
+    /// Wall time at which this node joined the site.
+    joined: Duration,
+}
+
+/// The root, the time of the oldest change, the state of the site, and a sum that changes with the connections.
+type Summary = (Digest, Option<Duration>, (UnsentWrites, Option<u8>), usize);
+
+impl State {
+    pub(super) const fn deadline(&self) -> Option<Duration> {
+        self.due
+    }
+}
+
+impl MeshEngine {
+    /// Applies a new border. The hub may lack every row of a node that joins, and of a collection that is newly sent.
+    pub(super) fn set_border(&mut self, border: Border) {
+        let before = std::mem::replace(&mut self.border, border);
+        if !matches!(self.border.place, Some(Place::Site(_))) {
+            (self.custody.not_at_hub, self.hub) = (None, State::default());
+            return;
+        }
+        let (has_counted, mark): (bool, Mark) = (self.custody.not_at_hub.is_some(), self.custody.next_mark());
+        let ledger = self.custody.not_at_hub.get_or_insert_with(Ledger::default);
+        ledger.retain(|key| self.border.sends(key.collection()));
+        if has_counted && (before.send.is_none() || before.send == self.border.send) {
+            return;
+        }
+        self.hub.joined = self.replica.wall();
+        let deletes = self.replica.deletes.below(Bucket::ROOT, None).filter_map(|record| record.key());
+        let is_new =
+            |key: &Key| self.border.sends(key.collection()) && !(has_counted && before.sends(key.collection()));
+        // The times of these rows are not in memory. The earliest one keeps them counted after a restart.
+        let keys = self.replica.index.keys().cloned().chain(deletes).filter(is_new);
+        keys.for_each(|key| ledger.add(&key, Duration::ZERO, mark));
+    }
+
+    /// The writes of the site that the hub has not confirmed, and the number of nodes between this one and the hub.
+    pub(super) fn not_at_hub(&self) -> Option<(UnsentWrites, Option<u8>)> {
+        let ledger = self.custody.not_at_hub.as_ref().filter(|_| self.border.place.is_some())?;
+        let own = |obstacle| {
+            let unsent = ledger.count(obstacle);
+            let known = |oldest: Duration| if oldest.is_zero() { self.hub.joined } else { oldest };
+            UnsentWrites { oldest: unsent.oldest.map(known), ..unsent }
+        };
+        let obstacle = self.common_obstacle(self.neighbours.values().filter(|neighbour| neighbour.is_hub()));
+        if obstacle != Some(Obstacle::Offline) {
+            return Some((own(obstacle), self.sync_active.then_some(0)));
+        }
+        let reports = self.neighbours.values().filter(|it| it.obstacle().is_none()).filter_map(|it| it.hub_report());
+        let connected = reports.filter_map(|report| Some((report.hops.filter(|hops| *hops < MAX_HOPS)?, report)));
+        Some(match connected.min_by_key(|(hops, _)| *hops) {
+            Some((hops, report)) if report.unsent.documents > 0 => (report.unsent, Some(hops + 1)),
+            Some((hops, _)) => (own(None), Some(hops + 1)),
+            None => (own(obstacle), None),
+        })
+    }
+
+    pub(super) fn on_hub_report(&mut self, peer: PeerId, report: HubReport) {
+        self.neighbours.get_mut(&peer).into_iter().for_each(|neighbour| neighbour.on_hub_report(report));
+        self.apply_hub_report(&peer);
+    }
+
+    fn apply_hub_report(&mut self, peer: &PeerId) {
+        let Some((neighbour, ledger)) = self.neighbours.get(peer).zip(self.custody.not_at_hub.as_mut()) else { return };
+        let scope = neighbour.flow.shared();
+        if let Some(report) =
+            neighbour.hub_report().filter(|report| report.root == self.replica.index.view(scope).root())
+        {
+            let is_shown = |key: &Key| neighbour.deletes.is_complete() || !self.replica.is_collected(key);
+            ledger.confirm_before(report.stored_before.unwrap_or(Duration::MAX), scope, is_shown);
+        }
+    }
+
+    /// Applies the reports of the other nodes in the site, and queues new ones, if anything has changed.
+    pub(super) fn exchange_hub_reports(&mut self) {
+        let Some(summary) = self.hub_summary() else { return self.hub.due = None };
+        let (is_same, at) = self.hub.reported.map_or((false, None), |(last, at)| (last == summary, Some(at)));
+        let due = at.map_or(Duration::ZERO, |at| at + if is_same { REPEAT_INTERVAL } else { REPORT_INTERVAL });
+        self.hub.due = Some(due);
+        if self.uptime < due {
+            return;
+        }
+        let siblings = self.neighbours.iter().filter(|(_, neighbour)| neighbour.is_sibling());
+        let siblings: Vec<PeerId> = siblings.map(|(peer, _)| *peer).collect();
+        siblings.iter().for_each(|peer| self.apply_hub_report(peer));
+        let Some(summary @ (_, stored_before, (unsent, hops), _)) = self.hub_summary() else { return };
+        (self.hub.reported, self.hub.due) = (Some((summary, self.uptime)), Some(self.uptime + REPEAT_INTERVAL));
+        for peer in &siblings {
+            if let Some((root, neighbour)) = self.shared_root(peer).zip(self.neighbours.get_mut(peer)) {
+                neighbour.report_hub(HubReport { root, stored_before, hops, unsent });
+            }
+        }
+    }
+
+    /// None unless this node is in a site with other nodes.
+    fn hub_summary(&self) -> Option<Summary> {
+        let oldest = self.custody.not_at_hub.as_ref()?.oldest();
+        let siblings = self.neighbours.values().filter(|neighbour| neighbour.is_sibling());
+        let connections = siblings.map(|neighbour| neighbour.conn.0 as usize + 1).fold(0, usize::wrapping_add);
+        (connections > 0).then_some((self.replica.index.root(), oldest, self.not_at_hub()?, connections))
+    }
+}

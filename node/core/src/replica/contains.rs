@@ -1,0 +1,80 @@
+//! Whether a row contains the state that a peer has of its document. Only then this node acknowledges that state.
+
+use super::{Replica, ReplicaError};
+use crate::batch::PendingRows;
+use crate::docs::Kind;
+use crate::docs::lifecycle::Lifecycle;
+use crate::docs::row::Revision;
+use crate::ids::{Key, PeerId};
+use crate::timestamp::Timestamp;
+
+/// How the local row relates to the revision of a peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Containment {
+    /// It has all of it, or a later write or delete that replaces it.
+    Contains,
+    /// It lacks some of it.
+    Lacks,
+    /// That very write has expired by the local clock, so its content is not stored here.
+    Expired,
+}
+
+impl Replica {
+    pub(crate) fn containment(
+        &mut self,
+        key: &Key,
+        theirs: &Revision,
+        batch: &PendingRows<'_>,
+    ) -> Result<Containment, ReplicaError> {
+        let Some(ours) = self.stored_revision(key, batch)? else { return Ok(Containment::Lacks) };
+        if ours == *theirs {
+            return Ok(Containment::Contains);
+        }
+        if self.gives_way(key, &ours, theirs, batch)? {
+            return Ok(Containment::Lacks);
+        }
+        if is_expiry_of(&ours, theirs) {
+            return Ok(Containment::Expired);
+        }
+        // A premature expiry there has no effect here, so there is nothing to wait for.
+        let is_premature = self.gives_way(key, theirs, &ours, batch)?;
+        let contains = match (&ours, theirs) {
+            (Revision::Full { lifecycle, .. }, Revision::Full { heads, lifecycle: theirs }) => {
+                let has_no_history = heads.is_empty() && !theirs.is_live();
+                let theirs = if is_premature { Lifecycle { tombstone: None, ..*theirs } } else { *theirs };
+                if has_no_history {
+                    lifecycle.tombstone >= theirs.tombstone
+                } else if self.index.version(key).is_none() {
+                    lifecycle.tombstone >= Some(theirs.newest())
+                } else if lifecycle.join(theirs) != *lifecycle {
+                    false
+                } else if lifecycle.generation == theirs.generation {
+                    self.knows(key, heads, batch)?
+                } else {
+                    self.has_merged_older(key, *lifecycle, theirs, heads)
+                }
+            }
+            (ours, theirs) => is_premature || rank(ours) >= rank(theirs),
+        };
+        Ok(if contains { Containment::Contains } else { Containment::Lacks })
+    }
+}
+
+/// Whether `ours` is the expiry of the write that is live in `theirs`.
+fn is_expiry_of(ours: &Revision, theirs: &Revision) -> bool {
+    let is_live = match theirs {
+        Revision::Full { lifecycle, .. } => lifecycle.is_live(),
+        // A deleted `latest` document never expires, so its timestamp has no expiry.
+        Revision::Latest { timestamp, .. } => !timestamp.is_expiry(),
+    };
+    is_live && ours.newest() == theirs.newest().expired()
+}
+
+/// Orders rows of which one wins as a whole, in the same way as a merge.
+pub(crate) fn rank(revision: &Revision) -> (Timestamp, Kind, Option<PeerId>, Timestamp) {
+    let writer = match revision {
+        Revision::Latest { writer, .. } => Some(*writer),
+        Revision::Full { .. } => None,
+    };
+    (revision.newest().without_expiry(), revision.kind(), writer, revision.newest())
+}

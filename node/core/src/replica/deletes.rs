@@ -1,0 +1,169 @@
+//! The keys of all deleted documents, whether their tombstones are collected or not.
+//!
+//! The index forgets a collected tombstone, so comparisons of documents do not find it. Neighbours compare this set
+//! instead, once for each connection: see `engine/deletes.rs`. Collection does not change the set, so two nodes that
+//! collect at different times stay equal. A delete takes twelve bytes of memory and its key.
+//!
+//! An expiry by the policy of a collection is not in the set. Every node applies that policy to older writes as well.
+
+use crate::docs::row::Revision;
+use crate::ids::{Key, partition_of};
+use crate::sync::digest::{Bucket, DEPTH};
+use crate::sync::scope::Scope;
+use crate::timestamp::Timestamp;
+use sha2::{Digest as _, Sha256};
+use std::collections::BTreeMap;
+
+/// The level of the hash tree whose buckets are stored as one group.
+const GROUP_LEVEL: u8 = DEPTH - 1;
+
+/// Bytes of a record in front of its key: leaf, hash, and length of the key.
+const HEADER: usize = 2 + 8 + 2;
+
+/// The timestamp of the delete, if a row with this revision belongs in the set.
+pub(super) fn deleted_at(revision: &Revision, is_live: bool) -> Option<Timestamp> {
+    let newest = revision.newest();
+    (!is_live && (!newest.is_expiry() || revision.ttl().is_some())).then_some(newest)
+}
+
+/// One delete.
+#[derive(Clone, Copy)]
+pub(crate) struct Record<'a> {
+    leaf: u16,
+    hash: u64,
+    key: &'a [u8],
+}
+
+impl Record<'_> {
+    pub(crate) fn key(self) -> Option<Key> {
+        Key::decode(self.key).ok()
+    }
+
+    /// Whether `has` holds for its collection and partition.
+    pub(crate) fn is_in(self, has: impl Fn(&str, &str) -> bool) -> bool {
+        let names = std::str::from_utf8(self.key).ok().and_then(|key| key.split_once('\0'));
+        names.is_some_and(|(collection, id)| has(collection, partition_of(collection, id)))
+    }
+}
+
+#[derive(Debug, Default)]
+struct Group {
+    digest: u64,
+    count: usize,
+    bytes: Vec<u8>,
+}
+
+impl Group {
+    /// The records with their offsets.
+    fn records(&self) -> impl Iterator<Item = (usize, Record<'_>)> {
+        let mut offset = 0;
+        std::iter::from_fn(move || {
+            let (leaf, rest) = self.bytes.get(offset..)?.split_first_chunk()?;
+            let (hash, rest) = rest.split_first_chunk()?;
+            let (length, rest) = rest.split_first_chunk()?;
+            let key = rest.get(..usize::from(u16::from_be_bytes(*length)))?;
+            let start = offset;
+            offset += HEADER + key.len();
+            Some((start, Record { leaf: u16::from_be_bytes(*leaf), hash: u64::from_be_bytes(*hash), key }))
+        })
+    }
+
+    fn find(&self, key: &Key) -> Option<(usize, Record<'_>)> {
+        self.records().find(|(_, record)| record.leaf == key.leaf() && record.key == key.as_bytes())
+    }
+}
+
+/// The set.
+#[derive(Debug, Default)]
+pub(crate) struct Deletes(BTreeMap<u16, Group>);
+
+fn group_of(leaf: u16) -> u16 {
+    Bucket::of(leaf, GROUP_LEVEL).index
+}
+
+impl Deletes {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn has(&self, key: &Key) -> bool {
+        self.0.get(&group_of(key.leaf())).is_some_and(|group| group.find(key).is_some())
+    }
+
+    /// Sets or removes the delete of `key`.
+    pub(super) fn set(&mut self, key: &Key, deleted: Option<Timestamp>) {
+        if let Some(group) = self.0.get_mut(&group_of(key.leaf()))
+            && let Some((offset, Record { hash, .. })) = group.find(key)
+        {
+            group.bytes.drain(offset..offset + HEADER + key.as_bytes().len());
+            (group.digest, group.count) = (group.digest ^ hash, group.count - 1);
+            if group.count == 0 {
+                self.0.remove(&group_of(key.leaf()));
+            }
+        }
+        deleted.into_iter().for_each(|deleted| self.add(key, deleted));
+    }
+
+    /// Adds the delete of a key that is not in the set.
+    pub(super) fn add(&mut self, key: &Key, deleted: Timestamp) {
+        let hash = Sha256::new().chain_update(deleted.0.to_be_bytes()).chain_update(key.as_bytes()).finalize();
+        let hash = hash.first_chunk().copied().unwrap_or_default();
+        let (group, bytes) = (self.0.entry(group_of(key.leaf())).or_default(), key.as_bytes());
+        if group.bytes.capacity() - group.bytes.len() < HEADER + bytes.len() {
+            // Doubling would waste a third of the memory.
+            group.bytes.reserve_exact(HEADER + bytes.len() + group.bytes.len() / 8);
+        }
+        for field in [&key.leaf().to_be_bytes()[..], &hash, &(bytes.len() as u16).to_be_bytes(), bytes] {
+            group.bytes.extend_from_slice(field);
+        }
+        (group.digest, group.count) = (group.digest ^ u64::from_be_bytes(hash), group.count + 1);
+    }
+
+    /// The digest and the number of the deletes in a bucket and a scope.
+    pub(crate) fn summary(&self, bucket: Bucket, scope: Option<&Scope>) -> (u64, usize) {
+        let add = |(digest, count): (u64, usize), (hash, more)| (digest ^ hash, count + more);
+        if scope.is_none() && bucket.level <= GROUP_LEVEL {
+            self.groups(bucket).map(|group| (group.digest, group.count)).fold((0, 0), add)
+        } else {
+            self.below(bucket, scope).map(|record| (record.hash, 1)).fold((0, 0), add)
+        }
+    }
+
+    /// The deletes in a bucket and a scope.
+    pub(crate) fn below<'a>(&'a self, bucket: Bucket, scope: Option<&'a Scope>) -> impl Iterator<Item = Record<'a>> {
+        let (first, last) = bucket.leaves();
+        self.groups(bucket).flat_map(Group::records).map(|(_, record)| record).filter(move |record| {
+            (first..=last).contains(&record.leaf)
+                && scope.is_none_or(|scope| record.is_in(|collection, partition| scope.has_in(collection, partition)))
+        })
+    }
+
+    fn groups(&self, bucket: Bucket) -> impl Iterator<Item = &Group> {
+        let (first, last) = bucket.leaves();
+        self.0.range(group_of(first)..=group_of(last)).map(|(_, group)| group)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::tests::key;
+    use crate::sync::scope::Names;
+
+    #[test]
+    fn equal_deletes_have_equal_digests_at_every_level_and_take_little_memory() {
+        let (mut up, mut down) = (Deletes::default(), Deletes::default());
+        let key = |n: u32| key(&format!("order-{n:06}"));
+        (0..50_000).for_each(|n| up.set(&key(n), Some(Timestamp(7))));
+        (0..60_000).rev().for_each(|n| down.set(&key(n), Some(Timestamp(if n == 5 { 8 } else { 7 }))));
+        (50_000..60_000).for_each(|n| down.set(&key(n), None));
+        let all = Scope::new(&Names::default(), |_, _| true);
+        let path = || (0..=DEPTH).map(|level| Bucket::of(key(5).leaf(), level));
+        assert!(path().all(|bucket| up.summary(bucket, None) != down.summary(bucket, None)));
+        down.set(&key(5), Some(Timestamp(7)));
+        assert!(path().all(|bucket| up.summary(bucket, None) == down.summary(bucket, Some(&all))));
+        assert!(down.has(&key(5)) && !down.has(&key(50_000)) && down.summary(Bucket::ROOT, None).1 == 50_000);
+        let bytes: usize = up.0.values().map(|group| group.bytes.capacity()).sum();
+        assert!(bytes < 50_000 * (HEADER + key(0).as_bytes().len()) * 5 / 4, "{bytes}");
+    }
+}

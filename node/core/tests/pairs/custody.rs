@@ -1,0 +1,204 @@
+//! Receipts: a delete is as safe as a write, and only a stored copy counts.
+
+use crate::node::{TOMBSTONE_TTL, TestNode, exchange, sync, sync_once};
+use peat_node_core::access::{AccessPolicy, Border, Origin, Place};
+use peat_node_core::docs::Document;
+use peat_node_core::docs::lifecycle::Ttl;
+use peat_node_core::event::{Condition, Edit, Reply, StorageFault, WriteConcern, WriteOptions};
+use peat_node_core::sync::frame::VERSION_3;
+use peat_node_core::{FirstSync, Input, Obstacle, Pending, Verdict};
+use std::time::Duration;
+
+/// Keeps two nodes connected for half a minute.
+fn talk(a: &mut TestNode, b: &mut TestNode) {
+    for _ in 0..6 {
+        exchange(a, b, 40);
+        [&mut *a, &mut *b].into_iter().for_each(|node| node.advance(Duration::from_secs(5)));
+    }
+    exchange(a, b, 40);
+}
+
+fn part(a: &mut TestNode, b: &mut TestNode) {
+    a.disconnect();
+    b.disconnect();
+}
+
+fn drain(node: &mut TestNode, peer: &mut TestNode) -> Verdict {
+    node.await_peers(true);
+    talk(node, peer);
+    node.verdict()
+}
+
+fn delete_and_collect(node: &mut TestNode, ids: impl IntoIterator<Item = String>) {
+    for id in ids {
+        node.write(&id, Edit::Delete, Condition::Always).unwrap();
+    }
+    node.collect_after(TOMBSTONE_TTL * 2);
+    // A node sends what it wrote alone to its next peer, unless it restarts.
+    node.restart();
+}
+
+fn charts(numbers: std::ops::Range<usize>) -> impl Iterator<Item = String> {
+    numbers.map(|n| format!("charts/{n}"))
+}
+
+fn read_only_charts() -> AccessPolicy {
+    AccessPolicy::parse("charts read *\ncharts write nobody\n* both *").unwrap()
+}
+
+fn unsent(node: &TestNode) -> (usize, Obstacle) {
+    (node.stats().unsent.documents, node.stats().unsent.obstacle)
+}
+
+#[test]
+fn delete_outlasts_the_replacement_of_every_node_while_a_third_is_offline() {
+    let (mut hub, mut ship) = (TestNode::new(1), TestNode::new(2));
+    charts(0..50).for_each(|id| hub.put(&id, "{}"));
+    sync_once(&mut hub, &mut ship);
+    delete_and_collect(&mut hub, charts(0..40));
+    let mut second = TestNode::empty(3);
+    for _ in 0..10 {
+        exchange(&mut hub, &mut second, 20);
+        second.advance(Duration::from_millis(100));
+    }
+    assert_eq!((second.stats().first_sync, second.keys().len()), (FirstSync::Done, 50));
+    part(&mut hub, &mut second);
+    let mut third = TestNode::new(4);
+    assert_eq!(drain(&mut second, &mut third), Verdict::Safe);
+    part(&mut second, &mut third);
+    talk(&mut third, &mut ship);
+    for node in [third, ship] {
+        assert_eq!(charts(0..50).filter(|id| node.read(id).is_some()).count(), 10);
+    }
+}
+
+#[test]
+fn reader_learns_of_every_collected_delete() {
+    let (mut hub, mut ship) = (TestNode::new(1), TestNode::new(2));
+    charts(0..400).for_each(|id| hub.put(&id, "{}"));
+    sync_once(&mut hub, &mut ship);
+    delete_and_collect(&mut hub, charts(0..40));
+    hub.set_policy(read_only_charts());
+    talk(&mut hub, &mut ship);
+    assert_eq!(charts(0..400).filter(|id| ship.read(id).is_some()).count(), 360);
+}
+
+#[test]
+fn comparing_deletes_costs_what_differs() {
+    let (mut a, mut b) = (TestNode::new(1), TestNode::new(2));
+    charts(0..3000).for_each(|id| a.put(&id, "{}"));
+    delete_and_collect(&mut a, charts(0..3000));
+    let mut cost = |a: &mut TestNode| {
+        (a.sent, b.sent) = (0, 0);
+        talk(a, &mut b);
+        part(a, &mut b);
+        assert_eq!(a.keys(), b.keys());
+        a.sent + b.sent
+    };
+    let (all, none) = (cost(&mut a), cost(&mut a));
+    a.put("one", "{}");
+    delete_and_collect(&mut a, ["one".to_owned()]);
+    let one = cost(&mut a);
+    assert!(all < 3000 * 70 && none < 500 && one < 5000, "{all}, {none} and {one} bytes");
+}
+
+#[test]
+fn collected_delete_stays_unsent_through_restarts_and_a_smaller_part() {
+    let (mut hub, mut ship) = (TestNode::new(1), TestNode::new(2));
+    hub.put("crew/ann", "{}");
+    sync_once(&mut hub, &mut ship);
+    delete_and_collect(&mut ship, ["crew/ann".to_owned()]);
+    assert_eq!(unsent(&ship), (1, Obstacle::Offline));
+    ship.hold("logs");
+    assert_eq!((ship.stats().leftovers, drain(&mut ship, &mut hub)), (1, Verdict::Safe));
+    assert_eq!((hub.read("crew/ann"), unsent(&ship).0, ship.keys().len()), (None, 0, 0));
+}
+
+#[test]
+fn earlier_release_gets_an_unsent_delete_but_cannot_confirm_collected_ones() {
+    let (mut hub, mut ship) = (TestNode::new(1), TestNode::new(2));
+    hub.version = VERSION_3;
+    hub.put("crew/ann", "{}");
+    sync_once(&mut hub, &mut ship);
+    delete_and_collect(&mut ship, ["crew/ann".to_owned()]);
+    assert_eq!(drain(&mut ship, &mut hub), Verdict::Wait(Pending::EarlierRelease));
+    assert_eq!((hub.read("crew/ann"), unsent(&ship).0), (None, 0));
+}
+
+#[test]
+fn drain_needs_a_copy_of_every_row_whoever_wrote_it() {
+    let (mut hub, mut ship, mut tender) = (TestNode::new(1), TestNode::new(2), TestNode::new(3));
+    hub.set_policy(read_only_charts());
+    hub.put("charts/1", "{}");
+    talk(&mut hub, &mut ship);
+    assert_eq!(drain(&mut ship, &mut hub), Verdict::Safe, "the hub confirms what the ship may only read");
+    part(&mut hub, &mut ship);
+    tender.put("charts/2", "{}");
+    talk(&mut tender, &mut ship);
+    part(&mut tender, &mut ship);
+    assert_eq!(drain(&mut ship, &mut hub), Verdict::Wait(Pending::Withheld));
+}
+
+#[test]
+fn write_counts_as_unsent_while_the_disk_of_the_peer_is_full() {
+    let (mut hub, mut ship) = (TestNode::new(1), TestNode::new(2));
+    talk(&mut hub, &mut ship);
+    ship.put("scan", "{}");
+    hub.fail_to_store(ship.flight(), ship.me);
+    hub.set_disk_fault(Some(StorageFault::DiskFull));
+    hub.flight().into_iter().for_each(|frame| ship.receive(&hub, frame));
+    assert_eq!((unsent(&ship), ship.is_up_to_date()), ((1, Obstacle::DiskFull), false));
+    hub.set_disk_fault(None);
+    talk(&mut hub, &mut ship);
+    assert_eq!((unsent(&ship), ship.is_up_to_date()), ((0, Obstacle::InTransit), true));
+}
+
+#[test]
+fn peer_that_expires_a_write_on_arrival_does_not_confirm_it() {
+    let (mut hub, mut ship) = (TestNode::new(1), TestNode::new(2));
+    hub.ahead = Duration::from_secs(7200);
+    sync(&mut hub, &mut ship);
+    let options = WriteOptions { condition: Condition::Always, ttl: Ttl::from_secs(1800) };
+    ship.write("fire", Edit::Put(Document::parse(r#"{"deck":2}"#).unwrap()), options).unwrap();
+    ship.wait_for("fire", WriteConcern { peers: 1, ..WriteConcern::default() }, Duration::from_secs(10));
+    assert_eq!(drain(&mut ship, &mut hub), Verdict::Wait(Pending::Clock));
+    assert_eq!(
+        (&ship.replies[..], unsent(&ship)),
+        (&[Reply::Stored { peers: 0, enough: false }][..], (1, Obstacle::Clock))
+    );
+}
+
+#[test]
+fn node_with_a_volume_hands_nothing_over_to_a_pod_without_one() {
+    for (is_ephemeral, rows) in [(true, 1), (false, 0)] {
+        let (mut store, mut peer) = (TestNode::new(1), TestNode::new(2));
+        peer.is_ephemeral = is_ephemeral;
+        store.put("logbook/1", "{}");
+        store.hold("charts");
+        talk(&mut store, &mut peer);
+        assert_eq!((store.keys().len(), peer.keys().len()), (rows, 1));
+    }
+}
+
+#[test]
+fn site_counts_what_the_hub_lacks_although_a_sibling_has_it() {
+    let [mut hub, mut gateway, mut pod] = [1, 2, 3].map(TestNode::new);
+    hub.origin = Origin::Other { place: Place::Hub, may_order: true };
+    hub.set_policy(read_only_charts());
+    for node in [&mut gateway, &mut pod] {
+        node.tell(Input::Border(Border { place: Some(Place::Site("aurora".into())), ..Border::default() }));
+    }
+    let not_at_hub = |node: &TestNode| node.stats().not_at_hub.map(|unsent| (unsent.documents, unsent.obstacle));
+    pod.put("logs/1", "{}");
+    talk(&mut pod, &mut gateway);
+    assert_eq!((unsent(&pod).0, [&pod, &gateway].map(not_at_hub)), (0, [Some((1, Obstacle::Offline)); 2]));
+    part(&mut pod, &mut gateway);
+    talk(&mut gateway, &mut hub);
+    assert_eq!((not_at_hub(&gateway), gateway.is_up_to_date()), (Some((0, Obstacle::InTransit)), true));
+    gateway.put("charts/sounding", "{}");
+    talk(&mut gateway, &mut hub);
+    assert_eq!((not_at_hub(&gateway), gateway.is_up_to_date()), (Some((1, Obstacle::Policy)), false));
+    part(&mut gateway, &mut hub);
+    talk(&mut pod, &mut gateway);
+    assert_eq!(not_at_hub(&pod), Some((1, Obstacle::Offline)), "the hub has the first write");
+}
