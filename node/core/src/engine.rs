@@ -11,6 +11,8 @@ mod drain;
 mod first_sync;
 mod flush;
 mod hub;
+#[cfg(feature = "sim")]
+mod inspect;
 mod leftovers;
 mod neighbours;
 mod receipts;
@@ -164,17 +166,6 @@ pub struct MeshEngine {
 }
 
 impl MeshEngine {
-    /// Makes this node merge as release `4a55359` does: without corrections and merge rules.
-    #[cfg(feature = "sim")]
-    pub(crate) const fn merge_as_released(&mut self) {
-        self.replica.corrects_merges = false;
-    }
-
-    #[cfg(feature = "sim")]
-    pub(crate) const fn offers_leftovers(&self) -> bool {
-        self.custody.handoff.is_offered
-    }
-
     /// A node without documents or peers.
     pub fn new(config: Config) -> Self {
         let Config {

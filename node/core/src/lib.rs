@@ -23,7 +23,6 @@
 //! - [`link`] derives timers and sizes from the round trip and rate to a neighbour.
 //! - [`hold`] is the part of the mesh that a node holds.
 //! - [`access`] has the permissions of peers, and [`policy`] the deletion, expiry and priority of documents.
-//! - `sim` runs a whole mesh in one thread, with virtual time and a failing network.
 #![warn(clippy::wildcard_enum_match_arm, clippy::iter_over_hash_type)]
 
 pub mod access;
@@ -40,8 +39,6 @@ pub mod peers;
 pub mod policy;
 mod replica;
 pub mod rows;
-#[cfg(feature = "sim")]
-pub mod sim;
 pub mod sync;
 pub mod timestamp;
 mod unsent;

@@ -66,7 +66,7 @@ impl Timestamp {
 
     /// The timestamp of the last write, with the expiry bit cleared.
     #[must_use]
-    pub(crate) const fn without_expiry(self) -> Self {
+    pub const fn without_expiry(self) -> Self {
         Self(self.0 & !Self::EXPIRY)
     }
 

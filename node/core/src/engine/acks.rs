@@ -157,19 +157,4 @@ impl MeshEngine {
         }
         self.check_complete(peer, batch.outputs);
     }
-
-    /// Whether the local row contains everything in `theirs`, or has expired it.
-    #[cfg(feature = "sim")]
-    pub(crate) fn contains(&mut self, key: &Key, theirs: &Revision, batch: &PendingRows<'_>) -> bool {
-        self.replica.containment(key, theirs, batch).is_ok_and(|containment| containment != Containment::Lacks)
-    }
-
-    /// A neighbour that has not answered every question, and one of these questions.
-    #[cfg(feature = "sim")]
-    pub(crate) fn unacknowledged(&self) -> Option<(PeerId, String)> {
-        let pending = |(peer, neighbour): (&PeerId, &crate::sync::neighbour::Neighbour)| {
-            Some((*peer, neighbour.one_way.first_pending().or_else(|| neighbour.deletes.probes.first_pending())?))
-        };
-        self.neighbours.iter().find_map(pending)
-    }
 }

@@ -3,12 +3,12 @@
 use super::bounds::CACHE;
 use super::links::Cut;
 use super::{Event, Node, SimNode, World};
-use crate::custody::Replication;
-use crate::engine::{Config, MeshEngine};
-use crate::event::{Input, Source};
-use crate::ids::{ConnId, PeerId};
-use crate::replica::RowSummary;
-use crate::sim::now;
+use crate::now;
+use peat_node_core::Replication;
+use peat_node_core::RowSummary;
+use peat_node_core::event::{Input, Source};
+use peat_node_core::ids::{ConnId, PeerId};
+use peat_node_core::{Config, MeshEngine};
 use rand::Rng;
 use std::time::Duration;
 
@@ -97,7 +97,7 @@ impl World {
     }
 
     /// Ends all faults, and drops those that are scheduled.
-    pub(in crate::sim) fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.side.fill(0);
         self.heal_disks();
         self.queue.retain(|_, event| {
@@ -107,7 +107,7 @@ impl World {
     }
 
     /// Crashes all nodes at once; they restart one by one.
-    pub(in crate::sim) fn restart_all(&mut self) {
+    pub(crate) fn restart_all(&mut self) {
         (0..self.nodes.len()).for_each(|node| self.crash(node));
     }
 }

@@ -2,10 +2,10 @@
 
 use super::apps::key;
 use super::{Event, Node, World};
-use crate::docs::Document;
-use crate::event::{Condition, Edit, Input, PeerAddresses, Source, candidate_changes};
-use crate::ids::{ADDRESS_COLLECTION, PeerId, RequestId};
-use crate::peers::gossip::choose_peers;
+use peat_node_core::docs::Document;
+use peat_node_core::event::{Condition, Edit, Input, PeerAddresses, Source, candidate_changes};
+use peat_node_core::ids::{ADDRESS_COLLECTION, PeerId, RequestId};
+use peat_node_core::peers::gossip::choose_peers;
 use rand::Rng as _;
 use std::time::Duration;
 

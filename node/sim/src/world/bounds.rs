@@ -2,10 +2,10 @@
 //! network and the disk do.
 
 use super::{Node, World};
-use crate::event::{Input, NetworkAction, Outputs, Priority};
-use crate::ids::ConnId;
-use crate::sim::failure::Problem;
-use crate::sync::frame::MAX_FRAME_BYTES;
+use crate::failure::Problem;
+use peat_node_core::event::{Input, NetworkAction, Outputs, Priority};
+use peat_node_core::ids::ConnId;
+use peat_node_core::sync::frame::MAX_FRAME_BYTES;
 use std::collections::BTreeMap;
 
 /// Cache size of each node in bytes.

@@ -4,15 +4,14 @@
 //! a separate generator, so that runs without policies replay unchanged. Every node may read the policies of
 //! collections; otherwise tombstones would have different lifetimes.
 
+use super::flow::Flow;
 use super::{Event, Node, SimNode, World};
-use crate::access::AccessPolicy;
-use crate::batch::PendingRows;
-use crate::docs::row::{Revision, RowView, State};
-use crate::event::{Input, NetworkAction, Outputs};
-use crate::ids::{Key, POLICY_COLLECTION, PeerId};
-use crate::sim::failure::Problem;
-use crate::sync::flow::Flow;
-use crate::sync::frame::Frame;
+use crate::failure::Problem;
+use peat_node_core::access::AccessPolicy;
+use peat_node_core::docs::row::{Revision, RowView, State};
+use peat_node_core::event::{Input, NetworkAction, Outputs};
+use peat_node_core::ids::{Key, POLICY_COLLECTION, PeerId};
+use peat_node_core::sync::frame::Frame;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeSet;
@@ -70,7 +69,7 @@ impl World {
     }
 
     /// Removes all policies.
-    pub(in crate::sim) fn remove_policies(&mut self) {
+    pub(crate) fn remove_policies(&mut self) {
         self.access_policies.are_active = false;
         (0..self.nodes.len()).for_each(|node| self.assign_policy(node, AccessPolicy::default()));
     }
@@ -106,10 +105,6 @@ impl World {
             }
         }
         AccessPolicy::parse(&text).expect("a valid policy")
-    }
-
-    pub(super) fn flow(&self, a: Node, b: Node) -> Flow {
-        Flow::new(self.terms(a, b), self.terms(b, a), self.has_receipts(a, b))
     }
 
     fn record_possible_flows(&mut self) {
@@ -155,7 +150,7 @@ impl World {
     }
 
     /// Checks that no document was named without permission, and that no node has one that it could not receive.
-    pub(in crate::sim) fn leak(&self) -> Option<Problem> {
+    pub(crate) fn leak(&self) -> Option<Problem> {
         if !self.access_policies.are_active {
             return None;
         }
@@ -172,14 +167,14 @@ impl World {
     }
 
     /// Finds two connected nodes of which one lacks what the other must send it.
-    pub(in crate::sim) fn unsettled(&mut self) -> Option<Problem> {
+    pub(crate) fn unsettled(&mut self) -> Option<Problem> {
         let pairs: BTreeSet<(Node, Node)> = self.conns.values().flat_map(|&(a, b)| [(a, b), (b, a)]).collect();
         pairs.into_iter().find_map(|(a, b)| self.lacks(a, b).or_else(|| self.leftover(a, b)))
     }
 
     /// What `b` lacks of the documents that `a` sends it.
     fn lacks(&mut self, a: Node, b: Node) -> Option<Problem> {
-        let flow = self.flow(a, b);
+        let flow = Flow::between(self, a, b);
         let (other, node) = (self.nodes[a].me, self.nodes[b].me);
         let rows = self.nodes[a].disk.rows.clone();
         let sent = rows.iter().filter(|(key, _)| flow.sends(key));
@@ -204,7 +199,7 @@ impl World {
     /// Whether a node has everything in `theirs`, or something later that replaces it.
     fn covers(&mut self, node: Node, key: &Key, theirs: &Revision) -> bool {
         let SimNode { core: Some(core), disk, .. } = &mut self.nodes[node] else { return false };
-        if core.contains(key, theirs, &PendingRows { rows: disk, outputs: &mut Outputs::default() }) {
+        if core.contains(key, theirs, disk) {
             return true;
         }
         let Some(view) = disk.rows.get(key).and_then(|row| RowView::parse(row).ok()) else { return false };

@@ -5,10 +5,10 @@
 
 use super::edits::Shape;
 use super::{Event, Node, World, Written};
-use crate::docs::Document;
-use crate::docs::row::{Revision, RowView};
-use crate::event::{Condition, Input};
-use crate::ids::{Key, RequestId};
+use peat_node_core::docs::Document;
+use peat_node_core::docs::row::{Revision, RowView};
+use peat_node_core::event::{Condition, Input};
+use peat_node_core::ids::{Key, RequestId};
 use rand::Rng;
 use serde_json::{Map, Value};
 use std::time::Duration;

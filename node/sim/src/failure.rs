@@ -1,6 +1,6 @@
 //! How a simulated run fails.
 
-use crate::ids::PeerId;
+use peat_node_core::ids::PeerId;
 use std::fmt;
 
 /// The kind of a [`super::Scenario`].

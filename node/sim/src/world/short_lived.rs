@@ -4,8 +4,8 @@
 use super::apps::key;
 use super::recreation::{content, is_recreated};
 use super::{Event, Node, World};
-use crate::event::{Condition, Edit, Input};
-use crate::ids::{Key, RequestId};
+use peat_node_core::event::{Condition, Edit, Input};
+use peat_node_core::ids::{Key, RequestId};
 use rand::Rng;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,7 +32,7 @@ impl ShortLived {
 
 impl World {
     /// Documents that were deleted for good.
-    pub(in crate::sim) fn deleted(&self) -> &[Key] {
+    pub(crate) fn deleted(&self) -> &[Key] {
         self.short_lived.deleted()
     }
 

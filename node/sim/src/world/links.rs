@@ -5,13 +5,13 @@
 //! its own time.
 
 use super::{Event, Node, World};
-use crate::access::Origin;
-use crate::capability::{Capabilities, Capability};
-use crate::event::{DialFailure, Direction, Input, NetworkAction};
-use crate::ids::ConnId;
-use crate::link::Link;
-use crate::sync::frame::{Frame, VERSION_4};
 use bytes::Bytes;
+use peat_node_core::access::Origin;
+use peat_node_core::capability::{Capabilities, Capability};
+use peat_node_core::event::{DialFailure, Direction, Input, NetworkAction};
+use peat_node_core::ids::ConnId;
+use peat_node_core::link::Link;
+use peat_node_core::sync::frame::{Frame, VERSION_4};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use super::failure::Problem;
 use super::world::{World, invented_field};
-use crate::docs::row::{Revision, RowView, State};
-use crate::ids::{Key, is_reserved};
+use peat_node_core::docs::row::{Revision, RowView, State};
+use peat_node_core::ids::{Key, is_reserved};
 
 /// Names two nodes that differ, and where.
 pub(super) fn divergence(world: &World) -> Problem {

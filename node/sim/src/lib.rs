@@ -17,8 +17,8 @@ mod world;
 
 pub use failure::{Failure, Problem, ScenarioKind};
 
-use crate::docs::compaction::CompactionLimits;
-use crate::timestamp::Now;
+use peat_node_core::docs::compaction::CompactionLimits;
+use peat_node_core::timestamp::Now;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::panic::{AssertUnwindSafe, catch_unwind};

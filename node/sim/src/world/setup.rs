@@ -6,12 +6,12 @@ use super::disks::Commits;
 use super::links::Cut;
 use super::short_lived::ShortLived;
 use super::{Event, Node, SWEEP, SimNode, World};
-use crate::access::AccessPolicy;
-use crate::event::PeerAddresses;
-use crate::hold::Hold;
-use crate::ids::PeerId;
-use crate::rows::MemoryRows;
-use crate::sim::{SKEW, Scenario};
+use crate::{SKEW, Scenario};
+use peat_node_core::access::AccessPolicy;
+use peat_node_core::event::PeerAddresses;
+use peat_node_core::hold::Hold;
+use peat_node_core::ids::PeerId;
+use peat_node_core::rows::MemoryRows;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,7 +19,7 @@ use std::hash::DefaultHasher;
 use std::time::Duration;
 
 impl World {
-    pub(in crate::sim) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Scenario) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(scenario.seed);
         let mut second_rng = rng.clone();
         second_rng.set_stream(1);

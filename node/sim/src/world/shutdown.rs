@@ -5,12 +5,12 @@
 
 use super::disks::Commits;
 use super::{Event, Node, SimNode, World, Written};
-use crate::custody::{DrainFor, Verdict};
-use crate::docs::row::{Revision, RowView};
-use crate::event::Input;
-use crate::ids::{Key, RequestId};
-use crate::rows::MemoryRows;
-use crate::sim::failure::Problem;
+use crate::failure::Problem;
+use peat_node_core::docs::row::{Revision, RowView};
+use peat_node_core::event::Input;
+use peat_node_core::ids::{Key, RequestId};
+use peat_node_core::rows::MemoryRows;
+use peat_node_core::{DrainFor, Verdict};
 use std::time::Duration;
 
 /// How often the node checks its peers, and for how long.

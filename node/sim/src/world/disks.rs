@@ -4,8 +4,8 @@
 //! has stored.
 
 use super::{Event, Node, SimNode, World};
-use crate::event::{NetworkAction, Outputs, RequestError, StorageFault, Write, depends_on_commit};
-use crate::ids::Key;
+use peat_node_core::event::{NetworkAction, Outputs, RequestError, StorageFault, Write, depends_on_commit};
+use peat_node_core::ids::Key;
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

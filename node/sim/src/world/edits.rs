@@ -3,11 +3,11 @@
 //! No edit removes a leaf, or an object with leaves, that must survive.
 
 use super::{Node, World};
-use crate::docs::Document;
-use crate::docs::rules::{Rule, Rules};
-use crate::docs::update::Update;
-use crate::event::Edit;
-use crate::ids::Key;
+use peat_node_core::docs::Document;
+use peat_node_core::docs::rules::{Rule, Rules};
+use peat_node_core::docs::update::Update;
+use peat_node_core::event::Edit;
+use peat_node_core::ids::Key;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Map, Value, json};
@@ -21,14 +21,14 @@ const LOG: &str = "log";
 
 /// A leaf that some application wrote and nobody removes.
 #[derive(Debug, Clone)]
-pub(in crate::sim) struct Written {
-    pub(in crate::sim) key: Key,
+pub(crate) struct Written {
+    pub(crate) key: Key,
     /// The object that contains the leaf; none: the document itself.
-    pub(in crate::sim) object: Option<&'static str>,
-    pub(in crate::sim) leaf: String,
-    pub(in crate::sim) value: u64,
+    pub(crate) object: Option<&'static str>,
+    pub(crate) leaf: String,
+    pub(crate) value: u64,
     /// Whether the value was also added to the list [`LOG`].
-    pub(in crate::sim) is_logged: bool,
+    pub(crate) is_logged: bool,
 }
 
 /// How an application writes a leaf.
@@ -83,7 +83,7 @@ impl World {
 
 impl Written {
     /// Whether `document` contains it.
-    pub(in crate::sim) fn is_in(&self, document: &Document) -> bool {
+    pub(crate) fn is_in(&self, document: &Document) -> bool {
         let root = document.as_map();
         let members = self.object.map_or(Some(root), |object| root.get(object)?.as_object());
         let is_in_log = || root.get(LOG).and_then(Value::as_array).is_some_and(|log| log.contains(&entry(self.value)));
@@ -158,7 +158,7 @@ fn counting(value: u64, mut members: Map<String, Value>, counts: bool) -> Edit {
 }
 
 /// A field of `document` with a value that neither [`change_composites`] nor [`counting`] writes.
-pub(in crate::sim) fn invented_field(document: &Document) -> Option<&'static str> {
+pub(crate) fn invented_field(document: &Document) -> Option<&'static str> {
     let field = |name| document.as_map().get(name);
     let list = |name| field(name).and_then(Value::as_array);
     let has_twice = |log: &Vec<Value>| (1..log.len()).any(|at| log[..at].contains(&log[at]));

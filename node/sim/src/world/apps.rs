@@ -2,13 +2,13 @@
 
 use super::edits::{Shape, merge_rules};
 use super::{Event, Node, SWEEP, World, Written};
-use crate::docs::Document;
-use crate::docs::lifecycle::Ttl;
-use crate::docs::row::{RowView, State};
-use crate::event::{Condition, Edit, Input, Reply, RequestError, WriteConcern, WriteOptions};
-use crate::ids::{Collection, Key, POLICY_COLLECTION, RequestId, is_reserved};
-use crate::policy::{Deletion, Policy};
-use crate::sim::failure::Problem;
+use crate::failure::Problem;
+use peat_node_core::docs::Document;
+use peat_node_core::docs::lifecycle::Ttl;
+use peat_node_core::docs::row::{RowView, State};
+use peat_node_core::event::{Condition, Edit, Input, Reply, RequestError, WriteConcern, WriteOptions};
+use peat_node_core::ids::{Collection, Key, POLICY_COLLECTION, RequestId, is_reserved};
+use peat_node_core::policy::{Deletion, Policy};
 use rand::Rng;
 use std::time::Duration;
 
@@ -145,7 +145,7 @@ impl World {
     }
 
     /// Deletes every live document at the first node.
-    pub(in crate::sim) fn delete_everything(&mut self) -> Result<(), Problem> {
+    pub(crate) fn delete_everything(&mut self) -> Result<(), Problem> {
         self.awaited.clear();
         let keys = self.nodes[0].disk.rows.keys().filter(|key| !is_reserved(key.collection()));
         let keys: Vec<Key> = keys.cloned().collect();

@@ -3,10 +3,9 @@
 //! `PEAT_SIM_NODES`, `PEAT_SIM_WRITES`, `PEAT_SIM_SEEDS` and `PEAT_SIM_FIRST_SEED` choose another size;
 //! `cargo xtask sim` sets them, and selects tests by the beginning of their names. `PEAT_SIM_FAILING` is the
 //! probability that a commit fails. `PEAT_SIM_EARLY` leaves out the faults that were added later.
-#![cfg(feature = "sim")]
 #![allow(clippy::print_stdout, clippy::panic, clippy::unwrap_used, reason = "a test suite")]
 
-use peat_node_core::sim::{Scenario, run};
+use peat_node_sim::{Scenario, run};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 

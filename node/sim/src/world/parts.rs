@@ -3,13 +3,14 @@
 //! The choices come from a separate generator, so that runs without parts replay unchanged.
 
 use super::access_policies::{COLLECTIONS, named_keys};
+use super::flow::Flow;
 use super::{Node, World};
-use crate::docs::row::{RowView, State};
-use crate::hold::Hold;
-use crate::sim::failure::Problem;
-use crate::sync::frame::Frame;
-use crate::sync::terms::Terms;
+use crate::failure::Problem;
 use bytes::Bytes;
+use peat_node_core::docs::row::{RowView, State};
+use peat_node_core::hold::Hold;
+use peat_node_core::sync::frame::Frame;
+use peat_node_core::sync::terms::Terms;
 use rand::Rng as _;
 
 /// The partitions of the documents.
@@ -38,7 +39,7 @@ impl World {
     }
 
     /// Restarts the nodes that hold a part, so that they hold everything.
-    pub(in crate::sim) fn hold_everything(&mut self) {
+    pub(crate) fn hold_everything(&mut self) {
         self.parts_rng = None;
         for node in 0..self.nodes.len() {
             if !self.nodes[node].hold.is_all() {
@@ -67,7 +68,7 @@ impl World {
 
     /// A row that `node` still has, although it does not hold it and it flows to `peer`.
     pub(super) fn leftover(&self, node: Node, peer: Node) -> Option<Problem> {
-        let (flow, here) = (self.flow(node, peer), &self.nodes[node]);
+        let (flow, here) = (Flow::between(self, node, peer), &self.nodes[node]);
         let is_replicated = |row| RowView::parse(row).is_ok_and(|view| view.state != State::Collected);
         let is_due = |key| !here.hold.has(key) && flow.sends(key) && flow.may_take_over(key);
         let mut rows = here.disk.rows.iter();
