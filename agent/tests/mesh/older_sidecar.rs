@@ -8,12 +8,15 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use peat_client::Options;
 use peat_test_kit::fleet::pair;
+use peat_test_kit::wait_for;
 use serde_json::json;
 use std::path::PathBuf;
 use tokio::net::{TcpListener, UnixStream};
 
 /// Passes calls on to the node at `socket`, but under a name that it does not know if they are newer.
 async fn start(socket: PathBuf) -> Options {
+    // The node may still be starting, and a failed connection to it would end the proxy.
+    wait_for("the node to listen", async || UnixStream::connect(&socket).await).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let api = Some(format!("http://{}", listener.local_addr().unwrap()));
     tokio::spawn(async move {
