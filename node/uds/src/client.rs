@@ -7,7 +7,7 @@ use crate::config::AgentAddress;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http2;
 use hyper::rt::Executor;
@@ -199,15 +199,22 @@ async fn send(
 
 /// A body over `limit` is refused as early as possible.
 async fn read_body(response: Response<Incoming>, limit: usize) -> Result<Bytes, AgentError> {
-    let body = response.into_body();
+    let mut body = response.into_body();
     if body.size_hint().lower() > limit as u64 {
         return Err(AgentError::TooLarge);
     }
-    match Limited::new(body, limit).collect().await {
-        Ok(body) => Ok(body.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => Err(AgentError::TooLarge),
-        Err(source) => Err(AgentError::Http { hint: "", source }),
+    // Frames are copied as they arrive, because each keeps a larger read buffer alive. The buffer never grows, which
+    // would leave freed copies resident. Its unused pages take no memory.
+    let mut bytes = Vec::with_capacity(limit);
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|source| AgentError::Http { hint: "", source: source.into() })?;
+        let Some(data) = frame.data_ref() else { continue };
+        if bytes.len() + data.len() > limit {
+            return Err(AgentError::TooLarge);
+        }
+        bytes.extend_from_slice(data);
     }
+    Ok(bytes.into())
 }
 
 /// Code and message of a Connect error, on one line.
