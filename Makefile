@@ -1,5 +1,5 @@
 # The few commands a newcomer needs. Every other job is a subcommand of `cargo xtask` (see `cargo xtask help`).
-.PHONY: demo demo-down test test-kind test-long test-release image lint
+.PHONY: demo demo-down test test-kind test-long test-disks test-release image lint
 
 demo: ## two real clusters and a machine that share documents through an outage
 	@echo "Two real Kubernetes clusters on this machine and a node outside, which share documents through an outage."
@@ -26,6 +26,7 @@ LINKS = --seed 1 --seed 2 --seed 3
 
 test-long: ## the same faults for hours, and new seeds of the simulator; CI runs it each night
 	PEAT_KILLS=$(KILLS) cargo xtask test --only nodes --filter killed::
+	$(MAKE) test-disks
 	PEAT_FAULT_RUNS=$(KILLS) cargo xtask test --only nodes --filter go_client
 	PEAT_CHAOS_SECS=$(CHAOS_SECONDS) cargo xtask test --only pods --filter chaos::
 	PEAT_SITE_FAULTS=1 cargo xtask test --only pods --filter site_faults::
@@ -42,6 +43,14 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	cargo xtask sim --seeds $(SEEDS) --combined --nodes 4
 	python3 -B bench/links --node target/debug/peat-node $(LINKS)
 	cargo xtask soak --for $(SOAK)
+
+test-disks: export PEAT_EARLIER_NODE ?= $(CURDIR)/target/f2beaf90/target/debug/peat-node
+test-disks: ## random faults of four nodes, whose disks are removed whenever `drain` succeeds; PEAT_SEED repeats the steps
+	cargo xtask test --only build
+	test -e "$$PEAT_EARLIER_NODE" || { mkdir -p target/f2beaf90 && git archive f2beaf90 | tar -xC target/f2beaf90 && \
+	  cd target/f2beaf90 && cargo build --locked --package peat-node --target-dir target --config profile.dev.debug=false; }
+	# Not by xtask, which would run a failed test again and report lost data as flaky.
+	cargo test --locked --workspace --features peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods --test mesh_faults removed_disks:: -- --show-output
 
 test-release: export PEAT_RELEASE = $(CURDIR)/target/test-release
 test-release: export PEAT_EARLIER ?= $(CURDIR)/target/4a55359

@@ -13,6 +13,7 @@ mod packet_filter;
 mod pair;
 mod parted;
 mod relayed;
+mod removed_disks;
 mod rerouted;
 mod soak;
 mod stalled;

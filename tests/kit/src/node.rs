@@ -31,6 +31,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// A node with a data folder, key and port of its own. Dropping it kills the process and removes the folder.
 pub struct Node {
     dir: TempDir,
+    program: PathBuf,
     args: Vec<String>,
     child: Option<Child>,
     /// Size of a separate disk for the data folder, in the format of `mount`.
@@ -65,6 +66,7 @@ impl Node {
         let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         Self {
             dir,
+            program: program("peat-node"),
             args: args.iter().map(ToString::to_string).collect(),
             child: None,
             disk: None,
@@ -91,6 +93,16 @@ impl Node {
         let mut node = Self::prepare(args);
         node.disk = Some(size);
         node
+    }
+
+    /// Lets later starts and [`Node::command`] use another binary, such as that of an earlier release.
+    pub fn with_program(&mut self, program: &Path) {
+        self.program = program.to_owned();
+    }
+
+    /// Like [`peat_node`], with the binary of this node.
+    pub fn command(&self, args: &[&str]) -> Command {
+        isolated(&self.program, args)
     }
 
     /// Lets later starts join the network and user namespaces of another process.
@@ -155,14 +167,14 @@ impl Node {
             if let Some(file) = &self.resolver {
                 command.args(["unshare", "--mount", "--", "sh", "-c", WITH_RESOLVER]).arg(file);
             }
-            command.arg(program("peat-node"));
+            command.arg(&self.program);
             return command;
         }
-        let Some(size) = self.disk else { return peat_node(&[]) };
+        let Some(size) = self.disk else { return self.command(&[]) };
         let mut command = Command::new("unshare");
         command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").env("RUST_BACKTRACE", "0");
         command.args(["--mount", "--map-root-user", "--", "sh", "-c", ON_DISK, size]);
-        command.arg(self.dir.path().join("data")).arg(program("peat-node"));
+        command.arg(self.dir.path().join("data")).arg(&self.program);
         command
     }
 
@@ -310,7 +322,11 @@ impl Node {
 
 /// The `peat-node` program with an empty environment and no input.
 pub fn peat_node(args: &[&str]) -> Command {
-    let mut command = Command::new(program("peat-node"));
+    isolated(&program("peat-node"), args)
+}
+
+fn isolated(program: &Path, args: &[&str]) -> Command {
+    let mut command = Command::new(program);
     command.env_clear().env("RUST_BACKTRACE", "0").args(args).stdin(Stdio::null());
     command
 }
