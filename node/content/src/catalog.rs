@@ -2,8 +2,10 @@
 
 use crate::description::Priority;
 use crate::spec::{Id, Spec};
-use peat_node_core::ids::{FILE_COLLECTION, partition_of};
+use peat_node_core::event::FileCopy;
+use peat_node_core::ids::{Collection, ConnId, FILE_COLLECTION, Key, partition_of};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long content outlasts its last description. A file that is renamed or put again need not travel again.
@@ -30,6 +32,8 @@ pub struct Claim {
     pub priority: Priority,
     /// Whether this node is a target.
     pub is_target: bool,
+    /// Whether the description is outside of what this node holds.
+    pub is_leftover: bool,
 }
 
 /// How much of a content is on disk.
@@ -61,8 +65,14 @@ pub(crate) struct Content {
     pub(crate) held: Option<Held>,
     /// Whether a caller has put it on this node.
     pub(crate) is_put: bool,
-    /// No node that keeps all files has reported a copy since the put, or since [`Catalog::reset_confirmations`].
+    /// Whether this may be the only copy, because it needs a receipt and has none.
     pub(crate) is_unconfirmed: bool,
+    /// The present connection that has given a receipt.
+    pub(crate) confirmed_by: Option<ConnId>,
+    /// What is reported to the engine.
+    copy: FileCopy,
+    /// The number of its descriptions that this node holds no longer.
+    pub(crate) leftovers: u32,
     /// A caller or a neighbour has asked for it, and it is not whole yet.
     pub(crate) is_requested: bool,
     /// The leases that ask for it only as long as they last.
@@ -91,7 +101,11 @@ impl Content {
     }
 
     /// The file `name` has got this content (1), or lost it (-1).
-    fn count_partition(&mut self, name: &str, change: i32) {
+    fn count(&mut self, name: &str, described: Described, change: i32) {
+        let add = |count: &mut u32, counts: bool| *count = count.saturating_add_signed(change * i32::from(counts));
+        add(&mut self.descriptions[described.priority as usize], true);
+        add(&mut self.targeted, described.is_target);
+        add(&mut self.leftovers, described.is_leftover);
         let partition = partition_of(FILE_COLLECTION, name);
         match self.partitions.binary_search_by(|(other, _)| (**other).cmp(partition)) {
             Ok(at) if self.partitions[at].1 == 1 && change < 0 => drop(self.partitions.remove(at)),
@@ -112,6 +126,16 @@ impl Content {
 
     pub(crate) fn is_whole(&self) -> bool {
         self.held == Some(Held::Whole)
+    }
+
+    /// Whether it is whole, or may turn out to be.
+    pub(crate) const fn is_stored(&self) -> bool {
+        matches!(self.held, Some(Held::Whole | Held::Unchecked))
+    }
+
+    /// Whether other nodes count on this copy.
+    pub(crate) fn is_relied_on(&self, mode: Mode) -> bool {
+        mode == Mode::All || self.is_put
     }
 
     /// The number of pieces from the first on that are on disk.
@@ -160,11 +184,23 @@ pub struct Totals {
     pub unconfirmed: u64,
 }
 
+/// A [`Claim`] without the size and hashes of its content.
+#[derive(Debug, Clone, Copy)]
+struct Described {
+    id: Id,
+    priority: Priority,
+    is_target: bool,
+    is_leftover: bool,
+}
+
 #[derive(Debug)]
 pub(crate) struct Catalog {
     pub(crate) mode: Mode,
     contents: BTreeMap<Id, Content>,
-    names: BTreeMap<Box<str>, (Id, Priority, bool)>,
+    names: BTreeMap<Arc<str>, Described>,
+    names_by_content: BTreeSet<(Id, Arc<str>)>,
+    /// The files whose [`FileCopy`] has changed since the last report.
+    unreported: BTreeSet<Arc<str>>,
     /// Bytes that content may take, and that it takes with reservations.
     pub(crate) capacity: u64,
     pub(crate) used: u64,
@@ -185,8 +221,9 @@ pub(crate) const fn disk_bytes(size: u64) -> u64 {
 
 impl Catalog {
     pub(crate) fn new(mode: Mode, capacity: u64) -> Self {
-        let (contents, names, changed) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-        Self { mode, contents, names, capacity, used: 0, freeable: u64::MAX, kept: 0, changed, removed: Vec::new() }
+        let (contents, names, names_by_content, unreported, changed, removed) = Default::default();
+        let (used, freeable, kept) = (0, u64::MAX, 0);
+        Self { mode, contents, names, names_by_content, unreported, capacity, used, freeable, kept, changed, removed }
     }
 
     pub(crate) fn get(&self, id: Id) -> Option<&Content> {
@@ -220,6 +257,9 @@ impl Catalog {
             held: None,
             is_put: false,
             is_unconfirmed: false,
+            confirmed_by: None,
+            copy: FileCopy::NotNeeded,
+            leftovers: 0,
             is_requested: false,
             waiters: 0,
             obstacle: None,
@@ -236,24 +276,52 @@ impl Catalog {
 
     /// The file `name` is new, has changed, or is gone.
     pub(crate) fn describe(&mut self, name: &str, claim: Option<Claim>, now: Duration) {
-        let before = match claim {
-            Some(Claim { spec, priority, is_target }) => {
-                let id = self.upsert(spec, now, |content| {
-                    content.descriptions[priority as usize] += 1;
-                    content.targeted += u32::from(is_target);
-                    content.count_partition(name, 1);
-                });
-                self.names.insert(name.into(), (id, priority, is_target))
-            }
-            None => self.names.remove(name),
-        };
-        let Some((id, priority, was_target)) = before else { return };
-        self.update(id, |content| {
-            content.descriptions[priority as usize] -= 1;
-            content.targeted -= u32::from(was_target);
-            content.count_partition(name, -1);
-            content.touched = now;
-        });
+        let (name, before) = (Arc::<str>::from(name), self.names.remove(name));
+        let was_reported = before.is_some_and(|before| self.copy(before.id) != FileCopy::NotNeeded);
+        if let Some(before) = before {
+            self.names_by_content.remove(&(before.id, Arc::clone(&name)));
+        }
+        let mut is_reported = false;
+        // The new claim comes first, so that a content that keeps its name is not forgotten in between.
+        if let Some(Claim { spec, priority, is_target, is_leftover }) = claim {
+            let described = Described { id: spec.id(), priority, is_target, is_leftover };
+            self.upsert(spec, now, |content| content.count(&name, described, 1));
+            self.names.insert(Arc::clone(&name), described);
+            self.names_by_content.insert((described.id, Arc::clone(&name)));
+            is_reported = self.copy(described.id) != FileCopy::NotNeeded;
+        }
+        if let Some(before) = before {
+            self.update(before.id, |content| {
+                content.count(&name, before, -1);
+                content.touched = now;
+            });
+        }
+        if was_reported || is_reported {
+            self.unreported.insert(name);
+        }
+    }
+
+    fn copy(&self, id: Id) -> FileCopy {
+        self.get(id).map_or(FileCopy::NotNeeded, |content| content.copy)
+    }
+
+    pub(crate) fn set_copy(&mut self, id: Id, copy: FileCopy) {
+        if let Some(content) = self.contents.get_mut(&id).filter(|content| content.copy != copy) {
+            content.copy = copy;
+            let names = self.names_by_content.range((id, Arc::default())..).take_while(|(other, _)| *other == id);
+            self.unreported.extend(names.map(|(_, name)| Arc::clone(name)));
+        }
+    }
+
+    pub(crate) fn has_unreported(&self) -> bool {
+        !self.unreported.is_empty()
+    }
+
+    /// The files whose copy has changed since the last call, by the keys of their descriptions.
+    pub(crate) fn take_unreported(&mut self) -> Vec<(Key, FileCopy)> {
+        let (names, files) = (std::mem::take(&mut self.unreported), Collection::parse(FILE_COLLECTION).ok());
+        let copy = |name: &str| self.names.get(name).map_or(FileCopy::NotNeeded, |it| self.copy(it.id));
+        names.iter().filter_map(|name| Some((Key::new(files.as_ref()?, name).ok()?, copy(name)))).collect()
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
@@ -336,19 +404,9 @@ impl Catalog {
         }
     }
 
-    /// Marks as unconfirmed all whole content that was put here, or all of it if this node keeps all files.
+    /// Marks as unconfirmed all whole content that was put here.
     pub(crate) fn reset_confirmations(&mut self) {
-        self.ids(|_| true).into_iter().for_each(|id| self.reset_confirmation(id));
-    }
-
-    /// The same for the files whose names `is_in` selects.
-    pub(crate) fn reset_confirmations_of(&mut self, is_in: impl Fn(&str) -> bool) {
-        let ids: Vec<Id> = self.names.iter().filter(|(name, _)| is_in(name)).map(|(_, (id, ..))| *id).collect();
-        ids.into_iter().for_each(|id| self.reset_confirmation(id));
-    }
-
-    fn reset_confirmation(&mut self, id: Id) {
-        if self.get(id).is_some_and(|content| content.is_whole() && (self.mode == Mode::All || content.is_put)) {
+        for id in self.ids(|content| content.is_whole() && content.is_put) {
             self.update(id, |content| content.is_unconfirmed = true);
         }
     }
@@ -369,13 +427,7 @@ impl Catalog {
         self.contents.values().filter(|content| content.is_unconfirmed)
     }
 
-    /// The names of the files of which this may be the only copy.
-    pub(crate) fn unconfirmed_names(&self) -> impl Iterator<Item = &str> {
-        let is_unconfirmed = |id| self.get(id).is_some_and(|content| content.is_unconfirmed);
-        self.names.iter().filter(move |(_, (id, ..))| is_unconfirmed(*id)).map(|(name, _)| &**name)
-    }
-
-    fn ids(&self, is_in: impl Fn(&Content) -> bool) -> Vec<Id> {
+    pub(crate) fn ids(&self, is_in: impl Fn(&Content) -> bool) -> Vec<Id> {
         self.contents.iter().filter(|(_, content)| is_in(content)).map(|(id, _)| *id).collect()
     }
 }

@@ -9,6 +9,7 @@
 
 mod download;
 mod needs;
+mod receipts;
 mod status;
 
 use crate::catalog::{Catalog, Content, Held, Mode};
@@ -16,7 +17,6 @@ use crate::spec::Id;
 use crate::wire::{Frame, Get, Have};
 use download::{Downloads, Requests};
 use needs::{Need, Needs};
-use peat_names::command::EVERYBODY;
 use peat_node_core::access::Permission;
 use peat_node_core::ids::{ConnId, FILE_COLLECTION};
 use peat_node_core::sync::terms::Access;
@@ -47,6 +47,8 @@ pub struct Conditions {
     pub access: Option<Access>,
     /// Whether the link is slow or metered.
     pub is_thin: bool,
+    /// Whether this node may give up a copy because the neighbour has one. The engine's custody decides that.
+    pub is_lasting: bool,
 }
 
 #[derive(Debug, Default)]
@@ -91,12 +93,6 @@ impl Neighbour {
         content.is_some_and(|content| content.partitions().any(|partition| self.permission(partition).read))
     }
 
-    /// Whether it keeps the content for good. One with leftovers may have a copy that it is about to drop.
-    fn keeps(&self, content: &Content) -> bool {
-        let holds = |access: &Access| content.partitions().any(|partition| access.holds(FILE_COLLECTION, partition));
-        self.keeps_all && self.conditions.access.as_ref().is_some_and(holds)
-    }
-
     fn have(&self, id: Id) -> Have {
         self.asked.get(&id).filter(|asked| !asked.is_distrusted).map(|asked| asked.have).unwrap_or_default()
     }
@@ -108,6 +104,8 @@ pub(crate) struct Exchange {
     neighbours: BTreeMap<ConnId, Neighbour>,
     needs: Needs,
     downloads: Downloads,
+    /// Callers that drain the node.
+    drains: usize,
     /// For the shell: contents to check, and contents that another node has confirmed.
     pub(crate) unchecked: BTreeSet<Id>,
     pub(crate) confirmed: Vec<Id>,
@@ -116,19 +114,13 @@ pub(crate) struct Exchange {
 impl Exchange {
     pub(crate) fn new(catalog: Catalog) -> Self {
         let (neighbours, needs, downloads, unchecked, confirmed) = Default::default();
-        Self { catalog, neighbours, needs, downloads, unchecked, confirmed }
+        Self { catalog, neighbours, needs, downloads, drains: 0, unchecked, confirmed }
     }
 
     /// Updates confirmations, checks and needs for the contents that changed. The shell calls it after every step.
     pub(crate) fn reconcile(&mut self, now: Duration) {
         while let Some(id) = self.catalog.changed.pop_first() {
-            let is_kept = |content: &Content| {
-                self.neighbours.values().any(|other| other.keeps(content) && other.have(id).distance == Some(0))
-            };
-            if self.catalog.get(id).is_some_and(|found| found.is_unconfirmed && is_kept(found)) {
-                self.catalog.update(id, |content| content.is_unconfirmed = false);
-                self.confirmed.extend(self.catalog.get(id).filter(|content| content.is_put).map(|_| id));
-            }
+            self.update_receipt(id);
             let content = self.catalog.get(id);
             if content.is_some_and(Content::needs_check) {
                 self.unchecked.insert(id);
@@ -156,7 +148,11 @@ impl Exchange {
     /// A connection has begun, or its conditions may have changed.
     pub(crate) fn set_conditions(&mut self, conn: ConnId, conditions: Conditions) {
         let known = &mut self.neighbours.entry(conn).or_default().conditions;
-        if std::mem::replace(known, conditions).access != known.access {
+        let before = std::mem::replace(known, conditions);
+        if (&before.access, before.is_lasting) != (&known.access, known.is_lasting) {
+            if before.is_lasting {
+                self.void_receipts(conn);
+            }
             self.refresh(conn);
         }
     }
@@ -173,6 +169,7 @@ impl Exchange {
 
     pub(crate) fn disconnect(&mut self, conn: ConnId) {
         let Some(Neighbour { wants, asked, mut requests, .. }) = self.neighbours.remove(&conn) else { return };
+        self.void_receipts(conn);
         while self.downloads.give_up(conn, &mut requests).is_some() {}
         wants.into_keys().chain(asked.into_keys()).for_each(|id| self.touch(id));
     }
@@ -284,7 +281,7 @@ impl Exchange {
             return None;
         }
         let own = self.needs.get(id).and_then(|need| match need {
-            Need::Confirmation => neighbour.keeps(content).then_some(0),
+            Need::Confirmation => neighbour.can_confirm(content, self.catalog.mode).then_some(0),
             Need::Content { .. } => Some(if self.needs.searches_far(id) { MAX_HOPS - 1 } else { 0 }),
         });
         let can_pass_on = self.catalog.mode == Mode::Wanted && !content.is_whole() && content.obstacle.is_none();
@@ -347,14 +344,6 @@ impl Exchange {
     /// A piece of this node cannot be read.
     pub(crate) fn damaged(&mut self, id: Id) {
         self.catalog.update(id, |content| content.held = content.held.take().map(|_| Held::Unchecked));
-    }
-
-    pub(crate) fn has_keeper(&self) -> bool {
-        let may_keep = |neighbour: &Neighbour| {
-            neighbour.permission(EVERYBODY).read
-                || self.catalog.unconfirmed().any(|content| neighbour.may_read(Some(content)))
-        };
-        self.neighbours.values().any(|neighbour| neighbour.keeps_all && may_keep(neighbour))
     }
 }
 

@@ -17,5 +17,5 @@ pub use description::{Description, DescriptionError, Priority, View, names_node}
 pub use disk::{OpenError, has_content};
 pub use encryption::ContentKey;
 pub use exchange::{Conditions, State, Status, Violation};
-pub use service::{Config, Contents, Lease, Link, PutError, Reader, Upload};
+pub use service::{Config, Contents, Draining, Lease, Link, PutError, Reader, Upload};
 pub use spec::{Hash, MAX_BYTES, Spec};

@@ -13,6 +13,7 @@ use crate::disk::{Disk, Found, OpenError, Origin};
 use crate::exchange::{Exchange, Status};
 use crate::spec::{Id, Spec};
 use connection::Wakers;
+use peat_node_core::event::FileReport;
 use peat_node_core::ids::ConnId;
 use peat_store::encryption::at_rest::StoreKeys;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,8 +59,9 @@ struct Shared {
     state: Mutex<State>,
     started: Instant,
     runtime: Handle,
-    /// Notified when a content may have become whole.
+    /// Notified when a content may have become whole, or has got a description.
     arrivals: Notify,
+    reports: Notify,
     sent: AtomicU64,
     received: AtomicU64,
 }
@@ -93,6 +95,16 @@ impl Drop for Lease {
     }
 }
 
+/// See [`Contents::drain`].
+#[derive(Debug)]
+pub struct Draining(Contents);
+
+impl Drop for Draining {
+    fn drop(&mut self) {
+        self.0.step(|exchange, _| exchange.set_draining(false));
+    }
+}
+
 impl Contents {
     /// Opens or creates the folder of the content. Nothing is removed from it before [`Contents::run`], a put or a
     /// connection, so the caller passes on all descriptions first.
@@ -116,8 +128,9 @@ impl Contents {
         }
         let state = State { exchange: Exchange::new(catalog), wakers: BTreeMap::new(), checking: BTreeSet::new() };
         let (state, started, runtime) = (Mutex::new(state), Instant::now(), Handle::current());
-        let (arrivals, sent, received) = Default::default();
-        let contents = Self(Arc::new(Shared { config, disk, state, started, runtime, arrivals, sent, received }));
+        let (arrivals, reports, sent, received) = Default::default();
+        let contents =
+            Self(Arc::new(Shared { config, disk, state, started, runtime, arrivals, reports, sent, received }));
         contents.measure_disk().await?;
         Ok(contents)
     }
@@ -146,21 +159,12 @@ impl Contents {
     /// The file `name` is new, has changed, or is gone.
     pub fn describe(&self, name: &str, claim: Option<Claim>) {
         self.step(|exchange, now| exchange.catalog.describe(name, claim, now));
+        self.0.arrivals.notify_waiters();
     }
 
     /// The names of all files that are described.
     pub fn names(&self) -> BTreeSet<String> {
         self.step(|exchange, _| exchange.catalog.names().map(str::to_owned).collect())
-    }
-
-    /// Those of which this may be the only copy.
-    pub fn unconfirmed_names(&self) -> Vec<String> {
-        self.step(|exchange, _| exchange.catalog.unconfirmed_names().map(str::to_owned).collect())
-    }
-
-    /// Asks again for a neighbour that keeps the files whose names `is_in` selects, if others count on this node for them.
-    pub fn reset_confirmations_of(&self, is_in: impl Fn(&str) -> bool) {
-        self.step(|exchange, _| exchange.catalog.reset_confirmations_of(is_in));
     }
 
     /// Where a content is.
@@ -192,38 +196,41 @@ impl Contents {
 
     /// Waits at most `limit` until the content of `lease` is whole on this node.
     pub async fn wait(&self, lease: &Lease, limit: Duration) {
-        let whole = async {
+        self.wait_until(lease.id, Content::is_whole, limit).await;
+    }
+
+    /// Waits at most `limit` until the content of `spec` has a description. A drain overlooks it before that.
+    pub async fn wait_until_described(&self, spec: &Spec, limit: Duration) {
+        self.wait_until(spec.id(), Content::is_described, limit).await;
+    }
+
+    async fn wait_until(&self, id: Id, holds: fn(&Content) -> bool, limit: Duration) {
+        let wait = async {
             loop {
-                let arrived = self.0.arrivals.notified();
-                if self.step(|exchange, _| exchange.catalog.get(lease.id).is_some_and(Content::is_whole)) {
+                let changed = self.0.arrivals.notified();
+                if self.step(|exchange, _| exchange.catalog.get(id).is_some_and(holds)) {
                     return;
                 }
-                arrived.await;
+                changed.await;
             }
         };
-        let _ = timeout(limit, whole).await;
+        let _ = timeout(limit, wait).await;
     }
 
-    /// Whether a neighbour keeps all files.
-    pub fn has_keeper(&self) -> bool {
-        self.step(|exchange, _| exchange.has_keeper())
+    /// Asks neighbours for a receipt of every content, until the result is dropped.
+    pub fn drain(&self) -> Draining {
+        self.step(|exchange, _| exchange.set_draining(true));
+        Draining(self.clone())
     }
 
-    /// Waits until neighbours that keep all files have those that others count on this node for. Gives up after `stall`
-    /// without progress. [`Totals::unconfirmed`] then has the rest.
-    pub async fn hand_over(&self, stall: Duration) {
-        self.step(|exchange, _| exchange.catalog.reset_confirmations());
-        let (mut before, mut since) = (None, Instant::now());
-        loop {
-            let progress = (self.totals().unconfirmed, self.traffic().0);
-            if before.replace(progress) != Some(progress) {
-                since = Instant::now();
-            }
-            if progress.0 == 0 || since.elapsed() > stall {
-                return;
-            }
-            sleep(Duration::from_millis(50)).await;
-        }
+    /// Resolves when there is something to [report](Self::report).
+    pub async fn has_report(&self) {
+        self.0.reports.notified().await;
+    }
+
+    /// Passes on what has changed about the copies of files. `send` runs under the lock, so reports keep their order.
+    pub fn report(&self, send: impl FnOnce(FileReport)) {
+        self.step(|exchange, _| send(exchange.take_report()));
     }
 
     fn lease(&self, spec: Spec, change: impl FnOnce(&mut Content)) -> Lease {
@@ -285,6 +292,9 @@ impl Contents {
                 exchange.catalog.update(id, |content| content.leases += 1);
                 self.0.runtime.spawn(self.clone().check(spec));
             }
+        }
+        if exchange.catalog.has_unreported() {
+            self.0.reports.notify_one();
         }
         wakers.iter().for_each(|(conn, wakers)| wakers.wake(exchange.has_work(*conn)));
         result

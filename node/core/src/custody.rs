@@ -7,27 +7,30 @@
 //! Custody keeps one entry for each unconfirmed write and each waiting caller, never one for each row and peer.
 
 mod concerns;
+mod files;
 mod handoff;
 mod ledger;
 mod verdict;
 
 pub(crate) use concerns::Concerns;
+pub(crate) use files::Files;
 pub(crate) use handoff::Handoff;
 pub(crate) use ledger::Ledger;
 pub use verdict::{Copies, DrainFor, Pending, Verdict};
 
 use crate::event::Outputs;
-use crate::ids::{Key, PeerId};
+use crate::ids::{ConnId, Key, PeerId};
 use crate::sync::scope::Scope;
 use crate::unsent::Mark;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+/// Most peers of which this node remembers that they had a store.
+const MAX_WITH_STORE: usize = 1 << 14;
 
 /// Proof that the disk of a peer has some rows, as they were at the mark `as_of`.
 pub(crate) struct Receipt<'a> {
     pub(crate) peer: PeerId,
-    /// Whether the peer is the hub of this site.
-    pub(crate) is_hub: bool,
     pub(crate) extent: Extent<'a>,
     pub(crate) as_of: Mark,
 }
@@ -35,10 +38,20 @@ pub(crate) struct Receipt<'a> {
 /// The rows of a [`Receipt`].
 #[derive(Clone, Copy)]
 pub(crate) enum Extent<'a> {
-    /// One row. The flag says whether the peer's copy may replace it, if this node holds it no longer.
+    /// One row. The flag says whether it is a leftover that the peer may write here, so that it can come back.
     Key(&'a Key, bool),
     /// The rows of a scope, or of all scopes, for which the function is true.
     Scope(Option<&'a Scope>, &'a dyn Fn(&Key) -> bool),
+}
+
+/// What the receipts of a connected peer are worth.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Standing {
+    pub(crate) conn: ConnId,
+    /// Whether the peer is the hub of this site.
+    pub(crate) is_hub: bool,
+    /// Whether its disk may end with its pod, and that of this node does not.
+    pub(crate) is_weaker: bool,
 }
 
 /// Whether one peer had every row of this node. It may shorten a shutdown, and never permits a deletion.
@@ -63,13 +76,34 @@ pub(crate) struct Custody {
     /// Writes of this site that its hub has not confirmed. None unless this node belongs to a site.
     pub(crate) not_at_hub: Option<Ledger>,
     replication: Replication,
+    connected: BTreeMap<PeerId, Standing>,
+    /// Peers that have had their first sync.
+    with_store: BTreeSet<PeerId>,
     /// Peers that announced their shutdown and have not reconnected since.
     leaving: BTreeSet<PeerId>,
     pub(crate) concerns: Concerns,
     pub(crate) handoff: Handoff,
+    pub(crate) files: Files,
 }
 
 impl Custody {
+    /// See the fields of [`Config`](crate::Config) with these names.
+    pub(crate) fn new(has_content: bool, earlier_peers: Vec<PeerId>) -> Self {
+        Self { files: Files::new(has_content), with_store: BTreeSet::from_iter(earlier_peers), ..Self::default() }
+    }
+
+    /// `peer` says whether its first sync is done. Returns whether it was before, so that the peer has lost its store.
+    pub(crate) fn has_lost_store(&mut self, peer: PeerId, is_done: bool) -> bool {
+        if !is_done {
+            return self.with_store.remove(&peer);
+        }
+        if self.with_store.len() >= MAX_WITH_STORE {
+            self.with_store.pop_first();
+        }
+        self.with_store.insert(peer);
+        false
+    }
+
     /// The present mark.
     pub(crate) const fn mark(&self) -> Mark {
         self.mark
@@ -105,17 +139,17 @@ impl Custody {
 
     /// Applies a receipt. That of a peer that shuts down counts for nothing, because its disk may go with it.
     pub(crate) fn accept(&mut self, receipt: &Receipt<'_>, outputs: &mut Outputs) {
-        let Receipt { peer, is_hub, extent, as_of } = *receipt;
-        if self.is_leaving(&peer) {
+        let Receipt { peer, extent, as_of } = *receipt;
+        let Some(&Standing { is_hub, .. }) = self.connected.get(&peer).filter(|_| !self.is_leaving(&peer)) else {
             return;
-        }
+        };
         self.unsent.confirm(extent, as_of);
         if let Some(ledger) = self.not_at_hub.as_mut().filter(|_| is_hub) {
             ledger.confirm(extent, as_of);
         }
-        if let Extent::Key(key, may_take_over) = extent {
+        if let Extent::Key(key, is_leftover) = extent {
             self.concerns.acknowledged(peer, key, as_of, outputs);
-            if may_take_over {
+            if is_leftover && self.is_lasting(&peer) && self.files.is_safe(key, |conn| self.lasts(conn)) {
                 self.handoff.release(key);
             }
         }
@@ -150,8 +184,28 @@ impl Custody {
         self.leaving.insert(peer)
     }
 
+    /// Whether this node may give up a copy because `peer` has one: the peer is connected and stays, and its disk lasts
+    /// as long as that of this node.
+    pub(crate) fn is_lasting(&self, peer: &PeerId) -> bool {
+        self.connected.get(peer).is_some_and(|standing| !standing.is_weaker) && !self.is_leaving(peer)
+    }
+
+    fn lasts(&self, conn: ConnId) -> bool {
+        self.connected.iter().any(|(peer, standing)| standing.conn == conn && self.is_lasting(peer))
+    }
+
     /// `peer` has a new connection.
-    pub(crate) fn record_return(&mut self, peer: &PeerId) {
-        self.leaving.remove(peer);
+    pub(crate) fn connect(&mut self, peer: PeerId, standing: Standing) {
+        self.leaving.remove(&peer);
+        self.connected.insert(peer, standing);
+    }
+
+    pub(crate) fn disconnect(&mut self, peer: &PeerId) {
+        self.connected.remove(peer);
+    }
+
+    /// How many files have no copy that lasts, if that is known, and whether a neighbour will fetch them.
+    pub(crate) fn files_without_copy(&self) -> (Option<usize>, bool) {
+        (self.files.without_copy(|conn| self.lasts(conn)), self.files.has_keeper())
     }
 }

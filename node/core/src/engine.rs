@@ -78,6 +78,8 @@ pub struct Config {
     pub unsent_since: Option<Duration>,
     /// The same for receipts of the hub, if the previous process belonged to a site.
     pub not_at_hub_since: Option<Duration>,
+    /// The peers of earlier processes, which may have given receipts.
+    pub earlier_peers: Vec<PeerId>,
     /// How far the previous process was with the first sync. An empty store has not begun it.
     pub first_sync: FirstSync,
     /// When histories are compacted.
@@ -94,6 +96,8 @@ pub struct Config {
     pub is_ephemeral: bool,
     /// Whether an operator manages this node. Its neighbours in the cluster are then mostly pods without a volume.
     pub has_operator: bool,
+    /// Whether the disk may have the content of files. Until the first [`Input::Files`], none of it counts as safe.
+    pub has_content: bool,
 }
 
 impl Config {
@@ -110,6 +114,7 @@ impl Config {
             replicated_digest: None,
             unsent_since: None,
             not_at_hub_since: None,
+            earlier_peers: Vec::new(),
             first_sync: FirstSync::Done,
             compaction: CompactionLimits::default(),
             access_policy: AccessPolicy::default(),
@@ -118,6 +123,7 @@ impl Config {
             hold: Hold::ALL,
             is_ephemeral: false,
             has_operator: false,
+            has_content: false,
         }
     }
 }
@@ -179,6 +185,7 @@ impl MeshEngine {
             replicated_digest,
             unsent_since,
             not_at_hub_since,
+            earlier_peers,
             first_sync,
             compaction,
             access_policy,
@@ -187,6 +194,7 @@ impl MeshEngine {
             hold,
             is_ephemeral,
             has_operator,
+            has_content,
         } = config;
         let settings = Settings { me, actor, cache_bytes, tombstone_ttl, clock_checkpoint, compaction, kinds };
         Self {
@@ -207,7 +215,7 @@ impl MeshEngine {
             disk_fault: None,
             has_disk_failed: false,
             uptime: Duration::ZERO,
-            custody: Custody::default(),
+            custody: Custody::new(has_content, earlier_peers),
             earlier: receipts::Earlier { replicated_digest, unsent_since, not_at_hub_since },
             next_review: Duration::ZERO,
             uncovered: None,
@@ -305,10 +313,9 @@ impl MeshEngine {
                 let hold = Arc::clone(&self.hold);
                 for key in keys.iter().filter(|key| hold.has(key)) {
                     self.replica.expire(key, batch).unwrap_or_default();
-                    self.forget_if_gone(key);
                 }
             }
-            Input::Pin { keys } => self.pin(keys),
+            Input::Files(report) => self.on_files(&report),
             // Anybody can announce a peer, so its handshake counts for more.
             Input::PeerIsPartial { peer, .. } if self.neighbours.contains_key(&peer) => {}
             Input::PeerIsPartial { peer, is_partial } => self.peers.set_partial(peer, is_partial),
@@ -483,6 +490,7 @@ impl MeshEngine {
                 backlog_bytes: neighbour.outbox.unsent_piece_bytes(),
                 unacknowledged: neighbour.unacknowledged(),
                 is_leaving,
+                is_lasting: self.custody.is_lasting(&view.peer),
                 is_up_to_date: self.is_up_to_date(neighbour),
                 complete_receipts: neighbour.complete_receipts(),
                 access: (!neighbour.awaits_terms).then(|| neighbour.flow.access()),

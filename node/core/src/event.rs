@@ -116,6 +116,26 @@ pub struct WriteConcern {
     pub required: Arc<BTreeSet<PeerId>>,
 }
 
+/// Where the content of a file on this node has another copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileCopy {
+    /// The content is not here, or nobody waits for a copy of it.
+    NotNeeded,
+    /// No neighbour has reported one.
+    Missing,
+    /// The neighbour on this connection has reported one.
+    At(ConnId),
+}
+
+/// What has changed about the copies of files since the last report.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FileReport {
+    /// The files, by the keys of their descriptions.
+    pub changed: Vec<(Key, FileCopy)>,
+    /// Whether a neighbour fetches every file.
+    pub has_keeper: bool,
+}
+
 /// An event or request from outside.
 #[expect(missing_docs, reason = "the variant's line names its fields")]
 #[derive(Debug)]
@@ -135,8 +155,8 @@ pub enum Input {
     AddCandidate { source: Source, peer: PeerId, addresses: Vec<Address> },
     /// Discovery says whether `peer` holds only a part. Reported before its `AddCandidate`.
     PeerIsPartial { peer: PeerId, is_partial: bool },
-    /// These rows stay until the next `Pin`, even if they are not held. First reported before any connection.
-    Pin { keys: BTreeSet<Key> },
+    /// News about the copies of files. See [`Config::has_content`](crate::Config::has_content).
+    Files(FileReport),
     /// `source` no longer names `peer`. A live connection stays.
     RemoveCandidate { source: Source, peer: PeerId },
     /// `ConnectPeer`: adds a candidate and lifts a ban. Answered when it is connected, or when the next dial fails.

@@ -283,6 +283,12 @@ impl Replica {
         self.index.version(key).is_none() && self.deletes.has(key)
     }
 
+    /// The key of every row, also of collected tombstones.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = Key> {
+        let deletes = self.deletes.below(Bucket::ROOT, None).filter_map(|record| record.key());
+        self.index.keys().cloned().chain(deletes.filter(|key| self.index.version(key).is_none()))
+    }
+
     /// Whether there is no document and no delete.
     pub(crate) fn is_empty(&self) -> bool {
         self.index.count(Bucket::ROOT) == 0 && self.deletes.is_empty()

@@ -89,7 +89,7 @@ pub fn changes_view(input: &Input) -> bool {
         | Input::AccessPolicy(_)
         | Input::Border(_)
         | Input::PeerIsPartial { .. }
-        | Input::Pin { .. }
+        | Input::Files(_)
         | Input::Tick => false,
         Input::AddCandidate { .. }
         | Input::RemoveCandidate { .. }

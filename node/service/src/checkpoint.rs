@@ -173,7 +173,7 @@ fn write(data_dir: &Path, view: &NodeView) -> io::Result<()> {
     };
     let unfinished = data_dir.join(FILE).with_extension("new");
     let (wall, uptime) = (view.known_time.as_millis(), uptime.as_millis());
-    let unsent_since = view.stats.unsent.oldest.unwrap_or(view.known_time).as_secs();
+    let unsent_since = view.stats.unsent_since.unwrap_or(view.known_time).as_secs();
     let not_at_hub_since = view.stats.not_at_hub_since.unwrap_or(view.known_time).as_secs();
     let hub = view.stats.not_at_hub.map(|_| format!(" {not_at_hub_since}")).unwrap_or_default();
     fs::write(&unfinished, format!("{wall} {boot_id} {uptime} {digest} {unsent_since}{hub}\n"))?;

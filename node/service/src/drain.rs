@@ -1,13 +1,15 @@
-//! Draining: waiting until a peer has stored every document of this node.
+//! Draining: waiting until a peer has stored every document and file of this node.
 
 mod stall;
 
+use peat_content::Contents;
 use peat_node_core::event::Input;
 use peat_node_core::ids::ConnId;
 use peat_node_core::{PeerView, Verdict};
 use peat_node_messages::{Message, NodeView, Traffic};
 use stall::{Progress, StallDetector};
 use std::collections::BTreeMap;
+use std::mem::discriminant;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -24,18 +26,6 @@ pub enum DrainError {
     /// No peer has all documents.
     #[error("no peer has everything: {0}")]
     Pending(Pending),
-    /// This many files are on no peer that keeps all files.
-    #[error(
-        "the documents are stored, but no peer with `--files all` has {0} of the files: `peat-node file list` shows \
-         those that this node holds"
-    )]
-    Files(u64),
-    /// The node cannot hand over its content.
-    #[error(
-        "the documents are stored, but this node may have the only copy of some files: start it with `--files wanted`, \
-         or remove `files` from its data folder"
-    )]
-    FilesOff,
     /// A second Ctrl-C came.
     #[error("a second Ctrl-C ended the wait for peers")]
     Aborted,
@@ -51,6 +41,8 @@ pub struct Drain<'a> {
     pub caller: DrainFor,
     /// The driver's queue.
     pub messages: &'a mpsc::Sender<Message>,
+    /// The content of files. None with `--files none`.
+    pub contents: Option<&'a Contents>,
     /// False until the driver has the peers that the operator names, and while it expects more. Always true without an
     /// operator.
     pub peers_known: &'a watch::Receiver<bool>,
@@ -82,28 +74,33 @@ impl Drain<'_> {
         let Ok(Some(_request)) = timeout_at(end, AcknowledgementRequest::send(self.messages)).await else {
             return Err(last);
         };
+        let _draining = self.contents.map(Contents::drain);
         loop {
             // Before the view, which then has the peers that made it true.
             let peers_known = *self.peers_known.borrow();
             let Ok(Some(view)) = timeout_at(end, self.view()).await else { return Err(last) };
             let now = Instant::now().into_std();
-            stall.update(now, self.progress(&view.peers));
             let pending = match view.copies.map(|copies| copies.verdict(self.caller, peers_known)) {
                 Some(Verdict::Safe | Verdict::StoredEarlier) => return Ok(()),
                 Some(Verdict::OnlyCopy(reason)) => {
-                    warn!(%reason, "no running peer has all documents of this node: they last only as long as its data folder");
+                    warn!(%reason, "no running peer has all data of this node: it lasts only as long as its data folder");
                     return Ok(());
                 }
                 Some(Verdict::Wait(pending)) => pending,
                 None => return Err(last),
             };
-            if self.caller == DrainFor::Shutdown && last != DrainError::Pending(pending) {
+            let files = if let Pending::Files(files) = pending { files } else { 0 };
+            stall.update(now, self.progress(&view.peers, files));
+            let is_same =
+                |last| matches!(last, DrainError::Pending(last) if discriminant(&last) == discriminant(&pending));
+            if self.caller == DrainFor::Shutdown && !is_same(last) {
                 info!(reason = %pending, "the node waits for a peer to store all documents");
             }
             last = DrainError::Pending(pending);
             let delays = view.peers.iter().filter_map(|peer| self.traffic.answer_delay(peer.connected?));
             let stall_timeout = self.stall_timeout + delays.max().unwrap_or_default() * 3;
-            if matches!(pending, Pending::Unacknowledged | Pending::PeerDisk) && stall.is_stalled(now, stall_timeout) {
+            let may_stall = matches!(pending, Pending::Unacknowledged | Pending::PeerDisk | Pending::Files(_));
+            if pending == Pending::FilesOff || may_stall && stall.is_stalled(now, stall_timeout) {
                 return Err(last);
             }
             sleep(POLL_INTERVAL).await;
@@ -112,18 +109,21 @@ impl Drain<'_> {
 
     /// None if the driver has ended.
     async fn view(&self) -> Option<std::sync::Arc<NodeView>> {
+        if let Some(contents) = self.contents {
+            report_files(contents, self.messages).await?;
+        }
         let (answer, view) = oneshot::channel();
         self.messages.send(Message::View(answer)).await.ok()?;
         view.await.ok()
     }
 
-    fn progress(&self, peers: &[PeerView]) -> BTreeMap<ConnId, Progress> {
+    fn progress(&self, peers: &[PeerView], files: usize) -> BTreeMap<ConnId, Progress> {
         let connections = peers.iter().filter_map(|peer| {
             let conn = peer.connected?;
             let bytes = self.traffic.bytes(conn).unwrap_or_default();
             let progress = Progress {
                 unsent: peer.backlog,
-                unacknowledged: peer.unacknowledged,
+                unacknowledged: peer.unacknowledged + files,
                 bytes_sent: bytes.bytes_sent,
                 bytes_received: bytes.bytes_received,
             };
@@ -131,6 +131,13 @@ impl Drain<'_> {
         });
         connections.collect()
     }
+}
+
+/// Passes the news about the copies of files to the engine. None if the driver has ended.
+pub(crate) async fn report_files(contents: &Contents, messages: &mpsc::Sender<Message>) -> Option<()> {
+    let permit = messages.reserve().await.ok()?;
+    contents.report(|report| permit.send(Message::Event(Input::Files(report))));
+    Some(())
 }
 
 /// Has the engine ask peers to acknowledge all documents, until this is dropped.

@@ -1,16 +1,18 @@
-//! Passes the descriptions of files from the store to the node's [`Contents`].
-
-pub mod leftovers;
+//! Passes the descriptions of files from the store to the node's [`Contents`], and its receipts to the engine.
 
 use crate::attachments::is_attachment;
 use crate::changes::{Change, CollectionFilter, FeedError, FeedEvent, FeedSource};
+use crate::drain::report_files;
 use futures::TryStreamExt as _;
 use peat_cli::output::ErrorChain;
 use peat_content::{Claim, Contents, Description};
+use peat_node_core::hold::Hold;
 use peat_node_core::ids::{Collection, FILE_COLLECTION, PeerId};
+use peat_node_messages::Message;
 use peat_store::encryption::documents::DocumentCipher;
 use std::pin::pin;
 use std::time::Duration;
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -19,37 +21,60 @@ pub const FOLDER: &str = "files";
 
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// Follows the descriptions until `stop`. Returns when `contents` has the stored ones, or the store has failed.
-///
-/// `names`: node id and endpoint id of this node.
-pub async fn start(contents: Contents, feed: FeedSource, names: (String, PeerId), stop: CancellationToken) {
-    let (loaded, failed) = (CancellationToken::new(), CancellationToken::new());
-    let (has_loaded, has_failed) = (loaded.clone(), failed.clone());
+/// What decides the [`Claim`] of a description.
+#[derive(Debug)]
+pub struct Holder {
+    /// The id of this node.
+    pub node_id: String,
+    /// Its endpoint id.
+    pub endpoint: PeerId,
+    /// What it holds.
+    pub hold: Hold,
+}
+
+/// Follows the descriptions until `stop`. Returns when `contents` and the engine have the stored ones, or the store has
+/// failed.
+pub async fn start(
+    contents: Contents,
+    feed: FeedSource,
+    holder: Holder,
+    messages: mpsc::Sender<Message>,
+    stop: CancellationToken,
+) {
+    let (loaded, ready) = (CancellationToken::new(), CancellationToken::new());
+    let is_ready = ready.clone();
     tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
         let follow = async {
             loop {
-                match follow(&contents, feed.clone(), &names, &loaded).await {
-                    Ok(()) | Err(FeedError::Stopped) => return failed.cancel(),
+                match follow(&contents, feed.clone(), &holder, &loaded).await {
+                    Ok(()) | Err(FeedError::Stopped) => return ready.cancel(),
                     Err(error) => warn!(error = %ErrorChain(&error), "cannot read the descriptions of files"),
                 }
-                failed.cancel();
+                ready.cancel();
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         };
         // Before that, all content would seem to have no description.
         let run = async {
             loaded.cancelled().await;
-            contents.run().await;
+            let report = async {
+                while report_files(&contents, &messages).await.is_some() {
+                    ready.cancel();
+                    contents.has_report().await;
+                }
+                ready.cancel();
+            };
+            tokio::join!(contents.run(), report);
         };
         tokio::join!(follow, run)
     }));
-    stop.run_until_cancelled(has_failed.run_until_cancelled(has_loaded.cancelled())).await;
+    stop.run_until_cancelled(is_ready.cancelled()).await;
 }
 
 async fn follow(
     contents: &Contents,
     feed: FeedSource,
-    (node_id, endpoint): &(String, PeerId),
+    Holder { node_id, endpoint, hold }: &Holder,
     loaded: &CancellationToken,
 ) -> Result<(), FeedError> {
     let filter = CollectionFilter::new(Collection::parse(FILE_COLLECTION), "");
@@ -63,6 +88,7 @@ async fn follow(
                     priority: description.priority,
                     // The inbox fetches these, and keeps a copy of its own.
                     is_target: description.is_for(node_id, endpoint) && !is_attachment(key.doc_id()),
+                    is_leftover: !hold.has(&key),
                 });
                 contents.describe(key.doc_id(), claim);
                 gone.remove(key.doc_id());

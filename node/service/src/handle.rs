@@ -148,8 +148,6 @@ pub struct Backend {
     pub document_cipher: DocumentCipher,
     /// None: `--files none`.
     pub contents: Option<Contents>,
-    /// Whether files are off, and the data folder has content from a time when they were on.
-    pub has_unused_content: bool,
     /// None: everybody may issue commands.
     pub commands: Option<CommandPolicy>,
     /// The part that the node holds.
@@ -324,22 +322,13 @@ impl NodeHandle {
         let drain = Drain {
             caller: DrainFor::Client,
             messages: &backend.messages,
+            contents: backend.contents.as_ref(),
             peers_known: &backend.peers_known,
             traffic: self.traffic(),
             timeout,
             stall_timeout: timeout,
         };
-        let end = tokio::time::Instant::now() + timeout;
-        drain.run().await?;
-        if backend.has_unused_content {
-            return Err(DrainError::FilesOff.into());
-        }
-        let Some(contents) = &backend.contents else { return Ok(()) };
-        let _ = tokio::time::timeout_at(end, contents.hand_over(timeout)).await;
-        match contents.totals().unconfirmed {
-            0 => Ok(()),
-            files => Err(DrainError::Files(files).into()),
-        }
+        Ok(drain.run().await?)
     }
 
     /// How new documents merge.

@@ -118,20 +118,18 @@ impl Mesh {
         let epoch = epoch.map_err(|source| RunError::DataDir { path: data_dir.join(hold::FILE), source })?;
         let contents = setup.open_contents().await?;
         let transport = setup.bind_transport(&messages, &authentication, contents.clone()).await?;
+        setup.traffic.restore(checkpoint::last_seen::read(data_dir));
         let driver::Running { committed, recent, ended } = setup.start_driver(&messages, queue, &transport).await?;
         if let Some(contents) = &contents {
             let (store, committed, recent) = (Arc::clone(&setup.store), committed.clone(), Arc::clone(&recent));
             let feed = FeedSource { store, committed, recent, subscribers: Arc::default() };
-            let names = (setup.node_id.to_owned(), setup.identity.id());
-            files::start(contents.clone(), feed, names, setup.stop.child_token()).await;
-            files::leftovers::start(contents.clone(), part.hold.clone(), messages.clone(), setup.stop.child_token())
-                .await;
+            let holder = files::Holder {
+                node_id: setup.node_id.to_owned(),
+                endpoint: setup.identity.id(),
+                hold: part.hold.clone(),
+            };
+            files::start(contents.clone(), feed, holder, messages.clone(), setup.stop.child_token()).await;
         }
-        let has_unused_content = contents.is_none() && peat_content::has_content(&data_dir.join(files::FOLDER));
-        if has_unused_content {
-            files::leftovers::pin_all(Arc::clone(&setup.store), &part.hold, &messages).await;
-        }
-        setup.traffic.restore(checkpoint::last_seen::read(&setup.config.data_dir));
         // Before any write. A disk that refuses this refuses those too, and the next checkpoint tries again.
         let _ = setup.node.view().map(|view| checkpoint::mark_first_sync(&setup.config.data_dir, &view));
         let (set_peers_known, peers_known) = watch::channel(!matches!(authentication, Authentication::Managed(..)));
@@ -143,7 +141,6 @@ impl Mesh {
             peers_known: peers_known.clone(),
             document_cipher: setup.config.document_cipher.clone(),
             contents: contents.clone(),
-            has_unused_content,
             commands,
             hold: Arc::new(part.hold.clone()),
             epoch,
@@ -200,25 +197,20 @@ impl Mesh {
     /// Drains for up to `drain_timeout`, closes connections gracefully, and ends the driver. Once `abort` is cancelled,
     /// only the driver ends, with its last commit.
     pub(super) async fn leave(mut self, drain_timeout: Duration, abort: &CancellationToken) {
-        let end = Instant::now() + drain_timeout;
         let drain = Drain {
             caller: DrainFor::Shutdown,
             messages: &self.messages,
+            contents: self.contents.as_ref(),
             peers_known: &self.peers_known,
             traffic: &*self.traffic,
             timeout: drain_timeout,
             stall_timeout: ACK_TIMEOUT,
         };
         if let Err(reason) = abort.run_until_cancelled(drain.run()).await.unwrap_or(Err(DrainError::Aborted)) {
-            warn!(%reason, "the node shuts down with documents that perhaps no peer has: keep its data folder");
+            warn!(%reason, "the node shuts down with data that perhaps no peer has: keep its data folder");
         }
-        if let Some(contents) = &self.contents {
-            if contents.has_keeper() {
-                abort.run_until_cancelled(timeout_at(end, contents.hand_over(ACK_TIMEOUT))).await;
-            }
-            if let files @ 1.. = contents.totals().unconfirmed {
-                warn!(files, "the node shuts down with files that perhaps no peer keeps: keep its data folder");
-            }
+        if let Some(files @ 1..) = self.contents.as_ref().map(|contents| contents.totals().unconfirmed) {
+            warn!(files, "the node shuts down with files that perhaps no peer keeps: keep its data folder");
         }
         let close = async {
             if let Some(discovery) = &self.discovery {
@@ -360,6 +352,7 @@ impl Setup<'_> {
             replicated_digest,
             unsent_since,
             not_at_hub_since,
+            earlier_peers: self.traffic.contacts().into_iter().map(|(peer, _)| peer).collect(),
             first_sync,
             compaction: CompactionLimits::default(),
             access_policy,
@@ -368,6 +361,7 @@ impl Setup<'_> {
             hold: config.mesh.part.hold.clone(),
             is_ephemeral: config.mode.is_ephemeral(),
             has_operator: matches!(config.mode, Mode::Managed(_)),
+            has_content: config.files.is_some() || peat_content::has_content(&config.data_dir.join(files::FOLDER)),
         }
     }
 
@@ -496,6 +490,7 @@ mod tests {
             let (_driver, mut ended) = oneshot::channel();
             let shutdown = async {
                 let drain = Drain {
+                    contents: None,
                     caller: DrainFor::Shutdown,
                     messages: &messages,
                     peers_known: &peers_known,

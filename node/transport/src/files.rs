@@ -58,9 +58,10 @@ impl Link for SharedLink<'_> {
         let Streams { connection, is_metered, .. } = self.streams;
         let view = self.files.view.load();
         let peers = view.as_ref().filter(|view| view.stats.sync_active).map_or(&[][..], |view| &view.peers);
-        let index = peers.binary_search_by_key(&connection.peer, |peer| peer.peer);
+        let peer = peers.binary_search_by_key(&connection.peer, |peer| peer.peer).ok().map(|index| &peers[index]);
         let is_thin = connection.meter.estimate().link(*is_metered).is_thin();
-        Conditions { access: index.ok().and_then(|index| peers[index].access.clone()), is_thin }
+        let is_lasting = peer.is_some_and(|peer| peer.is_lasting);
+        Conditions { access: peer.and_then(|peer| peer.access.clone()), is_thin, is_lasting }
     }
 
     async fn room(&self) -> usize {

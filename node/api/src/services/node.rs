@@ -62,6 +62,7 @@ impl Node for Services {
         _: RequestContext,
         _: Request<'_, proto::PeersRequest>,
     ) -> ServiceResult<proto::PeersResponse> {
+        self.handle.refresh_view().await;
         Response::ok(peers::details(&self.handle))
     }
 

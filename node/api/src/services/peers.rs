@@ -325,6 +325,7 @@ mod tests {
             backlog_bytes: 4,
             unacknowledged: 0,
             is_leaving: false,
+            is_lasting: false,
             is_up_to_date: true,
             complete_receipts: 0,
             access: None,

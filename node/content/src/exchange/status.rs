@@ -31,7 +31,7 @@ pub struct Status {
     pub state: State,
     /// Its bytes on this node.
     pub bytes_here: u64,
-    /// Whether it was put here, and no node that keeps all files has reported a copy.
+    /// Whether this may be the only copy: no neighbour has confirmed it since a put or a drain.
     pub is_unconfirmed: bool,
 }
 

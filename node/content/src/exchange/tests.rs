@@ -6,6 +6,7 @@ use crate::description::Priority;
 use crate::disk::Checked;
 use crate::spec::{CHUNK_BYTES, Hash, Spec};
 use peat_node_core::access::Permissions;
+use peat_node_core::event::FileCopy;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -13,7 +14,11 @@ const SLICE: usize = 100_000;
 const STEP: Duration = Duration::from_millis(100);
 
 fn with(permissions: Permissions) -> Conditions {
-    Conditions { access: Some(Access::new(permissions.into(), Permissions::ALL.into())), is_thin: false }
+    Conditions {
+        access: Some(Access::new(permissions.into(), Permissions::ALL.into())),
+        is_thin: false,
+        is_lasting: true,
+    }
 }
 
 fn spec(number: u8, size: usize) -> Spec {
@@ -73,7 +78,11 @@ impl World {
     /// Describes a file on all nodes. `holders` have its content, as after a put.
     fn put(&mut self, spec: Spec, priority: Priority, holders: &[usize]) {
         for (number, (node, _)) in self.nodes.iter_mut().enumerate() {
-            node.catalog.describe(&spec.id().to_string(), Some(Claim { spec, priority, is_target: false }), self.now);
+            node.catalog.describe(
+                &spec.id().to_string(),
+                Some(Claim { spec, priority, is_target: false, is_leftover: false }),
+                self.now,
+            );
             if holders.contains(&number) {
                 node.catalog.update(spec.id(), Content::set_put);
             }
@@ -254,7 +263,7 @@ fn site_gets_the_content_of_its_own_partition_only() {
     world.nodes[0].0.set_conditions(conn(1), site);
     let files = [("aurora:a", spec(1, 10)), ("borealis:a", spec(2, 10))];
     for (name, spec) in files {
-        let claim = Claim { spec, priority: Priority::Routine, is_target: false };
+        let claim = Claim { spec, priority: Priority::Routine, is_target: false, is_leftover: false };
         world.nodes.iter_mut().for_each(|(node, _)| node.catalog.describe(name, Some(claim), STEP));
         world.nodes[0].0.catalog.update(spec.id(), Content::set_put);
     }
@@ -333,4 +342,27 @@ fn keeper_that_has_lost_its_disk_voids_all_confirmations() {
     world.nodes[0].1 = Behaviour::Honest;
     world.connect(0, 1, with(Permissions::ALL));
     assert!(unconfirmed(&mut world) == 0 && world.is_quiet());
+}
+
+#[test]
+fn drain_needs_a_receipt_for_a_fetched_copy_from_a_neighbour_that_lasts() {
+    let mut world = World::new(&[Mode::Wanted; 2], &[(0, 1)]);
+    let file = spec(1, 5);
+    world.put(file, Priority::Routine, &[0]);
+    world.request(1, file);
+    let reported = |world: &mut World| {
+        world.run(5);
+        world.nodes[1].0.take_report().changed.into_iter().map(|(_, copy)| copy).collect::<Vec<_>>()
+    };
+    assert_eq!((reported(&mut world), world.state(1, file)), (vec![], State::Here));
+    world.nodes[1].0.set_draining(true);
+    assert_eq!(reported(&mut world), [FileCopy::At(conn(0))]);
+    world.cut(0, 1);
+    assert_eq!(reported(&mut world), [FileCopy::Missing]);
+    world.connect(0, 1, Conditions { is_lasting: false, ..with(Permissions::ALL) });
+    assert_eq!(reported(&mut world), []);
+    world.nodes[1].0.set_conditions(conn(0), with(Permissions::ALL));
+    assert_eq!(reported(&mut world), [FileCopy::At(conn(0))]);
+    world.nodes[1].0.set_draining(false);
+    assert!(reported(&mut world) == [FileCopy::NotNeeded] && world.is_quiet());
 }

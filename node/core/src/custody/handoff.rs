@@ -1,7 +1,6 @@
 //! Handoff: rows that this node held in an earlier process, and holds no longer. The code calls them leftovers.
 
 use crate::ids::Key;
-use std::collections::BTreeSet;
 
 /// Most rows that are dropped in one batch.
 const MAX_DROPPED: usize = 1024;
@@ -15,21 +14,11 @@ pub(crate) struct Handoff {
     pub(crate) count: usize,
     /// Those with a receipt of a holder.
     released: Vec<Key>,
-    /// See [`Input::Pin`](crate::Input::Pin).
-    pinned: BTreeSet<Key>,
 }
 
 impl Handoff {
     pub(super) fn release(&mut self, key: &Key) {
-        if !self.pinned.contains(key) {
-            self.released.push(key.clone());
-        }
-    }
-
-    /// Replaces the pinned rows. Returns whether one is no longer pinned, and so needs a new receipt.
-    pub(crate) fn pin(&mut self, keys: BTreeSet<Key>) -> bool {
-        self.released.retain(|key| !keys.contains(key));
-        !std::mem::replace(&mut self.pinned, keys).is_subset(&self.pinned)
+        self.released.push(key.clone());
     }
 
     pub(crate) fn has_released(&self) -> bool {

@@ -30,6 +30,8 @@ pub(crate) struct Ledger {
     seconds: BTreeMap<u64, usize>,
     /// One of them that no connected peer accepts, and the reason.
     refused: Option<(Key, Obstacle)>,
+    /// The wall time that is shown for documents whose own time is not known.
+    undated_since: Duration,
 }
 
 impl Ledger {
@@ -49,7 +51,8 @@ impl Ledger {
     /// Counts the documents. `obstacle`: what keeps all of them from being stored, if anything does.
     pub(crate) fn count(&self, obstacle: Option<Obstacle>) -> UnsentWrites {
         let obstacle = obstacle.filter(|_| !self.is_empty()).or_else(|| Some(self.refused()?.1));
-        UnsentWrites { documents: self.documents.len(), oldest: self.oldest(), obstacle: obstacle.unwrap_or_default() }
+        let oldest = self.oldest().map(|oldest| if oldest.is_zero() { self.undated_since } else { oldest });
+        UnsentWrites { documents: self.documents.len(), oldest, obstacle: obstacle.unwrap_or_default() }
     }
 
     /// A document that no connected peer accepts, and the reason.
@@ -78,6 +81,15 @@ impl Ledger {
                 .map_or(last, |Entry { first, .. }| Change { second: first.second.min(last.second), ..first });
             self.insert(key, Entry { first, last });
         }
+    }
+
+    /// These rows need a receipt from the wall time `now` on. The times of their writes are not in memory, so they get
+    /// the earliest one, which keeps them counted after a restart.
+    pub(crate) fn add_undated(&mut self, keys: impl IntoIterator<Item = Key>, now: Duration, mark: Mark) {
+        if self.oldest() != Some(Duration::ZERO) {
+            self.undated_since = now;
+        }
+        keys.into_iter().for_each(|key| self.add(&key, Duration::ZERO, mark));
     }
 
     pub(crate) fn remove(&mut self, key: &Key) {

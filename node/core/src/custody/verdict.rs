@@ -47,6 +47,21 @@ pub enum Pending {
          only read: upgrade one of them"
     )]
     EarlierRelease,
+    /// This node has a volume, and the peers that could have its rows have none.
+    #[error("the connected peers are pods without a volume, so their copies end with them: connect another store")]
+    NoVolume,
+    /// This many files have no receipt.
+    #[error(
+        "the documents are stored, but no peer with `--files all` has {0} of the files: `peat-node file list` shows \
+         those that this node holds"
+    )]
+    Files(usize),
+    /// The node cannot hand over its content.
+    #[error(
+        "the documents are stored, but this node may have the only copy of some files: start it with `--files wanted`, \
+         or remove `files` from its data folder"
+    )]
+    FilesOff,
 }
 
 impl Pending {
@@ -59,7 +74,7 @@ impl Pending {
 /// What a caller does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Connected peers that stay have confirmed every row, or there is none. The disk may be deleted.
+    /// Connected peers that stay have confirmed every row and file, or there is none. The disk may be deleted.
     Safe,
     /// The caller waits.
     Wait(Pending),
@@ -78,8 +93,12 @@ pub struct Copies {
     /// Whether the peers that stay have every row between them. None unless one is connected that holds all that this
     /// node holds.
     pub(crate) staying: Option<Result<(), Pending>>,
+    /// The same of those among them whose disks last as long as that of this node.
+    pub(crate) lasting: Option<Result<(), Pending>>,
     /// The same of the peers that shut down.
     pub(crate) leaving: Option<Result<(), Pending>>,
+    /// How many files have no copy, if that is known, and whether a neighbour will fetch them.
+    pub(crate) files: (Option<usize>, bool),
     /// Whether a peer is connected that holds less than this node.
     pub(crate) has_partial_peer: bool,
     /// Whether there is a dial candidate, one that stays, and one that stays and that the operator names.
@@ -91,14 +110,30 @@ pub struct Copies {
 impl Copies {
     /// `peers_known` is false until the operator has named the peers, and while it expects more.
     pub fn verdict(&self, caller: DrainFor, peers_known: bool) -> Verdict {
+        let rows = self.verdict_on_rows(caller, peers_known);
+        let (pending, has_keeper) = match self.files {
+            (Some(0), _) => return rows,
+            (Some(files), has_keeper) => (Pending::Files(files), has_keeper),
+            (None, _) => (Pending::FilesOff, false),
+        };
+        match rows {
+            Verdict::Wait(_) => rows,
+            _ if has_keeper || caller == DrainFor::Client => Verdict::Wait(pending),
+            Verdict::OnlyCopy(_) => rows,
+            Verdict::Safe | Verdict::StoredEarlier => Verdict::OnlyCopy(pending),
+        }
+    }
+
+    fn verdict_on_rows(&self, caller: DrainFor, peers_known: bool) -> Verdict {
         let absent = if self.has_partial_peer { Pending::NotCovered } else { Pending::NoPeer };
-        match (caller, self.staying) {
+        match (caller, if caller == DrainFor::Client { self.lasting } else { self.staying }) {
             _ if self.is_empty => Verdict::Safe,
             (DrainFor::Client, _) if !self.sync_active => Verdict::Wait(Pending::SyncOff),
             (DrainFor::Shutdown, _) if !self.sync_active => self.end(Pending::SyncOff),
             (_, Some(Ok(()))) => Verdict::Safe,
             (DrainFor::Shutdown, Some(Err(pending))) if pending.is_final() => Verdict::OnlyCopy(pending),
             (_, Some(Err(pending))) => Verdict::Wait(pending),
+            (DrainFor::Client, None) if self.staying.is_some() => Verdict::Wait(Pending::NoVolume),
             (DrainFor::Client, None) => Verdict::Wait(absent),
             (DrainFor::Shutdown, None) => self.shutdown_alone(absent, peers_known),
         }
@@ -137,7 +172,9 @@ mod tests {
         is_empty: false,
         replication: Replication::Unreplicated,
         staying: None,
+        lasting: None,
         leaving: None,
+        files: (Some(0), false),
         has_partial_peer: false,
         has_candidate: false,
         has_staying_candidate: false,
@@ -146,15 +183,23 @@ mod tests {
     const REPLICATED: Copies = Copies { replication: Replication::Replicated, ..ALONE };
     const LEFT: Copies = Copies { replication: Replication::PeerLeaving, has_candidate: true, ..ALONE };
 
+    const fn stays(copies: Result<(), Pending>) -> Copies {
+        Copies { staying: Some(copies), lasting: Some(copies), ..ALONE }
+    }
+
     #[test]
     fn only_receipts_of_connected_peers_that_stay_are_safe() {
         for (copies, client, shutdown) in [
             (Copies { is_empty: true, ..ALONE }, Safe, Safe),
-            (Copies { staying: Some(Ok(())), leaving: Some(Err(Unsent)), ..ALONE }, Safe, Safe),
-            (Copies { staying: Some(Err(Unsent)), leaving: Some(Ok(())), ..ALONE }, Wait(Unsent), Wait(Unsent)),
-            (Copies { staying: Some(Err(PeerDisk)), ..REPLICATED }, Wait(PeerDisk), Wait(PeerDisk)),
-            (Copies { staying: Some(Err(Withheld)), ..ALONE }, Wait(Withheld), OnlyCopy(Withheld)),
-            (Copies { staying: Some(Ok(())), sync_active: false, ..ALONE }, Wait(SyncOff), OnlyCopy(SyncOff)),
+            (Copies { leaving: Some(Err(Unsent)), ..stays(Ok(())) }, Safe, Safe),
+            (Copies { leaving: Some(Ok(())), ..stays(Err(Unsent)) }, Wait(Unsent), Wait(Unsent)),
+            (Copies { replication: Replication::Replicated, ..stays(Err(PeerDisk)) }, Wait(PeerDisk), Wait(PeerDisk)),
+            (stays(Err(Withheld)), Wait(Withheld), OnlyCopy(Withheld)),
+            (Copies { sync_active: false, ..stays(Ok(())) }, Wait(SyncOff), OnlyCopy(SyncOff)),
+            (Copies { lasting: None, ..stays(Ok(())) }, Wait(NoVolume), Safe),
+            (Copies { files: (Some(2), true), ..stays(Ok(())) }, Wait(Files(2)), Wait(Files(2))),
+            (Copies { files: (Some(2), false), ..stays(Ok(())) }, Wait(Files(2)), OnlyCopy(Files(2))),
+            (Copies { files: (None, false), ..stays(Ok(())) }, Wait(FilesOff), OnlyCopy(FilesOff)),
             (Copies { sync_active: false, ..REPLICATED }, Wait(SyncOff), StoredEarlier),
             (ALONE, Wait(NoPeer), OnlyCopy(NoPeer)),
             (Copies { has_candidate: true, ..ALONE }, Wait(NoPeer), Wait(NoPeer)),

@@ -66,6 +66,7 @@ impl MeshEngine {
         self.replica.index.build_partial_trees(neighbour.flow.scopes());
         self.replica.index.drop_unused_trees(|| self.neighbours.values().flat_map(|other| other.flow.scopes()));
         self.offer_unsent(peer);
+        self.next_review = Duration::ZERO;
     }
 
     /// Removes everything from a frame that its sender may not say, because the document does not flow that way.

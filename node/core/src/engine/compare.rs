@@ -186,9 +186,8 @@ impl MeshEngine {
             neighbour.one_way.queue_answer(bucket, theirs, outcome);
         }
         if has_equal_rows {
-            let is_hub = neighbour.is_hub();
             let extent = Extent::Scope(inbound.as_ref(), &|key| !self.replica.is_collected(key));
-            self.custody.accept(&Receipt { peer, is_hub, extent, as_of: self.custody.mark() }, outputs);
+            self.custody.accept(&Receipt { peer, extent, as_of: self.custody.mark() }, outputs);
         }
     }
 

@@ -131,7 +131,7 @@ impl MeshEngine {
         stored.retain(is_stored);
         if has_answer && neighbour.deletes.is_complete() {
             let (extent, as_of) = (Extent::Scope(scope, &is_stored), neighbour.deletes.as_of);
-            self.custody.accept(&Receipt { peer, is_hub: neighbour.is_hub(), extent, as_of }, outputs);
+            self.custody.accept(&Receipt { peer, extent, as_of }, outputs);
         }
         self.accept_leftovers(peer, stored, outputs);
         self.check_complete(peer, outputs);

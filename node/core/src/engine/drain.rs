@@ -3,9 +3,8 @@
 use super::MeshEngine;
 use crate::custody::{Copies, Pending};
 use crate::event::Source;
-use crate::ids::{ADDRESS_COLLECTION, Key};
+use crate::ids::{ADDRESS_COLLECTION, Key, PeerId};
 use crate::peers::PeerView;
-use crate::sync::digest::Bucket;
 use crate::sync::neighbour::Neighbour;
 use crate::unsent::Obstacle;
 
@@ -17,11 +16,14 @@ impl MeshEngine {
             return None;
         }
         let mut uncovered = self.uncovered.take();
-        let [staying, leaving] = [false, true].map(|is_leaving| {
-            let peers = self.neighbours.iter().filter(|(peer, _)| self.custody.is_leaving(peer) == is_leaving);
-            let peers: Vec<&Neighbour> = peers.map(|(_, it)| it).filter(|it| it.must_ack_everything()).collect();
+        let mut cover = |includes: &dyn Fn(&PeerId) -> bool| {
+            let peers = self.neighbours.iter().filter(|(peer, it)| includes(peer) && it.must_ack_everything());
+            let peers: Vec<&Neighbour> = peers.map(|(_, it)| it).collect();
             (!peers.is_empty()).then(|| self.cover(&peers, &mut uncovered))
-        });
+        };
+        let staying = cover(&|peer| !self.custody.is_leaving(peer));
+        let lasting = cover(&|peer| self.custody.is_lasting(peer));
+        let leaving = cover(&|peer| self.custody.is_leaving(peer));
         self.uncovered = uncovered;
         let candidates: Vec<PeerView> = self.peers.views().filter(|peer| !peer.sources.is_empty()).collect();
         let staying_candidates = || candidates.iter().filter(|view| !self.custody.is_leaving(&view.peer));
@@ -30,7 +32,9 @@ impl MeshEngine {
             is_empty: self.replica.is_empty(),
             replication: self.custody.replication(),
             staying,
+            lasting,
             leaving,
+            files: self.custody.files_without_copy(),
             has_partial_peer: self.neighbours.values().any(|neighbour| !neighbour.covers()),
             has_candidate: !candidates.is_empty(),
             has_staying_candidate: staying_candidates().next().is_some(),
@@ -72,9 +76,7 @@ impl MeshEngine {
             key.collection() != ADDRESS_COLLECTION && !peers.iter().any(has)
         };
         let first = first.filter(|key| (index.version(key).is_some() || deletes.has(key)) && is_uncovered(key));
-        first
-            .or_else(|| index.keys().find(|key| is_uncovered(key)).cloned())
-            .or_else(|| deletes.below(Bucket::ROOT, None).filter_map(|record| record.key()).find(is_uncovered))
+        first.or_else(|| self.replica.keys().find(is_uncovered))
     }
 
     fn why_uncovered(&self, peers: &[&Neighbour], key: &Key) -> Pending {

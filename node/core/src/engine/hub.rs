@@ -9,7 +9,7 @@ use super::MeshEngine;
 use crate::access::{Border, Place};
 use crate::custody::Ledger;
 use crate::ids::{Key, PeerId};
-use crate::sync::digest::{Bucket, Digest};
+use crate::sync::digest::Digest;
 use crate::sync::frame::HubReport;
 use crate::unsent::{Mark, Obstacle, UnsentWrites};
 use std::time::Duration;
@@ -28,8 +28,6 @@ pub(super) struct State {
     reported: Option<(Summary, Duration)>,
     /// The uptime of the next reports, if something has changed.
     due: Option<Duration>,
-    /// Wall time at which this node joined the site.
-    joined: Duration,
 }
 
 /// The root, the time of the oldest change, the state of the site, and a sum that changes with the connections.
@@ -55,33 +53,24 @@ impl MeshEngine {
         if has_counted && (before.send.is_none() || before.send == self.border.send) {
             return;
         }
-        self.hub.joined = self.replica.wall();
-        let deletes = self.replica.deletes.below(Bucket::ROOT, None).filter_map(|record| record.key());
         let is_new =
             |key: &Key| self.border.sends(key.collection()) && !(has_counted && before.sends(key.collection()));
-        // The times of these rows are not in memory. The earliest one keeps them counted after a restart.
-        let keys = self.replica.index.keys().cloned().chain(deletes).filter(is_new);
-        keys.for_each(|key| ledger.add(&key, Duration::ZERO, mark));
+        ledger.add_undated(self.replica.keys().filter(is_new), self.replica.wall(), mark);
     }
 
     /// The writes of the site that the hub has not confirmed, and the number of nodes between this one and the hub.
     pub(super) fn not_at_hub(&self) -> Option<(UnsentWrites, Option<u8>)> {
         let ledger = self.custody.not_at_hub.as_ref().filter(|_| self.border.place.is_some())?;
-        let own = |obstacle| {
-            let unsent = ledger.count(obstacle);
-            let known = |oldest: Duration| if oldest.is_zero() { self.hub.joined } else { oldest };
-            UnsentWrites { oldest: unsent.oldest.map(known), ..unsent }
-        };
         let obstacle = self.common_obstacle(self.neighbours.values().filter(|neighbour| neighbour.is_hub()));
         if obstacle != Some(Obstacle::Offline) {
-            return Some((own(obstacle), self.sync_active.then_some(0)));
+            return Some((ledger.count(obstacle), self.sync_active.then_some(0)));
         }
         let reports = self.neighbours.values().filter(|it| it.obstacle().is_none()).filter_map(|it| it.hub_report());
         let connected = reports.filter_map(|report| Some((report.hops.filter(|hops| *hops < MAX_HOPS)?, report)));
         Some(match connected.min_by_key(|(hops, _)| *hops) {
             Some((hops, report)) if report.unsent.documents > 0 => (report.unsent, Some(hops + 1)),
-            Some((hops, _)) => (own(None), Some(hops + 1)),
-            None => (own(obstacle), None),
+            Some((hops, _)) => (ledger.count(None), Some(hops + 1)),
+            None => (ledger.count(obstacle), None),
         })
     }
 

@@ -5,10 +5,7 @@
 
 use super::MeshEngine;
 use crate::batch::PendingRows;
-use crate::ids::Key;
-use crate::sync::digest::Bucket;
-use crate::sync::neighbour::Neighbour;
-use std::collections::BTreeSet;
+use crate::event::{FileCopy, FileReport};
 
 impl MeshEngine {
     /// Counts them. Reads every key of a node that has any.
@@ -19,29 +16,17 @@ impl MeshEngine {
     }
 
     pub(super) fn unheld_rows(&self) -> usize {
-        if self.hold.is_all() {
-            return 0;
-        }
-        let deletes = self.replica.deletes.below(Bucket::ROOT, None);
-        let deletes = deletes.filter(|record| record.is_in(|name, partition| !self.hold.has_in(name, partition)));
-        let collected =
-            deletes.filter_map(|record| record.key()).filter(|key| self.replica.index.version(key).is_none());
-        self.replica.index.keys().filter(|key| !self.hold.has(key)).count() + collected.count()
+        if self.hold.is_all() { 0 } else { self.replica.keys().filter(|key| !self.hold.has(key)).count() }
     }
 
-    /// Whether `key` is a leftover that the copy of `neighbour` may replace. A node with a volume gives nothing up for a
-    /// copy that ends with a pod.
-    pub(super) fn may_take_over(&self, neighbour: &Neighbour, key: &Key) -> bool {
-        self.custody.handoff.count > 0
-            && !self.hold.has(key)
-            && neighbour.flow.may_take_over(key)
-            && (self.is_ephemeral || !neighbour.may_be_ephemeral(self.has_operator))
-    }
-
-    /// Receipts for pinned rows are not remembered, so those for released ones are requested again.
-    pub(super) fn pin(&mut self, keys: BTreeSet<Key>) {
-        if self.custody.handoff.pin(keys) {
-            self.neighbours.values_mut().for_each(Neighbour::restart_acks);
+    /// Receipts for descriptions are not remembered while their content has none, so they are requested again.
+    pub(super) fn on_files(&mut self, report: &FileReport) {
+        self.custody.files.apply(report);
+        for (key, _) in report.changed.iter().filter(|(key, copy)| *copy != FileCopy::Missing && !self.hold.has(key)) {
+            for neighbour in self.neighbours.values_mut() {
+                neighbour.ask_about(key);
+                neighbour.request_ack(key);
+            }
         }
     }
 

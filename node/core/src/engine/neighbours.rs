@@ -1,6 +1,7 @@
 //! Neighbours come and go, and their links change.
 
 use super::MeshEngine;
+use crate::custody::Standing;
 use crate::event::{CloseReason, NetworkAction, Outputs};
 use crate::ids::{ConnId, PeerId};
 use crate::link::Link;
@@ -44,14 +45,22 @@ impl MeshEngine {
                 }
             }
         }
+        let is_weaker = !self.is_ephemeral && neighbour.may_be_ephemeral(self.has_operator);
+        self.custody.connect(peer, Standing { conn: neighbour.conn, is_hub: neighbour.is_hub(), is_weaker });
         self.neighbours.insert(peer, neighbour);
-        self.custody.record_return(&peer);
         self.prepare_flow(&peer);
+    }
+
+    /// Every connection ends here.
+    fn remove_neighbour(&mut self, peer: &PeerId) -> Option<Neighbour> {
+        self.custody.disconnect(peer);
+        self.next_review = Duration::ZERO;
+        self.neighbours.remove(peer)
     }
 
     /// Removes a neighbour whose connection has ended, and keeps what the next one can continue.
     pub(super) fn keep_unfinished(&mut self, peer: PeerId, uptime: Duration) {
-        if let Some(unfinished) = self.neighbours.remove(&peer).and_then(Neighbour::into_unfinished) {
+        if let Some(unfinished) = self.remove_neighbour(&peer).and_then(Neighbour::into_unfinished) {
             self.absent.insert(peer, unfinished, uptime);
         }
     }
@@ -75,7 +84,7 @@ impl MeshEngine {
 
     /// Closes a connection.
     pub(super) fn detach(&mut self, peer: PeerId, conn: ConnId, reason: CloseReason, outputs: &mut Outputs) {
-        self.neighbours.remove(&peer);
+        self.remove_neighbour(&peer);
         if reason == CloseReason::Revoked && !self.replica.is_empty() {
             self.custody.doubt_complete_copy();
         }

@@ -8,6 +8,7 @@ use crate::event::Outputs;
 use crate::ids::{Key, PeerId};
 use crate::replica::RowSummary;
 use crate::sync::digest::Digest;
+use crate::sync::frame::Stage;
 use crate::sync::neighbour::Neighbour;
 use crate::sync::outbox::Since;
 use crate::unsent::{Mark, Obstacle};
@@ -80,18 +81,31 @@ impl MeshEngine {
         }
     }
 
-    /// Nothing is left to deliver of a document that the policy of its collection has expired, once that is collected.
-    pub(super) fn forget_if_gone(&mut self, key: &Key) {
-        if self.replica.index.version(key).is_none() && !self.replica.deletes.has(key) {
-            self.custody.forget(key);
+    /// `peer` names the stage of its first sync. If its store is new, the receipts of the earlier one are void. Custody
+    /// does not know which rows they covered, so all rows need a new one.
+    pub(super) fn void_receipts_if_empty(&mut self, peer: PeerId, stage: Stage) {
+        let has_lost_store = self.custody.has_lost_store(peer, stage == Stage::Done);
+        let is_new = |it: &&Neighbour| stage != Stage::Done && (has_lost_store || it.is_hub() && it.stage().is_none());
+        let Some(neighbour) = self.neighbours.get(&peer).filter(is_new) else { return };
+        let (wall, mark) = (self.replica.wall(), self.custody.next_mark());
+        let held = || self.replica.keys().filter(|key| neighbour.flow.theirs().hold.has(key));
+        if let Some(ledger) = self.custody.not_at_hub.as_mut().filter(|_| neighbour.is_hub()) {
+            ledger.add_undated(held().filter(|key| self.border.sends(key.collection())), wall, mark);
         }
+        let has_all =
+            |(peer, it): (&PeerId, &Neighbour)| it.was_equal && it.flow.is_all() && !self.custody.is_leaving(peer);
+        if has_lost_store && !self.replica.is_empty() && !self.neighbours.iter().any(has_all) {
+            self.custody.unsent.add_undated(held(), wall, mark);
+            self.custody.void_complete_copy();
+        }
+        self.next_review = Duration::ZERO;
     }
 
     /// `peer` has stored `key` as it was at the mark `as_of`.
     pub(super) fn accept_key(&mut self, peer: PeerId, key: &Key, as_of: Mark, outputs: &mut Outputs) {
         let Some(neighbour) = self.neighbours.get(&peer) else { return };
-        let extent = Extent::Key(key, self.may_take_over(neighbour, key));
-        self.custody.accept(&Receipt { peer, is_hub: neighbour.is_hub(), extent, as_of }, outputs);
+        let extent = Extent::Key(key, !self.hold.has(key) && neighbour.flow.may_take_over(key));
+        self.custody.accept(&Receipt { peer, extent, as_of }, outputs);
     }
 
     /// `peer` has stored the leftovers among `keys`. A leftover is never written, so the receipt is for its present state.
@@ -114,7 +128,7 @@ impl MeshEngine {
         let is_indexed = |key: &Key| !self.replica.is_collected(key);
         neighbour.record_equal_rows(is_indexed);
         let extent = Extent::Scope(neighbour.flow.shared(), &is_indexed);
-        self.custody.accept(&Receipt { peer, is_hub: neighbour.is_hub(), extent, as_of: self.custody.mark() }, outputs);
+        self.custody.accept(&Receipt { peer, extent, as_of: self.custody.mark() }, outputs);
         if self.custody.handoff.count == 0 {
             self.record_complete_copy(&peer);
         }
@@ -155,7 +169,7 @@ impl MeshEngine {
         }
         let is_stored = |key: &Key| !neighbour.one_way.awaits_ack(key) && !self.replica.is_collected(key);
         let extent = Extent::Scope(scope, &is_stored);
-        self.custody.accept(&Receipt { peer, is_hub: neighbour.is_hub(), extent, as_of: self.custody.mark() }, outputs);
+        self.custody.accept(&Receipt { peer, extent, as_of: self.custody.mark() }, outputs);
         if is_all && !neighbour.one_way.has_refusals() {
             self.record_complete_copy(&peer);
         }

@@ -110,7 +110,6 @@ impl MeshEngine {
                     self.replica.collect_with_peer(&key, version, batch).unwrap_or_default();
                     if self.replica.collected_version(&key, batch) == Some(version) {
                         self.on_equal_version(peer, &key, batch.outputs);
-                        self.forget_if_gone(&key);
                     }
                 }
             }
@@ -121,6 +120,7 @@ impl MeshEngine {
                 }
             }
             Ok(Frame::FirstSync { stage, has_sent_one_way, asks }) => {
+                self.void_receipts_if_empty(peer, stage);
                 if let Some(neighbour) = self.neighbours.get_mut(&peer) {
                     neighbour.on_stage(stage, has_sent_one_way, asks, now.uptime);
                 }

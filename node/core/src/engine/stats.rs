@@ -36,6 +36,8 @@ pub struct Stats {
     pub first_sync: FirstSync,
     /// Writes that no peer has confirmed.
     pub unsent: UnsentWrites,
+    /// The next [`Config::unsent_since`](super::Config::unsent_since), if there are such writes.
+    pub unsent_since: Option<Duration>,
     /// Writes of this site that the hub has not confirmed. None unless this node belongs to a site.
     pub not_at_hub: Option<UnsentWrites>,
     /// The next [`Config::not_at_hub_since`](super::Config::not_at_hub_since), if the hub lacks a row of this node.
@@ -84,6 +86,7 @@ impl MeshEngine {
             replication: self.custody.replication(),
             first_sync: self.first_sync(),
             unsent: self.custody.unsent.count(self.common_obstacle(self.neighbours.values())),
+            unsent_since: self.custody.unsent.oldest(),
             not_at_hub: self.not_at_hub().map(|(unsent, _)| unsent),
             not_at_hub_since: self.custody.not_at_hub.as_ref().and_then(|ledger| ledger.oldest()),
             is_covered: self.neighbours.values().any(Neighbour::covers),

@@ -441,6 +441,7 @@ impl PeerTable {
             backlog_bytes: 0,
             unacknowledged: 0,
             is_leaving: false,
+            is_lasting: false,
             is_up_to_date: false,
             complete_receipts: 0,
             access: None,

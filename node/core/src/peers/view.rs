@@ -47,6 +47,8 @@ pub struct PeerView {
     pub unacknowledged: usize,
     /// Whether it announced its shutdown and has not reconnected since: its copy may be gone.
     pub is_leaving: bool,
+    /// Whether this node may give up a copy because the peer has one.
+    pub is_lasting: bool,
     /// Whether it is connected, had the same documents on this connection, and has confirmed every later change.
     pub is_up_to_date: bool,
     /// How often it has confirmed all that was pending when it was asked, on this connection. Under constant writes

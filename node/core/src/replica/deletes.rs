@@ -1,10 +1,8 @@
-//! The keys of all deleted documents, whether their tombstones are collected or not.
+//! The keys of all deleted and expired documents, whether their tombstones are collected or not.
 //!
 //! The index forgets a collected tombstone, so comparisons of documents do not find it. Neighbours compare this set
 //! instead, once for each connection: see `engine/deletes.rs`. Collection does not change the set, so two nodes that
 //! collect at different times stay equal. A delete takes twelve bytes of memory and its key.
-//!
-//! An expiry by the policy of a collection is not in the set. Every node applies that policy to older writes as well.
 
 use crate::docs::row::Revision;
 use crate::ids::{Key, partition_of};
@@ -22,8 +20,7 @@ const HEADER: usize = 2 + 8 + 2;
 
 /// The timestamp of the delete, if a row with this revision belongs in the set.
 pub(super) fn deleted_at(revision: &Revision, is_live: bool) -> Option<Timestamp> {
-    let newest = revision.newest();
-    (!is_live && (!newest.is_expiry() || revision.ttl().is_some())).then_some(newest)
+    (!is_live).then(|| revision.newest())
 }
 
 /// One delete.

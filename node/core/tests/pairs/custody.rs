@@ -1,10 +1,12 @@
 //! Receipts: a delete is as safe as a write, and only a stored copy counts.
 
-use crate::node::{TOMBSTONE_TTL, TestNode, exchange, sync, sync_once};
+use crate::expiry::set_time_to_live;
+use crate::node::{TOMBSTONE_TTL, TestNode, exchange, key, sync, sync_once};
 use peat_node_core::access::{AccessPolicy, Border, Origin, Place};
 use peat_node_core::docs::Document;
 use peat_node_core::docs::lifecycle::Ttl;
-use peat_node_core::event::{Condition, Edit, Reply, StorageFault, WriteConcern, WriteOptions};
+use peat_node_core::event::{Condition, Edit, FileCopy, FileReport, Reply, StorageFault, WriteConcern, WriteOptions};
+use peat_node_core::ids::ConnId;
 use peat_node_core::sync::frame::VERSION_3;
 use peat_node_core::{FirstSync, Input, Obstacle, Pending, Verdict};
 use std::time::Duration;
@@ -69,6 +71,62 @@ fn delete_outlasts_the_replacement_of_every_node_while_a_third_is_offline() {
     talk(&mut third, &mut ship);
     for node in [third, ship] {
         assert_eq!(charts(0..50).filter(|id| node.read(id).is_some()).count(), 10);
+    }
+}
+
+#[test]
+fn expiry_by_a_policy_outlasts_the_replacement_of_its_last_holder() {
+    let (mut hub, mut ship, mut second) = (TestNode::new(1), TestNode::new(2), TestNode::new(3));
+    set_time_to_live(&mut hub, "charts/1", 1);
+    let options = WriteOptions { condition: Condition::Always, ttl: Ttl::from_secs(365 * 24 * 3600) };
+    hub.write("charts/1", Edit::Put(Document::parse(r#"{"v":"old"}"#).unwrap()), options).unwrap();
+    sync_once(&mut hub, &mut ship);
+    hub.put("charts/1", r#"{"v":"new"}"#);
+    for node in [&mut hub, &mut ship, &mut second] {
+        node.advance(TOMBSTONE_TTL * 2);
+    }
+    hub.expire_if_due("charts/1");
+    hub.collect_after(TOMBSTONE_TTL * 2);
+    hub.restart();
+    assert_eq!((hub.replicated_rows(), drain(&mut hub, &mut second)), (1, Verdict::Safe));
+    part(&mut hub, &mut second);
+    talk(&mut second, &mut ship);
+    assert_eq!((second.read("charts/1"), ship.read("charts/1")), (None, None));
+}
+
+#[test]
+fn receipts_of_a_peer_that_returns_empty_are_void() {
+    let (mut hub, mut ship) = (TestNode::new(1), TestNode::new(2));
+    hub.origin = Origin::Other { place: Place::Hub, may_order: true };
+    ship.tell(Input::Border(Border { place: Some(Place::Site("aurora".into())), ..Border::default() }));
+    charts(0..5).for_each(|id| ship.put(&id, "{}"));
+    talk(&mut hub, &mut ship);
+    let state = |ship: &TestNode| (unsent(ship), ship.stats().not_at_hub.unwrap().documents, ship.is_up_to_date());
+    assert_eq!(state(&ship), ((0, Obstacle::InTransit), 0, true));
+    part(&mut hub, &mut ship);
+    let mut empty = TestNode::empty(1);
+    empty.origin = hub.origin;
+    empty.set_policy(AccessPolicy::parse("logs both *").unwrap());
+    talk(&mut empty, &mut ship);
+    assert_eq!(state(&ship), ((5, Obstacle::Policy), 5, false));
+    empty.set_policy(AccessPolicy::default());
+    talk(&mut empty, &mut ship);
+    assert_eq!(state(&ship), ((0, Obstacle::InTransit), 0, true));
+}
+
+#[test]
+fn file_needs_a_receipt_for_its_content_from_a_present_connection() {
+    const FILE: &str = "peat.files/chart.pdf";
+    let (mut hub, mut ship) = (TestNode::new(1), TestNode::new(2));
+    ship.put(FILE, "{}");
+    ship.hold("logs");
+    for (copy, verdict, rows) in [
+        (FileCopy::Missing, Verdict::Wait(Pending::Files(1)), 1),
+        (FileCopy::At(ConnId(7)), Verdict::Wait(Pending::Files(1)), 1),
+        (FileCopy::At(ConnId(1)), Verdict::Safe, 0),
+    ] {
+        ship.tell(Input::Files(FileReport { changed: vec![(key(FILE), copy)], has_keeper: true }));
+        assert_eq!((drain(&mut ship, &mut hub), ship.keys().len()), (verdict, rows), "{copy:?}");
     }
 }
 
@@ -177,6 +235,8 @@ fn node_with_a_volume_hands_nothing_over_to_a_pod_without_one() {
         store.hold("charts");
         talk(&mut store, &mut peer);
         assert_eq!((store.keys().len(), peer.keys().len()), (rows, 1));
+        let verdict = if is_ephemeral { Verdict::Wait(Pending::NoVolume) } else { Verdict::Safe };
+        assert_eq!(drain(&mut store, &mut peer), verdict);
     }
 }
 

@@ -159,7 +159,7 @@ fn renewal_of_a_missing_document_requests_its_content() {
 }
 
 /// Sets the policy for the collection of `id`: its documents expire after so many hours.
-fn set_time_to_live(node: &mut TestNode, id: &str, hours: u64) {
+pub(crate) fn set_time_to_live(node: &mut TestNode, id: &str, hours: u64) {
     let soft_delete_ttl = Some(hours * 3600);
     let policy = Policy { deletion: Deletion::ImplicitTtl, soft_delete_ttl, tombstone_ttl: None, priority: None };
     node.put(&format!("{POLICY_COLLECTION}/{}", key(id).collection()), &policy.to_document().to_json());

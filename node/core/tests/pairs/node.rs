@@ -357,7 +357,7 @@ impl TestNode {
 
     fn start(&mut self, number: u8) {
         let rows = self.disk.rows.iter().map(|(key, row)| RowSummary::read(key.clone(), row).unwrap()).collect();
-        let unsent_since = self.stats().unsent.oldest.or_else(|| Some(self.now().wall));
+        let unsent_since = self.stats().unsent_since.or_else(|| Some(self.now().wall));
         self.core = MeshEngine::new(Config { unsent_since, hold: self.hold.clone(), ..config(self.me, number) });
         self.core.restore(rows, self.now().wall);
         self.out.clear();

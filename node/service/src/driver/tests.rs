@@ -124,7 +124,6 @@ impl Fixture {
             hold: Arc::default(),
             epoch: 0,
             contents: None,
-            has_unused_content: false,
             commands: None,
             messages: self.messages.clone(),
             store: Arc::clone(&self.store) as Arc<dyn Store>,

@@ -103,6 +103,8 @@ impl NodeHandle {
         (description.priority, description.targets) = (new.priority, new.targets);
         let options = WriteOptions { condition: Condition::Always, ttl: new.ttl };
         self.write(key, Edit::Put(description.to_document()?), options).await?;
+        // Another writer may replace the description first.
+        self.contents()?.wait_until_described(&view.content, POLL_INTERVAL).await;
         Ok(File { description, status: self.contents()?.status(&view.content), view: Some(view) })
     }
 

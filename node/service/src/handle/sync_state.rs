@@ -12,6 +12,9 @@ use tracing::{info, warn};
 /// How often a waiting caller looks at the driver's view.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
+/// Longest wait for a new view. The status must be readable while the disk hangs.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
+
 impl NodeHandle {
     /// Waits until the first sync is done, at most for `limit`.
     ///
@@ -83,6 +86,16 @@ impl NodeHandle {
             state = published().unwrap_or(state);
         }
         Ok(state)
+    }
+
+    /// Has the driver publish a view that includes every answered call. A stuck driver leaves the earlier one.
+    pub async fn refresh_view(&self) {
+        let (answer, view) = oneshot::channel();
+        let refresh = async {
+            self.backend().ok()?.messages.send(Message::View(answer)).await.ok()?;
+            view.await.ok()
+        };
+        let _ = timeout(REFRESH_TIMEOUT, refresh).await;
     }
 
     /// Peers that have dialled this node before, and that it does not know otherwise.

@@ -39,7 +39,7 @@ impl World {
         if self.scenario.is_combined && self.third_rng.random() {
             let stats = core.stats();
             let digest = (stats.replication == Replication::Replicated).then_some(stats.digest);
-            self.nodes[node].checkpoint = (digest, stats.unsent.oldest.or(self.nodes[node].clock_checkpoint));
+            self.nodes[node].checkpoint = (digest, stats.unsent_since.or(self.nodes[node].clock_checkpoint));
         }
         self.nodes[node].inbox.clear();
         self.nodes[node].writing = false;

@@ -1,0 +1,62 @@
+//! Files: the descriptions whose content is on this disk, and needs a copy elsewhere.
+//!
+//! The content has its own stream and catalog, outside of the engine. That side asks neighbours for receipts, and
+//! [reports](FileReport) them.
+
+use crate::event::{FileCopy, FileReport};
+use crate::ids::{ConnId, FILE_COLLECTION, Key};
+use std::collections::BTreeMap;
+
+/// What was reported about the content of files.
+#[derive(Debug, Default)]
+pub(crate) struct Files {
+    /// Whether the disk has content about which nothing was reported yet.
+    is_unreported: bool,
+    /// For each description, the connection that has given a receipt for the content.
+    receipts: BTreeMap<Key, Option<ConnId>>,
+    /// How often each value is in `receipts`.
+    counts: BTreeMap<Option<ConnId>, usize>,
+    has_keeper: bool,
+}
+
+impl Files {
+    pub(crate) fn new(has_content: bool) -> Self {
+        Self { is_unreported: has_content, ..Self::default() }
+    }
+
+    pub(crate) fn apply(&mut self, report: &FileReport) {
+        (self.is_unreported, self.has_keeper) = (false, report.has_keeper);
+        for (key, copy) in &report.changed {
+            let receipt = match *copy {
+                FileCopy::NotNeeded => None,
+                FileCopy::Missing => Some(None),
+                FileCopy::At(conn) => Some(Some(conn)),
+            };
+            if let Some(before) = self.receipts.remove(key) {
+                self.counts.entry(before).and_modify(|count| *count -= 1);
+            }
+            if let Some(receipt) = receipt {
+                self.receipts.insert(key.clone(), receipt);
+                *self.counts.entry(receipt).or_default() += 1;
+            }
+        }
+        self.counts.retain(|_, count| *count > 0);
+    }
+
+    /// Whether no content depends on the row of `key`, given the connections whose receipts `count`.
+    pub(super) fn is_safe(&self, key: &Key, count: impl Fn(ConnId) -> bool) -> bool {
+        let has_copy = || self.receipts.get(key).is_none_or(|receipt| receipt.is_some_and(count));
+        key.collection() != FILE_COLLECTION || !self.is_unreported && has_copy()
+    }
+
+    /// How many files have no receipt from the connections that `count`. None if that is unknown.
+    pub(super) fn without_copy(&self, count: impl Fn(ConnId) -> bool) -> Option<usize> {
+        let invalid = self.counts.iter().filter(|(receipt, _)| !receipt.is_some_and(&count));
+        (!self.is_unreported).then(|| invalid.map(|(_, files)| files).sum())
+    }
+
+    /// Whether a neighbour fetches every file, so that waiting helps.
+    pub(super) const fn has_keeper(&self) -> bool {
+        self.has_keeper
+    }
+}
