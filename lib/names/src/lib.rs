@@ -188,6 +188,8 @@ pub mod env {
     pub const FIRST_SYNC_TIMEOUT: &str = "PEAT_NODE_FIRST_SYNC_TIMEOUT_SECS";
     /// What a node holds. Images of earlier releases ignore it.
     pub const HOLD: &str = "PEAT_NODE_HOLD";
+    /// Whether the node's data ends with its pod. Images of earlier releases ignore it.
+    pub const EPHEMERAL: &str = "PEAT_NODE_EPHEMERAL";
 
     /// Which files a node keeps. `spec.sidecar.env` sets it, and stores then keep all.
     pub const FILES: &str = "PEAT_NODE_FILES";

@@ -125,6 +125,8 @@ pub struct ManagedMesh {
     pub pod_ip: Option<IpAddr>,
     /// Name of the Kubernetes node.
     pub kube_node: Option<String>,
+    /// Whether the data directory ends with the pod.
+    pub is_ephemeral: bool,
     /// Trust domain of the certificates: `spec.meshID`, else the mesh's UID. Flags and protocol say `mesh_uid`.
     pub mesh_id: String,
     /// `NAMESPACE/NAME` of the mesh, for people.
@@ -140,9 +142,9 @@ pub struct ManagedMesh {
 }
 
 impl Mode {
-    /// Whether the data directory ends with the pod. The operator gives a volume only to stores.
+    /// Whether the data directory ends with the pod.
     pub(crate) fn is_ephemeral(&self) -> bool {
-        matches!(self, Self::Managed(mesh) if !mesh.pod_name.starts_with(peat_names::STORE_PREFIX))
+        matches!(self, Self::Managed(mesh) if mesh.is_ephemeral)
     }
 
     /// The operator manages the mesh if any of its flags is set, apart from those that only describe the pod. A machine
@@ -201,8 +203,12 @@ impl ManagedMesh {
         if !membership_ca.contains("-----BEGIN CERTIFICATE-----") {
             return Err(invalid("membership-ca", "has no PEM certificate"));
         }
+        let pod_name = required("pod-name", &flags.pod_name)?;
+        // Operators of earlier releases do not set the flag.
+        let is_ephemeral = boolean("ephemeral", &flags.ephemeral, !pod_name.starts_with(peat_names::STORE_PREFIX))?;
         Ok(Self {
-            pod_name: required("pod-name", &flags.pod_name)?,
+            pod_name,
+            is_ephemeral,
             pod_namespace: required("pod-namespace", &flags.pod_namespace)?,
             pod_uid: required("pod-uid", &flags.pod_uid)?,
             pod_ip: parsed("pod-ip", &flags.pod_ip, "an IP address")?,

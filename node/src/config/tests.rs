@@ -210,19 +210,30 @@ fn error_names_the_origin_of_the_value() {
     assert_eq!(error(&["--auto-sync=maybe", "--config", path]), "--auto-sync: `maybe` is neither `true` nor `false`");
 }
 
+/// The flags that an operator always sets, apart from the name of the pod.
+const MANAGED: [&str; 6] = [
+    "--mesh-uid=u",
+    "--membership-url=https://operator",
+    "--membership-ca=-----BEGIN CERTIFICATE-----",
+    "--token-file=/token",
+    "--pod-namespace=n",
+    "--pod-uid=u",
+];
+
+#[test]
+fn name_of_the_pod_decides_whether_it_is_ephemeral_only_without_the_flag() {
+    let is_ephemeral = |flags: &[&str]| read(&[&MANAGED, flags].concat()).unwrap().mode.is_ephemeral();
+    assert!(is_ephemeral(&["--pod-name=ferry-0"]));
+    assert!(!is_ephemeral(&["--pod-name=peat-store-coast-0"]));
+    assert!(!is_ephemeral(&["--pod-name=ferry-0", "--ephemeral=false"]));
+    assert!(is_ephemeral(&["--pod-name=peat-store-front", "--ephemeral=true"]));
+}
+
 /// The operator checks the variables of sidecars by the same table.
 #[test]
 fn table_of_flags_agrees_with_the_parser_and_the_help() {
     let command = peat_node_cli::Cli::command();
-    let managed = [
-        "--mesh-uid=u",
-        "--membership-url=https://operator",
-        "--membership-ca=-----BEGIN CERTIFICATE-----",
-        "--token-file=/token",
-        "--pod-name=p",
-        "--pod-namespace=n",
-        "--pod-uid=u",
-    ];
+    let managed = [&MANAGED[..], &["--pod-name=p"]].concat();
     read(&managed).unwrap();
     for (flag, form) in flags::forms() {
         let arg = command.get_arguments().find(|arg| arg.get_long() == Some(flag)).unwrap();

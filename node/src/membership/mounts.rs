@@ -90,6 +90,7 @@ pub(super) mod tests {
             pod_uid: "pod".to_owned(),
             pod_ip: None,
             kube_node: None,
+            is_ephemeral: true,
             mesh_id: "mesh".to_owned(),
             mesh_name: "pier/harbour".to_owned(),
             membership_url: "https://env:8443".to_owned(),

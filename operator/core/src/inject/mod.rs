@@ -194,7 +194,9 @@ fn inject_sidecar(
     let mut settings = request.pod.spec.as_ref().map(settings).unwrap_or_default();
     settings.warnings.extend(crate::node_flags::log_warning(template.log_level()).map(error::truncate_warning));
     let ObjectMeta { name, generate_name, .. } = &request.pod.metadata;
-    if template.store_volume().is_some() && generate_name.is_some() && name.as_deref().unwrap_or_default().is_empty() {
+    let has_generated_name = generate_name.is_some() && name.as_deref().unwrap_or_default().is_empty();
+    settings.keeps_data = template.store_volume().is_some() && !has_generated_name;
+    if template.store_volume().is_some() && has_generated_name {
         settings.warnings.push(GENERATED_NAME.to_owned());
     }
     let mut container = template.container(&settings);

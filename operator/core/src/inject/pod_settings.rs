@@ -27,6 +27,8 @@ pub(super) struct PodSettings {
     /// A container limits its ephemeral storage. The kubelet then evicts the pod if its volumes exceed the sum of such
     /// limits.
     pub(super) limits_disk: bool,
+    /// The pod is a store, or its successor finds the data in its store volume.
+    pub(super) keeps_data: bool,
     /// How the sidecar differs from the usual one, and what to do about it.
     pub(super) warnings: Vec<String>,
 }
@@ -87,6 +89,7 @@ impl PodSettings {
                 let limits = container.resources.as_ref().and_then(|resources| resources.limits.as_ref());
                 limits.is_some_and(|limits| limits.contains_key("ephemeral-storage"))
             }),
+            keeps_data: false,
             warnings: warnings.into_iter().map(truncate_warning).collect(),
         }
     }

@@ -76,7 +76,7 @@ impl<'a> SidecarTemplate<'a> {
         let mut template = Self::new(mesh, &BTreeMap::new(), config)?;
         template.overrides.first_sync_timeout = 0;
         let ids = UserIds { user: Some(user), group: Some(user) };
-        let mut container = template.container(&PodSettings { ids, ..PodSettings::default() });
+        let mut container = template.container(&PodSettings { ids, keeps_data: true, ..PodSettings::default() });
         if let Some(vars) = container.env.as_mut().filter(|vars| has_files(vars)) {
             vars.retain(|var| ![env::FILES, env::FILES_MAX_BYTES].contains(&var.name.as_str()));
             vars.push(value(env::FILES, "all"));
@@ -187,6 +187,7 @@ impl<'a> SidecarTemplate<'a> {
             value(env::LISTEN, &listen.join(",")),
             value(env::IROH_UDP_PORT, &mesh_port.to_string()),
             value(env::LOG_LEVEL, node_flags::log_filter(self.log_level()).as_deref().unwrap_or("info")),
+            value(env::EPHEMERAL, if settings.keeps_data { "false" } else { "true" }),
             // The containers of a pod may run as any user. Only this pod can mount the volume.
             value(env::SOCKET_MODE, "0666"),
             value(env::API, &socket),

@@ -319,7 +319,7 @@ fn environment_has_every_reserved_variable_once() {
     let others: Vec<&str> = names.into_iter().filter(|n| !env::INJECTED.contains(n)).collect();
     assert_eq!(
         others,
-        [env::SOCKET_MODE, env::API, "PEAT_NODE_X"],
+        [env::EPHEMERAL, env::SOCKET_MODE, env::API, "PEAT_NODE_X"],
         "spec.sidecar.env comes last, so that it can override the others"
     );
 }
@@ -683,14 +683,22 @@ fn pod_holds_what_its_mesh_holds_or_a_part_of_that() {
 }
 
 #[test]
-fn store_volume_of_a_pod_with_a_generated_name_gets_a_warning() {
+fn store_volume_of_a_pod_with_a_generated_name_is_ephemeral_and_gets_a_warning() {
+    let is_ephemeral = |pod: &Value| {
+        let injected = patched(pod, &mutate_in(("coast", &[], &[]), pod));
+        let variables = injected["spec"]["initContainers"][0]["env"].as_array().unwrap();
+        variables.contains(&json!({"name": env::EPHEMERAL, "value": "true"}))
+    };
     let mut pod = pod_requesting("harbour");
+    assert!(is_ephemeral(&pod));
     pod["metadata"]["annotations"]["peat.mesh/store-volume"] = json!("peat");
     pod["spec"]["securityContext"] = json!({"fsGroup": 1000});
     pod["spec"]["volumes"] = json!([{"name": "peat", "persistentVolumeClaim": {"claimName": "peat"}}]);
     pod["metadata"]["generateName"] = json!("ferry-");
     assert_eq!(mutate_in(("coast", &[], &[]), &pod).warnings(), [""; 0], "as in a StatefulSet");
+    assert!(!is_ephemeral(&pod));
     pod["metadata"]["name"] = Value::Null;
+    assert!(is_ephemeral(&pod));
     assert_eq!(mutate_in(("coast", &[], &[]), &pod).warnings(), [GENERATED_NAME]);
 }
 

@@ -4,7 +4,7 @@ pod:
     annotations:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
       peat.mesh/inject: 'true'
-      peat.mesh/injected: c9b71521ade119e4
+      peat.mesh/injected: e26683fa761cb217
     generateName: ferry-
     labels:
       app: ferry
@@ -68,6 +68,8 @@ pod:
         value: '11204'
       - name: PEAT_NODE_LOG_LEVEL
         value: info
+      - name: PEAT_NODE_EPHEMERAL
+        value: 'true'
       - name: PEAT_NODE_SOCKET_MODE
         value: '0666'
       - name: PEAT_NODE_API

@@ -4,7 +4,7 @@ pod:
     annotations:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
       peat.mesh/inject: lake
-      peat.mesh/injected: c9b71521ade119e4
+      peat.mesh/injected: e26683fa761cb217
       peat.mesh/status: 'with hostNetwork, containers reach the Peat API only at unix:///run/peat/peat.sock, and the sidecar serves no metrics; the Peat sidecar cannot resolve the operator''s Service and does not join its mesh: set dnsPolicy: ClusterFirstWithHostNet'
     labels:
       peat.mesh/mesh-uid: c0ffee00-1111-4222-8333-444455556666
@@ -74,6 +74,8 @@ pod:
         value: '0'
       - name: PEAT_NODE_LOG_LEVEL
         value: info
+      - name: PEAT_NODE_EPHEMERAL
+        value: 'true'
       - name: PEAT_NODE_SOCKET_MODE
         value: '0666'
       - name: PEAT_NODE_API

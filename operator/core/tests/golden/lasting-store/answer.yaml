@@ -5,7 +5,7 @@ pod:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-run
       peat.mesh/env: PEAT_NODE_QUOTA_DOCUMENTS=100
       peat.mesh/inject: safe
-      peat.mesh/injected: 291e6d90e7edce58
+      peat.mesh/injected: ad80a5b33b11e610
       peat.mesh/memory-limit: 1Gi
       peat.mesh/store-volume: peat
     labels:
@@ -73,6 +73,8 @@ pod:
         value: '11204'
       - name: PEAT_NODE_LOG_LEVEL
         value: info
+      - name: PEAT_NODE_EPHEMERAL
+        value: 'false'
       - name: PEAT_NODE_SOCKET_MODE
         value: '0666'
       - name: PEAT_NODE_API

@@ -4,7 +4,7 @@ pod:
     annotations:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
       peat.mesh/inject: lagoon
-      peat.mesh/injected: f2ce9bd7a381f7a3
+      peat.mesh/injected: bff8387be330c64e
     labels:
       peat.mesh/mesh-uid: 7b1e2d3c-1111-4222-8333-444455556666
     name: ferry
@@ -64,6 +64,8 @@ pod:
         value: '11204'
       - name: PEAT_NODE_LOG_LEVEL
         value: warn
+      - name: PEAT_NODE_EPHEMERAL
+        value: 'true'
       - name: PEAT_NODE_SOCKET_MODE
         value: '0666'
       - name: PEAT_NODE_API

@@ -3,7 +3,7 @@ pod:
   metadata:
     annotations:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
-      peat.mesh/injected: c9b71521ade119e4
+      peat.mesh/injected: e26683fa761cb217
     labels:
       peat.mesh/mesh-uid: c0ffee00-1111-4222-8333-444455556666
     name: ferry
@@ -63,6 +63,8 @@ pod:
         value: '11204'
       - name: PEAT_NODE_LOG_LEVEL
         value: info
+      - name: PEAT_NODE_EPHEMERAL
+        value: 'true'
       - name: PEAT_NODE_SOCKET_MODE
         value: '0666'
       - name: PEAT_NODE_API

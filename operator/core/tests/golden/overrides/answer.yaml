@@ -5,7 +5,7 @@ pod:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
       peat.mesh/image: example.test/own:1
       peat.mesh/inject: lagoon
-      peat.mesh/injected: 352ad0266ee10d8c
+      peat.mesh/injected: 80e8322b164d9bb8
       peat.mesh/log-level: info,iroh=debug
     labels:
       peat.mesh/mesh-uid: 7b1e2d3c-1111-4222-8333-444455556666
@@ -66,6 +66,8 @@ pod:
         value: '11204'
       - name: PEAT_NODE_LOG_LEVEL
         value: info,iroh=debug
+      - name: PEAT_NODE_EPHEMERAL
+        value: 'true'
       - name: PEAT_NODE_SOCKET_MODE
         value: '0666'
       - name: PEAT_NODE_API

@@ -4,7 +4,7 @@ pod:
     annotations:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
       peat.mesh/inject: harbour
-      peat.mesh/injected: b669481473665162
+      peat.mesh/injected: 80e2287663719b28
     labels:
       peat.mesh/mesh-uid: 0f9a3c5d-1111-4222-8333-444455556666
     name: ferry
@@ -64,6 +64,8 @@ pod:
         value: '11204'
       - name: PEAT_NODE_LOG_LEVEL
         value: info
+      - name: PEAT_NODE_EPHEMERAL
+        value: 'true'
       - name: PEAT_NODE_SOCKET_MODE
         value: '0666'
       - name: PEAT_NODE_API
