@@ -3,10 +3,12 @@
 use std::fmt::Debug;
 
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::api::{Api, Patch, PatchParams};
 use kube::core::NamespaceResourceScope;
 use kube::{Client, Resource, ResourceExt};
+use peat_crds::PeatMesh;
+use peat_operator_core::federation::condition::{HUB_CONNECTED, HUB_STORES_WRITES};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -15,6 +17,11 @@ use crate::error::{is_conflict, is_not_found};
 
 /// Field manager of the connection between a hub and a site, in the status of both.
 pub(crate) const CONNECTION_MANAGER: &str = "peat-operator-connection";
+
+/// The conditions of a site's PeatMesh that [`CONNECTION_MANAGER`] owns.
+pub(crate) fn link_conditions(mesh: &PeatMesh) -> impl Iterator<Item = &Condition> {
+    [HUB_CONNECTED, HUB_STORES_WRITES].into_iter().filter_map(|kind| mesh.condition(kind))
+}
 
 /// Applies `status` to `object`. Returns false if the object was deleted, or if the API server reports a conflict, such
 /// as a new object with the same name.

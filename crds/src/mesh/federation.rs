@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -115,4 +116,23 @@ pub struct JoinStatus {
     pub certificate_not_after: String,
     /// Whether it may write orders and collection policies.
     pub may_order: bool,
+}
+
+/// Writes and deletes of a site that its hub has not confirmed.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct NotAtHub {
+    /// The number of documents.
+    pub documents: i64,
+    /// When the oldest of those writes was made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oldest: Option<Time>,
+    /// Why the hub has not confirmed them: InTransit, Offline, SyncOff, RefusedByPolicy, NotHeld, PeerDiskFull,
+    /// PeerDiskFailed, Clock, EarlierRelease or Other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The pod that dials the hub, and has reported this.
+    pub pod: String,
+    /// When the operator wrote this.
+    pub reported_at: Time,
 }

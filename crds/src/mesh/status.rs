@@ -8,7 +8,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::federation::{HubStatus, JoinStatus};
+use super::federation::{HubStatus, JoinStatus, NotAtHub};
 
 /// The observed state of a mesh.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
@@ -19,8 +19,8 @@ pub struct PeatMeshStatus {
     pub observed_generation: Option<i64>,
 
     /// Conditions of the types Accepted, AuthorityReady, InjectionReady, PodsInjected, PodsJoined, Durable and Ready.
-    /// ConfigMapsApplied and PodsLinked are there only while they are false. Exposed goes with `spec.expose`, Joined and
-    /// HubConnected with `spec.join`.
+    /// ConfigMapsApplied and PodsLinked are there only while they are false. Exposed goes with `spec.expose`, Joined,
+    /// HubConnected and HubStoresWrites with `spec.join`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -48,6 +48,10 @@ pub struct PeatMeshStatus {
     /// Set if the mesh is a site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join: Option<JoinStatus>,
+
+    /// Writes of this site that its hub has not confirmed, up to a minute ago. Absent if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_at_hub: Option<NotAtHub>,
 
     /// Image of newly injected sidecars.
     #[serde(default, skip_serializing_if = "Option::is_none")]

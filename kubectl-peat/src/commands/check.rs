@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use crate::cli::Format;
 use crate::cluster::Cluster;
 use crate::error::{EXIT_NO, Error};
-use crate::findings::{Finding, find};
+use crate::findings::{Finding, find, unconfirmed_writes};
 use crate::objects::{Objects, has_sidecar, is_live};
 use crate::output::{self, plural};
 
@@ -50,11 +50,14 @@ pub(super) fn text(findings: &[Finding], objects: &Objects) -> String {
         }
         text += &format!("{}: {problem}\n  {hint}\n  {reason}, see {docs}\n\n", names.join(", "));
     }
+    let unconfirmed = unconfirmed_writes(objects, Timestamp::now());
+    unconfirmed.iter().for_each(|line| text += &format!("{line}\n\n"));
     let meshes = objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata)).count();
     let pods = objects.pods.iter().filter(|pod| is_live(pod) && has_sidecar(&pod.metadata)).count();
     let looked_at = format!("{} and {}", plural(meshes, "mesh"), plural(pods, "pod"));
     text + &match findings.len() {
         0 if !objects.unreadable.is_empty() => format!("no finding in what you may read: {looked_at} with a sidecar"),
+        0 if !unconfirmed.is_empty() => format!("no finding, but the hub may lack writes: {looked_at} with a sidecar"),
         0 => format!("nothing wrong: {looked_at} with a sidecar"),
         count => format!("{} in {looked_at} with a sidecar", plural(count, "finding")),
     }

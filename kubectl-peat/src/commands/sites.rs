@@ -4,8 +4,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use peat_crds::PeatPeer;
-use peat_crds::mesh::federation::JoinStatus;
-use peat_operator_core::federation::condition::{HUB_CONNECTED, JOINED};
+use peat_crds::mesh::federation::{JoinStatus, NotAtHub};
+use peat_operator_core::federation::condition::{HUB_CONNECTED, HUB_STORES_WRITES, JOINED};
 use peat_operator_core::federation::site::{clone_warning, live_connection};
 use peat_operator_core::peer::status::condition::READY;
 use serde::Serialize;
@@ -27,6 +27,7 @@ struct Mesh {
     gateways: Vec<String>,
     sites: Vec<PeatPeer>,
     join: Option<JoinStatus>,
+    not_at_hub: Option<NotAtHub>,
     /// Type, reason and message of the conditions of a site.
     hub: Vec<[String; 3]>,
 }
@@ -36,13 +37,14 @@ pub(super) async fn run(cluster: &Cluster, format: Format, name: Option<&str>) -
     let mut sites = cluster.peers_of(&object).await?;
     sites.retain(|peer| peer.spec.site.is_some());
     let status = object.status.clone().unwrap_or_default();
-    let hub = [JOINED, HUB_CONNECTED].into_iter().filter_map(|kind| object.condition(kind).cloned());
+    let hub = [JOINED, HUB_CONNECTED, HUB_STORES_WRITES].into_iter().filter_map(|kind| object.condition(kind).cloned());
     let mesh = Mesh {
         mesh: mesh_key(&object).to_string(),
         key: generations(&object).into_iter().next().map(|oldest| oldest.public_key),
         gateways: status.hub.unwrap_or_default().addresses,
         sites,
         join: status.join,
+        not_at_hub: status.not_at_hub,
         hub: hub.map(|found| [found.type_, found.reason, found.message]).collect(),
     };
     output::print(format, &mesh, || mesh.text(Timestamp::now()))

@@ -5,9 +5,11 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
+use peat_crds::mesh::federation::NotAtHub;
 use peat_crds::mesh::status::{PeerCounts, PodCounts};
 use peat_crds::peer::{PeerPhase, PeerType};
 use peat_crds::{PeatMesh, PeatPeer};
+use peat_operator_core::federation::not_at_hub::reason;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -34,6 +36,9 @@ struct Status {
     peers: PeerCounts,
     /// Pods that have a sidecar and have not joined.
     not_joined: Vec<String>,
+    /// Writes of a site that its hub has not confirmed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    not_at_hub: Option<NotAtHub>,
 }
 
 pub(super) async fn run(
@@ -86,7 +91,9 @@ impl Status {
         let status = mesh.status.clone().unwrap_or_default();
         let summary = status.summary.unwrap_or_default();
         let is_current = status.observed_generation == mesh.metadata.generation;
-        let is_worth_telling = |condition: &&Condition| condition.status != "True" || condition.reason == "Paused";
+        let is_worth_telling = |condition: &&Condition| {
+            condition.status != "True" || ["Paused", reason::IN_TRANSIT].contains(&&*condition.reason)
+        };
         let mut messages: Vec<String> =
             status.conditions.iter().filter(is_worth_telling).map(|condition| condition.message.clone()).collect();
         // Ready repeats the message of the condition that is not met.
@@ -113,6 +120,7 @@ impl Status {
             pods: status.pods.unwrap_or_default(),
             peers: status.peers.unwrap_or_default(),
             not_joined: not_joined.collect(),
+            not_at_hub: status.not_at_hub,
         }
     }
 
@@ -128,7 +136,7 @@ impl Status {
     }
 
     fn text(&self) -> String {
-        let Self { namespace, name, ready, messages, pods, peers, not_joined } = self;
+        let Self { namespace, name, ready, messages, pods, peers, not_joined, .. } = self;
         let ready = if ready == "True" { "ready".to_owned() } else { format!("not ready: {ready}") };
         let mut text = format!("{namespace}/{name}  {ready}\n");
         text += &format!("  pods   {} of {} have a sidecar, {} outdated\n", pods.injected, pods.matched, pods.outdated);

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use peat_crds::peer::PeerType;
 use peat_crds::{PeatMesh, PeatPeer};
-use peat_operator_core::federation::condition::HUB_CONNECTED;
+use peat_operator_core::federation::condition::{HUB_CONNECTED, HUB_STORES_WRITES};
 use peat_operator_core::mesh::status::condition;
 
 use super::{Finding, ObjectName, is_overdue, is_past_grace};
@@ -18,8 +18,14 @@ pub(super) const DURABLE: &str = "Durable";
 /// Reason of the finding that they would not.
 pub(super) const NOT_DURABLE: &str = "NotDurable";
 /// Conditions that have findings of their own.
-const EXPLAINED: [&str; 5] =
-    [condition::ACCEPTED, condition::AUTHORITY_READY, condition::INJECTION_READY, DURABLE, HUB_CONNECTED];
+const EXPLAINED: [&str; 6] = [
+    condition::ACCEPTED,
+    condition::AUTHORITY_READY,
+    condition::INJECTION_READY,
+    DURABLE,
+    HUB_CONNECTED,
+    HUB_STORES_WRITES,
+];
 /// Conditions that are false for a moment in every rollout.
 const SUMMARIES: [&str; 3] = [condition::PODS_INJECTED, condition::PODS_JOINED, condition::READY];
 

@@ -4,7 +4,8 @@
 
 use jiff::{SignedDuration, Timestamp};
 use peat_crds::{PeatMesh, PeatPeer};
-use peat_operator_core::federation::condition::HUB_CONNECTED;
+use peat_operator_core::federation::condition::{HUB_CONNECTED, HUB_STORES_WRITES};
+use peat_operator_core::federation::not_at_hub::reason;
 use peat_operator_core::federation::site::{clone_warning, live_connection};
 use peat_operator_core::peer::status::condition::READY;
 
@@ -12,13 +13,41 @@ use super::{Finding, ObjectName, is_overdue};
 use crate::objects::Objects;
 
 const DOCS: &str = "docs/kubernetes/sites.md#when-a-site-does-not-connect";
+const WRITES_DOCS: &str = "docs/kubernetes/sites.md#see-what-has-not-reached-the-hub";
+/// Receipts on a metered link take up to five minutes.
+const IN_TRANSIT_FOR: SignedDuration = SignedDuration::from_mins(10);
 const SILENT_AFTER: SignedDuration = SignedDuration::from_hours(24);
 const ENDS_SOON: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
     let meshes = objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata));
     let sites = objects.peers.iter().filter(|peer| peer.spec.site.is_some());
-    meshes.filter_map(|mesh| hub(mesh, now)).chain(sites.filter_map(|peer| site(peer, now))).collect()
+    let of_meshes = meshes.flat_map(|mesh| [hub(mesh, now), blocked_writes(mesh)]).flatten();
+    of_meshes.chain(sites.filter_map(|peer| site(peer, now))).collect()
+}
+
+/// Writes that waiting does not bring to the hub.
+fn blocked_writes(mesh: &PeatMesh) -> Option<Finding> {
+    let writes = mesh.condition(HUB_STORES_WRITES).filter(|it| it.status == "False" && it.reason != reason::OFFLINE)?;
+    let hint = "remove that cause, and keep the volumes of the site until the hub has confirmed the writes";
+    let object = ObjectName::of("PeatMesh", &mesh.metadata);
+    Some(Finding::new("WritesNotAtHub", object, writes.message.clone(), hint, WRITES_DOCS))
+}
+
+/// One line for each site whose writes wait for its hub, or may do so. That is no fault, but not "nothing wrong" either.
+pub fn unconfirmed_writes(objects: &Objects, now: Timestamp) -> Vec<String> {
+    let sites = objects.meshes.iter().filter(|mesh| mesh.spec.join.is_some() && objects.is_in_scope(&mesh.metadata));
+    let lines = sites.filter(|mesh| blocked_writes(mesh).is_none()).filter_map(|mesh| {
+        let oldest = mesh.status.as_ref().and_then(|status| status.not_at_hub.as_ref()?.oldest.as_ref());
+        let is_late = oldest.is_some_and(|oldest| now.duration_since(oldest.0) > IN_TRANSIT_FOR);
+        let text = match mesh.condition(HUB_STORES_WRITES) {
+            Some(writes) if writes.status == "True" && !is_late => return None,
+            Some(writes) => &writes.message,
+            None => "it is unknown which writes the hub lacks: the operator has not reported that",
+        };
+        Some(format!("{}: {text}", ObjectName::of("PeatMesh", &mesh.metadata)))
+    });
+    lines.collect()
 }
 
 fn hub(mesh: &PeatMesh, now: Timestamp) -> Option<Finding> {

@@ -334,6 +334,29 @@ fn site_is_reported_when_it_is_long_silent_or_its_certificate_ends() {
     assert_eq!(reasons("True", "2026-05-10T00:00:00Z"), "");
 }
 
+#[test]
+fn blocked_writes_of_a_site_are_a_finding_and_waiting_or_unknown_ones_a_remark() {
+    let check = |state: Option<(&str, &str, &str)>| {
+        let mut cluster = healthy();
+        set(&mut cluster, "/meshes/0/spec/join", json!({"invitationSecretName": "invitation"}));
+        if let Some((status, reason, oldest)) = state {
+            let mut writes = condition("HubStoresWrites", reason);
+            writes["status"] = json!(status);
+            set(&mut cluster, "/meshes/0/status/conditions/-", writes);
+            let count = json!({"documents": 1, "oldest": oldest, "pod": "ferry", "reportedAt": NOW});
+            set(&mut cluster, "/meshes/0/status/notAtHub", count);
+        }
+        let reasons: Vec<_> = find_at(&cluster, NOW).into_iter().map(|finding| finding.reason).collect();
+        (reasons.join(" "), unconfirmed_writes(&parse(&cluster), NOW.parse().unwrap()).len())
+    };
+    assert_eq!(check(Some(("True", "InTransit", BEFORE))), (String::new(), 0));
+    assert_eq!(check(Some(("False", "PeerDiskFull", BEFORE))), ("WritesNotAtHub".into(), 0));
+    let late = ("True", "InTransit", "2026-01-01T00:00:00Z");
+    for state in [None, Some(late), Some(("False", "Offline", BEFORE)), Some(("Unknown", "NotReported", BEFORE))] {
+        assert_eq!(check(state), (String::new(), 1), "{state:?}");
+    }
+}
+
 fn read(page: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page)).unwrap()
 }

@@ -144,9 +144,9 @@ impl<'a> Uplink<'a> {
         let link = match (connected, refusal) {
             (Some(_), _) => HubLink { connected: true, ..HubLink::default() },
             (None, Some(answer)) => {
-                HubLink { connected: false, refused: !answer.is_temporary, reason: answer.refusal.clone() }
+                HubLink { refused: !answer.is_temporary, reason: answer.refusal.clone(), ..HubLink::default() }
             }
-            (None, None) => HubLink { connected: false, refused: false, reason: failure.unwrap_or_default() },
+            (None, None) => HubLink { reason: failure.unwrap_or_default(), ..HubLink::default() },
         };
         self.federation.sites.hub_link.send_replace(Some(link));
         let is_needed = site.is_none() || self.is_refused || is_due && connected.is_some();

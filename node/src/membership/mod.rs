@@ -5,6 +5,7 @@
 //! received: a restarted container loads it from a file beside its key. A new pod has no certificate and no peers until
 //! the operator answers.
 
+mod hub_link;
 mod metrics;
 mod mounts;
 mod revocations;

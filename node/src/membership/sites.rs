@@ -1,5 +1,6 @@
 //! What a node tells its operator about hub and sites, and the requests that a gateway passes on.
 
+use super::hub_link::{HubLinkReports, to_wire};
 use crate::federation::Federation;
 use peat_federation::{Answer, Message as _};
 use peat_node_core::access::{Origin, Place};
@@ -30,7 +31,7 @@ pub(super) struct SiteSession {
     next_report: Instant,
     /// What the operator has.
     news: Answer,
-    hub_link: Option<HubLink>,
+    hub_link: HubLinkReports,
     /// The sites of the last report: whether each has been up to date since the last refresh, and has a clone.
     sites: Option<BTreeMap<String, (bool, bool)>>,
     next_refresh: Instant,
@@ -47,7 +48,7 @@ impl SiteSession {
             asking: None,
             next_report: Instant::now(),
             news: Answer::default(),
-            hub_link: None,
+            hub_link: HubLinkReports::default(),
             sites: None,
             receipts: BTreeMap::new(),
             next_refresh: Instant::now() + REFRESH_INTERVAL,
@@ -95,8 +96,8 @@ impl SiteSession {
             return self.report_sites();
         }
         let link = sites.hub_link.borrow().clone();
-        let is_changed = std::mem::replace(&mut self.hub_link, link) != self.hub_link;
-        self.hub_link.clone().filter(|_| is_changed).map(Request::HubLink)
+        let not_at_hub = self.node.view().and_then(|view| view.stats.not_at_hub).map(to_wire);
+        self.hub_link.next(link.map(|link| HubLink { not_at_hub, ..link }), Instant::now()).map(Request::HubLink)
     }
 
     fn report_sites(&mut self) -> Option<Request> {

@@ -14,7 +14,7 @@ use peat_crds::names::{annotation, secret};
 use peat_crds::{PeatMesh, PeatMeshStatus};
 use peat_federation::{Invitation, Ledger, Message as _, Signed, Site, Standing, Terms};
 use peat_operator_core::conditions::{self, NewCondition};
-use peat_operator_core::federation::condition::{EXPOSED, HUB_CONNECTED, JOINED};
+use peat_operator_core::federation::condition::{EXPOSED, JOINED};
 use peat_operator_core::federation::expose::{self, Store};
 use peat_operator_core::federation::site::{self, Rejection};
 use peat_operator_core::federation::{join, seconds};
@@ -28,7 +28,7 @@ use crate::authority::mesh::{MeshAuthorities, secret_name};
 use crate::authority::secret::SecretError;
 use crate::records::{MeshState, PeerRecord};
 use crate::reflector::Uid;
-use crate::status::{CONNECTION_MANAGER, apply_status, now};
+use crate::status::{CONNECTION_MANAGER, apply_status, link_conditions, now};
 use crate::workqueue::{Action, WorkQueue};
 
 /// Field manager of its part of the status of PeatMeshes and PeatPeers.
@@ -205,9 +205,9 @@ impl FederationController {
         // Otherwise the pod that dials the hub reports it.
         let has_pods = caches.pods.by_index(&mesh.uid.0).iter().any(|pod| pod.is_live());
         if mesh.join.is_none() || !has_pods {
-            let new = mesh.join.iter().map(|_| join::without_pods()).collect();
+            let new = mesh.join.iter().flat_map(|_| join::without_pods()).collect();
             let conditions = conditions::merge(&old.conditions, new, None, now);
-            if object.condition(HUB_CONNECTED) != conditions.first() {
+            if !link_conditions(object).eq(&conditions) {
                 let status = PeatMeshStatus { conditions, ..PeatMeshStatus::default() };
                 apply_status(client, object, &status, CONNECTION_MANAGER).await?;
             }

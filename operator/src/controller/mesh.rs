@@ -14,7 +14,7 @@ use kube::Resource as _;
 use kube::runtime::events::{Event, EventType, Recorder};
 use peat_crds::mesh::status::{AuthorityCertificate, PeatMeshStatus};
 use peat_crds::{PeatMesh, names};
-use peat_operator_core::federation::condition::{EXPOSED, HUB_CONNECTED, JOINED};
+use peat_operator_core::federation::condition::{EXPOSED, HUB_CONNECTED, HUB_STORES_WRITES, JOINED};
 use peat_operator_core::inject::Limits;
 use peat_operator_core::mesh::status::condition::DURABLE;
 use peat_operator_core::mesh::status::{AuthorityState, Observed, WebhookState, rejected};
@@ -278,9 +278,10 @@ impl MeshController {
     }
 
     async fn write_status(&self, object: &PeatMesh, status: PeatMeshStatus) -> Result<(), MeshError> {
-        let mut own = object.status.clone().map(|status| PeatMeshStatus { hub: None, join: None, ..status });
-        own.iter_mut()
-            .for_each(|own| own.conditions.retain(|c| ![EXPOSED, JOINED, HUB_CONNECTED].contains(&&*c.type_)));
+        let mut own =
+            object.status.clone().map(|status| PeatMeshStatus { hub: None, join: None, not_at_hub: None, ..status });
+        let of_others = [EXPOSED, JOINED, HUB_CONNECTED, HUB_STORES_WRITES];
+        own.iter_mut().for_each(|own| own.conditions.retain(|c| !of_others.contains(&&*c.type_)));
         if own.as_ref() == Some(&status) {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use peat_crds::PeatMeshStatus;
 use peat_federation::{Answer, Message as _, Request};
 use peat_operator_core::conditions;
-use peat_operator_core::federation::{join, site};
+use peat_operator_core::federation::{join, not_at_hub, site};
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_proto::membership as wire;
 
@@ -14,7 +14,7 @@ use crate::authority::CertificateAuthority;
 use crate::authority::secret::SecretError;
 use crate::error::ErrorChain;
 use crate::records::MeshState;
-use crate::status::{CONNECTION_MANAGER, apply_status, now};
+use crate::status::{CONNECTION_MANAGER, apply_status, link_conditions, now};
 
 /// The place of a mesh, for its nodes.
 pub(super) fn state(mesh: &ValidatedMesh, authority: &CertificateAuthority) -> Option<wire::Federation> {
@@ -78,15 +78,44 @@ pub(super) async fn write_site_links(context: &Context, mesh: &ValidatedMesh, ga
     }
 }
 
-/// Writes the condition `HubConnected` as `pod` reports it.
+/// Writes `status.notAtHub` and the conditions `HubConnected` and `HubStoresWrites` as `pod` reports them.
 pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod: &str, link: wire::HubLink) {
     let record = context.caches.mesh(&mesh.uid.0).filter(|_| mesh.join.is_some());
     let Some(MeshState::Valid(object, _)) = record.as_ref().map(|record| &record.state) else { return };
-    let old = object.status.as_ref().map_or(&[][..], |status| &status.conditions);
-    let new = join::hub_connected(pod, link.connected, link.refused, &link.reason);
-    let status =
-        PeatMeshStatus { conditions: conditions::merge(old, vec![new], None, &now()), ..PeatMeshStatus::default() };
+    let (old, now) = (object.status.clone().unwrap_or_default(), now());
+    let is_live =
+        |name: &str| context.caches.pods.by_index(&mesh.uid.0).iter().any(|it| it.name == name && it.is_live());
+    let writes = not_at_hub::reported(old.not_at_hub.as_ref(), pod, link.not_at_hub.map(to_report), is_live, &now);
+    let new = vec![
+        join::hub_connected(pod, link.connected, link.refused, &link.reason),
+        not_at_hub::condition(writes.as_ref()),
+    ];
+    let conditions = conditions::merge(&old.conditions, new, None, &now);
+    // The cache may be behind. Only a node that reports a count repeats its report, and so repairs a skipped write.
+    if link.not_at_hub.is_some() && writes == old.not_at_hub && link_conditions(object).eq(&conditions) {
+        return;
+    }
+    let status = PeatMeshStatus { conditions, not_at_hub: writes, ..PeatMeshStatus::default() };
     if let Err(error) = apply_status(&context.client, object.as_ref(), &status, CONNECTION_MANAGER).await {
         tracing::warn!(mesh = %mesh.key, error = %ErrorChain(&error), "cannot write the condition HubConnected");
     }
+}
+
+fn to_report(writes: wire::NotAtHub) -> not_at_hub::Report {
+    use not_at_hub::reason;
+    use wire::UnsentReason;
+    let reason = match writes.reason() {
+        UnsentReason::InTransit => reason::IN_TRANSIT,
+        UnsentReason::Offline => reason::OFFLINE,
+        UnsentReason::SyncOff => reason::SYNC_OFF,
+        UnsentReason::RefusedByPolicy => reason::REFUSED_BY_POLICY,
+        UnsentReason::NotHeld => reason::NOT_HELD,
+        UnsentReason::PeerDiskFull => reason::PEER_DISK_FULL,
+        UnsentReason::PeerDiskFailed => reason::PEER_DISK_FAILED,
+        UnsentReason::Clock => reason::CLOCK,
+        UnsentReason::EarlierRelease => reason::EARLIER_RELEASE,
+        // Also a value of a later release.
+        UnsentReason::Unspecified => reason::OTHER,
+    };
+    not_at_hub::Report { documents: writes.documents, oldest: writes.oldest, reason }
 }

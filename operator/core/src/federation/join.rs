@@ -4,7 +4,7 @@ use peat_crds::mesh::federation::JoinStatus;
 use peat_federation::{Standing, TrustError};
 
 use super::condition::{HUB_CONNECTED, JOINED};
-use super::time;
+use super::{not_at_hub, time};
 use crate::conditions::NewCondition;
 
 /// The condition `Joined`, and `status.join`.
@@ -37,7 +37,8 @@ pub fn hub_connected(pod: &str, is_connected: bool, is_refused: bool, reason: &s
     }
 }
 
-/// The condition `HubConnected` of a mesh without pods.
-pub fn without_pods() -> NewCondition {
-    NewCondition::unmet(HUB_CONNECTED, "NoPods", "the mesh has no pod that could dial the hub: set spec.persistence")
+/// The conditions `HubConnected` and `HubStoresWrites` of a mesh without pods.
+pub fn without_pods() -> Vec<NewCondition> {
+    let message = "the mesh has no pod that could dial the hub: set spec.persistence";
+    vec![NewCondition::unmet(HUB_CONNECTED, "NoPods", message), not_at_hub::condition(None)]
 }

@@ -2,6 +2,7 @@
 
 pub mod expose;
 pub mod join;
+pub mod not_at_hub;
 pub mod site;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -15,6 +16,8 @@ pub mod condition {
     pub const JOINED: &str = "Joined";
     /// A node of the mesh is connected to its hub.
     pub const HUB_CONNECTED: &str = "HubConnected";
+    /// The hub has confirmed all writes of the mesh, or they are in transit.
+    pub const HUB_STORES_WRITES: &str = "HubStoresWrites";
     /// The site is connected to a gateway.
     pub const CONNECTED: &str = "Connected";
 }

@@ -1,13 +1,19 @@
 //! The ways in which clusters and machines join, and what crosses then.
 
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::core::v1::Service;
-use peat_cluster::{wait_for, wait_for_deletion};
+use peat_cluster::{wait_for, wait_for_deletion, wait_for_object};
+use peat_crds::PeatMesh;
+use peat_crds::mesh::federation::NotAtHub;
+use peat_proto::sidecar::peat::node::v1::{PeersRequest, UnsentReason};
 use peat_test_kit::agent::{Machine, SERVE};
 use peat_test_kit::node::{KEY, Node};
 use serde_json::{Value, json};
 
-use super::place::{Place, TIMEOUT, crosses, invited, refusal, wait_for_document, wait_for_log, wait_for_peers};
+use super::place::{MESH, Place, TIMEOUT, crosses, invited, refusal, wait_for_document, wait_for_log, wait_for_peers};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn running_clusters_with_equal_ids_share_their_documents_over_one_connection() -> Result<()> {
@@ -30,15 +36,67 @@ async fn running_clusters_with_equal_ids_share_their_documents_over_one_connecti
 
     // The pod with the smaller id has the connection.
     pods.sort_by_key(|pod| pod.id.clone());
+    hub.patch(json!({ "exchange": { "receive": ["logs"] } })).await?;
+    // The gateway applies that a moment later. Until then it stores each new version.
+    let versions = AtomicU32::new(0);
+    wait_for(TIMEOUT, "the refusal", async || {
+        pods[1].put("gossip", "galley", &json!({ "version": versions.fetch_add(1, Relaxed) }).to_string()).await;
+        lacks(&pods[1], 1, UnsentReason::UNSENT_REASON_REFUSED_BY_POLICY).await
+    })
+    .await?;
+    let first = wait_for_not_at_hub(&ship, &pods, 1, "").await?;
+    assert!(first.oldest.is_some_and(|oldest| oldest <= first.reported_at));
+    assert!(ship.wait_for_reason("HubStoresWrites", "RefusedByPolicy").await?.contains("not confirmed 1 document,"));
+    assert!(refusal(ship.peat(&["check"]).await).contains("WritesNotAtHub"));
+    assert!(ship.peat(&["status"]).await?.contains("refused by an access policy"));
+
     pods.remove(0).shut_down().await;
     crosses(&pods[0], &office, "taken over").await?;
+    wait_for_not_at_hub(&ship, &pods, 1, &first.pod).await?;
+    hub.patch(json!({ "exchange": null })).await?;
+    wait_for_not_at_hub(&ship, &pods, 0, &first.pod).await?;
+    ship.wait_for_reason("HubStoresWrites", "UpToDate").await?;
+    assert_eq!(gateway.list("gossip").await, ["galley"]);
 
     ship.patch(json!({ "join": null })).await?;
+    let has_no_count = |mesh: &PeatMesh| mesh.status.as_ref().is_some_and(|status| status.not_at_hub.is_none());
+    wait_for_object(TIMEOUT, "the count to go", &ship.api(), MESH, has_no_count).await?;
     wait_for_peers(&gateway, 1).await?;
     hub.wait_for_site("aurora", "Disconnected").await?;
     hub.patch(json!({ "expose": null })).await?;
     wait_for_deletion(TIMEOUT, &hub.api::<Service>(), "peat-store-coast-0").await?;
     tokio::try_join!(hub.namespace.delete(), ship.namespace.delete()).map(drop)
+}
+
+/// Whether the API of `node` counts so many documents that the hub lacks, for this reason.
+async fn lacks(node: &Node, documents: u64, reason: UnsentReason) -> Result<(), String> {
+    let peers =
+        node.node_client().peers(PeersRequest::default()).await.map_err(|error| error.to_string())?.into_owned();
+    let found = peers.not_at_hub.as_option().map(|it| (it.documents, it.reason.as_known(), it.oldest.is_set()));
+    if found == Some((documents, Some(reason), documents > 0)) { Ok(()) } else { Err(format!("{found:?}")) }
+}
+
+/// Waits until all `pods` and the PeatMesh count so many refused documents, by a report that is not from `earlier_pod`.
+async fn wait_for_not_at_hub(ship: &Place<'_>, pods: &[Node], documents: u8, earlier_pod: &str) -> Result<NotAtHub> {
+    let (in_api, in_status) = match documents {
+        0 => (UnsentReason::UNSENT_REASON_UNSPECIFIED, None),
+        _ => (UnsentReason::UNSENT_REASON_REFUSED_BY_POLICY, Some("RefusedByPolicy")),
+    };
+    wait_for(TIMEOUT, &format!("{documents} documents that the hub lacks"), async || {
+        for pod in pods {
+            lacks(pod, documents.into(), in_api).await?;
+        }
+        let mesh = ship.api::<PeatMesh>().get(MESH).await.map_err(|error| error.to_string())?;
+        match mesh.status.and_then(|status| status.not_at_hub) {
+            Some(it)
+                if (it.documents, it.reason.as_deref()) == (documents.into(), in_status) && it.pod != earlier_pod =>
+            {
+                Ok(it)
+            }
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -694,8 +694,8 @@ spec:
               conditions:
                 description: |-
                   Conditions of the types Accepted, AuthorityReady, InjectionReady, PodsInjected, PodsJoined, Durable and Ready.
-                  ConfigMapsApplied and PodsLinked are there only while they are false. Exposed goes with `spec.expose`, Joined and
-                  HubConnected with `spec.join`.
+                  ConfigMapsApplied and PodsLinked are there only while they are false. Exposed goes with `spec.expose`, Joined,
+                  HubConnected and HubStoresWrites with `spec.join`.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -769,6 +769,34 @@ spec:
               meshID:
                 description: 'Identity of the mesh: `spec.meshID` if set, else the UID of this object or of an earlier one that it continues.'
                 type: string
+              notAtHub:
+                description: Writes of this site that its hub has not confirmed, up to a minute ago. Absent if that is unknown.
+                properties:
+                  documents:
+                    description: The number of documents.
+                    format: int64
+                    type: integer
+                  oldest:
+                    description: When the oldest of those writes was made.
+                    format: date-time
+                    type: string
+                  pod:
+                    description: The pod that dials the hub, and has reported this.
+                    type: string
+                  reason:
+                    description: |-
+                      Why the hub has not confirmed them: InTransit, Offline, SyncOff, RefusedByPolicy, NotHeld, PeerDiskFull,
+                      PeerDiskFailed, Clock, EarlierRelease or Other.
+                    type: string
+                  reportedAt:
+                    description: When the operator wrote this.
+                    format: date-time
+                    type: string
+                required:
+                - documents
+                - pod
+                - reportedAt
+                type: object
               observedGeneration:
                 description: '`metadata.generation` of the spec that this status describes.'
                 format: int64
