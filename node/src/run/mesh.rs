@@ -16,7 +16,7 @@ use peat_node_core::event::{Address, Input, Source};
 use peat_node_core::ids::PeerId;
 use peat_node_identity::site_state::SiteState;
 use peat_node_identity::{Identity, hold};
-use peat_node_messages::Message;
+use peat_node_messages::{Message, Traffic as _};
 use peat_node_service::changes::FeedSource;
 use peat_node_service::checkpoint::{self, Checkpoint};
 use peat_node_service::command_policy::{self, CommandPolicy};
@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
