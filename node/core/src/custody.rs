@@ -2,17 +2,19 @@
 //!
 //! Only a [`Receipt`] proves a copy. Sending, silence and an empty outbox prove nothing. The unsent count, write
 //! concerns, handoff and the verdict of a drain all follow from receipts, and no other module judges a copy. This module
-//! knows no frames: `engine/receipts.rs` turns the answers of neighbours into receipts.
+//! knows no frames: `neighbour/confirm.rs` turns the answers of neighbours into receipts.
 //!
 //! Custody keeps one entry for each unconfirmed write and each waiting caller, never one for each row and peer.
 
 mod concerns;
+mod cover;
 mod files;
 mod handoff;
 mod ledger;
 mod verdict;
 
 pub(crate) use concerns::Concerns;
+pub(crate) use cover::Answers;
 pub(crate) use files::Files;
 pub(crate) use handoff::Handoff;
 pub(crate) use ledger::Ledger;
@@ -84,6 +86,8 @@ pub(crate) struct Custody {
     pub(crate) concerns: Concerns,
     pub(crate) handoff: Handoff,
     pub(crate) files: Files,
+    /// The row for which the last drain found no copy. The next search begins with it.
+    uncovered: Option<Key>,
 }
 
 impl Custody {

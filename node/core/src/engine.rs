@@ -2,20 +2,17 @@
 //! frames. The driver then persists, sends and answers.
 
 mod access;
-mod acks;
 mod broadcast;
-mod compare;
-mod content;
-mod deletes;
+mod concerns;
 mod drain;
 mod first_sync;
 mod flush;
 mod hub;
 #[cfg(feature = "sim")]
 mod inspect;
+mod ledgers;
 mod leftovers;
 mod neighbours;
-mod receipts;
 mod receive;
 mod stats;
 
@@ -31,6 +28,8 @@ use crate::event::{
 };
 use crate::hold::Hold;
 use crate::ids::{ConnId, Key, PeerId, RequestId};
+use crate::local::{Counters, Local};
+use crate::neighbour::Neighbour;
 use crate::peers::PeerTable;
 use crate::peers::peer_table::Admission;
 use crate::replica::{Changed, MAX_CONTENT, Replica, ReplicaError, RowSummary, Settings};
@@ -38,13 +37,11 @@ use crate::rows::Rows;
 use crate::sync::absent::Absent;
 use crate::sync::broadcast::FirstSenders;
 use crate::sync::digest::Digest;
-use crate::sync::neighbour::Neighbour;
+use crate::sync::frame::Stage;
 use crate::sync::outbox::{Classes, Outbox, Since};
-use crate::sync::recent::Recent;
 use crate::timestamp::{Now, is_unset};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
-use stats::Counters;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -134,34 +131,20 @@ const MAX_WRITTEN_ALONE: usize = 1 << 16;
 /// A node of the mesh, without I/O.
 #[derive(Debug)]
 pub struct MeshEngine {
-    me: PeerId,
-    replica: Replica,
+    local: Local,
     peers: PeerTable,
     neighbours: BTreeMap<PeerId, Neighbour>,
-    rng: ChaCha8Rng,
     sync_active: bool,
-    /// Whether the process shuts down soon.
-    is_leaving: bool,
     /// Callers that wait until peers have everything.
     draining_callers: usize,
-    counters: Counters,
     access_policy: AccessPolicy,
-    border: Border,
     hold: Arc<Hold>,
     is_ephemeral: bool,
     has_operator: bool,
-    /// Why commits fail, if they do.
-    disk_fault: Option<StorageFault>,
-    has_disk_failed: bool,
-    /// Uptime at the last flush.
-    uptime: Duration,
-    custody: Custody,
     /// What the previous process knew about receipts. Only [`MeshEngine::restore`] reads it.
-    earlier: receipts::Earlier,
+    earlier: ledgers::Earlier,
     /// Uptime before which the unsent writes are not searched again for a refused one.
     next_review: Duration,
-    /// The row for which the last drain found no copy. The next search begins with it.
-    uncovered: Option<Key>,
     hub: hub::State,
     /// Documents written while there was no neighbour. The next peer that connects gets them without asking.
     written_alone: Outbox,
@@ -197,31 +180,35 @@ impl MeshEngine {
             has_content,
         } = config;
         let settings = Settings { me, actor, cache_bytes, tombstone_ttl, clock_checkpoint, compaction, kinds };
-        Self {
+        let first_sync = first_sync::State::new(first_sync);
+        let local = Local {
             me,
             replica: Replica::new(settings),
-            peers: PeerTable::new(me).metered(is_metered).partial(!hold.is_all()),
-            neighbours: BTreeMap::new(),
-            rng: ChaCha8Rng::from_seed(seed),
-            sync_active,
-            is_leaving: false,
-            draining_callers: 0,
-            counters: Counters::default(),
-            access_policy,
+            custody: Custody::new(has_content, earlier_peers),
             border: Border::default(),
-            hold: Arc::new(hold),
-            is_ephemeral,
-            has_operator,
+            stage: first_sync.committed,
+            is_leaving: false,
             disk_fault: None,
             has_disk_failed: false,
             uptime: Duration::ZERO,
-            custody: Custody::new(has_content, earlier_peers),
-            earlier: receipts::Earlier { replicated_digest, unsent_since, not_at_hub_since },
+            rng: ChaCha8Rng::from_seed(seed),
+            counters: Counters::default(),
+        };
+        Self {
+            local,
+            peers: PeerTable::new(me).metered(is_metered).partial(!hold.is_all()),
+            neighbours: BTreeMap::new(),
+            sync_active,
+            draining_callers: 0,
+            access_policy,
+            hold: Arc::new(hold),
+            is_ephemeral,
+            has_operator,
+            earlier: ledgers::Earlier { replicated_digest, unsent_since, not_at_hub_since },
             next_review: Duration::ZERO,
-            uncovered: None,
             hub: hub::State::default(),
             written_alone: Outbox::default(),
-            first_sync: first_sync::State::new(first_sync),
+            first_sync,
             absent: Absent::default(),
             classes: Classes::default(),
             first_senders: FirstSenders::default(),
@@ -232,12 +219,13 @@ impl MeshEngine {
     pub fn restore(&mut self, rows: Vec<RowSummary>, wall: Duration) {
         if rows.is_empty() {
             self.first_sync = first_sync::State::new(FirstSync::Waiting);
+            self.local.stage = Stage::New;
         }
         self.restore_ledgers(&rows);
-        self.replica.restore(rows, wall);
+        self.local.replica.restore(rows, wall);
         self.restore_replication();
-        self.custody.handoff.count = self.unheld_rows();
-        self.custody.handoff.is_offered = self.custody.handoff.count > 0;
+        self.local.custody.handoff.count = self.unheld_rows();
+        self.local.custody.handoff.is_offered = self.local.custody.handoff.count > 0;
     }
 
     /// What this node holds.
@@ -248,18 +236,14 @@ impl MeshEngine {
     /// Wall time that has certainly passed. The next process continues from it, so that it trusts a clock that is still
     /// wrong no more than this one does.
     pub fn clock_checkpoint(&mut self, now: Now) -> Duration {
-        self.replica.clock_checkpoint(now)
+        self.local.replica.clock_checkpoint(now)
     }
 
     /// The rows of these documents were damaged and are gone. Requests them from every neighbour that may read them.
     pub fn rows_lost(&mut self, keys: &[Key]) {
         for key in keys {
-            self.replica.discard(key);
-            for neighbour in self.neighbours.values_mut() {
-                neighbour.one_way.unmark_merged(key);
-                neighbour.drop_answers();
-                neighbour.request_visible(key);
-            }
+            self.local.replica.discard(key);
+            self.neighbours.values_mut().for_each(|neighbour| neighbour.on_row_lost(key));
         }
         if !keys.is_empty() {
             self.count_leftovers();
@@ -270,11 +254,12 @@ impl MeshEngine {
     pub fn handle(&mut self, now: Now, input: Input, rows: &dyn Rows, outputs: &mut Outputs) {
         let Now { uptime, .. } = now;
         let batch = &mut PendingRows { rows, outputs };
-        self.replica.set_time(now);
-        if !is_unset(self.replica.wall()) {
-            self.date_writes(uptime, batch);
+        self.local.uptime = uptime;
+        self.local.replica.set_time(now);
+        if !is_unset(self.local.replica.wall()) {
+            self.date_writes(batch);
         }
-        self.replica.expire_due(batch);
+        self.local.replica.expire_due(batch);
         match input {
             Input::Tick => {}
             Input::AwaitPeers { begins } => {
@@ -284,7 +269,7 @@ impl MeshEngine {
                 self.neighbours.values_mut().for_each(|neighbour| neighbour.set_awaited(is_awaited));
             }
             Input::Shutdown => {
-                self.is_leaving = true;
+                self.local.is_leaving = true;
                 self.neighbours.values_mut().for_each(Neighbour::announce_shutdown);
             }
             Input::Write { request, key, .. }
@@ -295,24 +280,24 @@ impl MeshEngine {
                 batch.outputs.answers.push((request, Err(RequestError::not_held(&key))));
             }
             Input::Write { request, key, edit, mut options } => {
-                if options.condition == Condition::Initial && self.first_sync.is_done() {
+                if options.condition == Condition::Initial && self.local.stage == Stage::Done {
                     options.condition = Condition::Absent;
                 }
-                let result = self.replica.write(&key, &edit, options, batch);
-                self.finish_write(request, &key, result, uptime, batch);
+                let result = self.local.replica.write(&key, &edit, options, batch);
+                self.finish_write(request, &key, result, batch);
             }
             Input::AwaitConcern { request, key, concern, limit } => {
                 self.on_await(request, key, concern, uptime.saturating_add(limit), uptime, batch.outputs);
             }
-            Input::ReadConflicts { request, key } => match self.replica.conflicts(&key, batch) {
+            Input::ReadConflicts { request, key } => match self.local.replica.conflicts(&key, batch) {
                 Ok(conflicts) => batch.outputs.answers.push((request, Ok(Reply::Conflicts(conflicts)))),
-                Err(error) => self.finish_write(request, &key, Err(error), uptime, batch),
+                Err(error) => self.finish_write(request, &key, Err(error), batch),
             },
             Input::Expire { keys } => {
                 // A later `Expire` repeats documents that cannot be read now. A leftover tombstone must reach a holder.
                 let hold = Arc::clone(&self.hold);
                 for key in keys.iter().filter(|key| hold.has(key)) {
-                    self.replica.expire(key, batch).unwrap_or_default();
+                    self.local.replica.expire(key, batch).unwrap_or_default();
                 }
             }
             Input::Files(report) => self.on_files(&report),
@@ -323,7 +308,7 @@ impl MeshEngine {
                 self.peers.add_candidate(source, peer, addresses, uptime)
             }
             Input::RemoveCandidate { source, peer } => {
-                let has_left = self.custody.is_leaving(&peer);
+                let has_left = self.local.custody.is_leaving(&peer);
                 self.peers.remove_candidate(source, peer, has_left, &mut batch.outputs.answers);
             }
             Input::Connect { request, peer, addresses } => {
@@ -337,7 +322,7 @@ impl MeshEngine {
             }
             Input::Reinstate { peers } => self.peers.reinstate(&peers),
             Input::DialFailed { peer, failure } => {
-                self.peers.dial_failed(peer, failure, uptime, &mut self.rng, &mut batch.outputs.answers);
+                self.peers.dial_failed(peer, failure, uptime, &mut self.local.rng, &mut batch.outputs.answers);
             }
             Input::HandshakeWasted { peer } => self.peers.handshake_wasted(peer),
             Input::ExpectPeers(are_expected) => self.first_sync.expects_peers = are_expected,
@@ -349,7 +334,7 @@ impl MeshEngine {
             {
                 let reason = "it runs an earlier release, which cannot sync with a node that has --hold: upgrade it";
                 let failure = DialFailure::Refused(reason.to_owned());
-                self.peers.dial_failed(peer, failure, uptime, &mut self.rng, &mut batch.outputs.answers);
+                self.peers.dial_failed(peer, failure, uptime, &mut self.local.rng, &mut batch.outputs.answers);
                 batch.outputs.actions.push(NetworkAction::Close { conn, peer, reason: CloseReason::EarlierRelease });
             }
             Input::Connected { conn, peer, direction, version, capabilities, link, origin } => {
@@ -366,26 +351,27 @@ impl MeshEngine {
                         self.peers.set_partial(peer, capabilities.has(Capability::Partial));
                         self.keep_unfinished(peer, uptime);
                         let unfinished = self.absent.take(&peer, uptime);
-                        let mut neighbour = Neighbour::new(conn, version, capabilities, link, unfinished);
-                        neighbour.origin = origin;
-                        self.attach(peer, neighbour, uptime);
+                        self.attach(
+                            peer,
+                            Neighbour::new((peer, conn, origin), version, capabilities, link, unfinished),
+                        );
                     }
                 }
             }
             Input::Disconnected { conn, peer, is_lost } => {
-                if self.peers.on_disconnected(conn, peer, is_lost, uptime, &mut self.rng) {
+                if self.peers.on_disconnected(conn, peer, is_lost, uptime, &mut self.local.rng) {
                     self.keep_unfinished(peer, uptime);
                 }
             }
-            Input::Frame { conn, peer, frame } => self.receive(now, conn, peer, frame, batch),
+            Input::Frame { conn, peer, frame } => self.receive(conn, peer, frame, batch),
             Input::Sent { conn, peer, priority, bytes } => self.release_window(conn, peer, priority, bytes),
             Input::AccessPolicy(policy) => {
                 self.access_policy = policy;
-                self.apply_permissions(uptime);
+                self.apply_permissions();
             }
             Input::Border(border) => {
                 self.set_border(border);
-                self.apply_permissions(uptime);
+                self.apply_permissions();
             }
             Input::Sync { request, active } => {
                 self.switch_sync(active, uptime);
@@ -397,9 +383,9 @@ impl MeshEngine {
     }
 
     /// Dates what was written before this node knew the time, and sends it to neighbours.
-    fn date_writes(&mut self, uptime: Duration, batch: &mut PendingRows<'_>) {
-        for key in self.replica.date_writes(batch) {
-            self.broadcast(&key, Some(Since::Start), None, uptime);
+    fn date_writes(&mut self, batch: &mut PendingRows<'_>) {
+        for key in self.local.replica.date_writes(batch) {
+            self.broadcast(&key, Some(Since::Start), None);
         }
     }
 
@@ -415,41 +401,26 @@ impl MeshEngine {
     /// stored state cannot be read yet.
     pub fn revert(&mut self, keys: &mut BTreeSet<Key>, rows: &dyn Rows) {
         keys.retain(|key| {
-            let is_reverted = self.replica.revert(key, rows);
-            // A lost row must not be acknowledged. If the disk kept it nevertheless, no neighbour has got it.
-            self.neighbours.values_mut().for_each(|neighbour| neighbour.invalidate_acks(key));
-            let outboxes = self.neighbours.values_mut().map(|neighbour| &mut neighbour.outbox);
-            for outbox in outboxes.chain(self.absent.outboxes()) {
-                // The pieces may be of the lost row.
-                if outbox.cancel_transfer(key) {
-                    outbox.set(key, Since::Start);
-                }
-            }
+            let is_reverted = self.local.replica.revert(key, rows);
+            self.neighbours.values_mut().for_each(|neighbour| neighbour.on_row_reverted(key));
+            self.absent.outboxes().for_each(|outbox| outbox.restart_transfer(key));
             !is_reverted
         });
-        self.first_sync.stage = self.first_sync.committed;
+        self.local.stage = self.first_sync.committed;
         self.count_leftovers();
         // A disk that fails is not given one batch of leftovers after the other.
-        if self.custody.handoff.cancel() {
+        if self.local.custody.handoff.cancel() {
             self.neighbours.values_mut().for_each(Neighbour::restart_acks);
         }
-        for neighbour in self.neighbours.values_mut() {
-            // The frames of the batch were dropped, in both directions.
-            neighbour.restart_first_sync(self.uptime);
-            neighbour.recent = Recent::default();
-            neighbour.compare_again();
-            if self.is_leaving {
-                neighbour.announce_shutdown();
-            }
-        }
+        self.neighbours.values_mut().for_each(|neighbour| neighbour.on_commit_failed(&self.local));
     }
 
     /// Commits fail for this reason, or succeed again. Neighbours are notified, so that they can say why their writes are
     /// not stored.
     pub fn set_disk_fault(&mut self, fault: Option<StorageFault>) {
         // The frames of a failed commit are dropped, so each failure repeats the report.
-        if std::mem::replace(&mut self.disk_fault, fault).or(fault).is_some() {
-            self.has_disk_failed = true;
+        if std::mem::replace(&mut self.local.disk_fault, fault).or(fault).is_some() {
+            self.local.has_disk_failed = true;
             self.neighbours.values_mut().for_each(|neighbour| neighbour.report_disk(fault));
         }
     }
@@ -457,7 +428,7 @@ impl MeshEngine {
     /// Releases `bytes` of a neighbour's window, because frames of [`NetworkAction::Send`] were sent or dropped. Handles no
     /// timers: the driver also calls this after a failed commit, when it takes no outputs.
     pub fn release_window(&mut self, conn: ConnId, peer: PeerId, priority: Priority, bytes: usize) {
-        if let Some(neighbour) = self.neighbours.get_mut(&peer).filter(|neighbour| neighbour.conn == conn) {
+        if let Some(neighbour) = self.neighbours.get_mut(&peer).filter(|neighbour| neighbour.conn() == conn) {
             neighbour.release_window(priority, bytes);
         }
     }
@@ -470,32 +441,22 @@ impl MeshEngine {
         } else {
             None
         };
-        let expiry = self.replica.next_expiry().map(|after| self.uptime.saturating_add(after));
-        let drops = self.custody.handoff.has_released().then_some(self.uptime);
-        [self.peers.deadline(), sync, self.custody.concerns.deadline(), expiry, drops].into_iter().flatten().min()
+        let expiry = self.local.replica.next_expiry().map(|after| self.local.uptime.saturating_add(after));
+        let drops = self.local.custody.handoff.has_released().then_some(self.local.uptime);
+        [self.peers.deadline(), sync, self.local.custody.concerns.deadline(), expiry, drops].into_iter().flatten().min()
     }
 
     /// Every peer, connected or not.
     pub fn peers(&self) -> Vec<PeerView> {
         let views = self.peers.views().map(|view| {
-            let is_leaving = self.custody.is_leaving(&view.peer);
+            let is_leaving = self.local.custody.is_leaving(&view.peer);
             let Some(neighbour) = self.neighbours.get(&view.peer) else {
                 let outbox = self.absent.outbox(&view.peer);
                 let (backlog, backlog_bytes) =
                     outbox.map_or((0, 0), |outbox| (outbox.len(), outbox.unsent_piece_bytes()));
                 return PeerView { backlog, backlog_bytes, is_leaving, ..view };
             };
-            PeerView {
-                backlog: neighbour.backlog(self.uptime),
-                backlog_bytes: neighbour.outbox.unsent_piece_bytes(),
-                unacknowledged: neighbour.unacknowledged(),
-                is_leaving,
-                is_lasting: self.custody.is_lasting(&view.peer),
-                is_up_to_date: self.is_up_to_date(neighbour),
-                complete_receipts: neighbour.complete_receipts(),
-                access: (!neighbour.awaits_terms).then(|| neighbour.flow.access()),
-                ..view
-            }
+            neighbour.describe(&self.local, PeerView { is_leaving, ..view })
         });
         views.collect()
     }
@@ -510,13 +471,13 @@ impl MeshEngine {
         request: RequestId,
         key: &Key,
         result: Result<Changed, ReplicaError>,
-        uptime: Duration,
         batch: &mut PendingRows<'_>,
     ) {
         let answer = match result {
             Ok(changed) => {
                 if changed.is_some() {
-                    self.record_change(key, None, batch);
+                    self.local.record_change(key, None, batch);
+                    self.review_refusals(Some(key));
                 }
                 if let Some(since) = &changed
                     && self.neighbours.is_empty()
@@ -525,8 +486,8 @@ impl MeshEngine {
                     self.written_alone.add(key, since.clone());
                 }
                 // A local write comes from no peer.
-                self.broadcast(key, changed, None, uptime);
-                Ok(Reply::Written(self.replica.index.version(key)))
+                self.broadcast(key, changed, None);
+                Ok(Reply::Written(self.local.replica.index.version(key)))
             }
             Err(ReplicaError::Immutable) => Err(RequestError::Immutable(key.collection().to_owned())),
             Err(ReplicaError::Deleted) => Err(RequestError::Deleted),

@@ -10,9 +10,9 @@
 //! 2. [`docs`] (documents) applies the write. A document of the kind `latest` is replaced whole, by the [`timestamp`]
 //!    of a hybrid logical clock. One of the kind `full` is merged field by field, in Automerge.
 //! 3. `engine/broadcast.rs` queues the key for each neighbour, with eager or lazy push.
-//! 4. [`MeshEngine::flush`] turns these queues into frames. [`sync`] has the frames and the state of each neighbour;
-//!    the files in `engine/` have the steps that use them.
-//! 5. On the neighbour, `engine/receive.rs` merges the change into its replica, and continues with step 3.
+//! 4. [`MeshEngine::flush`] turns these queues into frames. `neighbour` has the state and the steps of one connection,
+//!    and [`sync`] the frames and data structures that it uses.
+//! 5. On the other node, `neighbour/documents.rs` merges the change into its replica, and continues with step 3.
 //!
 //! Neighbours also compare their documents, to find what a push has missed: see [`sync`].
 //!
@@ -35,6 +35,8 @@ pub mod event;
 pub mod hold;
 pub mod ids;
 pub mod link;
+mod local;
+mod neighbour;
 pub mod peers;
 pub mod policy;
 mod replica;

@@ -2,22 +2,21 @@
 
 use super::MeshEngine;
 use crate::docs::row::Version;
-use crate::event::Outputs;
 use crate::ids::{Key, PeerId};
+use crate::neighbour::Neighbour;
 use crate::replica::Changed;
-use crate::sync::frame::PushMode;
-use crate::sync::neighbour::Neighbour;
-use std::time::Duration;
 
 impl MeshEngine {
     /// Queues a change for every neighbour but the one that sent it.
-    pub(super) fn broadcast(&mut self, key: &Key, changed: Changed, from: Option<PeerId>, uptime: Duration) {
+    pub(super) fn broadcast(&mut self, key: &Key, changed: Changed, from: Option<PeerId>) {
         let Some(since) = changed.filter(|_| self.sync_active) else { return };
+        let uptime = self.local.uptime;
         self.absent.add(key, &since, uptime);
         // With lazy push, a neighbour gets an announcement first. If all neighbours have lazy push, a local write would
         // have no copy for half a second: one of them gets the content at once.
         let (collection, partition) = (key.collection(), key.partition());
-        let gets = |neighbour: &Neighbour| neighbour.flow.sent().is_none_or(|sent| sent.has_in(collection, partition));
+        let gets =
+            |neighbour: &Neighbour| neighbour.flow().sent().is_none_or(|sent| sent.has_in(collection, partition));
         for (_, neighbour) in self.neighbours.iter_mut().filter(|(peer, it)| Some(**peer) != from && it.covers()) {
             // The neighbour accepts no such change from this node, but it may have it from another.
             let needs_receipt = from.is_none() || neighbour.is_hub() || neighbour.must_ack_everything();
@@ -32,40 +31,12 @@ impl MeshEngine {
             .map(|(_, it)| it)
             .collect();
         if from.is_none()
-            && !receivers.iter().any(|neighbour| neighbour.push.is_eager())
+            && !receivers.iter().any(|neighbour| neighbour.gets_content())
             && let Some(neighbour) = receivers.first_mut()
         {
             neighbour.enqueue(key, since.clone());
         }
-        for neighbour in receivers {
-            if neighbour.push.is_eager() || neighbour.outbox.contains(key) {
-                neighbour.enqueue(key, since.clone());
-            } else {
-                neighbour.announce_later(key, uptime);
-            }
-        }
-    }
-
-    /// A neighbour announced versions of documents.
-    pub(super) fn on_announce(
-        &mut self,
-        peer: PeerId,
-        theirs: Vec<(Key, Version)>,
-        uptime: Duration,
-        outputs: &mut Outputs,
-    ) {
-        let Some(neighbour) = self.neighbours.get_mut(&peer) else { return };
-        neighbour.push.answer_delay = neighbour.link.answer_delay();
-        let mut equal = Vec::new();
-        for (key, announced) in theirs {
-            let ours = self.replica.index.version(&key);
-            if ours == Some(announced) {
-                equal.push(key);
-            } else {
-                neighbour.push.expect(key, announced, ours, uptime);
-            }
-        }
-        equal.iter().for_each(|key| self.on_equal_version(peer, key, outputs));
+        receivers.into_iter().for_each(|neighbour| neighbour.push_change(key, &since, uptime));
     }
 
     /// `peer` sent content. If it was not new because another peer was faster, the link becomes lazy.
@@ -74,32 +45,20 @@ impl MeshEngine {
             self.first_senders.record(key, version, peer);
             return;
         }
-        self.counters.docs_redundant += 1;
+        self.local.counters.docs_redundant += 1;
         // Only while the faster one still pushes content, and has all that this one brings, so that no document is left
         // with lazy links alone.
         let faster = self.first_senders.first_sender(key, version, peer);
         let faster = faster.and_then(|first| self.neighbours.get(&first));
-        let slower = self.neighbours.get(&peer).map(|slower| &slower.flow.theirs().hold);
+        let slower = self.neighbours.get(&peer).map(|slower| &slower.flow().theirs().hold);
         let replaces = |faster: &Neighbour| {
-            let hold = &faster.flow.theirs().hold;
+            let hold = &faster.flow().theirs().hold;
             faster.covers() || !hold.is_all() && slower.is_some_and(|slower| hold.covers(slower))
         };
-        if faster.is_some_and(|faster| faster.push.receives_eagerly() && replaces(faster))
+        if faster.is_some_and(|faster| faster.sends_content() && replaces(faster))
             && let Some(neighbour) = self.neighbours.get_mut(&peer)
         {
-            neighbour.push.request_mode(PushMode::Lazy);
-        }
-    }
-
-    /// Requests announced changes that have not arrived. The link that announced them is the better one, and becomes
-    /// eager.
-    pub(super) fn request_overdue(&mut self, peer: &PeerId, uptime: Duration) {
-        let Some(neighbour) = self.neighbours.get_mut(peer) else { return };
-        for (key, announced) in neighbour.push.handle_timers(uptime) {
-            if announced.is_missing(self.replica.index.version(&key)) {
-                neighbour.request(&key);
-                neighbour.push.request_mode(PushMode::Eager);
-            }
+            neighbour.request_lazy_push();
         }
     }
 }

@@ -7,9 +7,9 @@
 //! Only neighbours that hold all that this node holds can complete its first sync.
 
 use super::MeshEngine;
+use crate::neighbour::Neighbour;
 use crate::peers::{PeerState, PeerView};
 use crate::sync::frame::Stage;
-use crate::sync::neighbour::Neighbour;
 use std::time::Duration;
 
 /// How far a node is with its first sync.
@@ -29,7 +29,6 @@ pub enum FirstSync {
 /// The first sync of this node.
 #[derive(Debug)]
 pub(super) struct State {
-    pub(super) stage: Stage,
     /// The stage before the present batch, whose commit may fail.
     pub(super) committed: Stage,
     /// When new documents last arrived in bulk.
@@ -42,25 +41,22 @@ pub(super) struct State {
 
 impl State {
     pub(super) const fn new(earlier: FirstSync) -> Self {
-        let stage = if matches!(earlier, FirstSync::Done) { Stage::Done } else { Stage::New };
+        let committed = if matches!(earlier, FirstSync::Done) { Stage::Done } else { Stage::New };
         let has_met_mesh = matches!(earlier, FirstSync::Running);
-        Self { stage, committed: stage, bulk: Duration::ZERO, has_met_mesh, expects_peers: false }
-    }
-
-    pub(super) fn is_done(&self) -> bool {
-        self.stage == Stage::Done
+        Self { committed, bulk: Duration::ZERO, has_met_mesh, expects_peers: false }
     }
 }
 
 impl MeshEngine {
     /// How far the first sync is.
     pub fn first_sync(&self) -> FirstSync {
-        let is_sending = |neighbour: &Neighbour| neighbour.first_sync.has_heard && !neighbour.first_sync.had_caught_up;
-        if self.first_sync.is_done() {
+        if self.local.stage == Stage::Done {
             FirstSync::Done
         } else if !self.peers.views().any(|peer| peer.state != PeerState::Banned) {
             FirstSync::Alone
-        } else if self.sync_active && (self.first_sync.has_met_mesh || self.neighbours.values().any(is_sending)) {
+        } else if self.sync_active
+            && (self.first_sync.has_met_mesh || self.neighbours.values().any(Neighbour::is_sending_first_sync))
+        {
             FirstSync::Running
         } else {
             FirstSync::Waiting
@@ -69,32 +65,24 @@ impl MeshEngine {
 
     /// Decides on the stage, and asks neighbours what is left to know. Call once for each batch.
     pub(super) fn advance_first_sync(&mut self, uptime: Duration) {
-        if std::mem::replace(&mut self.first_sync.committed, self.first_sync.stage) == Stage::Done {
+        if std::mem::replace(&mut self.first_sync.committed, self.local.stage) == Stage::Done {
             return;
         }
-        if self.first_sync.is_done() {
-            self.neighbours.values_mut().for_each(|neighbour| neighbour.first_sync.catch_up = None);
+        if self.local.stage == Stage::Done {
+            self.neighbours.values_mut().for_each(Neighbour::end_first_sync);
             return;
         }
         if !self.sync_active {
             return;
         }
         for neighbour in self.neighbours.values_mut() {
-            if !neighbour.first_sync.had_caught_up && neighbour.has_caught_up() {
-                neighbour.first_sync.had_caught_up = true;
-                // The neighbour has seen only wrong roots so far.
-                neighbour.must_send_root |= !neighbour.was_equal;
-            }
-            self.first_sync.has_met_mesh |=
-                neighbour.first_sync.has_heard && neighbour.covers() && neighbour.stage() == Some(Stage::Done);
-            neighbour.prompt_for_deletes();
-            neighbour.ask_if_due(self.first_sync.bulk, uptime);
+            self.first_sync.has_met_mesh |= neighbour.advance_first_sync(self.first_sync.bulk, uptime);
         }
         let is_caught_up_at =
             |stage| move |neighbour: &Neighbour| neighbour.has_caught_up() && neighbour.stage() >= Some(stage);
         let has_met_all = !self.neighbours.is_empty()
             && !self.first_sync.expects_peers
-            && self.neighbours.values().all(|neighbour| neighbour.first_sync.had_caught_up)
+            && self.neighbours.values().all(Neighbour::had_caught_up)
             && !self.peers.views().any(|peer| is_missed(&peer));
         let covering = || self.neighbours.values().filter(|neighbour| neighbour.covers());
         // A full node among new partial ones begins the mesh by itself. One that is done shows that there was a mesh.
@@ -102,9 +90,9 @@ impl MeshEngine {
         let may_begin = has_met_all && (covering().next().is_some() || is_first());
         // A neighbour that holds more may know that there was a mesh, so it alone decides.
         let begins_too =
-            |it: &Neighbour| is_caught_up_at(Stage::HasMetAll)(it) && self.hold.covers(&it.flow.theirs().hold);
+            |it: &Neighbour| is_caught_up_at(Stage::HasMetAll)(it) && self.hold.covers(&it.flow().theirs().hold);
         let is_done = covering().any(is_caught_up_at(Stage::Done)) || (may_begin && covering().all(begins_too));
-        self.first_sync.stage = match (is_done, has_met_all) {
+        self.local.stage = match (is_done, has_met_all) {
             (true, _) => Stage::Done,
             (false, true) => Stage::HasMetAll,
             (false, false) => Stage::New,
@@ -116,10 +104,7 @@ impl MeshEngine {
         if self.first_sync.committed == Stage::Done {
             return None;
         }
-        let deadline = |neighbour: &Neighbour| {
-            Some(neighbour.first_sync.catch_up.as_ref()?.deadline(&neighbour.link, self.first_sync.bulk))
-        };
-        self.neighbours.values().filter_map(deadline).min()
+        self.neighbours.values().filter_map(|neighbour| neighbour.first_sync_deadline(self.first_sync.bulk)).min()
     }
 }
 

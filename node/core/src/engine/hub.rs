@@ -42,25 +42,26 @@ impl State {
 impl MeshEngine {
     /// Applies a new border. The hub may lack every row of a node that joins, and of a collection that is newly sent.
     pub(super) fn set_border(&mut self, border: Border) {
-        let before = std::mem::replace(&mut self.border, border);
-        if !matches!(self.border.place, Some(Place::Site(_))) {
-            (self.custody.not_at_hub, self.hub) = (None, State::default());
+        let before = std::mem::replace(&mut self.local.border, border);
+        if !matches!(self.local.border.place, Some(Place::Site(_))) {
+            (self.local.custody.not_at_hub, self.hub) = (None, State::default());
             return;
         }
-        let (has_counted, mark): (bool, Mark) = (self.custody.not_at_hub.is_some(), self.custody.next_mark());
-        let ledger = self.custody.not_at_hub.get_or_insert_with(Ledger::default);
-        ledger.retain(|key| self.border.sends(key.collection()));
-        if has_counted && (before.send.is_none() || before.send == self.border.send) {
+        let (has_counted, mark): (bool, Mark) =
+            (self.local.custody.not_at_hub.is_some(), self.local.custody.next_mark());
+        let ledger = self.local.custody.not_at_hub.get_or_insert_with(Ledger::default);
+        ledger.retain(|key| self.local.border.sends(key.collection()));
+        if has_counted && (before.send.is_none() || before.send == self.local.border.send) {
             return;
         }
         let is_new =
-            |key: &Key| self.border.sends(key.collection()) && !(has_counted && before.sends(key.collection()));
-        ledger.add_undated(self.replica.keys().filter(is_new), self.replica.wall(), mark);
+            |key: &Key| self.local.border.sends(key.collection()) && !(has_counted && before.sends(key.collection()));
+        ledger.add_undated(self.local.replica.keys().filter(is_new), self.local.replica.wall(), mark);
     }
 
     /// The writes of the site that the hub has not confirmed, and the number of nodes between this one and the hub.
     pub(super) fn not_at_hub(&self) -> Option<(UnsentWrites, Option<u8>)> {
-        let ledger = self.custody.not_at_hub.as_ref().filter(|_| self.border.place.is_some())?;
+        let ledger = self.local.custody.not_at_hub.as_ref().filter(|_| self.local.border.place.is_some())?;
         let obstacle = self.common_obstacle(self.neighbours.values().filter(|neighbour| neighbour.is_hub()));
         if obstacle != Some(Obstacle::Offline) {
             return Some((ledger.count(obstacle), self.sync_active.then_some(0)));
@@ -74,18 +75,15 @@ impl MeshEngine {
         })
     }
 
-    pub(super) fn on_hub_report(&mut self, peer: PeerId, report: HubReport) {
-        self.neighbours.get_mut(&peer).into_iter().for_each(|neighbour| neighbour.on_hub_report(report));
-        self.apply_hub_report(&peer);
-    }
-
-    fn apply_hub_report(&mut self, peer: &PeerId) {
-        let Some((neighbour, ledger)) = self.neighbours.get(peer).zip(self.custody.not_at_hub.as_mut()) else { return };
-        let scope = neighbour.flow.shared();
+    pub(super) fn apply_hub_report(&mut self, peer: &PeerId) {
+        let Some((neighbour, ledger)) = self.neighbours.get(peer).zip(self.local.custody.not_at_hub.as_mut()) else {
+            return;
+        };
+        let scope = neighbour.flow().shared();
         if let Some(report) =
-            neighbour.hub_report().filter(|report| report.root == self.replica.index.view(scope).root())
+            neighbour.hub_report().filter(|report| report.root == self.local.replica.index.view(scope).root())
         {
-            let is_shown = |key: &Key| neighbour.deletes.is_complete() || !self.replica.is_collected(key);
+            let is_shown = |key: &Key| neighbour.has_deletes() || !self.local.replica.is_collected(key);
             ledger.confirm_before(report.stored_before.unwrap_or(Duration::MAX), scope, is_shown);
         }
     }
@@ -96,26 +94,25 @@ impl MeshEngine {
         let (is_same, at) = self.hub.reported.map_or((false, None), |(last, at)| (last == summary, Some(at)));
         let due = at.map_or(Duration::ZERO, |at| at + if is_same { REPEAT_INTERVAL } else { REPORT_INTERVAL });
         self.hub.due = Some(due);
-        if self.uptime < due {
+        if self.local.uptime < due {
             return;
         }
         let siblings = self.neighbours.iter().filter(|(_, neighbour)| neighbour.is_sibling());
         let siblings: Vec<PeerId> = siblings.map(|(peer, _)| *peer).collect();
         siblings.iter().for_each(|peer| self.apply_hub_report(peer));
         let Some(summary @ (_, stored_before, (unsent, hops), _)) = self.hub_summary() else { return };
-        (self.hub.reported, self.hub.due) = (Some((summary, self.uptime)), Some(self.uptime + REPEAT_INTERVAL));
-        for peer in &siblings {
-            if let Some((root, neighbour)) = self.shared_root(peer).zip(self.neighbours.get_mut(peer)) {
-                neighbour.report_hub(HubReport { root, stored_before, hops, unsent });
-            }
+        (self.hub.reported, self.hub.due) =
+            (Some((summary, self.local.uptime)), Some(self.local.uptime + REPEAT_INTERVAL));
+        for neighbour in self.neighbours.values_mut().filter(|neighbour| neighbour.is_sibling()) {
+            neighbour.report_hub(HubReport { root: neighbour.shared_root(&self.local), stored_before, hops, unsent });
         }
     }
 
     /// None unless this node is in a site with other nodes.
     fn hub_summary(&self) -> Option<Summary> {
-        let oldest = self.custody.not_at_hub.as_ref()?.oldest();
+        let oldest = self.local.custody.not_at_hub.as_ref()?.oldest();
         let siblings = self.neighbours.values().filter(|neighbour| neighbour.is_sibling());
-        let connections = siblings.map(|neighbour| neighbour.conn.0 as usize + 1).fold(0, usize::wrapping_add);
-        (connections > 0).then_some((self.replica.index.root(), oldest, self.not_at_hub()?, connections))
+        let connections = siblings.map(|neighbour| neighbour.conn().0 as usize + 1).fold(0, usize::wrapping_add);
+        (connections > 0).then_some((self.local.replica.index.root(), oldest, self.not_at_hub()?, connections))
     }
 }

@@ -11,24 +11,22 @@ use crate::rows::Rows;
 impl MeshEngine {
     /// Makes this node merge as release `4a55359` does: without corrections and merge rules.
     pub const fn merge_as_released(&mut self) {
-        self.replica.corrects_merges = false;
+        self.local.replica.corrects_merges = false;
     }
 
     /// Whether the terms of this node say that it has leftovers.
     pub const fn offers_leftovers(&self) -> bool {
-        self.custody.handoff.is_offered
+        self.local.custody.handoff.is_offered
     }
 
     /// Whether the local row contains everything in `theirs`, or has expired it.
     pub fn contains(&mut self, key: &Key, theirs: &Revision, rows: &dyn Rows) -> bool {
         let batch = PendingRows { rows, outputs: &mut Outputs::default() };
-        self.replica.containment(key, theirs, &batch).is_ok_and(|containment| containment != Containment::Lacks)
+        self.local.replica.containment(key, theirs, &batch).is_ok_and(|containment| containment != Containment::Lacks)
     }
 
     /// A neighbour that has not answered every question, and one of these questions.
     pub fn unacknowledged(&self) -> Option<(PeerId, String)> {
-        self.neighbours.iter().find_map(|(peer, neighbour)| {
-            Some((*peer, neighbour.one_way.first_pending().or_else(|| neighbour.deletes.probes.first_pending())?))
-        })
+        self.neighbours.iter().find_map(|(peer, neighbour)| Some((*peer, neighbour.first_pending()?)))
     }
 }

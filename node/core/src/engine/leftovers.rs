@@ -10,18 +10,18 @@ use crate::event::{FileCopy, FileReport};
 impl MeshEngine {
     /// Counts them. Reads every key of a node that has any.
     pub(super) fn count_leftovers(&mut self) {
-        if self.custody.handoff.is_offered {
-            self.custody.handoff.count = self.unheld_rows();
+        if self.local.custody.handoff.is_offered {
+            self.local.custody.handoff.count = self.unheld_rows();
         }
     }
 
     pub(super) fn unheld_rows(&self) -> usize {
-        if self.hold.is_all() { 0 } else { self.replica.keys().filter(|key| !self.hold.has(key)).count() }
+        if self.hold.is_all() { 0 } else { self.local.replica.keys().filter(|key| !self.hold.has(key)).count() }
     }
 
     /// Receipts for descriptions are not remembered while their content has none, so they are requested again.
     pub(super) fn on_files(&mut self, report: &FileReport) {
-        self.custody.files.apply(report);
+        self.local.custody.files.apply(report);
         for (key, _) in report.changed.iter().filter(|(key, copy)| *copy != FileCopy::Missing && !self.hold.has(key)) {
             for neighbour in self.neighbours.values_mut() {
                 neighbour.ask_about(key);
@@ -31,11 +31,11 @@ impl MeshEngine {
     }
 
     pub(super) fn drop_leftovers(&mut self, batch: &mut PendingRows<'_>) {
-        for key in self.custody.handoff.take_released() {
+        for key in self.local.custody.handoff.take_released() {
             // One that cannot be read is acknowledged again on the next connection.
-            if self.replica.drop_row(&key, batch).unwrap_or(false) {
-                self.custody.handoff.count = self.custody.handoff.count.saturating_sub(1);
-                self.custody.forget(&key);
+            if self.local.replica.drop_row(&key, batch).unwrap_or(false) {
+                self.local.custody.handoff.count = self.local.custody.handoff.count.saturating_sub(1);
+                self.local.custody.forget(&key);
             }
         }
     }

@@ -3,21 +3,10 @@
 use super::MeshEngine;
 use super::first_sync::FirstSync;
 use crate::custody::Replication;
+use crate::neighbour::Neighbour;
 use crate::sync::digest::Bucket;
-use crate::sync::neighbour::Neighbour;
 use crate::unsent::UnsentWrites;
 use std::time::Duration;
-
-/// Events since the process started; see the fields of [`Stats`] with these names.
-#[derive(Debug, Default)]
-pub(super) struct Counters {
-    pub(super) frames_malformed: u64,
-    pub(super) frames_unknown: u64,
-    pub(super) merges_failed: u64,
-    pub(super) docs_received: u64,
-    pub(super) docs_redundant: u64,
-    pub(super) docs_refused: u64,
-}
 
 /// Statistics for metrics and health.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -77,33 +66,33 @@ pub struct Stats {
 impl MeshEngine {
     /// The present statistics.
     pub fn stats(&self) -> Stats {
-        let (cache_hits, cache_misses) = self.replica.hits_and_misses();
+        let (cache_hits, cache_misses) = self.local.replica.hits_and_misses();
         Stats {
-            rows: self.replica.index.count(Bucket::ROOT),
+            rows: self.local.replica.index.count(Bucket::ROOT),
             connected_peers: self.neighbours.len(),
-            backlog: self.neighbours.values().map(|neighbour| neighbour.backlog(self.uptime)).sum(),
+            backlog: self.neighbours.values().map(|neighbour| neighbour.backlog(self.local.uptime)).sum(),
             sync_active: self.sync_active,
-            replication: self.custody.replication(),
+            replication: self.local.custody.replication(),
             first_sync: self.first_sync(),
-            unsent: self.custody.unsent.count(self.common_obstacle(self.neighbours.values())),
-            unsent_since: self.custody.unsent.oldest(),
+            unsent: self.local.custody.unsent.count(self.common_obstacle(self.neighbours.values())),
+            unsent_since: self.local.custody.unsent.oldest(),
             not_at_hub: self.not_at_hub().map(|(unsent, _)| unsent),
-            not_at_hub_since: self.custody.not_at_hub.as_ref().and_then(|ledger| ledger.oldest()),
+            not_at_hub_since: self.local.custody.not_at_hub.as_ref().and_then(|ledger| ledger.oldest()),
             is_covered: self.neighbours.values().any(Neighbour::covers),
-            leftovers: self.custody.handoff.count,
-            frames_malformed: self.counters.frames_malformed,
-            frames_unknown: self.counters.frames_unknown,
-            merges_failed: self.counters.merges_failed,
-            docs_received: self.counters.docs_received,
-            docs_redundant: self.counters.docs_redundant,
-            docs_refused: self.counters.docs_refused,
-            timestamps_ahead: self.replica.timestamps_ahead(),
-            histories_repaired: self.replica.repairs(),
-            histories_compacted: self.replica.compactions(),
-            cache_bytes: self.replica.cached_bytes(),
+            leftovers: self.local.custody.handoff.count,
+            frames_malformed: self.local.counters.frames_malformed,
+            frames_unknown: self.local.counters.frames_unknown,
+            merges_failed: self.local.counters.merges_failed,
+            docs_received: self.local.counters.docs_received,
+            docs_redundant: self.local.counters.docs_redundant,
+            docs_refused: self.local.counters.docs_refused,
+            timestamps_ahead: self.local.replica.timestamps_ahead(),
+            histories_repaired: self.local.replica.repairs(),
+            histories_compacted: self.local.replica.compactions(),
+            cache_bytes: self.local.replica.cached_bytes(),
             cache_hits,
             cache_misses,
-            digest: self.replica.index.root(),
+            digest: self.local.replica.index.root(),
         }
     }
 }

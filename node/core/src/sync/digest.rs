@@ -12,7 +12,6 @@ mod tree;
 
 use crate::docs::row::Version;
 use crate::ids::Key;
-pub(crate) use partial::IndexView;
 use partial::PartialTrees;
 use sha2::{Digest as _, Sha256};
 use std::cmp::Ordering;

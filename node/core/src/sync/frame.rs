@@ -288,6 +288,17 @@ pub enum ProbeOutcome {
     Empty,
 }
 
+impl ProbeOutcome {
+    /// The answer of a node that has `count` entries with the digest `ours`.
+    pub(crate) const fn of(ours: u64, count: usize, theirs: u64) -> Self {
+        match count {
+            _ if ours == theirs => Self::Same,
+            0 => Self::Empty,
+            _ => Self::Differs,
+        }
+    }
+}
+
 const CHILDREN: u8 = 1;
 const KEYS: u8 = 2;
 const WANT: u8 = 3;

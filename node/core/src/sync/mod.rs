@@ -19,7 +19,6 @@ pub(crate) mod catch_up;
 pub mod digest;
 pub(crate) mod flow;
 pub mod frame;
-pub(crate) mod neighbour;
 pub(crate) mod one_way;
 pub(crate) mod outbox;
 pub(crate) mod pieces;

@@ -195,8 +195,15 @@ impl Outbox {
     }
 
     /// Stops sending the pieces of `key`. Returns whether there were any.
-    pub(crate) fn cancel_transfer(&mut self, key: &Key) -> bool {
+    fn cancel_transfer(&mut self, key: &Key) -> bool {
         self.transfers.iter_mut().any(|slot| slot.take_if(|transfer| transfer.key == *key).is_some())
+    }
+
+    /// Sends `key` anew if its pieces are under way.
+    pub(crate) fn restart_transfer(&mut self, key: &Key) {
+        if self.cancel_transfer(key) {
+            self.set(key, Since::Start);
+        }
     }
 
     /// Bytes of pieces that are not sent yet.

@@ -1,8 +1,9 @@
 //! The exchange of [`Terms`] with a neighbour.
 
-use super::Neighbour;
+use super::{Event, Neighbour};
 use crate::access::Permissions;
 use crate::capability::Capability;
+use crate::local::Local;
 use crate::sync::flow::Flow;
 use crate::sync::frame::{Frame, fingerprint};
 use crate::sync::terms::Terms;
@@ -27,7 +28,7 @@ impl Neighbour {
     }
 
     /// Sets the terms of the peer, unless they contradict its handshake. Returns whether that changes anything.
-    pub(crate) fn set_their_terms(&mut self, terms: Terms) -> bool {
+    fn set_their_terms(&mut self, terms: Terms) -> bool {
         let is_as_announced = terms.hold.is_all() != self.capabilities.has(Capability::Partial);
         let changes = self.supports_version_3 && is_as_announced && terms != *self.flow.theirs();
         if changes {
@@ -38,12 +39,12 @@ impl Neighbour {
     }
 
     /// The peer takes the terms with this fingerprint for those of this node.
-    pub(crate) fn check_known_terms(&mut self, known: u64) {
+    pub(super) fn check_known_terms(&mut self, known: u64) {
         self.must_send_terms |= self.supports_version_3 && known != fingerprint(self.flow.ours());
     }
 
     /// The next frame about terms, if one is due.
-    pub(crate) fn terms_frame(&mut self) -> Option<Frame> {
+    pub(super) fn terms_frame(&mut self) -> Option<Frame> {
         if std::mem::take(&mut self.must_send_terms) {
             let terms = self.flow.ours().clone();
             return Some(if terms.are_plain() { Frame::Permissions(terms.permissions) } else { Frame::Terms(terms) });
@@ -71,5 +72,34 @@ impl Neighbour {
         self.drop_answers();
         (self.flow, self.was_equal) = (flow, false);
         self.restart_acks();
+    }
+
+    /// The peer sent its terms.
+    pub(super) fn on_terms(&mut self, local: &mut Local, terms: Terms) -> Option<Event> {
+        self.set_their_terms(terms).then(|| {
+            // It may be the peer that had everything, and is about to drop some of that.
+            if self.flow.theirs().has_leftovers {
+                local.custody.void_complete_copy();
+            }
+            self.on_new_flow(local);
+            Event::NewFlow
+        })
+    }
+
+    /// Other documents flow now. Opens a comparison immediately, on the side that opens most of them.
+    pub(crate) fn on_new_flow(&mut self, local: &mut Local) {
+        self.restart_first_sync(local.uptime);
+        if local.me < self.peer {
+            self.next_root = local.uptime;
+        }
+        self.prepare_flow(local);
+    }
+
+    /// Builds the digests for comparisons with a peer that does not share everything.
+    pub(super) fn prepare_flow(&mut self, local: &mut Local) {
+        if !self.awaits_terms {
+            local.replica.index.build_partial_trees(self.flow.scopes());
+            self.offer_unsent(local);
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! The progress of comparing deletes with a neighbour. `engine/deletes.rs` has the steps.
+//! The progress of comparing deletes with a neighbour. `deletes.rs` has the steps.
 
 use super::Neighbour;
 use crate::sync::digest::Bucket;
@@ -9,33 +9,33 @@ use std::time::Duration;
 
 /// The deletes that the neighbour has not confirmed, and the answers that it waits for.
 #[derive(Debug, Default)]
-pub(crate) struct DeleteProbes {
+pub(super) struct DeleteProbes {
     /// Only its buckets are used.
-    pub(crate) probes: OneWay,
+    pub(super) probes: OneWay,
     /// Buckets whose deletes are to be sent.
-    pub(crate) to_send: BTreeSet<Bucket>,
+    pub(super) to_send: BTreeSet<Bucket>,
     /// The mark at which the root was last asked about.
-    pub(crate) as_of: Mark,
+    pub(super) as_of: Mark,
     /// The uptime at which the probes begin although the documents still differ.
-    pub(crate) begins: Duration,
+    pub(super) begins: Duration,
     /// Whether the neighbour was asked to begin its probes. None: there is no reason to.
-    pub(crate) has_prompted: Option<bool>,
+    pub(super) has_prompted: Option<bool>,
 }
 
 impl DeleteProbes {
     /// Starts over with no delete confirmed. `is_needed`: whether there is anything to ask the neighbour.
-    pub(crate) fn restart(&mut self, is_needed: bool) {
+    pub(super) fn restart(&mut self, is_needed: bool) {
         self.probes.restart(is_needed);
         self.to_send.clear();
     }
 
     /// Queues the deletes of a bucket.
-    pub(crate) fn send_later(&mut self, bucket: Bucket) {
+    pub(super) fn send_later(&mut self, bucket: Bucket) {
         self.probes.retry_bucket_later(bucket);
         self.to_send.insert(bucket);
     }
 
-    pub(crate) fn is_complete(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         self.probes.is_complete()
     }
 
@@ -59,7 +59,7 @@ impl DeleteProbes {
 
 impl Neighbour {
     /// Whether to ask about deletes now. The comparison of documents comes first, because it finds recent deletes too.
-    pub(crate) fn may_probe_deletes(&self, uptime: Duration) -> bool {
+    pub(super) fn may_probe_deletes(&self, uptime: Duration) -> bool {
         let has_documents = if self.must_ack_everything() {
             self.one_way.is_complete()
         } else {

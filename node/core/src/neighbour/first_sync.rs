@@ -8,15 +8,15 @@ use std::time::Duration;
 
 /// What two neighbours know of each other's first sync.
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub(super) struct Progress {
     /// None once this node has had its first sync.
-    pub(crate) catch_up: Option<CatchUp>,
+    pub(super) catch_up: Option<CatchUp>,
     /// Whether this node had everything of the peer at some time. It checks again when the peer's stage changes.
-    pub(crate) had_caught_up: bool,
+    pub(super) had_caught_up: bool,
     /// Whether the peer has sent any frame. It does not while its sync is off.
-    pub(crate) has_heard: bool,
+    pub(super) has_heard: bool,
     /// Whether the peer has said that its sync is off.
-    pub(crate) is_paused: bool,
+    pub(super) is_paused: bool,
     /// Whether this node has said so.
     has_reported_pause: bool,
     /// None until the peer has named it.
@@ -47,7 +47,7 @@ impl Neighbour {
     }
 
     /// Asks the peer for its deletes once its documents are here.
-    pub(crate) fn prompt_for_deletes(&mut self) {
+    fn prompt_for_deletes(&mut self) {
         let Progress { catch_up, has_inbound, .. } = &self.first_sync;
         if self.has_receipts() && !has_inbound && catch_up.as_ref().is_some_and(CatchUp::is_complete) {
             self.deletes.has_prompted.get_or_insert(false);
@@ -55,14 +55,14 @@ impl Neighbour {
     }
 
     /// Forgets what was proved, and what was reported to the peer.
-    pub(crate) fn restart_first_sync(&mut self, uptime: Duration) {
+    pub(super) fn restart_first_sync(&mut self, uptime: Duration) {
         let catch_up = self.first_sync.catch_up.as_ref().map(|_| CatchUp::new(uptime));
         let Progress { theirs, has_heard, is_paused, .. } = self.first_sync;
         self.first_sync = Progress { catch_up, theirs, has_heard, is_paused, must_ask: true, ..Progress::default() };
     }
 
     /// The peer has sent [`Frame::FirstSync`].
-    pub(crate) fn on_stage(&mut self, stage: Stage, has_sent_one_way: bool, asks: bool, uptime: Duration) {
+    pub(super) fn on_stage(&mut self, stage: Stage, has_sent_one_way: bool, asks: bool, uptime: Duration) {
         let progress = &mut self.first_sync;
         // The peer may have got documents since the check.
         if progress.theirs.replace(stage) != Some(stage) {
@@ -73,7 +73,7 @@ impl Neighbour {
     }
 
     /// Asks what is left to know, if that is due. `bulk`: see [`CatchUp::deadline`].
-    pub(crate) fn ask_if_due(&mut self, bulk: Duration, uptime: Duration) {
+    fn ask_if_due(&mut self, bulk: Duration, uptime: Duration) {
         let catch_up = self.first_sync.catch_up.as_mut();
         let Some(catch_up) = catch_up.filter(|catch_up| catch_up.deadline(&self.link, bulk) <= uptime) else { return };
         self.first_sync.must_ask = true;
@@ -87,14 +87,14 @@ impl Neighbour {
     }
 
     /// Whether the peer has something new to learn about the first sync of this node, which is at `stage`, or its own.
-    pub(crate) fn must_tell(&self, stage: Stage) -> bool {
+    pub(super) fn must_tell(&self, stage: Stage) -> bool {
         let Progress { reported, theirs, must_ask, .. } = &self.first_sync;
         let is_news = *reported != Some((stage, self.has_sent_one_way())) && *theirs != Some(Stage::Done);
         self.capabilities.has(Capability::FirstSync) && (is_news || reported.is_none() || *must_ask)
     }
 
     /// The frame that tells it.
-    pub(crate) fn first_sync_frame(&mut self, stage: Stage) -> Option<Frame> {
+    pub(super) fn first_sync_frame(&mut self, stage: Stage) -> Option<Frame> {
         self.must_tell(stage).then(|| {
             let has_sent_one_way = self.has_sent_one_way();
             self.first_sync.reported = Some((stage, has_sent_one_way));
@@ -104,7 +104,7 @@ impl Neighbour {
     }
 
     /// Whether this node must notify the peer that the sync of this node is off. True once.
-    pub(crate) fn take_pause_notice(&mut self) -> bool {
+    pub(super) fn take_pause_notice(&mut self) -> bool {
         self.capabilities.has(Capability::FirstSync)
             && !std::mem::replace(&mut self.first_sync.has_reported_pause, true)
     }
@@ -117,5 +117,37 @@ impl Neighbour {
             } else {
                 !self.flow.outbound().is_empty()
             }
+    }
+
+    /// Whether the peer has begun to send the documents of this node's first sync, and has not finished.
+    pub(crate) const fn is_sending_first_sync(&self) -> bool {
+        self.first_sync.has_heard && !self.first_sync.had_caught_up
+    }
+
+    /// Whether this node had everything of the peer at some time.
+    pub(crate) const fn had_caught_up(&self) -> bool {
+        self.first_sync.had_caught_up
+    }
+
+    /// Asks what is left to know. Returns whether the peer shows that there is a mesh which has all that this node holds.
+    pub(crate) fn advance_first_sync(&mut self, bulk: Duration, uptime: Duration) -> bool {
+        if !self.first_sync.had_caught_up && self.has_caught_up() {
+            self.first_sync.had_caught_up = true;
+            // The neighbour has seen only wrong roots so far.
+            self.must_send_root |= !self.was_equal;
+        }
+        self.prompt_for_deletes();
+        self.ask_if_due(bulk, uptime);
+        self.first_sync.has_heard && self.covers() && self.stage() == Some(Stage::Done)
+    }
+
+    /// When [`Neighbour::advance_first_sync`] has a question.
+    pub(crate) fn first_sync_deadline(&self, bulk: Duration) -> Option<Duration> {
+        Some(self.first_sync.catch_up.as_ref()?.deadline(&self.link, bulk))
+    }
+
+    /// This node has had its first sync.
+    pub(crate) fn end_first_sync(&mut self) {
+        self.first_sync.catch_up = None;
     }
 }

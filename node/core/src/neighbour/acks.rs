@@ -7,6 +7,7 @@ use super::Neighbour;
 use crate::capability::Capability;
 use crate::event::Priority;
 use crate::ids::Key;
+use crate::local::Local;
 use crate::sync::scope::Scope;
 use crate::unsent::Obstacle;
 use std::time::Duration;
@@ -39,12 +40,12 @@ impl Neighbour {
     }
 
     /// Whether to request the acknowledgement of `key` directly after its content.
-    pub(crate) fn needs_ack_at_once(&self, key: &Key) -> bool {
+    pub(super) fn needs_ack_at_once(&self, key: &Key) -> bool {
         self.is_awaited && self.one_way.needs_ack_at_once(key)
     }
 
     /// What the peer is asked to acknowledge; none: everything.
-    pub(crate) fn ack_scope(&self) -> Option<&Scope> {
+    pub(super) fn ack_scope(&self) -> Option<&Scope> {
         if self.must_ack_everything() { self.flow.confirmable_there() } else { Some(self.flow.probed_there()) }
     }
 
@@ -56,18 +57,18 @@ impl Neighbour {
     }
 
     /// Whether to request an acknowledgement of every document now. True once.
-    pub(crate) fn take_must_list_all(&mut self) -> bool {
+    pub(super) fn take_must_list_all(&mut self) -> bool {
         std::mem::take(&mut self.receipts.must_list_all)
     }
 
     /// How many questions the peer has not answered, while a caller waits for that.
-    pub(crate) fn unacknowledged(&self) -> usize {
+    pub(super) fn unacknowledged(&self) -> usize {
         let pending = self.one_way.pending_count() + self.deletes.pending_count();
         if self.is_awaited { pending + usize::from(self.receipts.must_list_all) } else { 0 }
     }
 
     /// The queued answers no longer describe the local rows. The peer asks again.
-    pub(crate) fn drop_answers(&mut self) {
+    pub(super) fn drop_answers(&mut self) {
         self.one_way.drop_answers();
         self.deletes.probes.drop_answers();
         self.receipts.drop_answers();
@@ -75,7 +76,7 @@ impl Neighbour {
 
     /// The local state of `key` was reverted, so queued acknowledgements of it are dropped. A peer that does not
     /// replicate it back must acknowledge it again, because such a collection is not compared by digests.
-    pub(crate) fn invalidate_acks(&mut self, key: &Key) {
+    pub(super) fn invalidate_acks(&mut self, key: &Key) {
         for acks in &mut self.acks {
             acks.remove(key);
         }
@@ -87,7 +88,7 @@ impl Neighbour {
     }
 
     /// Handles the timers of one-way replication.
-    pub(crate) fn handle_ack_timers(&mut self, uptime: Duration) {
+    pub(super) fn handle_ack_timers(&mut self, uptime: Duration) {
         let is_busy = !self.is_settled() || self.has_ack_requests();
         self.one_way.answer_delay = self.link.answer_delay();
         self.deletes.handle_timers(uptime, self.link.answer_delay(), self.is_awaited);
@@ -118,7 +119,7 @@ impl Neighbour {
 
     /// Asks again about some refused documents. Those that expired there expire here too in the end. The others are
     /// asked about only while a caller waits, because the peer may have got them from another node.
-    pub(crate) fn repeat_refused(&mut self) {
+    pub(super) fn repeat_refused(&mut self) {
         let due = self.one_way.refusals().filter(|(_, obstacle)| self.is_awaited || *obstacle == Obstacle::Clock);
         let keys: Vec<Key> = due.map(|(key, _)| key.clone()).take(MAX_REPEATED).collect();
         keys.iter().for_each(|key| self.request_ack(key));
@@ -129,12 +130,20 @@ impl Neighbour {
     }
 
     /// Takes up to `most` documents whose acknowledgement can be requested now, because their content has been sent.
-    pub(crate) fn take_ack_requests(&mut self, priority: Priority, most: usize) -> Vec<Key> {
+    pub(super) fn take_ack_requests(&mut self, priority: Priority, most: usize) -> Vec<Key> {
         let ack_requests = &mut self.ack_requests[priority as usize];
         let sent: Vec<Key> = ack_requests.iter().filter(|key| !self.outbox.contains(key)).take(most).cloned().collect();
         for key in &sent {
             ack_requests.remove(key);
         }
         sent
+    }
+
+    /// Asks about the documents for which a write concern lacks the peer's receipt.
+    pub(crate) fn request_concerns(&mut self, local: &Local) {
+        if self.next_ack_repeat <= local.uptime {
+            let peer = self.peer;
+            local.custody.concerns.missing_at(&peer).for_each(|key| self.request_ack(key));
+        }
     }
 }

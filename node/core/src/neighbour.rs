@@ -1,36 +1,49 @@
-//! State of the connection to one neighbour: what is pending for it, and what it has acknowledged.
+//! The connection to one neighbour: what is pending for it, and what it has acknowledged. The engine passes it frames
+//! and changes, and gets [`Event`]s back.
 //!
 //! Everything pending is a set, keyed by document or bucket. So memory is bounded by what exists, and a slow neighbour
-//! gets the latest state when it reads again. Frames are made only while the window of bytes in flight has room. The
-//! node makes them, because it has the rows.
+//! gets the latest state when it reads again. Frames are made only while the window of bytes in flight has room.
 
-use super::absent::Unfinished;
-use super::broadcast::PushState;
-use super::digest::Bucket;
-use super::flow::Flow;
-use super::frame::{VERSION_2, VERSION_3};
-use super::one_way::OneWay;
-use super::outbox::{Outbox, Since};
-use super::pieces::Assembly;
-use super::recent::Recent;
 use crate::access::{Origin, Permissions};
 use crate::capability::{Capabilities, Capability};
 use crate::docs::row::{Revision, Version};
 use crate::event::Priority;
-use crate::ids::{ConnId, Key};
+use crate::ids::{ConnId, Key, PeerId};
 use crate::link::Link;
+use crate::sync::absent::Unfinished;
+use crate::sync::broadcast::PushState;
+use crate::sync::digest::Bucket;
+use crate::sync::flow::Flow;
+use crate::sync::frame::{VERSION_2, VERSION_3};
+use crate::sync::one_way::OneWay;
+use crate::sync::outbox::{Outbox, Since};
+use crate::sync::pieces::Assembly;
+use crate::sync::recent::Recent;
 use comparison::Comparisons;
-use deletes::DeleteProbes;
+use delete_probes::DeleteProbes;
 use receipts::Receipts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+mod ack_frames;
 mod acks;
+mod compare;
 mod comparison;
+mod confirm;
+mod content;
+mod delete_probes;
 mod deletes;
+mod documents;
+mod filter;
 mod first_sync;
+mod lifecycle;
+mod probes;
 mod receipts;
+mod receive;
+mod send;
 mod terms;
+
+pub(crate) use receive::Event;
 
 /// Most bytes that may wait in the transport for one peer: enough to keep a link of 1 Gbit/s and 20 ms round trip busy
 /// between two flushes of the driver, and little enough for a stalled peer. A slower link gets a second's worth.
@@ -51,77 +64,77 @@ const MAX_REQUESTS: usize = 1 << 16;
 /// A connected peer.
 #[derive(Debug)]
 pub(crate) struct Neighbour {
-    pub(crate) conn: ConnId,
-    pub(crate) origin: Origin,
+    peer: PeerId,
+    conn: ConnId,
+    origin: Origin,
     /// As the transport measured it last.
-    pub(crate) link: Link,
+    link: Link,
     capabilities: Capabilities,
     /// Bytes in flight, by priority.
     in_flight: [usize; 2],
     /// Documents to send.
-    pub(crate) outbox: Outbox,
+    outbox: Outbox,
     /// By priority: whether the next frame with content is a piece. Pieces and small documents take turns.
-    pub(crate) is_turn_of_piece: [bool; 2],
+    is_turn_of_piece: [bool; 2],
     /// By priority: the pieces that the peer has sent.
-    pub(crate) assemblies: [Assembly; 2],
-    pub(crate) recent: Recent,
+    assemblies: [Assembly; 2],
+    recent: Recent,
     /// Documents to request.
-    pub(crate) requests: BTreeSet<Key>,
+    requests: BTreeSet<Key>,
     /// Documents to request once they are sent. The peer then knows all changes here, and sends only its own.
-    pub(crate) requests_after_content: BTreeSet<Key>,
+    requests_after_content: BTreeSet<Key>,
     /// Buckets whose digests are to be sent.
-    pub(crate) digests: BTreeSet<Bucket>,
+    digests: BTreeSet<Bucket>,
     /// Buckets whose keys are to be sent, with the key behind which the list continues.
-    pub(crate) key_lists: BTreeMap<Bucket, Option<Key>>,
+    key_lists: BTreeMap<Bucket, Option<Key>>,
     /// Tombstones to report as collected: the peer named them, and this node has collected them.
-    pub(crate) collected: BTreeMap<Key, Version>,
+    collected: BTreeMap<Key, Version>,
     /// How changes are pushed to the peer, and by it.
-    pub(crate) push: PushState,
+    push: PushState,
     /// By priority: documents whose acknowledgement to request from the peer.
-    pub(crate) ack_requests: [BTreeSet<Key>; 2],
+    ack_requests: [BTreeSet<Key>; 2],
     /// By priority: acknowledgements to send to the peer, with the numbers of its requests.
-    pub(crate) acks: [BTreeMap<Key, u64>; 2],
+    acks: [BTreeMap<Key, u64>; 2],
     receipts: Receipts,
-    pub(crate) deletes: DeleteProbes,
+    deletes: DeleteProbes,
     /// Whether a caller waits until the peer has everything.
     is_awaited: bool,
     /// Whether to tell the peer that this node shuts down.
-    pub(crate) must_send_shutdown: bool,
+    must_send_shutdown: bool,
     /// Whether to send this node's time: before any document of the normal stream, since the peer may need it to date its
     /// own. Urgent documents do not wait for it.
-    pub(crate) must_send_clock: bool,
+    must_send_clock: bool,
     /// See [`VERSION_2`].
     supports_version_2: bool,
     /// Versions whose content left gaps when the peer sent it last.
     with_gaps: BTreeMap<Key, Version>,
     /// See [`VERSION_3`].
     supports_version_3: bool,
-    /// Which documents flow on this link.
-    pub(crate) flow: Flow,
+    flow: Flow,
     /// Whether the peer holds a part and has not said which. What is pending waits, and is filtered then.
-    pub(crate) awaits_terms: bool,
+    awaits_terms: bool,
     /// Acknowledgements of documents that flow one way, in either direction.
-    pub(crate) one_way: OneWay,
+    one_way: OneWay,
     /// Whether to send [`Flow::ours`].
-    pub(crate) must_send_terms: bool,
+    must_send_terms: bool,
     /// Whether to send the fingerprint of [`Flow::theirs`].
-    pub(crate) must_send_known_terms: bool,
+    must_send_known_terms: bool,
     /// Whether to send the root digest.
-    pub(crate) must_send_root: bool,
+    must_send_root: bool,
     /// Uptime at which this node opens the next comparison of roots.
-    pub(crate) next_root: Duration,
+    next_root: Duration,
     comparisons: Comparisons,
     /// Whether the roots were equal at some time on this connection.
-    pub(crate) was_equal: bool,
-    pub(crate) first_sync: first_sync::Progress,
+    was_equal: bool,
+    first_sync: first_sync::Progress,
     /// Uptime before which unanswered requests for acknowledgements are not repeated.
-    pub(crate) next_ack_repeat: Duration,
+    next_ack_repeat: Duration,
 }
 
 impl Neighbour {
     /// `version`: the protocol version on this connection. `unfinished`: what is left of an earlier one.
     pub(crate) fn new(
-        conn: ConnId,
+        (peer, conn, origin): (PeerId, ConnId, Origin),
         version: u16,
         capabilities: Capabilities,
         link: Link,
@@ -135,8 +148,9 @@ impl Neighbour {
             (outbox, assemblies) = Default::default();
         }
         Self {
+            peer,
             conn,
-            origin: Origin::OwnSite,
+            origin,
             link,
             capabilities,
             in_flight: [0; 2],
@@ -174,43 +188,43 @@ impl Neighbour {
         }
     }
 
-    /// What is worth keeping when the connection ends. On a fast link, finding it again costs little.
-    pub(crate) fn into_unfinished(self) -> Option<Unfinished> {
-        let scope = self.flow.sent().filter(|_| !self.flow.is_plain()).cloned();
-        let unfinished = Unfinished { outbox: self.outbox, assemblies: self.assemblies, scope };
-        (self.link.is_thin() || unfinished.piece_bytes() > 0).then_some(unfinished)
+    pub(crate) const fn conn(&self) -> ConnId {
+        self.conn
+    }
+
+    pub(crate) const fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
+    /// Which documents flow on this connection.
+    pub(crate) const fn flow(&self) -> &Flow {
+        &self.flow
     }
 
     /// Approximate content of one frame.
-    pub(crate) fn frame_bytes(&self) -> usize {
+    fn frame_bytes(&self) -> usize {
         self.link.documents_per_second().min(FRAME_BYTES)
     }
 
     /// Size of one piece.
-    pub(crate) fn piece_bytes(&self) -> usize {
+    fn piece_bytes(&self) -> usize {
         self.link.bytes_per_second().min(FRAME_BYTES)
     }
 
     /// Whether content of this size is sent in pieces.
-    pub(crate) fn needs_pieces(&self, bytes: usize) -> bool {
+    fn needs_pieces(&self, bytes: usize) -> bool {
         self.capabilities.has(Capability::Pieces) && bytes > self.link.documents_per_second()
     }
 
     /// Takes the next document of this priority from the outbox.
-    pub(crate) fn next_document(&mut self, priority: Priority) -> Option<(Key, Since)> {
+    fn next_document(&mut self, priority: Priority) -> Option<(Key, Since)> {
         let next = self.outbox.next(priority)?;
         self.count_for_comparison();
         Some(next)
     }
 
     /// Whether a peer that has `theirs` of `key` gets `ours` from what is sent or queued already.
-    pub(crate) fn is_on_its_way(
-        &mut self,
-        key: &Key,
-        ours: Option<Version>,
-        theirs: Option<&Revision>,
-        uptime: Duration,
-    ) -> bool {
+    fn is_on_its_way(&mut self, key: &Key, ours: Option<Version>, theirs: Option<&Revision>, uptime: Duration) -> bool {
         self.outbox.is_in_transfer(key)
             || self
                 .recent
@@ -219,7 +233,7 @@ impl Neighbour {
     }
 
     /// Whether another frame may be handed to the transport.
-    pub(crate) fn has_room(&self, priority: Priority) -> bool {
+    fn has_room(&self, priority: Priority) -> bool {
         let window = match priority {
             Priority::Normal => WINDOW,
             Priority::Urgent => URGENT_WINDOW,
@@ -227,13 +241,8 @@ impl Neighbour {
         self.in_flight[priority as usize] < window.min(self.link.documents_per_second())
     }
 
-    pub(crate) const fn use_window(&mut self, priority: Priority, bytes: usize) {
+    const fn use_window(&mut self, priority: Priority, bytes: usize) {
         self.in_flight[priority as usize] += bytes;
-    }
-
-    pub(crate) const fn release_window(&mut self, priority: Priority, bytes: usize) {
-        let in_flight = &mut self.in_flight[priority as usize];
-        *in_flight = in_flight.saturating_sub(bytes);
     }
 
     /// Documents that were not sent to the peer, and that it does not have as far as is known.
@@ -249,28 +258,28 @@ impl Neighbour {
     }
 
     /// Queues exactly these changes, whatever was queued before.
-    pub(crate) fn enqueue_exactly(&mut self, key: &Key, since: Since) {
+    fn enqueue_exactly(&mut self, key: &Key, since: Since) {
         if self.prepare_to_send(key) {
             self.outbox.set(key, since);
         }
     }
 
     /// Queues an announcement of a change.
-    pub(crate) fn announce_later(&mut self, key: &Key, uptime: Duration) {
+    fn announce_later(&mut self, key: &Key, uptime: Duration) {
         if self.prepare_to_send(key) {
             self.push.announce_later(key, uptime);
         }
     }
 
     /// Requests `key`, if its collection flows from the peer.
-    pub(crate) fn request(&mut self, key: &Key) {
+    fn request(&mut self, key: &Key) {
         if self.requests.len() < MAX_REQUESTS && self.flow.receives(key) {
             self.requests.insert(key.clone());
         }
     }
 
     /// Requests `key` if the peer may read it: the request reveals its name.
-    pub(crate) fn request_visible(&mut self, key: &Key) {
+    fn request_visible(&mut self, key: &Key) {
         if self.flow.may_read(key) {
             self.request(key);
         }
@@ -295,7 +304,7 @@ impl Neighbour {
     }
 
     /// Whether no documents, requests for documents, key lists or digests wait to be sent.
-    pub(crate) fn is_settled(&self) -> bool {
+    fn is_settled(&self) -> bool {
         self.outbox.is_empty() && !self.is_comparing()
     }
 
@@ -315,7 +324,7 @@ impl Neighbour {
     }
 
     /// Whether a flush has anything to do for this peer.
-    pub(crate) fn has_work(&self, uptime: Duration) -> bool {
+    fn has_work(&self, uptime: Duration) -> bool {
         !self.is_settled()
             || self.must_send_root
             || !self.collected.is_empty()
@@ -333,25 +342,8 @@ impl Neighbour {
             || self.push.has_work(uptime)
     }
 
-    /// Drops everything pending when sync is switched off. The next comparison of roots finds it again.
-    pub(crate) fn clear(&mut self) {
-        self.outbox.retain(|_| false);
-        self.was_equal = false;
-        self.recent = Recent::default();
-        self.compare_again();
-        self.requests.clear();
-        self.digests.clear();
-        self.key_lists.clear();
-        self.ack_requests = Default::default();
-        self.acks = Default::default();
-        self.collected.clear();
-        self.push = PushState::new();
-        self.drop_answers();
-        self.restart_acks();
-    }
-
     /// Tells the peer that a tombstone that it named is collected here.
-    pub(crate) fn report_collected(&mut self, key: &Key, version: Version) {
+    fn report_collected(&mut self, key: &Key, version: Version) {
         if self.supports_version_2 && self.flow.sends(key) {
             self.collected.insert(key.clone(), version);
         }
@@ -359,7 +351,7 @@ impl Neighbour {
 
     /// Records whether content of this version left gaps. Returns whether it did so before: then the peer has no more
     /// of it, and requesting it again at once would never end.
-    pub(crate) fn repeats_gaps(&mut self, key: &Key, version: Version, gaps: bool) -> bool {
+    fn repeats_gaps(&mut self, key: &Key, version: Version, gaps: bool) -> bool {
         if !gaps {
             self.with_gaps.remove(key);
             return false;
@@ -371,7 +363,7 @@ impl Neighbour {
     }
 
     /// Both nodes have the same version of `key`, so nothing of it is pending.
-    pub(crate) fn mark_equal(&mut self, key: &Key) {
+    fn mark_equal(&mut self, key: &Key) {
         self.outbox.remove(key);
         self.requests_after_content.remove(key);
         self.push.forget(key);

@@ -48,7 +48,7 @@ impl Receipts {
 
 impl Neighbour {
     /// Whether the peer has [`Capability::Receipts`].
-    pub(crate) const fn has_receipts(&self) -> bool {
+    pub(super) const fn has_receipts(&self) -> bool {
         self.capabilities.has(Capability::Receipts)
     }
 
@@ -65,7 +65,7 @@ impl Neighbour {
     }
 
     /// All of this version of `key` has left at `mark`.
-    pub(crate) fn record_sent(&mut self, priority: Priority, key: &Key, version: &Version, mark: Mark, now: Duration) {
+    pub(super) fn record_sent(&mut self, priority: Priority, key: &Key, version: &Version, mark: Mark, now: Duration) {
         if !self.has_receipts() {
             self.receipts.awaits_equal_roots |= self.flow.shares(key);
             return;
@@ -77,18 +77,18 @@ impl Neighbour {
     }
 
     /// This version of `key` has arrived. `is_stored`: whether the row has exactly that version now.
-    pub(crate) fn record_received(&mut self, key: &Key, version: &Version, is_stored: bool) {
+    pub(super) fn record_received(&mut self, key: &Key, version: &Version, is_stored: bool) {
         if self.has_receipts() {
             self.receipts.received.add(key, version, is_stored);
         }
     }
 
-    pub(crate) fn on_receipt_request(&mut self, number: u64) {
+    pub(super) fn on_receipt_request(&mut self, number: u64) {
         self.receipts.received.answer(number);
     }
 
     /// Returns the documents that a receipt confirms, each with the mark at which it left. Asks about the others.
-    pub(crate) fn on_receipt(&mut self, number: u64, sum: u64, differing: Vec<Key>) -> Vec<(Key, Mark)> {
+    pub(super) fn take_confirmed(&mut self, number: u64, sum: u64, differing: Vec<Key>) -> Vec<(Key, Mark)> {
         let Some(batch) = self.receipts.sent.take_answered(number) else { return Vec::new() };
         let differing = BTreeSet::from_iter(differing);
         let is_stored = |(key, _): &(Key, Mark)| batch.sum == sum && !differing.contains(key);
@@ -100,14 +100,14 @@ impl Neighbour {
     }
 
     /// The peer has every shared row for which `is_indexed` holds.
-    pub(crate) fn record_equal_rows(&mut self, is_indexed: impl Fn(&Key) -> bool) {
+    pub(super) fn record_equal_rows(&mut self, is_indexed: impl Fn(&Key) -> bool) {
         self.receipts.awaits_equal_roots = false;
         let flow = &self.flow;
         self.one_way.forget_all(|key| flow.shares(key) && is_indexed(key));
     }
 
     /// Whether the peer has confirmed all that it should have.
-    pub(crate) fn is_up_to_date(&self, uptime: Duration) -> bool {
+    pub(super) fn has_confirmed_all(&self, uptime: Duration) -> bool {
         let Receipts { sent, awaits_equal_roots, .. } = &self.receipts;
         self.is_only_receipt_missing(uptime) && sent.is_idle() && !awaits_equal_roots && self.one_way.is_complete()
     }
@@ -117,13 +117,13 @@ impl Neighbour {
     }
 
     /// How many receipts have confirmed all that was pending when they were requested.
-    pub(crate) const fn complete_receipts(&self) -> u64 {
+    pub(super) const fn complete_receipts(&self) -> u64 {
         self.receipts.complete
     }
 
     /// A comparison is due at `mark`. Returns the mark up to which writes without a receipt are overdue, if the peer
     /// is ready for questions about them.
-    pub(crate) fn overdue_mark(&mut self, mark: Mark) -> Option<Mark> {
+    pub(super) fn overdue_mark(&mut self, mark: Mark) -> Option<Mark> {
         let compared = self.receipts.compared.replace(mark)?;
         let in_flight = self.receipts.sent.oldest_mark().map_or(Mark::MAX, |mark| mark.saturating_sub(1));
         (self.is_settled() && self.obstacle().is_none()).then(|| compared.min(in_flight))
@@ -149,7 +149,7 @@ impl Neighbour {
     }
 
     /// Answers that this node will not store `key` as the peer requested it under `number`.
-    pub(crate) fn refuse(&mut self, key: Key, number: u64, obstacle: Obstacle) {
+    pub(super) fn refuse(&mut self, key: Key, number: u64, obstacle: Obstacle) {
         if self.has_receipts() && self.receipts.refusals.len() < MAX_REFUSALS {
             self.receipts.refusals.insert(key, (number, obstacle));
         }
@@ -159,7 +159,7 @@ impl Neighbour {
         self.receipts.their_disk
     }
 
-    pub(crate) const fn on_disk(&mut self, fault: Option<StorageFault>) {
+    pub(super) const fn on_disk(&mut self, fault: Option<StorageFault>) {
         self.receipts.their_disk = fault;
     }
 
@@ -178,7 +178,7 @@ impl Neighbour {
         self.receipts.their_report.as_ref()
     }
 
-    pub(crate) fn on_hub_report(&mut self, report: HubReport) {
+    pub(super) fn on_hub_report(&mut self, report: HubReport) {
         self.receipts.their_report = self.is_sibling().then_some(report);
     }
 
@@ -187,7 +187,7 @@ impl Neighbour {
     }
 
     /// The next report or answer.
-    pub(crate) fn receipt_frame(&mut self) -> Option<Frame> {
+    pub(super) fn receipt_frame(&mut self) -> Option<Frame> {
         let Receipts { disk_to_send, report_to_send, received, refusals, .. } = &mut self.receipts;
         let frame = disk_to_send.take().map(Frame::Disk).or_else(|| report_to_send.take().map(Frame::HubReport));
         let receipt = |(number, sum, differing)| Frame::Receipt { number, sum, differing };
@@ -199,7 +199,7 @@ impl Neighbour {
     }
 
     /// Requests a receipt, if that is due.
-    pub(crate) fn receipt_request(&mut self, next_mark: impl FnOnce() -> Mark, uptime: Duration) -> Option<Frame> {
+    pub(super) fn receipt_request(&mut self, next_mark: impl FnOnce() -> Mark, uptime: Duration) -> Option<Frame> {
         self.receipts.sent.is_due(uptime).then(|| {
             let (mark, is_everything) = (next_mark(), self.is_only_receipt_missing(uptime));
             let timeout = uptime + ANSWER_LIMIT + self.link.answer_delay() * 2;
@@ -221,5 +221,15 @@ impl Neighbour {
             || !refusals.is_empty()
             || disk_to_send.is_some()
             || report_to_send.is_some()
+    }
+
+    /// Whether the peer takes every document, as far as is known.
+    pub(crate) fn accepts_all(&self) -> bool {
+        self.flow.is_all() && !self.one_way.has_refusals()
+    }
+
+    /// Whether the peer shares everything with this node, and had the same documents on this connection.
+    pub(crate) const fn was_full_copy(&self) -> bool {
+        self.was_equal && self.flow.is_all()
     }
 }

@@ -1,0 +1,52 @@
+//! Whether some connected peers have every row between them.
+
+use super::{Custody, Pending};
+use crate::ids::{ADDRESS_COLLECTION, Key, PeerId};
+use crate::replica::Replica;
+
+/// The receipts of one connection whose peer is asked about every row.
+pub(crate) trait Answers {
+    /// Why some questions have no answer yet. None: the peer has answered all of them.
+    fn open(&self) -> Option<Pending>;
+    /// Whether the answers confirm every row, so that none needs to be looked at.
+    fn confirm_all(&self, replica: &Replica) -> bool;
+    /// Why the answers do not confirm the row of `key`.
+    fn gap(&self, key: &Key, replica: &Replica) -> Option<Pending>;
+}
+
+impl Custody {
+    /// Whether the peers that stay, those that last, and those that shut down have every row. None for a group without
+    /// a peer.
+    pub(crate) fn cover<A: Answers>(
+        &mut self,
+        answers: &[(PeerId, A)],
+        replica: &Replica,
+    ) -> [Option<Result<(), Pending>>; 3] {
+        let groups: [fn(&Self, &PeerId) -> bool; 3] =
+            [|custody, peer| !custody.is_leaving(peer), Self::is_lasting, Self::is_leaving];
+        groups.map(|is_in| {
+            let group: Vec<&A> = answers.iter().filter(|(peer, _)| is_in(self, peer)).map(|(_, it)| it).collect();
+            (!group.is_empty()).then(|| self.cover_by(&group, replica))
+        })
+    }
+
+    fn cover_by<A: Answers>(&mut self, group: &[&A], replica: &Replica) -> Result<(), Pending> {
+        let done: Vec<&A> = group.iter().copied().filter(|it| it.open().is_none()).collect();
+        let mut open = group.iter().filter_map(|it| it.open());
+        let open = open.next().map(|first| if open.all(|it| it == first) { first } else { Pending::Unacknowledged });
+        if done.iter().any(|it| it.confirm_all(replica)) {
+            return Ok(());
+        }
+        if let Some(pending) = open.filter(|_| done.is_empty()) {
+            return Err(pending);
+        }
+        let is_uncovered =
+            |key: &Key| key.collection() != ADDRESS_COLLECTION && done.iter().all(|it| it.gap(key, replica).is_some());
+        let last = self.uncovered.take().filter(|key| replica.index.version(key).is_some() || replica.deletes.has(key));
+        self.uncovered = last.into_iter().chain(replica.keys()).find(is_uncovered);
+        let Some(key) = &self.uncovered else { return Ok(()) };
+        // A peer that does not hold the row has the least interesting reason.
+        let gap = || done.iter().filter_map(|it| it.gap(key, replica)).find(|gap| *gap != Pending::NotCovered);
+        Err(open.or_else(gap).unwrap_or(Pending::NotCovered))
+    }
+}

@@ -1,0 +1,100 @@
+//! Keeps the ledgers of [`Custody`](crate::custody) where several neighbours or processes are concerned.
+
+use super::MeshEngine;
+use crate::custody::Ledger;
+use crate::ids::{Key, PeerId};
+use crate::neighbour::Neighbour;
+use crate::replica::RowSummary;
+use crate::sync::digest::Digest;
+use crate::sync::frame::Stage;
+use crate::unsent::Obstacle;
+use std::time::Duration;
+
+/// Shortest time between two searches of all unsent writes for a refused one.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
+
+/// What the previous process knew: see the fields of [`Config`](super::Config) with these names.
+#[derive(Debug)]
+pub(super) struct Earlier {
+    pub(super) replicated_digest: Option<Digest>,
+    pub(super) unsent_since: Option<Duration>,
+    pub(super) not_at_hub_since: Option<Duration>,
+}
+
+impl MeshEngine {
+    /// Counts the stored rows for which the previous process may have had no receipt.
+    pub(super) fn restore_ledgers(&mut self, rows: &[RowSummary]) {
+        let ledger = |since: Duration| {
+            let mut ledger = Ledger::default();
+            let later = rows.iter().filter_map(RowSummary::written).filter(|(_, written)| since <= *written);
+            later.for_each(|(key, written)| ledger.add(key, written, 0));
+            ledger
+        };
+        self.local.custody.not_at_hub = self.earlier.not_at_hub_since.map(ledger);
+        self.local.custody.unsent = ledger(self.earlier.unsent_since.unwrap_or_default());
+    }
+
+    /// A peer may have had exactly the stored documents. Their digest says nothing about collected deletes.
+    pub(super) fn restore_replication(&mut self) {
+        let root = self.local.replica.index.root();
+        let is_known = self.earlier.replicated_digest == Some(root);
+        if is_known {
+            self.local.custody.unsent.retain(|key| self.local.replica.is_collected(key));
+        }
+        let is_replicated = self.local.replica.is_empty() || is_known && self.local.custody.unsent.is_empty();
+        if !is_replicated {
+            self.local.custody.void_complete_copy();
+        }
+    }
+
+    /// `peer` names the stage of its first sync. If its store is new, the receipts of the earlier one are void. Custody
+    /// does not know which rows they covered, so all rows need a new one.
+    pub(super) fn void_receipts_if_empty(&mut self, peer: PeerId, stage: Stage, is_first: bool) {
+        let has_lost_store = self.local.custody.has_lost_store(peer, stage == Stage::Done);
+        let is_new = |it: &&Neighbour| stage != Stage::Done && (has_lost_store || it.is_hub() && is_first);
+        let Some(neighbour) = self.neighbours.get(&peer).filter(is_new) else { return };
+        let (wall, mark) = (self.local.replica.wall(), self.local.custody.next_mark());
+        let held = || self.local.replica.keys().filter(|key| neighbour.flow().theirs().hold.has(key));
+        if let Some(ledger) = self.local.custody.not_at_hub.as_mut().filter(|_| neighbour.is_hub()) {
+            ledger.add_undated(held().filter(|key| self.local.border.sends(key.collection())), wall, mark);
+        }
+        let has_all = |(peer, it): (&PeerId, &Neighbour)| it.was_full_copy() && !self.local.custody.is_leaving(peer);
+        if has_lost_store && !self.local.replica.is_empty() && !self.neighbours.iter().any(has_all) {
+            self.local.custody.unsent.add_undated(held(), wall, mark);
+            self.local.custody.void_complete_copy();
+        }
+        self.next_review = Duration::ZERO;
+    }
+
+    /// Looks for a write that every neighbour refuses, or that the hub does: only at `changed` if that is given.
+    pub(super) fn review_refusals(&mut self, changed: Option<&Key>) {
+        if changed.is_none() {
+            if self.local.uptime < self.next_review {
+                return;
+            }
+            self.next_review = self.local.uptime + REVIEW_INTERVAL;
+        }
+        let ledgers = [(Some(&mut self.local.custody.unsent), false), (self.local.custody.not_at_hub.as_mut(), true)];
+        for (ledger, is_for_hub) in ledgers.into_iter().filter_map(|(ledger, flag)| Some((ledger?, flag))) {
+            let peers = || self.neighbours.values().filter(move |it| !is_for_hub || it.is_hub());
+            if peers().next().is_none() || peers().any(Neighbour::accepts_all) {
+                ledger.forget_refused();
+                continue;
+            }
+            // A peer that does not hold the document has the least interesting reason.
+            let better = |known: Obstacle, other| if known == Obstacle::NotHeld { other } else { known };
+            ledger.find_refused(changed, |key| {
+                peers().try_fold(Obstacle::NotHeld, |known, it| Some(better(known, it.refusal(key)?)))
+            });
+        }
+    }
+
+    /// What keeps all of `peers` from storing anything.
+    pub(super) fn common_obstacle<'a>(&self, mut peers: impl Iterator<Item = &'a Neighbour>) -> Option<Obstacle> {
+        if self.sync_active {
+            peers.try_fold(Obstacle::Offline, |_, it| it.obstacle())
+        } else {
+            Some(Obstacle::SyncOff)
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The state of this node that every connection reads and changes.
+
+use crate::access::Border;
+use crate::batch::PendingRows;
+use crate::custody::Custody;
+use crate::event::StorageFault;
+use crate::ids::{Key, PeerId};
+use crate::replica::Replica;
+use crate::sync::frame::Stage;
+use rand_chacha::ChaCha8Rng;
+use std::time::Duration;
+
+/// Events since the process started; see the fields of [`Stats`](crate::Stats) with these names.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    pub(crate) frames_malformed: u64,
+    pub(crate) frames_unknown: u64,
+    pub(crate) merges_failed: u64,
+    pub(crate) docs_received: u64,
+    pub(crate) docs_redundant: u64,
+    pub(crate) docs_refused: u64,
+}
+
+/// The neighbour from which a change came.
+#[derive(Clone, Copy)]
+pub(crate) struct Sender {
+    pub(crate) peer: PeerId,
+    /// Whether it holds all that this node holds.
+    pub(crate) covers: bool,
+    /// Whether it is the hub, and has the row as it is here now.
+    pub(crate) is_hub_with_row: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Local {
+    pub(crate) me: PeerId,
+    pub(crate) replica: Replica,
+    pub(crate) custody: Custody,
+    pub(crate) border: Border,
+    /// The stage of this node's first sync.
+    pub(crate) stage: Stage,
+    /// Whether the process shuts down soon.
+    pub(crate) is_leaving: bool,
+    /// Why commits fail, if they do.
+    pub(crate) disk_fault: Option<StorageFault>,
+    pub(crate) has_disk_failed: bool,
+    /// Uptime of the present input or flush.
+    pub(crate) uptime: Duration,
+    pub(crate) rng: ChaCha8Rng,
+    pub(crate) counters: Counters,
+}
+
+impl Local {
+    /// Reports to custody that the row of `key` has changed: by a local write, or by a merge.
+    pub(crate) fn record_change(&mut self, key: &Key, sender: Option<Sender>, batch: &PendingRows<'_>) {
+        // A peer that holds less may hold even less after its next start.
+        if !sender.is_some_and(|sender| sender.covers) {
+            self.custody.void_complete_copy();
+        }
+        let written = || self.replica.stored_revision(key, batch).ok().flatten().map(|revision| revision.written());
+        match sender {
+            None => self.custody.record_write(key, self.replica.wall()),
+            Some(Sender { peer, .. }) if self.custody.is_leaving(&peer) => {
+                self.custody.record_write(key, written().unwrap_or_default());
+                self.custody.doubt_complete_copy();
+            }
+            Some(_) => {}
+        }
+        let is_at_hub = sender.is_some_and(|sender| sender.is_hub_with_row);
+        if self.custody.not_at_hub.is_some() && !is_at_hub && self.border.sends(key.collection()) {
+            self.custody.record_for_hub(key, written().unwrap_or_default());
+        }
+    }
+
+    /// The hub has shown that it lacks the row of `key`, so an earlier receipt is void.
+    pub(crate) fn record_missing_at_hub(&mut self, key: &Key) {
+        let mark = self.custody.next_mark();
+        if let Some(ledger) = self.custody.not_at_hub.as_mut().filter(|ledger| !ledger.has(key)) {
+            ledger.add_undated([key.clone()], self.replica.wall(), mark);
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Handles the frames of a neighbour.
+//!
+//! Handlers only change what is stored or pending. The flush makes the frames, from the state at that moment. A handler
+//! that fails because of the store does nothing more: the next comparison of roots repeats its work.
+
+use super::Neighbour;
+use crate::access::Permissions;
+use crate::batch::PendingRows;
+use crate::docs::row::Version;
+use crate::ids::Key;
+use crate::local::Local;
+use crate::replica::Changed;
+use crate::sync::digest::Bucket;
+use crate::sync::frame::{Frame, FrameError, Stage, fingerprint};
+use crate::timestamp::{is_later, is_unset};
+use bytes::Bytes;
+use std::time::Duration;
+
+/// A frame of this size is probably one of many. Frames are shorter on a thin link.
+const BULK_BYTES: usize = 4 << 10;
+const THIN_BULK_BYTES: usize = 400;
+
+/// What a frame means for the other neighbours, or for the node as a whole.
+#[derive(Debug)]
+pub(crate) enum Event {
+    /// The peer sent content of this version.
+    Content { key: Key, version: Version, changed: Changed },
+    /// The peer sent a collected tombstone that was new here.
+    Delete { key: Key, changed: Changed },
+    /// New documents arrive in bulk.
+    Bulk,
+    /// The peer will not store this document.
+    Refused(Key),
+    /// Other documents flow now.
+    NewFlow,
+    /// The peer named the stage of its first sync: for the first time on this connection, or again.
+    Stage { stage: Stage, is_first: bool },
+    /// The peer sent a report about the hub.
+    HubReport,
+    /// The peer sent its time.
+    Clock(Duration),
+    /// The peer announced its shutdown.
+    Leave,
+    /// The frame cannot be decoded.
+    Malformed,
+}
+
+impl Neighbour {
+    /// Handles a frame. While sync is off, only the peer's notices about its own sync count.
+    pub(crate) fn on_frame(
+        &mut self,
+        local: &mut Local,
+        frame: Bytes,
+        sync_active: bool,
+        batch: &mut PendingRows<'_>,
+    ) -> Vec<Event> {
+        let (length, mut frame, mut events) = (frame.len(), Frame::decode(frame), Vec::new());
+        if matches!(frame, Ok(Frame::Paused)) {
+            (self.first_sync.is_paused, self.was_equal) = (true, false);
+            return events;
+        }
+        self.first_sync.is_paused &= !matches!(frame, Ok(Frame::FirstSync { .. }));
+        if !sync_active {
+            return events;
+        }
+        self.first_sync.has_heard = true;
+        if let Ok(Frame::Piece(piece)) = &frame {
+            events.push(Event::Bulk);
+            let Some(whole) = self.assemblies[piece.priority as usize].add(piece) else { return events };
+            frame = Frame::decode(whole);
+        }
+        match frame {
+            // Frames only add to what is known, and none needs an answer. Skipping one costs only time.
+            Err(FrameError::Unknown(_)) => local.counters.frames_unknown += 1,
+            // Pieces make no further piece.
+            Ok(Frame::Piece(_)) | Err(FrameError::Short | FrameError::Trailing(_) | FrameError::Field(_)) => {
+                events.push(Event::Malformed);
+            }
+            Ok(frame) => {
+                let rows = local.replica.index.count(Bucket::ROOT);
+                let is_large = length >= if self.link.is_thin() { THIN_BULK_BYTES } else { BULK_BYTES };
+                let frame = self.filter(local, frame, batch);
+                self.dispatch(local, frame, batch, &mut events);
+                events.extend((is_large && local.replica.index.count(Bucket::ROOT) > rows).then_some(Event::Bulk));
+            }
+        }
+        events
+    }
+
+    fn dispatch(&mut self, local: &mut Local, frame: Frame, batch: &mut PendingRows<'_>, events: &mut Vec<Event>) {
+        use Frame::{AckRequest, Deletes, Probe, ProbeAll, ProbeDeletes, ReceiptRequest};
+        if matches!(frame, Frame::Children(_) | Frame::Keys { .. } | Frame::Want(_)) {
+            self.postpone_comparison(local.uptime);
+        }
+        let asks_for_receipt = matches!(
+            frame,
+            AckRequest(_) | ReceiptRequest(_) | Probe(_) | ProbeAll(_) | ProbeDeletes(_) | Deletes { .. }
+        );
+        if local.is_leaving && asks_for_receipt {
+            // Before the answer, because the neighbour relies on that.
+            self.announce_shutdown();
+        }
+        match frame {
+            // The sender of a digest of all rows permits everything, and assumes that this node does.
+            Frame::Root(theirs) => {
+                events.extend(self.on_terms(local, Permissions::ALL.into()));
+                self.compare_root(local, fingerprint(&Permissions::ALL.into()), theirs, batch.outputs);
+            }
+            Frame::PartialRoot(known, theirs) => {
+                self.must_send_known_terms = true;
+                self.compare_root(local, known, theirs, batch.outputs);
+            }
+            Frame::Permissions(permissions) => events.extend(self.on_terms(local, permissions.into())),
+            Frame::Terms(terms) => events.extend(self.on_terms(local, terms)),
+            Frame::KnownPermissions(known) => self.check_known_terms(known),
+            Frame::Leave => events.push(Event::Leave),
+            // The peer sends its time because its clock was never set, or as an answer.
+            Frame::Clock(millis) => {
+                let theirs = Duration::from_millis(millis);
+                self.must_send_clock |= is_unset(theirs) && is_later(local.replica.wall(), theirs);
+                events.push(Event::Clock(theirs));
+            }
+            Probe(buckets) => self.on_probe(local, buckets, false, batch.outputs),
+            ProbeAll(buckets) => self.on_probe(local, buckets, true, batch.outputs),
+            Frame::ProbeResult(results) => self.on_probe_result(local, results, batch.outputs),
+            ProbeDeletes(buckets) => self.on_probe_deletes(local, buckets),
+            Frame::DeletesResult(results) => self.on_deletes_result(local, results, batch.outputs),
+            Deletes { buckets, tombstones } => self.on_deletes(local, buckets, tombstones, batch, events),
+            ReceiptRequest(number) => self.on_receipt_request(number),
+            Frame::Receipt { number, sum, differing } => self.on_receipt(local, number, sum, differing, batch.outputs),
+            Frame::Refusal(refusals) => self.on_refusal(local, refusals, batch, events),
+            Frame::Disk(fault) => self.on_disk(fault),
+            Frame::HubReport(report) => {
+                self.on_hub_report(report);
+                events.push(Event::HubReport);
+            }
+            Frame::Children(theirs) => self.on_children(local, &theirs),
+            Frame::Keys { bucket, after, upto, rows } => {
+                let theirs = self.without_collected(local, rows, batch);
+                self.on_keys(local, bucket, after.as_ref(), upto.as_ref(), &theirs);
+            }
+            Frame::Want(keys) => {
+                for (key, theirs) in keys {
+                    let result = self.on_want(local, &key, theirs, batch);
+                    local.counters.merges_failed += u64::from(result.is_err());
+                }
+            }
+            // A node that shuts down accepts no documents.
+            Frame::Docs(_) if local.is_leaving => {}
+            Frame::Docs(docs) => {
+                for (key, version, payload) in docs {
+                    let result = self.on_doc(local, &key, version, payload, batch, events);
+                    local.counters.merges_failed += u64::from(result.is_err());
+                    self.record_received(&key, &version, local.replica.index.version(&key) == Some(version));
+                }
+            }
+            AckRequest(requests) => {
+                for (key, number, theirs) in requests {
+                    let result = self.on_ack_request(local, key, number, &theirs, batch);
+                    local.counters.merges_failed += u64::from(result.is_err());
+                }
+            }
+            Frame::Ack(acks) => self.on_ack(local, acks, batch.outputs),
+            Frame::Collected(theirs) => {
+                for (key, version) in theirs {
+                    // After a failed read, the next comparison names the tombstone again.
+                    local.replica.collect_with_peer(&key, version, batch).unwrap_or_default();
+                    if local.replica.collected_version(&key, batch) == Some(version) {
+                        self.on_equal_version(local, &key, batch.outputs);
+                    }
+                }
+            }
+            Frame::Announce(theirs) => self.on_announce(local, theirs, batch.outputs),
+            Frame::SetPushMode(mode) => self.push.set_mode(mode),
+            Frame::FirstSync { stage, has_sent_one_way, asks } => {
+                events.push(Event::Stage { stage, is_first: self.stage().is_none() });
+                self.on_stage(stage, has_sent_one_way, asks, local.uptime);
+            }
+            Frame::PiecesReceived(id, bytes) => self.on_pieces_received(id, bytes),
+            Frame::Paused | Frame::Piece(_) => {}
+        }
+    }
+}
