@@ -30,7 +30,11 @@ func (earlierNode) Watch(_ context.Context, _ *nodev1.WatchRequest, stream *conn
 }
 
 func clientOfEarlierNode(t *testing.T) *peat.Client {
-	_, handler := nodev1connect.NewNodeHandler(earlierNode{})
+	return clientOf(t, earlierNode{})
+}
+
+func clientOf(t *testing.T, node nodev1connect.NodeHandler) *peat.Client {
+	_, handler := nodev1connect.NewNodeHandler(node)
 	server := httptest.NewUnstartedServer(handler)
 	server.Config.Protocols = new(http.Protocols)
 	server.Config.Protocols.SetUnencryptedHTTP2(true)

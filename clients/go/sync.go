@@ -32,6 +32,29 @@ const (
 	FirstSyncDone FirstSync = "DONE"
 )
 
+// UnsentReason is why writes are not confirmed. It is empty if there are none, or if the node does not report it.
+type UnsentReason string
+
+// The reasons, which [nodev1.UnsentReason] explains. Later releases may add others.
+const (
+	UnsentInTransit       UnsentReason = "IN_TRANSIT"
+	UnsentOffline         UnsentReason = "OFFLINE"
+	UnsentSyncOff         UnsentReason = "SYNC_OFF"
+	UnsentRefusedByPolicy UnsentReason = "REFUSED_BY_POLICY"
+	UnsentNotHeld         UnsentReason = "NOT_HELD"
+	UnsentPeerDiskFull    UnsentReason = "PEER_DISK_FULL"
+	UnsentPeerDiskFailed  UnsentReason = "PEER_DISK_FAILED"
+	UnsentClock           UnsentReason = "CLOCK"
+	UnsentEarlierRelease  UnsentReason = "EARLIER_RELEASE"
+)
+
+// NotAtHub counts the documents of a site that its hub has not confirmed, the oldest of them written Age ago.
+type NotAtHub struct {
+	Documents int
+	Age       time.Duration
+	Reason    UnsentReason
+}
+
 // SyncState is how far a node and its peers are.
 type SyncState struct {
 	FirstSync FirstSync
@@ -42,6 +65,10 @@ type SyncState struct {
 	// Hold has the entries of --hold; none if the node holds everything. IsCovered: a connected peer holds all of that.
 	Hold      []string
 	IsCovered bool
+	// UnsentReason is why no peer has confirmed the unsent documents.
+	UnsentReason UnsentReason
+	// NotAtHub is nil if the node is in no site, or is of an earlier release. A copy within the site does not count.
+	NotAtHub *NotAtHub
 }
 
 // Peer is another node.
@@ -89,8 +116,9 @@ func (c *Client) SyncState(ctx context.Context) (*SyncState, error) {
 	}
 	state := &SyncState{FirstSync: toFirstSync(response.FirstSync), Unsent: int(response.UnsentDocuments)}
 	state.Hold, state.IsCovered = response.Hold, response.Covered
-	if response.OldestUnsent != nil {
-		state.UnsentAge = max(time.Since(response.OldestUnsent.AsTime()), 0)
+	state.UnsentAge, state.UnsentReason = toAge(response.OldestUnsent), toUnsentReason(response.UnsentReason)
+	if hub := response.NotAtHub; hub != nil {
+		state.NotAtHub = &NotAtHub{Documents: int(hub.Documents), Age: toAge(hub.Oldest), Reason: toUnsentReason(hub.Reason)}
 	}
 	for _, peer := range append(response.Peers, response.AbsentPeers...) {
 		state.Peers = append(state.Peers, Peer{
@@ -103,6 +131,20 @@ func (c *Client) SyncState(ctx context.Context) (*SyncState, error) {
 
 func toFirstSync(state nodev1.FirstSync) FirstSync {
 	return FirstSync(strings.TrimPrefix(state.String(), "FIRST_SYNC_"))
+}
+
+func toUnsentReason(reason nodev1.UnsentReason) UnsentReason {
+	if reason == nodev1.UnsentReason_UNSENT_REASON_UNSPECIFIED {
+		return ""
+	}
+	return UnsentReason(strings.TrimPrefix(reason.String(), "UNSENT_REASON_"))
+}
+
+func toAge(timestamp *timestamppb.Timestamp) time.Duration {
+	if timestamp == nil {
+		return 0
+	}
+	return max(time.Since(timestamp.AsTime()), 0)
 }
 
 func toTime(timestamp *timestamppb.Timestamp) time.Time {

@@ -45,6 +45,7 @@ func TestDefaultOfANewNodeLosesAndTheStateShowsWhatIsUnsent(t *testing.T) {
 	waitFor(t, "unsent writes", func() bool { state = get(second.SyncState(ctx)); return state.Unsent == 2 })
 	isRecent := state.UnsentAge > 0 && state.UnsentAge < time.Hour
 	equal(t, []any{state.FirstSync, isRecent, state.Peers[0].IsUpToDate}, []any{peat.FirstSyncWaiting, true, false})
+	equal(t, []any{state.UnsentReason, state.NotAtHub == nil}, []any{peat.UnsentOffline, true})
 	one.start()
 	one.connect(t, two)
 	equal(t, get(second.WaitFirstSync(ctx, timeout)), true)

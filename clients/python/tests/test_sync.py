@@ -55,6 +55,7 @@ class Sync(NodeTest):
         state = wait_for("unsent writes", lambda: (state := second.sync_state()).unsent == 2 and state)
         self.assertTrue(state.first_sync == "WAITING" and 0 < state.unsent_age < 600, state)
         self.assertFalse(state.peers[0].is_up_to_date)
+        self.assertEqual((state.unsent_reason, state.not_at_hub), ("OFFLINE", None))
         one.start()
         self.assertTrue(second.wait_first_sync(60))
         self.assertEqual([each.value["limit"] for each in second.list("t")], [20, 10])
@@ -136,6 +137,14 @@ class Sync(NodeTest):
             self.assertEqual(after["config"]["mergeRules"], [{"path": "/at", "kind": "MERGE_RULE_KIND_WHOLE"}])
         with self.assertRaisesRegex(peat.Error, "^INVALID_ARGUMENT: at: sum is none of the rules"):
             client.set_merge_rules("t", {"at": "sum"})
+
+    def test_sync_state_has_the_writes_that_the_hub_lacks(self):
+        refused = {"documents": "3", "oldest": "2020-01-01T00:00:00Z", "reason": "UNSENT_REASON_REFUSED_BY_POLICY"}
+        with Script([{"firstSync": "FIRST_SYNC_DONE", "notAtHub": each} for each in (refused, {})]) as script:
+            client = peat.Client(script.api)
+            hub = client.sync_state().not_at_hub
+            self.assertEqual((hub.documents, hub.age > 3600, hub.reason), (3, True, "REFUSED_BY_POLICY"))
+            self.assertEqual(client.sync_state().not_at_hub, peat.NotAtHub(0, 0, None))
 
     def test_node_of_an_earlier_release_is_not_taken_for_a_newer_one(self):
         with Script([{}] * 4) as script:

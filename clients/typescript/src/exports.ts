@@ -10,7 +10,7 @@ export type { Command, FleetMember, Result } from "./fleet.js";
 export type { Conflict, MergeRule } from "./merges.js";
 export type { CallOptions } from "./node.js";
 export { and, type Field, field, type ListOptions, not, or, type Query } from "./query.js";
-export type { Peer, SyncState } from "./sync.js";
+export type { NotAtHub, Peer, SyncState, UnsentReason } from "./sync.js";
 export type { Json } from "./values.js";
 export type { ViewState } from "./view.js";
 export {

@@ -19,12 +19,36 @@ export interface Peer {
   hasClone: boolean;
 }
 
+/** Why writes are not confirmed. */
+export type UnsentReason =
+  | "IN_TRANSIT"
+  | "OFFLINE"
+  | "SYNC_OFF"
+  | "REFUSED_BY_POLICY"
+  | "NOT_HELD"
+  | "PEER_DISK_FULL"
+  | "PEER_DISK_FAILED"
+  | "CLOCK"
+  | "EARLIER_RELEASE";
+
+/** The writes of a site that its hub has not confirmed. A copy within the site does not count. */
+export interface NotAtHub {
+  documents: number;
+  /** The age of the oldest of those writes. */
+  ageSeconds: number;
+  reason?: UnsentReason;
+}
+
 export interface SyncState {
   firstSync: "ALONE" | "WAITING" | "RUNNING" | "DONE";
   /** The number of documents that were written here and that no peer has confirmed. */
   unsent: number;
   /** The age of the oldest of those writes. */
   unsentAgeSeconds: number;
+  /** Absent without unsent documents, or if the node reports none. */
+  unsentReason?: UnsentReason;
+  /** Absent if the node is in no site, or is of an earlier release. */
+  notAtHub?: NotAtHub;
   peers: Peer[];
   /** The entries of `--hold`. None if the node holds everything. */
   hold: string[];
@@ -53,7 +77,7 @@ export async function awaitFirstSync(
 
 export async function syncState(node: api.NodeClient, options: CallOptions): Promise<SyncState> {
   const answer = await node.peers({}, options);
-  const { firstSync, unsentDocuments = 0, oldestUnsent, peers = [], absentPeers = [] } = answer;
+  const { firstSync, unsentDocuments = 0, oldestUnsent, notAtHub, peers = [], absentPeers = [] } = answer;
   if (!firstSync) {
     const reason = "the node is of an earlier release, which does not know the state of its sync";
     throw new PeatError("UNIMPLEMENTED", reason);
@@ -61,7 +85,13 @@ export async function syncState(node: api.NodeClient, options: CallOptions): Pro
   return {
     firstSync: firstSync.slice("FIRST_SYNC_".length) as SyncState["firstSync"],
     unsent: Number(unsentDocuments),
-    unsentAgeSeconds: oldestUnsent ? Math.max(Date.now() - Date.parse(oldestUnsent), 0) / 1000 : 0,
+    unsentAgeSeconds: ageSeconds(oldestUnsent),
+    unsentReason: toReason(answer.unsentReason),
+    notAtHub: notAtHub && {
+      documents: Number(notAtHub.documents ?? 0),
+      ageSeconds: ageSeconds(notAtHub.oldest),
+      reason: toReason(notAtHub.reason),
+    },
     peers: [...peers, ...absentPeers].map((peer) => ({
       name: peer.name ?? "",
       endpointId: peer.endpointId ?? "",
@@ -73,4 +103,12 @@ export async function syncState(node: api.NodeClient, options: CallOptions): Pro
     hold: answer.hold ?? [],
     isCovered: !!answer.covered,
   };
+}
+
+function ageSeconds(timestamp?: string): number {
+  return timestamp ? Math.max(Date.now() - Date.parse(timestamp), 0) / 1000 : 0;
+}
+
+function toReason(name?: api.UnsentReason): UnsentReason | undefined {
+  return name?.slice("UNSENT_REASON_".length) as UnsentReason | undefined;
 }

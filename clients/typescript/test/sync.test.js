@@ -35,8 +35,9 @@ test("a default of a new node loses, and the state shows what is unsent", async 
   const defaults = [..."aab"].map((id) => ({ collection: "t", id, put: { limit: 10 }, asDefault: true }));
   assert.deepEqual((await second.writeMany(defaults)).map(Boolean), [true, false, true]);
   await waitFor("unsent writes", async () => (await second.syncState()).unsent === 2);
-  const { firstSync, unsentAgeSeconds: age, peers } = await second.syncState();
+  const { firstSync, unsentAgeSeconds: age, unsentReason, notAtHub, peers } = await second.syncState();
   assert.deepEqual([firstSync, age >= 0 && age < 600, peers[0].isUpToDate], ["WAITING", true, false]);
+  assert.deepEqual([unsentReason, notAtHub], ["OFFLINE", undefined]);
   await one.start();
   assert.ok(await second.waitFirstSync(60_000));
   const limits = (await all(second.list("t"))).map(({ value }) => value.limit);
@@ -137,6 +138,15 @@ test("merge rules keep the rest of the policy", async (t) => {
   }
   await assert.rejects(client.setMergeRules("t", { at: "sum" }), /at: sum is none of the rules/);
   await assert.rejects(client.update("t", "a", { increments: { count: 1 } }), /increments is none of the options/);
+});
+
+test("the sync state has the writes that the hub lacks", async (t) => {
+  const refused = { documents: "3", oldest: "2020-01-01T00:00:00Z", reason: "UNSENT_REASON_REFUSED_BY_POLICY" };
+  const answers = [refused, {}].map((notAtHub) => ({ firstSync: "FIRST_SYNC_DONE", notAtHub }));
+  const client = new Client({ api: (await script(t, answers)).api });
+  const { documents, ageSeconds, reason } = (await client.syncState()).notAtHub;
+  assert.deepEqual([documents, ageSeconds > 3600, reason], [3, true, "REFUSED_BY_POLICY"]);
+  assert.deepEqual((await client.syncState()).notAtHub, { documents: 0, ageSeconds: 0, reason: undefined });
 });
 
 test("a node of an earlier release is not taken for a newer one", async (t) => {

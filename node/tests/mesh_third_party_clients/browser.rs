@@ -122,7 +122,7 @@ async fn page_shows_documents_and_peers_live_and_recovers() {
     peer.shut_down().await;
     page.sees("last seen");
     node.put("log", "alone", "{}").await;
-    page.sees("not confirmed by any peer yet");
+    ["not confirmed by any peer yet", "(offline)"].into_iter().for_each(|text| page.sees(text));
     page.run("history.back()");
     page.sees(r#""position": 9007199254740993"#);
     node.kill();

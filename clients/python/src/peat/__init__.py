@@ -11,7 +11,7 @@ from .files import FileInfo, FileProgress
 from .fleet import FleetMember, Result
 from .merges import Conflict, MergeRule
 from .query import Field, Query, field
-from .sync import Peer, SyncState
+from .sync import NotAtHub, Peer, SyncState
 from .view import View, ViewState
 from .watch import Connected, ConnectionEvent, Deleted, Event, Lost, SnapshotComplete, Upserted, Watch
 
@@ -52,6 +52,7 @@ __all__ = [
     "Lost",
     "Merge",
     "MergeRule",
+    "NotAtHub",
     "NotFound",
     "Peer",
     "Put",

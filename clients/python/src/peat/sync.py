@@ -26,12 +26,28 @@ class Peer:
 
 
 @dataclass(frozen=True)
+class NotAtHub:
+    """The documents of a site that its hub has not confirmed, the oldest written `age` seconds ago.
+
+    `reason` has the values of `SyncState.unsent_reason`.
+    """
+
+    documents: int
+    age: float
+    reason: str | None
+
+
+@dataclass(frozen=True)
 class SyncState:
     """`first_sync` is `ALONE`, `WAITING`, `RUNNING` or `DONE`.
 
     `unsent` counts the documents written here that no peer has confirmed, the oldest `unsent_age` seconds ago.
     `hold` has the entries of `--hold`, and none if the node holds everything. `is_covered`: a connected peer holds all
     of that.
+
+    `unsent_reason` is `IN_TRANSIT`, `OFFLINE`, `SYNC_OFF`, `REFUSED_BY_POLICY`, `NOT_HELD`, `PEER_DISK_FULL`,
+    `PEER_DISK_FAILED`, `CLOCK` or `EARLIER_RELEASE`. It is None without unsent documents, or if the node reports none.
+    `not_at_hub` is None if the node is in no site, or is of an earlier release.
     """
 
     first_sync: str
@@ -40,6 +56,8 @@ class SyncState:
     peers: Sequence[Peer]
     hold: Sequence[str] = ()
     is_covered: bool = False
+    unsent_reason: str | None = None
+    not_at_hub: NotAtHub | None = None
 
 
 def await_first_sync(node: api.NodeClient, timeout: float) -> api.FirstSync:
@@ -60,15 +78,29 @@ def sync_state(node: api.NodeClient) -> SyncState:
     answer = node.peers()
     if "firstSync" not in answer:
         raise Error("UNIMPLEMENTED", "the node is of an earlier release, which does not know the state of its sync")
-    oldest = decode(answer.get("oldestUnsent"), datetime | None, ())
     return SyncState(
         first_sync=answer["firstSync"].removeprefix("FIRST_SYNC_"),
         unsent=int(answer.get("unsentDocuments", 0)),
-        unsent_age=max(time.time() - oldest.timestamp(), 0) if oldest else 0,
+        unsent_age=age(answer.get("oldestUnsent")),
         peers=[peer(each) for each in [*answer.get("peers", ()), *answer.get("absentPeers", ())]],
         hold=tuple(answer.get("hold", ())),
         is_covered=answer.get("covered", False),
+        unsent_reason=reason(answer.get("unsentReason")),
+        not_at_hub=not_at_hub(answer["notAtHub"]) if "notAtHub" in answer else None,
     )
+
+
+def not_at_hub(message: api.NotAtHub) -> NotAtHub:
+    return NotAtHub(int(message.get("documents", 0)), age(message.get("oldest")), reason(message.get("reason")))
+
+
+def age(timestamp: str | None) -> float:
+    written = decode(timestamp, datetime | None, ())
+    return max(time.time() - written.timestamp(), 0) if written else 0
+
+
+def reason(name: api.UnsentReason | None) -> str | None:
+    return name.removeprefix("UNSENT_REASON_") if name else None
 
 
 def peer(message: api.Peer) -> Peer:

@@ -22,6 +22,19 @@ import {
 /** Changes that the overview lists. */
 const LATEST = 12;
 
+/** Why writes are not confirmed. */
+const UNSENT_REASONS = {
+  UNSENT_REASON_IN_TRANSIT: "in transit",
+  UNSENT_REASON_OFFLINE: "offline",
+  UNSENT_REASON_SYNC_OFF: "sync is off",
+  UNSENT_REASON_REFUSED_BY_POLICY: "refused by an access policy",
+  UNSENT_REASON_NOT_HELD: "no connected peer holds them",
+  UNSENT_REASON_PEER_DISK_FULL: "the peer's disk is full",
+  UNSENT_REASON_PEER_DISK_FAILED: "the peer's disk fails",
+  UNSENT_REASON_CLOCK: "expired by the peer's clock: check both clocks",
+  UNSENT_REASON_EARLIER_RELEASE: "the peer cannot confirm them: upgrade it",
+};
+
 const $ = (id) => document.getElementById(id);
 
 // ---- What is known of the node
@@ -204,8 +217,19 @@ function describe() {
   if (connected && sync.hold && !sync.covered) return ["busy", "Running, but no connected peer holds all that it holds"];
   if (sync.firstSync === "FIRST_SYNC_RUNNING") return ["busy", "Running, and getting the documents of the mesh"];
   if (connected && sync.firstSync !== "FIRST_SYNC_DONE") return ["busy", "Running, but all connected peers are new too"];
+  if (isBlocked(sync.notAtHub?.reason)) return ["busy", "Running, but writes do not reach the hub"];
+  if (connected && isBlocked(sync.unsentReason)) return ["busy", "Running, but no peer confirms some writes"];
   if (connected) return ["good", `Running, connected to ${count(connected, "peer")}`];
   return peers.length ? ["busy", "Running, but not connected to any peer"] : ["good", "Running"];
+}
+
+const isBlocked = (reason) => Boolean(reason) && reason !== "UNSENT_REASON_IN_TRANSIT";
+
+/** Describes writes that `peer` has not confirmed. */
+function unconfirmed(peer, documents, oldest, reason) {
+  const why = reason in UNSENT_REASONS ? ` (${UNSENT_REASONS[reason]})` : "";
+  const written = ago(Date.parse(oldest));
+  return `${count(Number(documents), "document")} not confirmed by ${peer} yet, the oldest written ${written}${why}`;
 }
 
 /** A node without --node-id has a UUID for a name. */
@@ -241,9 +265,11 @@ function drawOverview() {
   $("no-peers").hidden = all.length > 0;
   $("unsent").hidden = !sync.unsentDocuments || all.length === 0;
   if (sync.unsentDocuments) {
-    const unsent = count(Number(sync.unsentDocuments), "document");
-    setText($("unsent"), `${unsent} not confirmed by any peer yet, the oldest written ${ago(Date.parse(sync.oldestUnsent))}`);
+    setText($("unsent"), unconfirmed("any peer", sync.unsentDocuments, sync.oldestUnsent, sync.unsentReason));
   }
+  const { documents, oldest, reason } = sync.notAtHub ?? {};
+  $("not-at-hub").hidden = !documents;
+  if (documents) setText($("not-at-hub"), unconfirmed("the hub", documents, oldest, reason));
 
   drawFleet(draw);
 
