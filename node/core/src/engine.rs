@@ -141,6 +141,8 @@ pub struct MeshEngine {
     hold: Arc<Hold>,
     is_ephemeral: bool,
     has_operator: bool,
+    /// Neighbours whose connections the next flush closes: see [`CloseReason::RowsLost`].
+    to_reconnect: BTreeSet<PeerId>,
     /// What the previous process knew about receipts. Only [`MeshEngine::restore`] reads it.
     earlier: ledgers::Earlier,
     /// Uptime before which the unsent writes are not searched again for a refused one.
@@ -204,6 +206,7 @@ impl MeshEngine {
             hold: Arc::new(hold),
             is_ephemeral,
             has_operator,
+            to_reconnect: BTreeSet::new(),
             earlier: ledgers::Earlier { replicated_digest, unsent_since, not_at_hub_since },
             next_review: Duration::ZERO,
             hub: hub::State::default(),
@@ -244,6 +247,8 @@ impl MeshEngine {
         for key in keys {
             self.local.replica.discard(key);
             self.neighbours.values_mut().for_each(|neighbour| neighbour.on_row_lost(key));
+            let senders = self.neighbours.iter().filter(|(_, neighbour)| neighbour.flow().receives_only(key));
+            self.to_reconnect.extend(senders.map(|(peer, _)| *peer));
         }
         if !keys.is_empty() {
             self.count_leftovers();

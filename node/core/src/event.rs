@@ -346,6 +346,8 @@ pub enum CloseReason {
     Malformed,
     /// This node holds a part, and the peer runs a release that cannot know which.
     EarlierRelease,
+    /// This node has lost documents that the peer had sent it one way. Only a new connection compares those again.
+    RowsLost,
 }
 
 /// The answer to a successful request.

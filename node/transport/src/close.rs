@@ -194,6 +194,7 @@ impl From<CloseReason> for CloseCode {
             CloseReason::Requested => Self(2, "disconnected by request"),
             CloseReason::Revoked => Self(3, "revoked"),
             CloseReason::Malformed => Self(4, "malformed frame"),
+            CloseReason::RowsLost => Self(14, "damaged documents must be sent again"),
             CloseReason::EarlierRelease => {
                 Self(13, "a node with --hold syncs only with its own release or a later one")
             }

@@ -17,6 +17,7 @@ impl MeshEngine {
         for key in self.local.replica.repair_damaged(batch) {
             self.broadcast(&key, Some(Since::Start), None);
         }
+        self.reconnect(batch.outputs);
         self.drop_leftovers(batch);
         self.apply_priorities(batch);
         self.advance_first_sync(now.uptime);

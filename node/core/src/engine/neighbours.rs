@@ -51,6 +51,15 @@ impl MeshEngine {
         }
     }
 
+    /// Closes the connections that must begin again. The peer table dials as after a lost link.
+    pub(super) fn reconnect(&mut self, outputs: &mut Outputs) {
+        while let Some(peer) = self.to_reconnect.pop_first() {
+            let Some(conn) = self.neighbours.get(&peer).map(Neighbour::conn) else { continue };
+            self.peers.on_disconnected(conn, peer, true, self.local.uptime, &mut self.local.rng);
+            self.detach(peer, conn, CloseReason::RowsLost, outputs);
+        }
+    }
+
     /// Closes a connection.
     pub(super) fn detach(&mut self, peer: PeerId, conn: ConnId, reason: CloseReason, outputs: &mut Outputs) {
         self.remove_neighbour(&peer);

@@ -330,22 +330,25 @@ fn document_withheld_from_one_neighbour_is_sent_to_the_next() {
 }
 
 #[test]
-fn lost_document_is_requested_only_from_peers_that_may_know_its_name() {
+fn lost_document_that_flows_one_way_returns_on_a_new_connection() {
     let (mut leader, mut sensor) = pair();
     leader.put("chart", r#"{"n":1}"#);
     sensor.put("reports/one", r#"{"n":2}"#);
     sync_permitted(&mut leader, &mut sensor);
     leader.take_frames();
-    for id in ["chart", "reports/one"] {
+    let mut lose = |id| {
         leader.lose_row(id);
-    }
-    leader.advance(Duration::from_millis(10));
-    let named = |frame: Frame| match frame {
-        Frame::Want(keys) => keys.into_iter().map(|(key, _)| key).collect(),
-        _ => Vec::new(),
+        leader.advance(Duration::from_millis(10));
+        let named = |frame: Frame| match frame {
+            Frame::Want(keys) => keys.into_iter().map(|(key, _)| key).collect(),
+            _ => Vec::new(),
+        };
+        (leader.take_frames().into_iter().flat_map(named).collect::<Vec<_>>(), leader.stats().connected_peers)
     };
-    assert_eq!(leader.take_frames().into_iter().flat_map(named).collect::<Vec<_>>(), [key("chart")]);
-    sync_permitted_once(&mut leader, &mut sensor);
+    assert_eq!(lose("chart"), (vec![key("chart")], 1));
+    // A request would reveal the name to a peer that may not read it, and no comparison finds the document.
+    assert_eq!(lose("reports/one"), (Vec::new(), 0));
+    sensor.disconnect();
     sync_permitted(&mut leader, &mut sensor);
     assert!(leader.read("chart").is_some() && leader.read("reports/one").is_some());
 }
