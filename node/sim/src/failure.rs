@@ -1,5 +1,6 @@
 //! How a simulated run fails.
 
+use peat_node_core::DrainFor;
 use peat_node_core::ids::PeerId;
 use std::fmt;
 
@@ -143,12 +144,32 @@ pub enum Problem {
         what: String,
     },
     /// A node said that its disk may be removed.
-    #[error("node {node:?} said that its rows are safe, but no other disk has its last write of {key}")]
+    #[error("node {node:?} gave the verdict Safe for a {caller:?}, but no other disk has its {what}")]
     OnlyCopy {
+        /// The node.
+        node: PeerId,
+        /// Who asked.
+        caller: DrainFor,
+        /// The document or file.
+        what: String,
+    },
+    /// A node dropped a row that it had not handed over.
+    #[error("node {node:?} dropped {key}, which no other disk has that lasts as long")]
+    Dropped {
         /// The node.
         node: PeerId,
         /// The document.
         key: String,
+    },
+    /// The count of unsent writes is too low.
+    #[error("node {node:?} counts {counted} unsent writes, but no other disk ever had those of {keys}")]
+    Uncounted {
+        /// The node.
+        node: PeerId,
+        /// Its count.
+        counted: usize,
+        /// The documents.
+        keys: String,
     },
     /// An intact history was taken for a damaged one.
     #[error("node {node:?} repaired {documents} documents whose histories were intact")]

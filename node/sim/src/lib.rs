@@ -6,7 +6,8 @@
 //! - links with a low rate, on which large documents travel in pieces;
 //! - partitions of both directions, or of one;
 //! - crashes that lose what is not yet durable, stalling disks, failing commits, and clocks that disagree;
-//! - nodes that shut down and lose their disks once peers have acknowledged everything;
+//! - nodes that shut down or are drained, and lose their disks on their own verdict;
+//! - damaged rows, nodes that return empty, full disks, and peers that are disconnected, revoked or paused;
 //! - tombstones that are collected within seconds, and histories that are compacted after a few writes, while nodes are
 //!   away;
 //! - access policies, and parts that nodes hold, which differ between nodes and change.
@@ -17,10 +18,12 @@ mod world;
 
 pub use failure::{Failure, Problem, ScenarioKind};
 
+use peat_node_core::capability::Capability;
 use peat_node_core::docs::compaction::CompactionLimits;
 use peat_node_core::timestamp::Now;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 use world::World;
@@ -77,9 +80,21 @@ pub struct Scenario {
     pub is_mixed: bool,
     /// Whether nodes hold different parts, and others after most restarts.
     pub has_parts: bool,
-    /// Whether some links lack receipts as with release `f2beaf90`, connections are reported as lost, and processes start
-    /// from checkpoints.
+    /// Whether links differ, connections are reported as lost, processes start from checkpoints, and the counts of unsent
+    /// writes are checked.
     pub is_combined: bool,
+    /// Drains by a client, which removes the disk if they succeed.
+    pub drains: usize,
+    /// How often a link is lost, changed, banned or revoked, sync is switched off, or a disk is full.
+    pub interruptions: usize,
+    /// How often rows are damaged, and how often a node returns empty without a drain.
+    pub losses: usize,
+    /// If the last node runs an earlier release: the number of the last capability that it knows. 0: protocol version 3.
+    pub earlier_release: Option<u8>,
+    /// Probability that a node has no volume.
+    pub ephemeral: f64,
+    /// Whether some documents expire by the policy of their collection.
+    pub has_expiry: bool,
 }
 
 impl Scenario {
@@ -111,6 +126,12 @@ impl Scenario {
             is_mixed: false,
             has_parts: false,
             is_combined: false,
+            drains: 0,
+            interruptions: 0,
+            losses: 0,
+            earlier_release: None,
+            ephemeral: 0.0,
+            has_expiry: false,
         }
     }
 
@@ -142,7 +163,7 @@ impl Scenario {
         Self { is_mixed: true, structured: 0.8, writes: nodes * 40, ..Self::faulty(seed, nodes) }
     }
 
-    /// [`Scenario::faulty`] with many shutdowns. The seed chooses which other features it has, in any combination.
+    /// [`Scenario::faulty`] with many shutdowns and drains. The seed chooses which other features it has, in any combination.
     pub fn combined(seed: u64, nodes: usize) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let links = if rng.random_bool(0.2) { Self::thin(seed, nodes) } else { Self::faulty(seed, nodes) };
@@ -154,7 +175,13 @@ impl Scenario {
             loss: if rng.random() { links.loss } else { 0.01 },
             failing: if rng.random() { links.failing } else { 0.05 },
             crashes: rng.random_range(0..=nodes * 2),
-            shutdowns: nodes * 2,
+            shutdowns: rng.random_range(1..=nodes * 2),
+            drains: nodes * 2,
+            interruptions: if rng.random() { nodes * 4 } else { 0 },
+            losses: if rng.random() { nodes / 2 } else { 0 },
+            earlier_release: EARLIER_RELEASES.get(rng.random_range(0..EARLIER_RELEASES.len() * 3)).copied(),
+            ephemeral: if rng.random_bool(0.3) { 0.5 } else { 0.0 },
+            has_expiry: rng.random_bool(0.3),
             writes: nodes * 30,
             short_lived: 0.3,
             ..links
@@ -204,7 +231,7 @@ impl Scenario {
 }
 
 /// The results of a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
     /// Writes that were acknowledged before all nodes were equal.
     pub acknowledged: usize,
@@ -228,8 +255,10 @@ pub struct Report {
     pub failed: u64,
     /// Rows that nodes dropped because they held them no longer.
     pub dropped: usize,
-    /// Nodes that shut down, and those of them whose disks were removed because a peer had everything.
-    pub shutdowns: (usize, usize),
+    /// Disks that were removed on the verdict of their nodes.
+    pub removed: usize,
+    /// The verdicts that occurred, such as `Client: Wait(NoPeer)`.
+    pub verdicts: BTreeSet<String>,
     /// Documents that were deleted for good during the faults.
     pub deleted: usize,
     /// Documents received with content by all nodes, until all were equal.
@@ -274,7 +303,7 @@ impl Run<'_> {
             self.world.hold_everything();
         }
         let healed_at = self.world.uptime();
-        self.until(|world| world.is_equal())?;
+        self.until(|world| world.is_equal() && !world.is_draining())?;
         let healed_in = self.world.uptime() - healed_at;
         check::equal_versions_have_equal_texts(&self.world)?;
         let rows = check::acknowledged(&self.world)?;
@@ -345,6 +374,9 @@ impl Run<'_> {
         Ok(())
     }
 }
+
+/// The last capability that some earlier releases know; 0: protocol version 3.
+const EARLIER_RELEASES: [u8; 4] = [0, Capability::Splitting as u8, Capability::Files as u8, Capability::Partial as u8];
 
 /// Largest difference between two clocks.
 const SKEW: Duration = Duration::from_secs(30);

@@ -6,32 +6,44 @@
 mod access_policies;
 mod apps;
 mod bounds;
+mod checkpoint;
+mod copies;
 mod disks;
+mod drains;
 mod edits;
+mod expiring;
 mod faults;
 mod flow;
 mod gossip;
+mod interruptions;
 mod links;
+mod losses;
 mod parts;
 mod recreation;
+mod releases;
 mod setup;
 mod short_lived;
-mod shutdown;
+mod unsent;
 
 use super::failure::Problem;
 use super::{Report, Scenario, now};
 use access_policies::AccessPolicies;
 use bounds::InFlight;
+use checkpoint::Checkpoint;
+use copies::{Loss, Original, last_write};
 use disks::Commits;
+use drains::Drain;
 use edits::Written;
 pub(super) use edits::invented_field;
 use links::Cut;
+use peat_node_core::DrainFor;
 use peat_node_core::FirstSync;
 use peat_node_core::MeshEngine;
 use peat_node_core::access::AccessPolicy;
 use peat_node_core::event::{Input, Outputs, PeerAddresses};
 use peat_node_core::hold::Hold;
 use peat_node_core::ids::{ConnId, Key, PeerId, RequestId};
+use peat_node_core::link::Link;
 use peat_node_core::rows::MemoryRows;
 use rand_chacha::ChaCha8Rng;
 use short_lived::ShortLived;
@@ -88,15 +100,20 @@ enum Event {
     Boot {
         node: Node,
     },
-    /// A node starts to shut down.
-    Leave {
+    /// A node starts to shut down, or a client drains it.
+    Drain {
+        node: Node,
+        caller: DrainFor,
+    },
+    ReadVerdict(Drain),
+    Interrupt {
         node: Node,
     },
-    /// It checks whether a peer has everything.
-    CheckPeers {
+    DamageRows {
         node: Node,
-        boot: u32,
-        until: Duration,
+    },
+    LoseDisk {
+        node: Node,
     },
     /// An application deletes a document for good.
     Delete {
@@ -132,8 +149,12 @@ struct SimNode {
     core: Option<MeshEngine>,
     /// That of the last process.
     clock_checkpoint: Option<Duration>,
-    /// The digest and the time that an earlier process left in its checkpoint.
-    checkpoint: (Option<u128>, Option<Duration>),
+    checkpoint: Checkpoint,
+    booted_at: Duration,
+    /// Whether it has no volume.
+    is_ephemeral: bool,
+    /// Its acknowledged writes that no other disk is known to have had.
+    local_writes: Vec<Original>,
     disk: MemoryRows,
     commits: Commits,
     inbox: VecDeque<Input>,
@@ -157,6 +178,8 @@ pub(super) struct World {
     second_rng: ChaCha8Rng,
     /// For short-lived and recreated documents, and shutdowns.
     third_rng: ChaCha8Rng,
+    /// For the features that only combined runs have.
+    mix_rng: ChaCha8Rng,
     /// For what nodes hold. None: they hold everything.
     parts_rng: Option<ChaCha8Rng>,
     /// The scenario. Some of its faults end before the others.
@@ -177,8 +200,10 @@ pub(super) struct World {
     violation: Option<Problem>,
     /// Unanswered writes that must survive once acknowledged.
     pending: BTreeMap<RequestId, Written>,
-    /// The request that sets the lifetime of tombstones, until it has succeeded.
-    tombstone_policy: Option<RequestId>,
+    /// Unanswered requests that have changed a row.
+    changes: BTreeMap<RequestId, Original>,
+    /// Unanswered requests that set the policies of collections.
+    policy_writes: BTreeMap<RequestId, &'static str>,
     /// Acknowledged writes that must survive.
     kept: Vec<Written>,
     /// Writes whose writers wait for a neighbour to store them.
@@ -198,8 +223,12 @@ pub(super) struct World {
     failed: u64,
     /// Rows that nodes dropped because they held them no longer.
     dropped: usize,
-    /// Nodes that shut down, and those of them whose disks were removed.
-    shutdowns: (usize, usize),
+    /// Disks that were removed on the verdict of their nodes.
+    removed: usize,
+    verdicts: BTreeSet<String>,
+    losses: Vec<Loss>,
+    /// The links that differ from that of the scenario, by their nodes in ascending order.
+    links: BTreeMap<(Node, Node), Link>,
     short_lived: ShortLived,
     trace: DefaultHasher,
     access_policies: AccessPolicies,
@@ -239,8 +268,7 @@ impl World {
         match event {
             Event::Arrive { node, boot, input } => {
                 if self.runs(node, boot) {
-                    self.nodes[node].inbox.push_back(input);
-                    self.drive(node);
+                    self.tell(node, input);
                 }
             }
             Event::Durable { node, boot, outputs } => {
@@ -253,8 +281,7 @@ impl World {
             Event::Wake { node, boot } => {
                 let due = |core: &MeshEngine| core.deadline().is_some_and(|at| at <= self.uptime);
                 if self.runs(node, boot) && self.nodes[node].core.as_ref().is_some_and(due) {
-                    self.nodes[node].inbox.push_back(Input::Tick);
-                    self.drive(node);
+                    self.tell(node, Input::Tick);
                 }
             }
             Event::RetryCommit { node, boot } => self.retry_commit(node, boot),
@@ -263,8 +290,11 @@ impl World {
             Event::ChangePolicy { node } => self.change_policy(node),
             Event::Crash { node } => self.crash(node),
             Event::Boot { node } => self.boot(node),
-            Event::Leave { node } => self.shut_down(node),
-            Event::CheckPeers { node, boot, until } => self.check_peers(node, boot, until),
+            Event::Drain { node, caller } => self.begin_drain(node, caller),
+            Event::ReadVerdict(drain) => self.read_verdict(drain),
+            Event::Interrupt { node } => self.interrupt(node),
+            Event::DamageRows { node } => self.damage_rows(node),
+            Event::LoseDisk { node } => self.lose_disk(node),
             Event::Delete { node, key } => self.delete_for_good(node, key),
             Event::Recreate { node, key, leaf } => self.recreate(node, key, leaf),
             Event::Gossip { node, boot } => self.gossip(node, boot),
@@ -279,6 +309,18 @@ impl World {
         self.nodes[node].core.is_some() && self.nodes[node].boot == boot
     }
 
+    fn takes_calls(&self, node: Node) -> bool {
+        self.nodes[node].core.is_some() && !self.nodes[node].is_leaving
+    }
+
+    /// Gives an input to a node, if it runs.
+    fn tell(&mut self, node: Node, input: Input) {
+        if self.nodes[node].core.is_some() {
+            self.nodes[node].inbox.push_back(input);
+            self.drive(node);
+        }
+    }
+
     /// Drives a node as the real driver does: all inputs of the moment as one batch, then the disk.
     fn drive(&mut self, node: Node) {
         let uptime = self.uptime;
@@ -288,7 +330,19 @@ impl World {
         let now = now(uptime, *skew);
         for input in inbox.drain(..) {
             self.in_flight.note_input(node, &input);
+            let write =
+                if let Input::Write { request, key, .. } = &input { Some((*request, key.clone())) } else { None };
+            let written = |key: &Key, outputs: &Outputs| {
+                last_write(outputs.writes.get(key).map(|write| &write.row).or_else(|| disk.rows.get(key))?)
+            };
+            let before = write.as_ref().and_then(|(_, key)| written(key, &outputs));
             core.handle(now, input, disk, &mut outputs);
+            if let Some((request, key)) = write.filter(|_| self.scenario.is_combined)
+                && let after = written(&key, &outputs)
+                && after > before
+            {
+                self.changes.insert(request, Original::of_write(key, after, self.pending.get(&request)));
+            }
         }
         core.flush(now, disk, &mut outputs);
         let (boot, idle) = (*boot, outputs.writes.is_empty());
@@ -387,7 +441,8 @@ impl World {
             duplicates: self.duplicates,
             failed: self.failed,
             dropped: self.dropped,
-            shutdowns: self.shutdowns,
+            removed: self.removed,
+            verdicts: self.verdicts.clone(),
             deleted: self.short_lived.deleted().len(),
             healed_in: Duration::ZERO,
             trace: self.trace.finish(),

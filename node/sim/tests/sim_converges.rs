@@ -5,9 +5,9 @@
 //! probability that a commit fails. `PEAT_SIM_EARLY` leaves out the faults that were added later.
 #![allow(clippy::print_stdout, clippy::panic, clippy::unwrap_used, reason = "a test suite")]
 
-use peat_node_sim::{Scenario, run};
+use peat_node_sim::{Report, Scenario, run};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// (seed, nodes, writes, probability that a commit fails) of runs that once failed. Never remove one.
 const REGRESSIONS: [(u64, usize, usize, f64); 3] =
@@ -22,6 +22,25 @@ const POLICY_REGRESSIONS: [(u64, usize, usize); 8] = [
     (122, 8, 192),
     (153, 8, 192),
     (212, 8, 192),
+];
+
+/// The verdicts that every batch of combined seeds must reach, or its checks are void.
+const VERDICTS: [&str; 15] = [
+    "Client: Safe",
+    "Client: Wait(SyncOff)",
+    "Client: Wait(NoPeer)",
+    "Client: Wait(NotCovered)",
+    "Client: Wait(Unsent)",
+    "Client: Wait(Unacknowledged)",
+    "Client: Wait(PeerDisk)",
+    "Client: Wait(Withheld)",
+    "Client: Wait(Clock)",
+    "Client: Wait(EarlierRelease)",
+    "Client: Wait(NoVolume)",
+    "Shutdown: Safe",
+    "Shutdown: StoredEarlier",
+    "Shutdown: Wait(PeersUnknown)",
+    "Shutdown: OnlyCopy(Withheld)",
 ];
 
 #[test]
@@ -95,11 +114,12 @@ fn mixed_releases_converge_though_only_some_nodes_correct_merges() {
 #[test]
 fn combined_features_lose_nothing_when_disks_go_on_the_verdict() {
     let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 4], |nodes| vec![nodes as usize]);
-    for nodes in nodes {
-        let (shut_down, removed) = every_seed(40, |seed| Scenario::combined(seed, nodes));
-        println!("{shut_down} nodes left, {removed} of them with their disks");
-        assert!(shut_down < 50 || (1..shut_down).contains(&removed), "a verdict never occurred, so the check is void");
-    }
+    let reports: Vec<Report> =
+        nodes.into_iter().flat_map(|nodes| every_seed(60, |seed| Scenario::combined(seed, nodes))).collect();
+    println!("{} disks were removed", reports.iter().map(|report| report.removed).sum::<usize>());
+    let has_occurred = |verdict: &&str| reports.iter().any(|report| report.verdicts.contains(*verdict));
+    let missing: Vec<&str> = VERDICTS.into_iter().filter(|verdict| !has_occurred(verdict)).collect();
+    assert!(reports.len() < 100 || missing.is_empty(), "these verdicts never occurred: {missing:?}");
 }
 
 #[test]
@@ -154,18 +174,16 @@ fn every_seed_that_once_failed_converges() {
 fn a_hundred_nodes_converge_for_every_seed() {
     let nodes = size("PEAT_SIM_NODES").unwrap_or(100) as usize;
     // A quarter of the usual writes, so that a seed takes some seconds. `make test-long` runs more of them.
-    let (shut_down, removed) =
-        every_seed(10, |seed| Scenario { writes: nodes * 3 / 2, ..Scenario::faulty(seed, nodes) });
-    println!("{shut_down} nodes left, {removed} of them with their disks");
-    assert!(removed > 0 || shut_down < 50, "no write was acknowledged, so the check is void");
+    let reports = every_seed(10, |seed| Scenario { writes: nodes * 3 / 2, ..Scenario::faulty(seed, nodes) });
+    let has_removed = reports.iter().any(|report| report.removed > 0);
+    assert!(has_removed || reports.len() * nodes < 400, "no disk was removed, so the check is void");
 }
 
-/// Returns how many nodes shut down, and how many of them lost their disks because a peer had everything.
-fn every_seed(default_seeds: u64, scenario: impl Fn(u64) -> Scenario + Sync) -> (usize, usize) {
+fn every_seed(default_seeds: u64, scenario: impl Fn(u64) -> Scenario + Sync) -> Vec<Report> {
     let seeds = size("PEAT_SIM_SEEDS").unwrap_or(default_seeds);
     let first = size("PEAT_SIM_FIRST_SEED").unwrap_or(0);
     let next = AtomicU64::new(first);
-    let (failures, shut_down, removed) = (Mutex::new(Vec::new()), AtomicUsize::new(0), AtomicUsize::new(0));
+    let (failures, reports) = (Mutex::new(Vec::new()), Mutex::new(Vec::new()));
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
@@ -181,9 +199,8 @@ fn every_seed(default_seeds: u64, scenario: impl Fn(u64) -> Scenario + Sync) -> 
                     let is_early = std::env::var_os("PEAT_SIM_EARLY").is_some();
                     match run(&if is_early { scenario.without_later_faults() } else { scenario }) {
                         Ok(report) => {
-                            shut_down.fetch_add(report.shutdowns.0, Ordering::Relaxed);
-                            removed.fetch_add(report.shutdowns.1, Ordering::Relaxed);
                             println!("seed {seed}: {report:?}");
+                            reports.lock().unwrap().push(report);
                         }
                         Err(failure) => {
                             // Immediately, for those who watch a long run.
@@ -197,7 +214,7 @@ fn every_seed(default_seeds: u64, scenario: impl Fn(u64) -> Scenario + Sync) -> 
     });
     let failures = failures.into_inner().unwrap();
     assert!(failures.is_empty(), "{} of {seeds} seeds failed:\n{}", failures.len(), failures.join("\n"));
-    (shut_down.into_inner(), removed.into_inner())
+    reports.into_inner().unwrap()
 }
 
 fn chance(variable: &str) -> Option<f64> {

@@ -4,6 +4,7 @@
 //! a separate generator, so that runs without policies replay unchanged. Every node may read the policies of
 //! collections; otherwise tombstones would have different lifetimes.
 
+use super::expiring::EXPIRING;
 use super::flow::Flow;
 use super::{Event, Node, SimNode, World};
 use crate::failure::Problem;
@@ -112,7 +113,10 @@ impl World {
             let (here, there) =
                 (self.nodes[a].access_policy.permissions(&self.nodes[b].me), &self.nodes[b].access_policy);
             let there = there.permissions(&self.nodes[a].me);
-            let flows = COLLECTIONS.into_iter().filter(|name| here.at(name, "a").read && there.at(name, "a").write);
+            let flows = COLLECTIONS
+                .into_iter()
+                .chain([EXPIRING])
+                .filter(|name| here.at(name, "a").read && there.at(name, "a").write);
             self.access_policies.possible.extend(flows.filter(|_| a != b).map(|name| (b, name)));
         }
     }

@@ -1,6 +1,7 @@
 //! Applications: they read what is durable, write, and remember what was acknowledged.
 
 use super::edits::{Shape, merge_rules};
+use super::expiring::{EXPIRING, LIFETIME};
 use super::{Event, Node, SWEEP, World, Written};
 use crate::failure::Problem;
 use peat_node_core::docs::Document;
@@ -23,11 +24,12 @@ impl World {
             }
             return;
         }
+        self.nodes[node].local_writes.extend(self.changes.remove(&request).filter(|_| answer.is_ok()));
         self.acknowledged += usize::from(answer.is_ok());
         self.finish_short_lived(request, answer.is_ok());
-        if self.tombstone_policy.take_if(|policy| *policy == request).is_some() && answer.is_err() {
+        if let Some(collection) = self.policy_writes.remove(&request).filter(|_| answer.is_err()) {
             // Without the policy, tombstones would stay for days.
-            return self.set_tombstone_policy();
+            return self.set_policy(collection);
         }
         if let (Some(written), Ok(Reply::Written(_))) = (self.pending.remove(&request), answer) {
             self.await_neighbour(node, &written);
@@ -59,7 +61,7 @@ impl World {
 
     /// One write of an application. Kinds 0 to 3 must survive once acknowledged; documents of the others come and go.
     pub(super) fn write(&mut self, node: Node) {
-        if self.nodes[node].core.is_none() || self.nodes[node].is_leaving {
+        if !self.takes_calls(node) {
             return;
         }
         if self.nodes[node].writing {
@@ -100,14 +102,16 @@ impl World {
         self.record_own_write(node, &written.key);
         self.nodes[node].inbox.push_back(input);
         self.write_short_lived(node);
+        self.write_expiring(node);
         self.drive(node);
     }
 
-    /// Names all tombstones to each node, which collects those that are due.
+    /// Names all tombstones and expiring documents to each node, which collects or expires those that are due.
     pub(super) fn sweep(&mut self) {
         for node in 0..self.nodes.len() {
             let deleted = |row: &[u8]| RowView::parse(row).is_ok_and(|view| view.state == State::Deleted);
-            let rows = self.nodes[node].disk.rows.iter().filter(|(_, row)| deleted(row));
+            let rows =
+                self.nodes[node].disk.rows.iter().filter(|(key, row)| key.collection() == EXPIRING || deleted(row));
             let keys: Vec<Key> = rows.map(|(key, _)| key.clone()).collect();
             if !keys.is_empty() && self.nodes[node].core.is_some() {
                 self.nodes[node].inbox.push_back(Input::Expire { keys });
@@ -117,15 +121,28 @@ impl World {
         self.after(SWEEP, Event::Sweep);
     }
 
-    /// Sets the lifetime of tombstones for a collection with a built-in policy, at the first node.
-    pub(super) fn set_tombstone_policy(&mut self) {
+    /// Shortens the times of the collections with a built-in policy.
+    pub(super) fn set_collection_policies(&mut self) {
+        self.set_policy("tracks");
+        if self.scenario.has_expiry {
+            self.set_policy(EXPIRING);
+        }
+    }
+
+    /// Repeats the requests that the last process of the first node has not answered.
+    pub(super) fn repeat_policy_writes(&mut self) {
+        std::mem::take(&mut self.policy_writes).into_values().for_each(|collection| self.set_policy(collection));
+    }
+
+    fn set_policy(&mut self, collection: &'static str) {
         let (request, boot) = (RequestId(self.id()), self.nodes[0].boot);
-        self.tombstone_policy = Some(request);
+        self.policy_writes.insert(request, collection);
         let tombstone_ttl = Some(self.scenario.tombstone_ttl.as_secs());
-        let policy = Policy { deletion: Deletion::Tombstone, soft_delete_ttl: None, tombstone_ttl, priority: None };
-        let edit = Edit::Put(policy.to_document());
+        let (deletion, soft_delete_ttl) =
+            if collection == EXPIRING { (Deletion::ImplicitTtl, Some(LIFETIME)) } else { (Deletion::Tombstone, None) };
+        let edit = Edit::Put(Policy { deletion, soft_delete_ttl, tombstone_ttl, priority: None }.to_document());
         let input =
-            Input::Write { request, key: key(POLICY_COLLECTION, "tracks"), edit, options: Condition::Always.into() };
+            Input::Write { request, key: key(POLICY_COLLECTION, collection), edit, options: Condition::Always.into() };
         self.after(Duration::ZERO, Event::Arrive { node: 0, boot, input });
     }
 
@@ -147,6 +164,7 @@ impl World {
     /// Deletes every live document at the first node.
     pub(crate) fn delete_everything(&mut self) -> Result<(), Problem> {
         self.awaited.clear();
+        self.forget_copied_writes();
         let keys = self.nodes[0].disk.rows.keys().filter(|key| !is_reserved(key.collection()));
         let keys: Vec<Key> = keys.cloned().collect();
         for key in keys {

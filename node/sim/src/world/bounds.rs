@@ -90,7 +90,9 @@ impl World {
     fn exceeded_statistic(&self, node: Node, outputs: &Outputs, is_due: bool) -> Option<(&'static str, usize, usize)> {
         let node = &self.nodes[node];
         let core = node.core.as_ref().filter(|_| is_due)?;
-        let new = outputs.writes.keys().filter(|key| !node.disk.rows.contains_key(key)).count();
+        // A full disk may have refused every row that is announced.
+        let failed = node.commits.failed.iter().filter(|key| !outputs.writes.contains_key(key));
+        let new = outputs.writes.keys().chain(failed).filter(|key| !node.disk.rows.contains_key(key)).count();
         let rows = node.disk.rows.len() + new;
         let backlog = core.peers().iter().map(|peer| peer.backlog).max().unwrap_or(0);
         let stats = core.stats();

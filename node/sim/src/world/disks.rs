@@ -1,7 +1,6 @@
 //! Simulated disks: how long commits take, and how they fail.
 //!
-//! After a batch that is durable, late or lost, the same happens as in the node's driver. A disk never damages what it
-//! has stored.
+//! After a batch that is durable, late or lost, the same happens as in the node's driver.
 
 use super::{Event, Node, SimNode, World};
 use peat_node_core::event::{NetworkAction, Outputs, RequestError, StorageFault, Write, depends_on_commit};
@@ -46,12 +45,30 @@ pub(super) struct Commits {
     late: BTreeMap<Key, Write>,
     /// Keys of failed batches of which it is not known yet whether the disk stored them.
     doubtful: BTreeSet<Key>,
+    /// Keys of all failed batches.
+    pub(super) failed: BTreeSet<Key>,
+    full_until: Duration,
 }
 
 impl Commits {
     pub(super) const fn new(stalls: bool) -> Self {
         let pace = if stalls { Pace::Stalling } else { Pace::Even };
-        Self { pace, late: BTreeMap::new(), doubtful: BTreeSet::new() }
+        Self {
+            pace,
+            late: BTreeMap::new(),
+            doubtful: BTreeSet::new(),
+            failed: BTreeSet::new(),
+            full_until: Duration::ZERO,
+        }
+    }
+
+    pub(super) const fn fill_until(&mut self, end: Duration) {
+        self.full_until = end;
+    }
+
+    /// Whether the outcome of a failed batch is still open.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        !self.doubtful.is_empty()
     }
 }
 
@@ -69,6 +86,10 @@ impl World {
 
     /// Persists, then sends, then answers; or does what the driver does after a failed commit.
     pub(super) fn finish(&mut self, node: Node, outputs: Outputs) {
+        self.check_handoff(node, &outputs.writes);
+        if outputs.writes.values().any(|write| write.row.is_empty()) {
+            self.forget_copied_writes();
+        }
         match self.fate(node, &outputs) {
             Fate::Durable => self.perform(node, outputs),
             Fate::Lost => self.fail(node, outputs),
@@ -81,6 +102,8 @@ impl World {
                 self.fail(node, outputs);
             }
         }
+        self.check_unsent(node);
+        self.write_checkpoint_at_times(node);
     }
 
     fn fate(&mut self, node: Node, outputs: &Outputs) -> Fate {
@@ -91,10 +114,17 @@ impl World {
             // The engine built this batch on a state without those rows.
             return Fate::Lost;
         }
+        if self.is_full(node) {
+            return Fate::Lost;
+        }
         if !self.second_rng.random_bool(self.scenario.failing) {
             return Fate::Durable;
         }
         [Fate::Lost, Fate::Kept, Fate::Late][self.second_rng.random_range(0..3)]
+    }
+
+    fn is_full(&self, node: Node) -> bool {
+        self.uptime < self.nodes[node].commits.full_until
     }
 
     /// Reopens the store of `node`. Returns whether that revealed rows that were taken for lost.
@@ -110,6 +140,7 @@ impl World {
     pub(super) fn heal_disks(&mut self) {
         self.scenario.failing = 0.0;
         for node in 0..self.nodes.len() {
+            self.nodes[node].commits.full_until = Duration::ZERO;
             // A batch in progress was built on a state without those rows, and fails.
             if !self.nodes[node].writing {
                 self.reopen_store(node);
@@ -121,14 +152,21 @@ impl World {
     /// Retries some time after a failed commit. Otherwise the driver would notice only at the next write that the disk
     /// works again.
     pub(super) fn retry_commit(&mut self, node: Node, boot: u32) {
-        if !self.runs(node, boot) || self.nodes[node].commits.doubtful.is_empty() {
+        if !self.runs(node, boot) {
             return;
         }
-        if self.nodes[node].writing {
+        if self.nodes[node].writing || self.is_full(node) {
             return self.after(RETRY_EVERY, Event::RetryCommit { node, boot });
         }
         self.reopen_store(node);
+        self.recover(node);
+    }
+
+    /// A commit has succeeded.
+    fn recover(&mut self, node: Node) {
+        self.nodes[node].core.iter_mut().for_each(|core| core.set_disk_fault(None));
         self.report_outcomes(node);
+        // A reverted document may have a deadline of its own.
         self.wake(node);
     }
 
@@ -149,9 +187,7 @@ impl World {
         if !writes.is_empty() {
             self.dropped += writes.values().filter(|write| write.row.is_empty()).count();
             self.nodes[node].disk.commit(writes);
-            self.report_outcomes(node);
-            // A reverted document may have a deadline of its own.
-            self.wake(node);
+            self.recover(node);
         }
         actions.into_iter().for_each(|output| self.send(node, output));
         answers.into_iter().for_each(|(request, answer)| self.answer(node, request, answer));
@@ -160,6 +196,9 @@ impl World {
     /// The engine reverts the batch, no frame leaves, and callers get an error.
     fn fail(&mut self, node: Node, outputs: Outputs) {
         self.failed += 1;
+        let fault = if self.is_full(node) { StorageFault::DiskFull } else { StorageFault::Failed };
+        self.nodes[node].core.iter_mut().for_each(|core| core.set_disk_fault(Some(fault)));
+        self.nodes[node].commits.failed.extend(outputs.writes.keys().cloned());
         self.nodes[node].commits.doubtful.extend(outputs.writes.into_keys());
         self.report_outcomes(node);
         let Some(core) = &mut self.nodes[node].core else { return };
@@ -174,7 +213,7 @@ impl World {
             }
         }
         acts.into_iter().for_each(|act| self.send(node, act));
-        let failed = RequestError::Storage { fault: StorageFault::Failed, reason: "the disk failed".into() };
+        let failed = RequestError::Storage { fault, reason: "the disk failed".into() };
         for (request, answer) in outputs.answers {
             self.answer(node, request, if depends_on_commit(&answer) { Err(failed.clone()) } else { answer });
         }

@@ -1,10 +1,10 @@
 //! Faults of the simulated world: crashes, restarts, partitions, and their end.
 
 use super::bounds::CACHE;
+use super::checkpoint::Checkpoint;
 use super::links::Cut;
 use super::{Event, Node, SimNode, World};
 use crate::now;
-use peat_node_core::Replication;
 use peat_node_core::RowSummary;
 use peat_node_core::event::{Input, Source};
 use peat_node_core::ids::{ConnId, PeerId};
@@ -32,15 +32,15 @@ impl World {
         self.after(length, Event::Rejoin);
     }
 
+    /// Ends a process that has finished its shutdown.
+    pub(super) fn stop(&mut self, node: Node) {
+        self.write_checkpoint(node);
+        self.crash(node);
+    }
+
     pub(super) fn crash(&mut self, node: Node) {
         let Some(mut core) = self.nodes[node].core.take() else { return };
         self.nodes[node].clock_checkpoint = Some(core.clock_checkpoint(now(self.uptime, self.nodes[node].skew)));
-        // Otherwise the checkpoint is stale or missing.
-        if self.scenario.is_combined && self.third_rng.random() {
-            let stats = core.stats();
-            let digest = (stats.replication == Replication::Replicated).then_some(stats.digest);
-            self.nodes[node].checkpoint = (digest, stats.unsent_since.or(self.nodes[node].clock_checkpoint));
-        }
         self.nodes[node].inbox.clear();
         self.nodes[node].writing = false;
         self.in_flight.forget(node);
@@ -61,7 +61,10 @@ impl World {
         let (actor, seed) = (self.rng.random(), self.rng.random());
         let peers: Vec<PeerId> = self.nodes[node].peers.iter().map(|&peer| self.nodes[peer].me).collect();
         let wall = now(self.uptime, self.nodes[node].skew).wall;
-        let (replicated_digest, unsent_since) = self.nodes[node].checkpoint;
+        let Checkpoint { replicated_digest, unsent_since, first_sync } = self.nodes[node].checkpoint;
+        let is_ephemeral = self.nodes[node].is_ephemeral;
+        self.nodes[node].booted_at = self.uptime;
+        let earlier_peers = self.nodes.iter().map(|other| other.me).filter(|_| unsent_since.is_some()).collect();
         let SimNode { me, boot, core, clock_checkpoint, disk, inbox, access_policy, hold, is_leaving, .. } =
             &mut self.nodes[node];
         *boot += 1;
@@ -70,6 +73,10 @@ impl World {
             clock_checkpoint: *clock_checkpoint,
             replicated_digest,
             unsent_since,
+            earlier_peers,
+            first_sync,
+            is_ephemeral,
+            has_operator: self.scenario.ephemeral > 0.0,
             compaction: self.scenario.compaction,
             access_policy: access_policy.clone(),
             hold: hold.clone(),
@@ -91,6 +98,9 @@ impl World {
         });
         inbox.extend(candidates);
         self.drive(node);
+        if node == 0 {
+            self.repeat_policy_writes();
+        }
         if self.scenario.gossip {
             self.start_gossip(node);
         }
@@ -101,7 +111,15 @@ impl World {
         self.side.fill(0);
         self.heal_disks();
         self.queue.retain(|_, event| {
-            let is_fault = matches!(event, Event::Crash { .. } | Event::Leave { .. } | Event::Partition { .. });
+            let is_fault = matches!(
+                event,
+                Event::Crash { .. }
+                    | Event::Drain { .. }
+                    | Event::Partition { .. }
+                    | Event::Interrupt { .. }
+                    | Event::DamageRows { .. }
+                    | Event::LoseDisk { .. }
+            );
             !is_fault && !matches!(event, Event::Write { .. } | Event::Delete { .. } | Event::ChangePolicy { .. })
         });
     }

@@ -7,14 +7,17 @@
 use super::{Event, Node, World};
 use bytes::Bytes;
 use peat_node_core::access::Origin;
-use peat_node_core::capability::{Capabilities, Capability};
 use peat_node_core::event::{DialFailure, Direction, Input, NetworkAction};
 use peat_node_core::ids::ConnId;
 use peat_node_core::link::Link;
-use peat_node_core::sync::frame::{Frame, VERSION_4};
+use peat_node_core::sync::frame::Frame;
 use rand::Rng;
+use rand::seq::IndexedRandom as _;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
+
+/// A link on which receipts are rare, although it is not thin.
+const MOBILE: Link = Link { round_trip: Duration::from_millis(20), rate: 100_000, ..Link::FAST };
 
 /// What a partition cuts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,10 +69,13 @@ impl World {
 
     /// The time until the link has sent `frame`.
     fn queue_on_link(&mut self, from: Node, conn: ConnId, frame: &Bytes) -> Duration {
-        let Some(rate) = self.scenario.rate else { return Duration::ZERO };
+        let link = self.conns.get(&conn).map_or_else(|| self.usual_link(), |&(a, b)| self.link(a, b));
+        if link == Link::FAST {
+            return Duration::ZERO;
+        }
         self.pieces += u64::from(matches!(Frame::decode(frame.clone()), Ok(Frame::Piece(_))));
         let busy_until = self.busy_until.entry((conn, from)).or_default();
-        *busy_until = self.uptime.max(*busy_until) + Duration::from_micros(frame.len() as u64 * 1_000_000 / rate);
+        *busy_until = self.uptime.max(*busy_until) + Duration::from_micros(frame.len() as u64 * 1_000_000 / link.rate);
         *busy_until - self.uptime
     }
 
@@ -93,10 +99,32 @@ impl World {
         self.after(queued + latency, Event::Arrive { node: to, boot, input });
     }
 
-    /// Whether the link between two nodes has receipts. In every third combined run, those of the last node have none.
-    pub(super) const fn has_receipts(&self, a: Node, b: Node) -> bool {
-        let last = self.nodes.len() - 1;
-        !(self.scenario.is_combined && self.scenario.seed.is_multiple_of(3) && (a == last || b == last))
+    fn usual_link(&self) -> Link {
+        self.scenario.rate.map_or(Link::FAST, |rate| Link { rate, ..Link::FAST })
+    }
+
+    fn link(&self, a: Node, b: Node) -> Link {
+        self.links.get(&(a.min(b), a.max(b))).copied().unwrap_or_else(|| self.usual_link())
+    }
+
+    /// In combined runs, each pair of nodes has a link of its own.
+    pub(super) fn choose_links(&mut self) {
+        let nodes = if self.scenario.is_combined { self.nodes.len() } else { 0 };
+        (0..nodes).flat_map(|a| (0..a).map(move |b| (a, b))).for_each(|(a, b)| self.choose_link(a, b));
+    }
+
+    fn choose_link(&mut self, a: Node, b: Node) {
+        let links = [self.usual_link(), self.usual_link(), Link::FAST, MOBILE];
+        self.links.extend(links.choose(&mut self.mix_rng).map(|link| ((a.min(b), a.max(b)), *link)));
+    }
+
+    /// The link of a connection changes, and both sides measure that.
+    pub(super) fn change_link(&mut self, conn: ConnId) {
+        let Some(&(a, b)) = self.conns.get(&conn) else { return };
+        self.choose_link(a, b);
+        for (node, other) in [(a, b), (b, a)] {
+            self.tell(node, Input::LinkMeasured { conn, peer: self.nodes[other].me, link: self.link(a, b) });
+        }
     }
 
     pub(super) fn dialled(&mut self, from: Node, boot: u32, to: Node) {
@@ -114,32 +142,37 @@ impl World {
         let conn = ConnId(self.id());
         self.conns.insert(conn, (from, to));
         let their_boot = self.nodes[to].boot;
-        let link = self.scenario.rate.map_or(Link::FAST, |rate| Link { rate, ..Link::FAST });
-        let mut numbers = Capabilities::own(false).numbers();
-        numbers.retain(|number| *number != Capability::Receipts as u8 || self.has_receipts(from, to));
-        let capabilities = Capabilities::from_numbers(&numbers);
-        let connected = |other: Node, direction| Input::Connected {
+        let connected = |node: Node, other: Node, direction| Input::Connected {
             conn,
             peer: self.nodes[other].me,
             direction,
-            version: VERSION_4,
-            capabilities: capabilities.with(Capability::Partial, !self.nodes[other].hold.is_all()),
-            link,
+            version: self.version(node, other),
+            capabilities: self.capabilities(other, node),
+            link: self.link(node, other),
             origin: Origin::OwnSite,
         };
-        let (inbound, outbound) = (connected(from, Direction::In), connected(to, Direction::Out));
+        let (inbound, outbound) = (connected(to, from, Direction::In), connected(from, to, Direction::Out));
         self.after(Duration::ZERO, Event::Arrive { node: to, boot: their_boot, input: inbound });
         self.after(latency, Event::Arrive { node: from, boot, input: outbound });
     }
 
     /// Closes a connection. Both sides learn of it, each in its own time.
     pub(super) fn close(&mut self, conn: ConnId) {
+        let is_apart = self.conns.get(&conn).is_some_and(|&(a, b)| self.is_apart(a, b));
+        self.end_connection(conn, self.scenario.is_combined && is_apart, Duration::ZERO);
+    }
+
+    /// A connection fails. The side that accepted it notices that `later`, possibly after the next one has begun.
+    pub(super) fn lose_connection(&mut self, conn: ConnId, later: Duration) {
+        self.end_connection(conn, true, later);
+    }
+
+    fn end_connection(&mut self, conn: ConnId, is_lost: bool, later: Duration) {
         let Some((a, b)) = self.conns.remove(&conn) else { return };
-        let is_lost = self.scenario.is_combined && self.is_apart(a, b);
-        for (node, other) in [(a, b), (b, a)] {
+        for (node, other, later) in [(a, b, Duration::ZERO), (b, a, later)] {
             let input = Input::Disconnected { conn, peer: self.nodes[other].me, is_lost };
             // Later than any message in transit, including the report that the connection is up.
-            let delay = Duration::from_millis(1_001) + self.latency();
+            let delay = Duration::from_millis(1_001) + self.latency() + later;
             let boot = self.nodes[node].boot;
             self.after(delay, Event::Arrive { node, boot, input });
         }

@@ -7,6 +7,7 @@ use super::flow::Flow;
 use super::{Node, World};
 use crate::failure::Problem;
 use bytes::Bytes;
+use peat_node_core::capability::Capability;
 use peat_node_core::docs::row::{RowView, State};
 use peat_node_core::hold::Hold;
 use peat_node_core::sync::frame::Frame;
@@ -25,7 +26,10 @@ impl World {
 
     /// Chooses what the next process of a node holds.
     pub(super) fn choose_hold(&mut self, node: Node) {
-        let Some(rng) = &mut self.parts_rng else { return self.nodes[node].hold = Hold::ALL };
+        let knows_parts = self.knows(node, Capability::Partial);
+        let Some(rng) = self.parts_rng.as_mut().filter(|_| knows_parts) else {
+            return self.nodes[node].hold = Hold::ALL;
+        };
         if self.nodes[node].boot > 0 && rng.random_bool(0.3) {
             return;
         }
@@ -50,14 +54,19 @@ impl World {
 
     /// The terms of `node` for `peer`.
     pub(super) fn terms(&self, node: Node, peer: Node) -> Terms {
-        let permissions = self.nodes[node].access_policy.permissions(&self.nodes[peer].me);
+        let mut permissions = self.nodes[node].access_policy.permissions(&self.nodes[peer].me);
+        if !self.both_know(node, peer, Capability::Terms) {
+            permissions = permissions.with_partitions([]);
+        }
         let has_leftovers = self.nodes[node].core.as_ref().is_some_and(|core| core.offers_leftovers());
         Terms { permissions, hold: self.nodes[node].hold.clone().into(), has_leftovers }
     }
 
     /// A frame names only what its receiver holds, or offers as a leftover.
     pub(super) fn check_held(&mut self, from: Node, to: Node, frame: &Bytes) {
-        let Some(frame) = self.scenario.has_parts.then(|| Frame::decode(frame.clone()).ok()).flatten() else { return };
+        // An earlier release cannot know, so a partial node closes its connections.
+        let must_know = self.scenario.has_parts && self.knows(from, Capability::Terms);
+        let Some(frame) = must_know.then(|| Frame::decode(frame.clone()).ok()).flatten() else { return };
         let ((sent, requested), terms) = (named_keys(&frame), self.terms(to, from));
         let mut named = sent.into_iter().chain(requested.into_iter().filter(|_| !terms.has_leftovers));
         if let Some(key) = named.find(|key| !terms.hold.has(key)) {
@@ -70,7 +79,9 @@ impl World {
     pub(super) fn leftover(&self, node: Node, peer: Node) -> Option<Problem> {
         let (flow, here) = (Flow::between(self, node, peer), &self.nodes[node]);
         let is_replicated = |row| RowView::parse(row).is_ok_and(|view| view.state != State::Collected);
-        let is_due = |key| !here.hold.has(key) && flow.sends(key) && flow.may_take_over(key);
+        let is_unknown = self.scenario.ephemeral > 0.0 && !self.both_know(node, peer, Capability::Ephemeral);
+        let lasts = self.is_as_durable(peer, node) && (here.is_ephemeral || !is_unknown);
+        let is_due = |key| lasts && !here.hold.has(key) && flow.sends(key) && flow.may_take_over(key);
         let mut rows = here.disk.rows.iter();
         let (key, _) = rows.find(|(key, row)| is_due(key) && is_replicated(row))?;
         Some(Problem::Leftover { node: here.me, other: self.nodes[peer].me, key: format!("{key:?}") })

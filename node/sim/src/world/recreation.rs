@@ -45,7 +45,7 @@ impl World {
         if self.uptime >= self.scenario.fault_time {
             return;
         }
-        let can_write = self.nodes[node].core.is_some() && !self.nodes[node].is_leaving && !self.nodes[node].writing;
+        let can_write = self.takes_calls(node) && !self.nodes[node].writing;
         if !can_write || !self.knows_of_delete(node, &key) {
             return self.after(CHECK_INTERVAL, Event::Recreate { node, key, leaf });
         }
@@ -57,7 +57,7 @@ impl World {
         self.drive(node);
     }
 
-    fn knows_of_delete(&self, node: Node, key: &Key) -> bool {
+    pub(super) fn knows_of_delete(&self, node: Node, key: &Key) -> bool {
         let revision = self.nodes[node].disk.rows.get(key).and_then(|row| Some(RowView::parse(row).ok()?.revision));
         matches!(revision, Some(Revision::Full { lifecycle, .. }) if lifecycle.tombstone.is_some())
     }

@@ -2,11 +2,13 @@
 
 use super::access_policies::AccessPolicies;
 use super::bounds::InFlight;
+use super::checkpoint::Checkpoint;
 use super::disks::Commits;
 use super::links::Cut;
 use super::short_lived::ShortLived;
 use super::{Event, Node, SWEEP, SimNode, World};
 use crate::{SKEW, Scenario};
+use peat_node_core::DrainFor;
 use peat_node_core::access::AccessPolicy;
 use peat_node_core::event::PeerAddresses;
 use peat_node_core::hold::Hold;
@@ -27,6 +29,8 @@ impl World {
         third_rng.set_stream(2);
         let mut parts_rng = rng.clone();
         parts_rng.set_stream(3);
+        let mut mix_rng = rng.clone();
+        mix_rng.set_stream(4);
         let all: Vec<Node> = (0..scenario.nodes).collect();
         let nodes = all
             .iter()
@@ -45,7 +49,10 @@ impl World {
                     boot: 0,
                     core: None,
                     clock_checkpoint: None,
-                    checkpoint: (None, None),
+                    checkpoint: Checkpoint::default(),
+                    booted_at: Duration::ZERO,
+                    is_ephemeral: mix_rng.random_bool(scenario.ephemeral),
+                    local_writes: Vec::new(),
                     disk: MemoryRows::default(),
                     commits: Commits::new(second_rng.random_bool(scenario.stalling)),
                     inbox: VecDeque::new(),
@@ -63,6 +70,7 @@ impl World {
             rng,
             second_rng,
             third_rng,
+            mix_rng,
             parts_rng: scenario.has_parts.then_some(parts_rng),
             scenario: scenario.clone(),
             uptime: Duration::ZERO,
@@ -76,7 +84,8 @@ impl World {
             in_flight: InFlight::default(),
             violation: None,
             pending: BTreeMap::new(),
-            tombstone_policy: None,
+            changes: BTreeMap::new(),
+            policy_writes: BTreeMap::new(),
             kept: Vec::new(),
             awaited: BTreeMap::new(),
             stored: 0,
@@ -89,14 +98,18 @@ impl World {
             duplicates: 0,
             failed: 0,
             dropped: 0,
-            shutdowns: (0, 0),
+            removed: 0,
+            verdicts: BTreeSet::new(),
+            losses: Vec::new(),
+            links: BTreeMap::new(),
             short_lived: ShortLived::default(),
             trace: DefaultHasher::new(),
             access_policies: AccessPolicies::new(scenario.seed),
         };
         world.assign_policies(scenario.policy_changes, scenario.fault_time);
+        world.choose_links();
         all.iter().for_each(|&node| world.boot(node));
-        world.set_tombstone_policy();
+        world.set_collection_policies();
         world.set_merge_rules();
         world.plan(scenario);
         world
@@ -115,13 +128,26 @@ impl World {
         for _ in 0..scenario.shutdowns {
             let at = self.third_rng.random_range(Duration::ZERO..scenario.fault_time);
             let node = self.third_rng.random_range(nodes.clone());
-            self.at(at, Event::Leave { node });
+            self.at(at, Event::Drain { node, caller: DrainFor::Shutdown });
         }
+        self.plan_mixed(scenario.drains, |node| Event::Drain { node, caller: DrainFor::Client });
+        self.plan_mixed(scenario.interruptions, |node| Event::Interrupt { node });
+        self.plan_mixed(scenario.losses, |node| Event::DamageRows { node });
+        self.plan_mixed(scenario.losses, |node| Event::LoseDisk { node });
         self.after(SWEEP, Event::Sweep);
         let slot = scenario.fault_time / (scenario.partitions.max(1) as u32);
         for number in 0..scenario.partitions as u32 {
             let length = slot / 2;
             self.at(slot * number + slot / 4, Event::Partition { length });
+        }
+    }
+
+    /// Schedules `count` events at random nodes and times.
+    pub(super) fn plan_mixed(&mut self, count: usize, event: impl Fn(Node) -> Event) {
+        for _ in 0..count {
+            let at = self.mix_rng.random_range(Duration::ZERO..self.scenario.fault_time);
+            let node = self.mix_rng.random_range(0..self.nodes.len());
+            self.at(at, event(node));
         }
     }
 

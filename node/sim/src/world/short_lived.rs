@@ -10,6 +10,9 @@ use rand::Rng;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// Their collection.
+pub(super) const NOTES: &str = "notes";
+
 /// Longest lifetime of such a document, and longest wait for it to reach the node that deletes it.
 const MAX_LIFETIME: Duration = Duration::from_secs(5);
 
@@ -42,7 +45,7 @@ impl World {
             return;
         }
         let request = RequestId(self.id());
-        let key = key("notes", &self.doc_id("brief", request.0));
+        let key = key(NOTES, &self.doc_id("brief", request.0));
         self.short_lived.writes.insert(request, key.clone());
         self.record_own_write(node, &key);
         let edit = Edit::Put(content(&key));
@@ -70,8 +73,7 @@ impl World {
 
     /// Deletes the document if it has reached `node`; otherwise tries again later.
     pub(super) fn delete_for_good(&mut self, node: Node, key: Key) {
-        let takes_calls = self.nodes[node].core.is_some() && !self.nodes[node].is_leaving;
-        if !takes_calls || self.document(node, &key).is_none() {
+        if !self.takes_calls(node) || self.document(node, &key).is_none() {
             return self.delete_later(key);
         }
         let request = RequestId(self.id());

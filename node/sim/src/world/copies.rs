@@ -1,0 +1,91 @@
+//! Which disks have a row. Only the disks are read here: what an engine believes does not count.
+
+use super::short_lived::NOTES;
+use super::{Node, World, Written};
+use crate::failure::Problem;
+use peat_node_core::docs::row::RowView;
+use peat_node_core::event::Write;
+use peat_node_core::ids::Key;
+use peat_node_core::timestamp::Timestamp;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub(super) type Rows = BTreeMap<Key, Vec<u8>>;
+
+/// What a copy of a row must have.
+#[derive(Debug, Clone)]
+pub(super) struct Original {
+    pub(super) key: Key,
+    last_write: Option<Timestamp>,
+    /// A later write does not replace these.
+    leaves: Vec<Written>,
+}
+
+impl Original {
+    /// One write, and the leaf that it has added.
+    pub(super) fn of_write(key: Key, last_write: Option<Timestamp>, leaf: Option<&Written>) -> Self {
+        Self { leaves: Vec::from_iter(leaf.cloned()), key, last_write }
+    }
+
+    pub(super) fn is_in(&self, rows: &Rows) -> bool {
+        let Some(row) = rows.get(&self.key) else { return false };
+        let has_leaves = || {
+            let document = RowView::parse(row).ok().and_then(|view| view.document().ok()?);
+            document.is_some_and(|document| self.leaves.iter().all(|leaf| leaf.is_in(&document)))
+        };
+        last_write(row) >= self.last_write && (self.leaves.is_empty() || has_leaves())
+    }
+}
+
+/// The timestamp of the last write or delete in a row.
+pub(super) fn last_write(row: &[u8]) -> Option<Timestamp> {
+    RowView::parse(row).ok().map(|view| view.revision.newest().without_expiry())
+}
+
+/// Rows that a disk has lost. Receipts that it gave earlier were true.
+#[derive(Debug)]
+pub(super) struct Loss {
+    pub(super) at: Duration,
+    pub(super) node: Node,
+    pub(super) rows: Rows,
+    /// Whether the node had announced its shutdown, so that its peers must not rely on it.
+    pub(super) was_announced: bool,
+}
+
+impl World {
+    /// The row of `key` on the disk of `node`.
+    pub(super) fn original(&self, node: Node, key: &Key) -> Original {
+        let last_write = self.nodes[node].disk.rows.get(key).and_then(|row| last_write(row));
+        // A recreated document has the same leaves as before its delete, and those need not survive.
+        let document =
+            (key.collection() != NOTES || self.knows_of_delete(node, key)).then(|| self.document(node, key)).flatten();
+        let is_in = |written: &&Written| written.key == *key && document.as_ref().is_some_and(|it| written.is_in(it));
+        let leaves = self.kept.iter().filter(is_in).cloned().collect();
+        Original { key: key.clone(), last_write, leaves }
+    }
+
+    /// Whether the disk of a node that `counts` has a copy.
+    pub(super) fn has_copy(&self, original: &Original, counts: impl Fn(Node) -> bool) -> bool {
+        (0..self.nodes.len()).any(|node| counts(node) && original.is_in(&self.nodes[node].disk.rows))
+    }
+
+    /// Whether the copy on the disk of `other` is as durable as one on the disk of `node`.
+    pub(super) fn is_as_durable(&self, other: Node, node: Node) -> bool {
+        other != node && (self.nodes[node].is_ephemeral || !self.nodes[other].is_ephemeral)
+    }
+
+    /// A node may drop a row only if it has handed that over. The receipt came during its present process.
+    pub(super) fn check_handoff(&mut self, node: Node, writes: &BTreeMap<Key, Write>) {
+        let dropped =
+            writes.iter().filter(|(key, write)| write.row.is_empty() && self.nodes[node].disk.rows.contains_key(key));
+        let is_stored = |original: &Original| {
+            let mut losses = self.losses.iter().filter(|loss| loss.at >= self.nodes[node].booted_at);
+            self.has_copy(original, |other| self.is_as_durable(other, node))
+                || losses.any(|loss| self.is_as_durable(loss.node, node) && original.is_in(&loss.rows))
+        };
+        if let Some(original) = dropped.map(|(key, _)| self.original(node, key)).find(|original| !is_stored(original)) {
+            let (node, key) = (self.nodes[node].me, format!("{:?}", original.key));
+            self.violation.get_or_insert(Problem::Dropped { node, key });
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Nodes that shut down like a deleted pod, and clients that drain a node which keeps running.
+//!
+//! If the node's own verdict is that its rows are safe, the disk is removed with the node. Each of its rows must then be
+//! on another disk.
+
+use super::copies::Original;
+use super::{Event, Node, World};
+use crate::failure::Problem;
+use peat_node_core::event::Input;
+use peat_node_core::{DrainFor, Verdict};
+use rand::Rng as _;
+use std::time::Duration;
+
+/// How often the verdict is read.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A caller that waits for the verdict of one process.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Drain {
+    node: Node,
+    boot: u32,
+    caller: DrainFor,
+    since: Duration,
+    /// When the operator has named the peers.
+    peers_known_at: Duration,
+}
+
+impl World {
+    pub(super) fn begin_drain(&mut self, node: Node, caller: DrainFor) {
+        if !self.takes_calls(node) {
+            return;
+        }
+        if caller == DrainFor::Shutdown {
+            self.nodes[node].is_leaving = true;
+            self.nodes[node].inbox.push_back(Input::Shutdown);
+        }
+        self.tell(node, Input::AwaitPeers { begins: true });
+        let peers_known_at = self.uptime + Duration::from_secs(self.mix_rng.random_bool(0.2).into());
+        let drain = Drain { node, boot: self.nodes[node].boot, caller, since: self.uptime, peers_known_at };
+        self.after(CHECK_INTERVAL, Event::ReadVerdict(drain));
+    }
+
+    /// Does what the verdict permits.
+    pub(super) fn read_verdict(&mut self, drain: Drain) {
+        let Drain { node, boot, caller, since, peers_known_at } = drain;
+        if !self.runs(node, boot) {
+            return;
+        }
+        let is_busy = self.nodes[node].writing || !self.nodes[node].inbox.is_empty();
+        let copies = self.nodes[node].core.as_mut().filter(|_| !is_busy).and_then(|core| core.copies());
+        let verdict = copies.map(|copies| copies.verdict(caller, self.uptime >= peers_known_at));
+        self.verdicts.extend(verdict.map(|verdict| format!("{caller:?}: {verdict:?}")));
+        match verdict {
+            Some(Verdict::Safe) if self.check_safe(drain) => {
+                self.removed += 1;
+                self.remove_with_disk(node, caller == DrainFor::Shutdown);
+            }
+            Some(Verdict::Wait(_)) | None if self.uptime < since + self.scenario.fault_time / 4 => {
+                self.after(CHECK_INTERVAL, Event::ReadVerdict(drain));
+            }
+            _ if caller == DrainFor::Shutdown => self.stop(node),
+            _ => self.tell(node, Input::AwaitPeers { begins: false }),
+        }
+    }
+
+    /// Checks the verdict `Safe`, and returns whether the disk may go.
+    ///
+    /// A receipt describes the moment at which the peer sent it. If that peer's disk was lost during the drain, the
+    /// verdict is right but the disk stays: of two nodes that are drained to each other, only one may be deleted.
+    fn check_safe(&mut self, Drain { node, caller, since, .. }: Drain) -> bool {
+        // A shutdown cannot wait for a volume: the pod ends in any case.
+        let counts =
+            |other: Node| if caller == DrainFor::Client { self.is_as_durable(other, node) } else { other != node };
+        let originals = self.nodes[node].disk.rows.keys().map(|key| self.original(node, key));
+        let only_here: Vec<Original> = originals.filter(|original| !self.has_copy(original, counts)).collect();
+        let losses = self.losses.iter().filter(|loss| loss.at >= since && !loss.was_announced && counts(loss.node));
+        let was_copied = |original: &&Original| losses.clone().any(|loss| original.is_in(&loss.rows));
+        if let Some(original) = only_here.iter().find(|original| !was_copied(original)) {
+            let (node, what) = (self.nodes[node].me, format!("{:?}", original.key));
+            self.violation.get_or_insert(Problem::OnlyCopy { node, caller, what });
+        }
+        only_here.is_empty()
+    }
+
+    /// Whether a caller still waits for a verdict.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.queue.values().any(|event| matches!(event, Event::ReadVerdict(_)))
+    }
+}

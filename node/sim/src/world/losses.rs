@@ -1,0 +1,68 @@
+//! Disks that are removed, and rows that are damaged.
+//!
+//! Without the verdict of its node, a disk loses only what another holder has too. So the mesh as a whole may lose
+//! nothing, although receipts have become untrue.
+
+use super::checkpoint::Checkpoint;
+use super::copies::{Loss, Rows};
+use super::disks::Commits;
+use super::{Event, Node, SimNode, World, Written};
+use peat_node_core::event::Input;
+use peat_node_core::ids::Key;
+use rand::Rng as _;
+use std::time::Duration;
+
+/// How soon a loss that would take the only copy is tried again.
+const RETRY_AFTER: Duration = Duration::from_millis(300);
+
+impl World {
+    /// A node returns empty, without a drain.
+    pub(super) fn lose_disk(&mut self, node: Node) {
+        if self.nodes[node].disk.rows.keys().all(|key| self.is_redundant(node, key)) {
+            self.remove_with_disk(node, false);
+        } else {
+            self.after(RETRY_AFTER, Event::LoseDisk { node });
+        }
+    }
+
+    /// The store of a running node quarantines some rows.
+    pub(super) fn damage_rows(&mut self, node: Node) {
+        let SimNode { core, writing, commits, disk, .. } = &self.nodes[node];
+        if core.is_none() || *writing || commits.is_in_doubt() {
+            return self.after(RETRY_AFTER, Event::DamageRows { node });
+        }
+        let mut keys: Vec<Key> = disk.rows.keys().filter(|key| self.is_redundant(node, key)).cloned().collect();
+        keys.retain(|_| self.mix_rng.random_bool(0.2));
+        let rows = keys.iter().filter_map(|key| Some((key.clone(), disk.rows.get(key)?.clone()))).collect();
+        self.lose(node, rows, false);
+        self.nodes[node].core.iter_mut().for_each(|core| core.rows_lost(&keys));
+        self.tell(node, Input::Tick);
+    }
+
+    /// A copy that waits for a handoff does not count: its node may have the receipt of this one already.
+    fn is_redundant(&self, node: Node, key: &Key) -> bool {
+        self.has_copy(&self.original(node, key), |other| other != node && self.nodes[other].hold.has(key))
+    }
+
+    /// Ends the node and removes its disk.
+    pub(super) fn remove_with_disk(&mut self, node: Node, was_announced: bool) {
+        self.crash(node);
+        self.lose(node, self.nodes[node].disk.rows.clone(), was_announced);
+        let SimNode { commits, checkpoint, clock_checkpoint, local_writes, .. } = &mut self.nodes[node];
+        (*commits, *checkpoint, *clock_checkpoint) = (Commits::new(false), Checkpoint::default(), None);
+        local_writes.clear();
+    }
+
+    fn lose(&mut self, node: Node, rows: Rows, was_announced: bool) {
+        self.forget_copied_writes();
+        // What the disk had stored was acknowledged rightly, and can no longer be checked.
+        let mut awaited = std::mem::take(&mut self.awaited);
+        let is_stored = |written: &Written| self.document(node, &written.key).is_some_and(|it| written.is_in(&it));
+        awaited.retain(|_, written| !(rows.contains_key(&written.key) && is_stored(written)));
+        self.awaited = awaited;
+        let disk = &mut self.nodes[node].disk;
+        disk.rows.retain(|key, _| !rows.contains_key(key));
+        disk.history.retain(|(key, _), _| !rows.contains_key(key));
+        self.losses.push(Loss { at: self.uptime, node, rows, was_announced });
+    }
+}
