@@ -171,6 +171,14 @@ pub enum Problem {
         /// The documents.
         keys: String,
     },
+    /// A site does not count a write that its hub lacks.
+    #[error("node {node:?} says that the hub lacks nothing, but the hub never had its write of {key}")]
+    NotAtHub {
+        /// The node.
+        node: PeerId,
+        /// The document.
+        key: String,
+    },
     /// An intact history was taken for a damaged one.
     #[error("node {node:?} repaired {documents} documents whose histories were intact")]
     NeedlessRepair {

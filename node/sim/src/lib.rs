@@ -10,7 +10,7 @@
 //! - damaged rows, nodes that return empty, full disks, and peers that are disconnected, revoked or paused;
 //! - tombstones that are collected within seconds, and histories that are compacted after a few writes, while nodes are
 //!   away;
-//! - access policies, and parts that nodes hold, which differ between nodes and change.
+//! - access policies, borders of sites, and parts that nodes hold, which differ between nodes and change.
 
 mod check;
 mod failure;
@@ -95,6 +95,8 @@ pub struct Scenario {
     pub ephemeral: f64,
     /// Whether some documents expire by the policy of their collection.
     pub has_expiry: bool,
+    /// Whether the nodes are in a hub and its sites.
+    pub has_sites: bool,
 }
 
 impl Scenario {
@@ -132,6 +134,7 @@ impl Scenario {
             earlier_release: None,
             ephemeral: 0.0,
             has_expiry: false,
+            has_sites: false,
         }
     }
 
@@ -182,6 +185,7 @@ impl Scenario {
             earlier_release: EARLIER_RELEASES.get(rng.random_range(0..EARLIER_RELEASES.len() * 3)).copied(),
             ephemeral: if rng.random_bool(0.3) { 0.5 } else { 0.0 },
             has_expiry: rng.random_bool(0.3),
+            has_sites: rng.random_bool(0.4),
             writes: nodes * 30,
             short_lived: 0.3,
             ..links
@@ -298,7 +302,7 @@ impl Run<'_> {
             self.until(World::is_up)?;
             self.pass(Duration::from_secs(20))?;
         }
-        if self.scenario.policy_changes > 0 || self.scenario.has_parts {
+        if self.scenario.policy_changes > 0 || self.scenario.has_parts || self.scenario.has_sites {
             self.check_policies()?;
             self.world.hold_everything();
         }

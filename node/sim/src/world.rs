@@ -23,6 +23,7 @@ mod recreation;
 mod releases;
 mod setup;
 mod short_lived;
+mod sites;
 mod unsent;
 
 use super::failure::Problem;
@@ -39,7 +40,7 @@ use links::Cut;
 use peat_node_core::DrainFor;
 use peat_node_core::FirstSync;
 use peat_node_core::MeshEngine;
-use peat_node_core::access::AccessPolicy;
+use peat_node_core::access::{AccessPolicy, Border};
 use peat_node_core::event::{Input, Outputs, PeerAddresses};
 use peat_node_core::hold::Hold;
 use peat_node_core::ids::{ConnId, Key, PeerId, RequestId};
@@ -50,6 +51,7 @@ use short_lived::ShortLived;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
+use unsent::LocalWrites;
 
 type Node = usize;
 
@@ -92,6 +94,9 @@ enum Event {
     },
     /// The access policy of a node changes.
     ChangePolicy {
+        node: Node,
+    },
+    ChangeBorder {
         node: Node,
     },
     Crash {
@@ -153,8 +158,8 @@ struct SimNode {
     booted_at: Duration,
     /// Whether it has no volume.
     is_ephemeral: bool,
-    /// Its acknowledged writes that no other disk is known to have had.
-    local_writes: Vec<Original>,
+    local_writes: LocalWrites,
+    border: Border,
     disk: MemoryRows,
     commits: Commits,
     inbox: VecDeque<Input>,
@@ -288,6 +293,7 @@ impl World {
             Event::Dialled { from, boot, to } => self.dialled(from, boot, to),
             Event::Write { node } => self.write(node),
             Event::ChangePolicy { node } => self.change_policy(node),
+            Event::ChangeBorder { node } => self.change_border(node),
             Event::Crash { node } => self.crash(node),
             Event::Boot { node } => self.boot(node),
             Event::Drain { node, caller } => self.begin_drain(node, caller),

@@ -43,10 +43,11 @@ impl AccessPolicies {
 impl World {
     /// Gives each node a policy, and schedules changes during the faults.
     pub(super) fn assign_policies(&mut self, changes: usize, fault_time: std::time::Duration) {
+        self.access_policies.are_active = changes > 0 || self.scenario.has_sites;
         if changes == 0 {
+            self.record_possible_flows();
             return;
         }
-        self.access_policies.are_active = true;
         // One policy for all, one for each, or some of both.
         let common = self.random_policy();
         let differing = [0.0, 0.3, 1.0][self.access_policies.rng.random_range(0..3)];
@@ -69,9 +70,10 @@ impl World {
         self.record_possible_flows();
     }
 
-    /// Removes all policies.
+    /// Removes all policies, and the lists of sites.
     pub(crate) fn remove_policies(&mut self) {
         self.access_policies.are_active = false;
+        self.open_borders();
         (0..self.nodes.len()).for_each(|node| self.assign_policy(node, AccessPolicy::default()));
     }
 
@@ -109,6 +111,9 @@ impl World {
     }
 
     fn record_possible_flows(&mut self) {
+        if !self.access_policies.are_active {
+            return;
+        }
         for (a, b) in (0..self.nodes.len()).flat_map(|a| (0..self.nodes.len()).map(move |b| (a, b))) {
             let (here, there) =
                 (self.nodes[a].access_policy.permissions(&self.nodes[b].me), &self.nodes[b].access_policy);
@@ -136,7 +141,8 @@ impl World {
         for output in &outputs.actions {
             let NetworkAction::Send { peer, frame, .. } = output else { continue };
             let Ok(frame) = Frame::decode(frame.clone()) else { continue };
-            let permissions = self.nodes[node].access_policy.permissions(peer);
+            let Some(to) = self.nodes.iter().position(|other| other.me == *peer) else { continue };
+            let permissions = self.terms(node, to).permissions;
             let (sent, requested) = named_keys(&frame);
             let leak = sent.into_iter().find(|key| !permissions.at(key.collection(), key.partition()).read);
             // A node may have its rows confirmed where it may only read.

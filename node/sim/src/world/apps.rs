@@ -24,7 +24,9 @@ impl World {
             }
             return;
         }
-        self.nodes[node].local_writes.extend(self.changes.remove(&request).filter(|_| answer.is_ok()));
+        if let Some(write) = self.changes.remove(&request).filter(|_| answer.is_ok()) {
+            self.record_local_write(node, write);
+        }
         self.acknowledged += usize::from(answer.is_ok());
         self.finish_short_lived(request, answer.is_ok());
         if let Some(collection) = self.policy_writes.remove(&request).filter(|_| answer.is_err()) {

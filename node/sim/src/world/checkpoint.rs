@@ -14,6 +14,7 @@ const AFTER_BATCH: f64 = 0.02;
 pub(super) struct Checkpoint {
     pub(super) replicated_digest: Option<u128>,
     pub(super) unsent_since: Option<Duration>,
+    pub(super) not_at_hub_since: Option<Duration>,
     pub(super) first_sync: FirstSync,
 }
 
@@ -33,6 +34,7 @@ impl World {
         here.checkpoint = Checkpoint {
             replicated_digest: (stats.replication == Replication::Replicated).then_some(stats.digest),
             unsent_since: Some(since(stats.unsent_since)),
+            not_at_hub_since: stats.not_at_hub.map(|_| since(stats.not_at_hub_since)),
             first_sync: stats.first_sync,
         };
     }

@@ -61,11 +61,11 @@ impl World {
         let (actor, seed) = (self.rng.random(), self.rng.random());
         let peers: Vec<PeerId> = self.nodes[node].peers.iter().map(|&peer| self.nodes[peer].me).collect();
         let wall = now(self.uptime, self.nodes[node].skew).wall;
-        let Checkpoint { replicated_digest, unsent_since, first_sync } = self.nodes[node].checkpoint;
+        let Checkpoint { replicated_digest, unsent_since, not_at_hub_since, first_sync } = self.nodes[node].checkpoint;
         let is_ephemeral = self.nodes[node].is_ephemeral;
         self.nodes[node].booted_at = self.uptime;
         let earlier_peers = self.nodes.iter().map(|other| other.me).filter(|_| unsent_since.is_some()).collect();
-        let SimNode { me, boot, core, clock_checkpoint, disk, inbox, access_policy, hold, is_leaving, .. } =
+        let SimNode { me, boot, core, clock_checkpoint, disk, inbox, access_policy, border, hold, is_leaving, .. } =
             &mut self.nodes[node];
         *boot += 1;
         *is_leaving = false;
@@ -73,6 +73,7 @@ impl World {
             clock_checkpoint: *clock_checkpoint,
             replicated_digest,
             unsent_since,
+            not_at_hub_since,
             earlier_peers,
             first_sync,
             is_ephemeral,
@@ -96,6 +97,7 @@ impl World {
             peer,
             addresses: vec!["sim:1".into()],
         });
+        inbox.extend(border.place.is_some().then(|| Input::Border(border.clone())));
         inbox.extend(candidates);
         self.drive(node);
         if node == 0 {
@@ -116,6 +118,7 @@ impl World {
                 Event::Crash { .. }
                     | Event::Drain { .. }
                     | Event::Partition { .. }
+                    | Event::ChangeBorder { .. }
                     | Event::Interrupt { .. }
                     | Event::DamageRows { .. }
                     | Event::LoseDisk { .. }

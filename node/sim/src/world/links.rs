@@ -6,7 +6,6 @@
 
 use super::{Event, Node, World};
 use bytes::Bytes;
-use peat_node_core::access::Origin;
 use peat_node_core::event::{DialFailure, Direction, Input, NetworkAction};
 use peat_node_core::ids::ConnId;
 use peat_node_core::link::Link;
@@ -149,7 +148,7 @@ impl World {
             version: self.version(node, other),
             capabilities: self.capabilities(other, node),
             link: self.link(node, other),
-            origin: Origin::OwnSite,
+            origin: self.origin(node, other),
         };
         let (inbound, outbound) = (connected(to, from, Direction::In), connected(from, to, Direction::Out));
         self.after(Duration::ZERO, Event::Arrive { node: to, boot: their_boot, input: inbound });

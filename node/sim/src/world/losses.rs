@@ -6,6 +6,7 @@
 use super::checkpoint::Checkpoint;
 use super::copies::{Loss, Rows};
 use super::disks::Commits;
+use super::unsent::LocalWrites;
 use super::{Event, Node, SimNode, World, Written};
 use peat_node_core::event::Input;
 use peat_node_core::ids::Key;
@@ -50,7 +51,7 @@ impl World {
         self.lose(node, self.nodes[node].disk.rows.clone(), was_announced);
         let SimNode { commits, checkpoint, clock_checkpoint, local_writes, .. } = &mut self.nodes[node];
         (*commits, *checkpoint, *clock_checkpoint) = (Commits::new(false), Checkpoint::default(), None);
-        local_writes.clear();
+        *local_writes = LocalWrites::default();
     }
 
     fn lose(&mut self, node: Node, rows: Rows, was_announced: bool) {

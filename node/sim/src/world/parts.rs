@@ -4,7 +4,7 @@
 
 use super::access_policies::{COLLECTIONS, named_keys};
 use super::flow::Flow;
-use super::{Node, World};
+use super::{Node, SimNode, World};
 use crate::failure::Problem;
 use bytes::Bytes;
 use peat_node_core::capability::Capability;
@@ -54,7 +54,8 @@ impl World {
 
     /// The terms of `node` for `peer`.
     pub(super) fn terms(&self, node: Node, peer: Node) -> Terms {
-        let mut permissions = self.nodes[node].access_policy.permissions(&self.nodes[peer].me);
+        let SimNode { access_policy, border, .. } = &self.nodes[node];
+        let mut permissions = access_policy.permissions_at(border, &self.nodes[peer].me, &self.origin(node, peer));
         if !self.both_know(node, peer, Capability::Terms) {
             permissions = permissions.with_partitions([]);
         }
@@ -79,7 +80,9 @@ impl World {
     pub(super) fn leftover(&self, node: Node, peer: Node) -> Option<Problem> {
         let (flow, here) = (Flow::between(self, node, peer), &self.nodes[node]);
         let is_replicated = |row| RowView::parse(row).is_ok_and(|view| view.state != State::Collected);
-        let is_unknown = self.scenario.ephemeral > 0.0 && !self.both_know(node, peer, Capability::Ephemeral);
+        let is_unknown = self.scenario.ephemeral > 0.0
+            && self.is_same_place(node, peer)
+            && !self.both_know(node, peer, Capability::Ephemeral);
         let lasts = self.is_as_durable(peer, node) && (here.is_ephemeral || !is_unknown);
         let is_due = |key| lasts && !here.hold.has(key) && flow.sends(key) && flow.may_take_over(key);
         let mut rows = here.disk.rows.iter();

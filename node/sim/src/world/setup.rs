@@ -6,10 +6,11 @@ use super::checkpoint::Checkpoint;
 use super::disks::Commits;
 use super::links::Cut;
 use super::short_lived::ShortLived;
+use super::unsent::LocalWrites;
 use super::{Event, Node, SWEEP, SimNode, World};
 use crate::{SKEW, Scenario};
 use peat_node_core::DrainFor;
-use peat_node_core::access::AccessPolicy;
+use peat_node_core::access::{AccessPolicy, Border};
 use peat_node_core::event::PeerAddresses;
 use peat_node_core::hold::Hold;
 use peat_node_core::ids::PeerId;
@@ -51,8 +52,11 @@ impl World {
                     clock_checkpoint: None,
                     checkpoint: Checkpoint::default(),
                     booted_at: Duration::ZERO,
-                    is_ephemeral: mix_rng.random_bool(scenario.ephemeral),
-                    local_writes: Vec::new(),
+                    // An earlier release cannot say that it has no volume, and is taken for a store by other places.
+                    is_ephemeral: mix_rng.random_bool(scenario.ephemeral)
+                        && !(scenario.has_sites && scenario.earlier_release.is_some()),
+                    local_writes: LocalWrites::default(),
+                    border: Border::default(),
                     disk: MemoryRows::default(),
                     commits: Commits::new(second_rng.random_bool(scenario.stalling)),
                     inbox: VecDeque::new(),
@@ -108,6 +112,7 @@ impl World {
         };
         world.assign_policies(scenario.policy_changes, scenario.fault_time);
         world.choose_links();
+        world.assign_places();
         all.iter().for_each(|&node| world.boot(node));
         world.set_collection_policies();
         world.set_merge_rules();
