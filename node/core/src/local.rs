@@ -76,7 +76,7 @@ impl Local {
     pub(crate) fn record_missing_at_hub(&mut self, key: &Key) {
         let mark = self.custody.next_mark();
         if let Some(ledger) = self.custody.not_at_hub.as_mut().filter(|ledger| !ledger.has(key)) {
-            ledger.add_undated([key.clone()], self.replica.wall(), mark);
+            ledger.add_undated([key.clone()], self.replica.wall_and_newest(), mark);
         }
     }
 }

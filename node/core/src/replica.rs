@@ -304,6 +304,11 @@ impl Replica {
         self.compactions
     }
 
+    /// The wall time, and that of the newest write. The writer's clock may be ahead.
+    pub(crate) fn wall_and_newest(&self) -> (Duration, Duration) {
+        (self.wall, self.clock.last().wall())
+    }
+
     /// Documents from peers with timestamps too far ahead of the local clock, since start.
     pub(crate) const fn timestamps_ahead(&self) -> u64 {
         self.timestamps_ahead

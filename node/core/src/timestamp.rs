@@ -112,6 +112,11 @@ impl Clock {
         Self { previous_checkpoint: checkpoint, ..Self::default() }
     }
 
+    /// The latest timestamp that was issued or observed.
+    pub(crate) const fn last(&self) -> Timestamp {
+        self.last
+    }
+
     /// Replaces the time of a wall clock that was never set by the one that other nodes have shown, to this process or
     /// the previous one.
     pub(crate) fn correct(&mut self, now: Now) -> Now {

@@ -84,12 +84,21 @@ impl Ledger {
     }
 
     /// These rows need a receipt from the wall time `now` on. The times of their writes are not in memory, so they get
-    /// the earliest one, which keeps them counted after a restart.
-    pub(crate) fn add_undated(&mut self, keys: impl IntoIterator<Item = Key>, now: Duration, mark: Mark) {
+    /// the earliest one, which keeps them counted after a restart. No row was written after `newest`.
+    pub(crate) fn add_undated(
+        &mut self,
+        keys: impl IntoIterator<Item = Key>,
+        (now, newest): (Duration, Duration),
+        mark: Mark,
+    ) {
         if self.oldest() != Some(Duration::ZERO) {
             self.undated_since = now;
         }
-        keys.into_iter().for_each(|key| self.add(&key, Duration::ZERO, mark));
+        for key in keys {
+            self.add(&key, Duration::ZERO, mark);
+            // Otherwise any report about the hub would confirm the row.
+            self.add(&key, newest, mark);
+        }
     }
 
     pub(crate) fn remove(&mut self, key: &Key) {

@@ -56,7 +56,7 @@ impl MeshEngine {
         }
         let is_new =
             |key: &Key| self.local.border.sends(key.collection()) && !(has_counted && before.sends(key.collection()));
-        ledger.add_undated(self.local.replica.keys().filter(is_new), self.local.replica.wall(), mark);
+        ledger.add_undated(self.local.replica.keys().filter(is_new), self.local.replica.wall_and_newest(), mark);
     }
 
     /// The writes of the site that the hub has not confirmed, and the number of nodes between this one and the hub.

@@ -53,14 +53,14 @@ impl MeshEngine {
         let has_lost_store = self.local.custody.has_lost_store(peer, stage == Stage::Done);
         let is_new = |it: &&Neighbour| stage != Stage::Done && (has_lost_store || it.is_hub() && is_first);
         let Some(neighbour) = self.neighbours.get(&peer).filter(is_new) else { return };
-        let (wall, mark) = (self.local.replica.wall(), self.local.custody.next_mark());
+        let (times, mark) = (self.local.replica.wall_and_newest(), self.local.custody.next_mark());
         let held = || self.local.replica.keys().filter(|key| neighbour.flow().theirs().hold.has(key));
         if let Some(ledger) = self.local.custody.not_at_hub.as_mut().filter(|_| neighbour.is_hub()) {
-            ledger.add_undated(held().filter(|key| self.local.border.sends(key.collection())), wall, mark);
+            ledger.add_undated(held().filter(|key| self.local.border.sends(key.collection())), times, mark);
         }
         let has_all = |(peer, it): (&PeerId, &Neighbour)| it.was_full_copy() && !self.local.custody.is_leaving(peer);
         if has_lost_store && !self.local.replica.is_empty() && !self.neighbours.iter().any(has_all) {
-            self.local.custody.unsent.add_undated(held(), wall, mark);
+            self.local.custody.unsent.add_undated(held(), times, mark);
             self.local.custody.void_complete_copy();
         }
         self.next_review = Duration::ZERO;

@@ -262,3 +262,19 @@ fn site_counts_what_the_hub_lacks_although_a_sibling_has_it() {
     talk(&mut pod, &mut gateway);
     assert_eq!(not_at_hub(&pod), Some((1, Obstacle::Offline)), "the hub has the first write");
 }
+
+fn aurora(send: &[&str]) -> Input {
+    let send = Some(send.iter().map(|name| (*name).to_owned()).collect());
+    Input::Border(Border { place: Some(Place::Site("aurora".into())), send, receive: None })
+}
+
+#[test]
+fn report_of_a_sibling_does_not_confirm_rows_of_unknown_age() {
+    let [mut gateway, mut pod] = [2, 3].map(TestNode::new);
+    gateway.tell(aurora(&["logs"]));
+    pod.put("logs/1", "{}");
+    talk(&mut pod, &mut gateway);
+    pod.tell(aurora(&["logs"]));
+    talk(&mut pod, &mut gateway);
+    assert_eq!([pod, gateway].map(|node| node.stats().not_at_hub.unwrap().documents), [1, 1]);
+}
