@@ -75,6 +75,8 @@ pub struct Config {
     pub unsent_since: Option<Duration>,
     /// The same for receipts of the hub, if the previous process belonged to a site.
     pub not_at_hub_since: Option<Duration>,
+    /// [`Stats::sent_to_hub`] at that time.
+    pub sent_to_hub: u64,
     /// The peers of earlier processes, which may have given receipts.
     pub earlier_peers: Vec<PeerId>,
     /// How far the previous process was with the first sync. An empty store has not begun it.
@@ -111,6 +113,7 @@ impl Config {
             replicated_digest: None,
             unsent_since: None,
             not_at_hub_since: None,
+            sent_to_hub: 0,
             earlier_peers: Vec::new(),
             first_sync: FirstSync::Done,
             compaction: CompactionLimits::default(),
@@ -170,6 +173,7 @@ impl MeshEngine {
             replicated_digest,
             unsent_since,
             not_at_hub_since,
+            sent_to_hub,
             earlier_peers,
             first_sync,
             compaction,
@@ -209,7 +213,7 @@ impl MeshEngine {
             to_reconnect: BTreeSet::new(),
             earlier: ledgers::Earlier { replicated_digest, unsent_since, not_at_hub_since },
             next_review: Duration::ZERO,
-            hub: hub::State::default(),
+            hub: hub::State::new(sent_to_hub),
             written_alone: Outbox::default(),
             first_sync,
             absent: Absent::default(),

@@ -2,6 +2,7 @@
 
 use super::{Permission, Permissions};
 use crate::ids::POLICY_COLLECTION;
+use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
 /// Collections that only the hub writes, and sites that may order. Agents execute the first two.
@@ -49,6 +50,12 @@ impl Border {
     /// Whether `collection` leaves for other places.
     pub(crate) fn sends(&self, collection: &str) -> bool {
         collection == POLICY_COLLECTION || self.send.as_ref().is_none_or(|list| list.contains(collection))
+    }
+
+    /// A hash of the collections that leave; 0 if all do.
+    pub(crate) fn sent_hash(&self) -> u64 {
+        let hash = |list: &BTreeSet<String>| Sha256::digest(Vec::from_iter(list.iter().map(String::as_str)).join(","));
+        self.send.as_ref().and_then(|list| hash(list).first_chunk().copied()).map_or(0, u64::from_be_bytes)
     }
 
     /// Takes from `granted` what may not pass between this node and a peer of `origin`.

@@ -28,12 +28,18 @@ pub(super) struct State {
     reported: Option<(Summary, Duration)>,
     /// The uptime of the next reports, if something has changed.
     due: Option<Duration>,
+    /// A hash of the collections whose writes are counted. Before the first border, those of the previous process.
+    pub(super) counted: u64,
 }
 
 /// The root, the time of the oldest change, the state of the site, and a sum that changes with the connections.
 type Summary = (Digest, Option<Duration>, (UnsentWrites, Option<u8>), usize);
 
 impl State {
+    pub(super) fn new(counted: u64) -> Self {
+        Self { counted, ..Self::default() }
+    }
+
     pub(super) const fn deadline(&self) -> Option<Duration> {
         self.due
     }
@@ -51,11 +57,13 @@ impl MeshEngine {
             (self.local.custody.not_at_hub.is_some(), self.local.custody.next_mark());
         let ledger = self.local.custody.not_at_hub.get_or_insert_with(Ledger::default);
         ledger.retain(|key| self.local.border.sends(key.collection()));
-        if has_counted && (before.send.is_none() || before.send == self.local.border.send) {
+        let counted = std::mem::replace(&mut self.hub.counted, self.local.border.sent_hash());
+        if has_counted && [0, self.hub.counted].contains(&counted) {
             return;
         }
-        let is_new =
-            |key: &Key| self.local.border.sends(key.collection()) && !(has_counted && before.sends(key.collection()));
+        // Of the list of the previous process, only the hash is known.
+        let was_counted = |key: &Key| has_counted && before.send.is_some() && before.sends(key.collection());
+        let is_new = |key: &Key| self.local.border.sends(key.collection()) && !was_counted(key);
         ledger.add_undated(self.local.replica.keys().filter(is_new), self.local.replica.wall_and_newest(), mark);
     }
 

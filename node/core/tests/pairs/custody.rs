@@ -278,3 +278,16 @@ fn report_of_a_sibling_does_not_confirm_rows_of_unknown_age() {
     talk(&mut pod, &mut gateway);
     assert_eq!([pod, gateway].map(|node| node.stats().not_at_hub.unwrap().documents), [1, 1]);
 }
+
+#[test]
+fn collection_that_is_sent_since_a_restart_counts_for_the_hub() {
+    let mut pod = TestNode::new(3);
+    pod.tell(aurora(&["logs"]));
+    pod.put("reports/1", "{}");
+    pod.advance(Duration::from_secs(5));
+    for (send, expected) in [(&["logs"][..], 0), (&["logs", "reports"], 1)] {
+        pod.restart();
+        pod.tell(aurora(send));
+        assert_eq!(pod.stats().not_at_hub.unwrap().documents, expected, "{send:?}");
+    }
+}

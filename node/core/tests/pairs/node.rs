@@ -358,7 +358,15 @@ impl TestNode {
     fn start(&mut self, number: u8) {
         let rows = self.disk.rows.iter().map(|(key, row)| RowSummary::read(key.clone(), row).unwrap()).collect();
         let unsent_since = self.stats().unsent_since.or_else(|| Some(self.now().wall));
-        self.core = MeshEngine::new(Config { unsent_since, hold: self.hold.clone(), ..config(self.me, number) });
+        let Stats { not_at_hub, not_at_hub_since, sent_to_hub, .. } = self.stats();
+        let not_at_hub_since = not_at_hub.map(|_| not_at_hub_since.unwrap_or_else(|| self.now().wall));
+        self.core = MeshEngine::new(Config {
+            unsent_since,
+            not_at_hub_since,
+            sent_to_hub,
+            hold: self.hold.clone(),
+            ..config(self.me, number)
+        });
         self.core.restore(rows, self.now().wall);
         self.out.clear();
     }

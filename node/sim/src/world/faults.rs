@@ -61,7 +61,8 @@ impl World {
         let (actor, seed) = (self.rng.random(), self.rng.random());
         let peers: Vec<PeerId> = self.nodes[node].peers.iter().map(|&peer| self.nodes[peer].me).collect();
         let wall = now(self.uptime, self.nodes[node].skew).wall;
-        let Checkpoint { replicated_digest, unsent_since, not_at_hub_since, first_sync } = self.nodes[node].checkpoint;
+        let Checkpoint { replicated_digest, unsent_since, not_at_hub_since, sent_to_hub, first_sync } =
+            self.nodes[node].checkpoint;
         let is_ephemeral = self.nodes[node].is_ephemeral;
         self.nodes[node].booted_at = self.uptime;
         let earlier_peers = self.nodes.iter().map(|other| other.me).filter(|_| unsent_since.is_some()).collect();
@@ -74,6 +75,7 @@ impl World {
             replicated_digest,
             unsent_since,
             not_at_hub_since,
+            sent_to_hub,
             earlier_peers,
             first_sync,
             is_ephemeral,
