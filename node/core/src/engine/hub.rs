@@ -2,14 +2,16 @@
 //!
 //! Each node counts the changes that it has made or got from its site. Only receipts of the hub remove them, and only
 //! some nodes have a connection to it. So the nodes of a site send each other [reports](HubReport). A report is a
-//! receipt of the hub at second hand: it counts if its sender has exactly the same rows. Any node can therefore take
-//! over the connection during an outage, and continue the count.
+//! receipt of the hub at second hand: it counts if its sender has exactly the same rows and deletes, and sends the
+//! same collections. Any node can therefore take over the connection during an outage, and continue the count.
 
 use super::MeshEngine;
 use crate::access::{Border, Place};
 use crate::custody::Ledger;
 use crate::ids::{Key, PeerId};
-use crate::sync::digest::Digest;
+use crate::local::Local;
+use crate::neighbour::Neighbour;
+use crate::sync::digest::{Bucket, Digest};
 use crate::sync::frame::HubReport;
 use crate::unsent::{Mark, Obstacle, UnsentWrites};
 use std::time::Duration;
@@ -84,15 +86,11 @@ impl MeshEngine {
     }
 
     pub(super) fn apply_hub_report(&mut self, peer: &PeerId) {
-        let Some((neighbour, ledger)) = self.neighbours.get(peer).zip(self.local.custody.not_at_hub.as_mut()) else {
-            return;
-        };
-        let scope = neighbour.flow().shared();
-        if let Some(report) =
-            neighbour.hub_report().filter(|report| report.root == self.local.replica.index.view(scope).root())
-        {
-            let is_shown = |key: &Key| neighbour.has_deletes() || !self.local.replica.is_collected(key);
-            ledger.confirm_before(report.stored_before.unwrap_or(Duration::MAX), scope, is_shown);
+        let is_counting = self.local.custody.not_at_hub.as_ref().is_some_and(|ledger| !ledger.is_empty());
+        let Some(neighbour) = self.neighbours.get(peer).filter(|_| is_counting) else { return };
+        let report = neighbour.hub_report().filter(|report| report.root == subject(&self.local, neighbour));
+        if let Some((report, ledger)) = report.zip(self.local.custody.not_at_hub.as_mut()) {
+            ledger.confirm_before(report.stored_before.unwrap_or(Duration::MAX), neighbour.flow().shared());
         }
     }
 
@@ -112,7 +110,7 @@ impl MeshEngine {
         (self.hub.reported, self.hub.due) =
             (Some((summary, self.local.uptime)), Some(self.local.uptime + REPEAT_INTERVAL));
         for neighbour in self.neighbours.values_mut().filter(|neighbour| neighbour.is_sibling()) {
-            neighbour.report_hub(HubReport { root: neighbour.shared_root(&self.local), stored_before, hops, unsent });
+            neighbour.report_hub(HubReport { root: subject(&self.local, neighbour), stored_before, hops, unsent });
         }
     }
 
@@ -123,4 +121,10 @@ impl MeshEngine {
         let connections = siblings.map(|neighbour| neighbour.conn().0 as usize + 1).fold(0, usize::wrapping_add);
         (connections > 0).then_some((self.local.replica.index.root(), oldest, self.not_at_hub()?, connections))
     }
+}
+
+/// A digest of all that a report to or from `neighbour` is about. The root alone leaves out collected deletes.
+fn subject(local: &Local, neighbour: &Neighbour) -> Digest {
+    let (deletes, _) = local.replica.deletes.summary(Bucket::ROOT, neighbour.flow().shared());
+    neighbour.shared_root(local) ^ Digest::from(deletes ^ local.border.sent_hash())
 }

@@ -189,11 +189,6 @@ impl Neighbour {
             self.deletes.probes.retry_bucket_later(Bucket::ROOT);
         }
     }
-
-    /// Whether the peer has confirmed the set of deletes.
-    pub(crate) fn has_deletes(&self) -> bool {
-        self.deletes.is_complete()
-    }
 }
 
 /// The revision of a payload that is a tombstone without history.

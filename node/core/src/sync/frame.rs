@@ -155,7 +155,7 @@ pub enum Frame {
 /// What a node of a site knows about the writes that have not reached the hub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HubReport {
-    /// The digest of the rows that the sender shares with the receiver.
+    /// A digest of the rows and deletes that the sender shares with the receiver, and of the collections that it sends.
     pub root: Digest,
     /// The hub has those of these rows that were last written before this wall time. None: it has all of them.
     pub stored_before: Option<Duration>,

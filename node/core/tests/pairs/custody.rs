@@ -291,3 +291,18 @@ fn collection_that_is_sent_since_a_restart_counts_for_the_hub() {
         assert_eq!(pod.stats().not_at_hub.unwrap().documents, expected, "{send:?}");
     }
 }
+
+#[test]
+fn report_of_a_sibling_covers_only_its_own_deletes_and_collections() {
+    let [mut gateway, mut pod] = [2, 3].map(TestNode::new);
+    [&mut gateway, &mut pod].into_iter().for_each(|node| node.tell(aurora(&["logs"])));
+    pod.put("reports/1", "{}");
+    talk(&mut pod, &mut gateway);
+    pod.put("logs/1", "{}");
+    pod.write("logs/1", Edit::Delete, Condition::Always).unwrap();
+    pod.collect_after(TOMBSTONE_TTL * 2);
+    assert_eq!(pod.stats().not_at_hub.unwrap().documents, 1, "the roots are equal again");
+    pod.tell(aurora(&["reports"]));
+    talk(&mut pod, &mut gateway);
+    assert_eq!(pod.stats().not_at_hub.unwrap().documents, 1, "the gateway does not count reports yet");
+}
