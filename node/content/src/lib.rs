@@ -8,6 +8,8 @@ mod description;
 mod disk;
 mod encryption;
 mod exchange;
+#[cfg(feature = "sim")]
+pub mod memory;
 mod service;
 mod spec;
 mod wire;

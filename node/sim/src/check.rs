@@ -53,6 +53,11 @@ pub(super) fn acknowledged(world: &World) -> Result<usize, Problem> {
     Ok(world.disks().next().map_or(0, |(_, disk)| disk.rows.len()))
 }
 
+/// Every acknowledged file is on some disk, with its content.
+pub(super) fn no_file_is_lost(world: &World) -> Result<(), Problem> {
+    world.lost_file().map_or(Ok(()), |key| Err(Problem::LostFile { key: format!("{key:?}") }))
+}
+
 /// No merge has left a value that nobody wrote in the documents that are edited and never deleted.
 pub(super) fn no_value_is_invented(world: &World) -> Result<(), Problem> {
     for (node, disk) in world.disks() {

@@ -1,5 +1,6 @@
 //! How a simulated run fails.
 
+use peat_content::Violation;
 use peat_node_core::DrainFor;
 use peat_node_core::ids::PeerId;
 use std::fmt;
@@ -113,6 +114,20 @@ pub enum Problem {
         /// The leaf.
         what: String,
     },
+    /// An acknowledged file is missing.
+    #[error("no disk has the acknowledged file {key}")]
+    LostFile {
+        /// Its description.
+        key: String,
+    },
+    /// A node broke the protocol for files.
+    #[error("a neighbour of node {node:?} broke the protocol: {violation}")]
+    FileProtocol {
+        /// The node that noticed it.
+        node: PeerId,
+        /// What it noticed.
+        violation: Violation,
+    },
     /// A merge gave a value that nobody wrote.
     #[error("nobody wrote {what} of {key} on node {node:?}")]
     Invented {
@@ -154,12 +169,12 @@ pub enum Problem {
         what: String,
     },
     /// A node dropped a row that it had not handed over.
-    #[error("node {node:?} dropped {key}, which no other disk has that lasts as long")]
+    #[error("node {node:?} gave up its {what}, which no other disk has that lasts as long")]
     Dropped {
         /// The node.
         node: PeerId,
-        /// The document.
-        key: String,
+        /// The document or file.
+        what: String,
     },
     /// The count of unsent writes is too low.
     #[error("node {node:?} counts {counted} unsent writes, but no other disk ever had those of {keys}")]

@@ -97,6 +97,8 @@ pub struct Scenario {
     pub has_expiry: bool,
     /// Whether the nodes are in a hub and its sites.
     pub has_sites: bool,
+    /// Number of files that are put, and of reads.
+    pub files: usize,
 }
 
 impl Scenario {
@@ -135,6 +137,7 @@ impl Scenario {
             ephemeral: 0.0,
             has_expiry: false,
             has_sites: false,
+            files: 0,
         }
     }
 
@@ -186,6 +189,7 @@ impl Scenario {
             ephemeral: if rng.random_bool(0.3) { 0.5 } else { 0.0 },
             has_expiry: rng.random_bool(0.3),
             has_sites: rng.random_bool(0.4),
+            files: if rng.random_bool(0.4) { nodes * 3 } else { 0 },
             writes: nodes * 30,
             short_lived: 0.3,
             ..links
@@ -318,6 +322,7 @@ impl Run<'_> {
         check::no_history_was_repaired(&self.world)?;
         check::acknowledged_writes_were_stored(&self.world)?;
         check::deletes_hold(&self.world)?;
+        check::no_file_is_lost(&self.world)?;
         let (acknowledged, (payloads, redundant)) = (self.world.acknowledged(), self.world.payloads());
         // With gossip, the report counts what it takes to find each other.
         if !self.scenario.gossip {

@@ -13,6 +13,7 @@ mod drains;
 mod edits;
 mod expiring;
 mod faults;
+mod files;
 mod flow;
 mod gossip;
 mod interruptions;
@@ -36,6 +37,7 @@ use disks::Commits;
 use drains::Drain;
 use edits::Written;
 pub(super) use edits::invented_field;
+use files::{Files, NodeFiles};
 use links::Cut;
 use peat_node_core::DrainFor;
 use peat_node_core::FirstSync;
@@ -99,6 +101,16 @@ enum Event {
     ChangeBorder {
         node: Node,
     },
+    PutFile {
+        node: Node,
+    },
+    FetchFile {
+        node: Node,
+    },
+    ServeFiles {
+        node: Node,
+        boot: u32,
+    },
     Crash {
         node: Node,
     },
@@ -160,6 +172,8 @@ struct SimNode {
     is_ephemeral: bool,
     local_writes: LocalWrites,
     border: Border,
+    /// None if it exchanges no files.
+    files: Option<NodeFiles>,
     disk: MemoryRows,
     commits: Commits,
     inbox: VecDeque<Input>,
@@ -235,6 +249,7 @@ pub(super) struct World {
     /// The links that differ from that of the scenario, by their nodes in ascending order.
     links: BTreeMap<(Node, Node), Link>,
     short_lived: ShortLived,
+    files: Files,
     trace: DefaultHasher,
     access_policies: AccessPolicies,
 }
@@ -294,6 +309,9 @@ impl World {
             Event::Write { node } => self.write(node),
             Event::ChangePolicy { node } => self.change_policy(node),
             Event::ChangeBorder { node } => self.change_border(node),
+            Event::PutFile { node } => self.put_file(node),
+            Event::FetchFile { node } => self.fetch_file(node),
+            Event::ServeFiles { node, boot } => self.serve_files(node, boot),
             Event::Crash { node } => self.crash(node),
             Event::Boot { node } => self.boot(node),
             Event::Drain { node, caller } => self.begin_drain(node, caller),

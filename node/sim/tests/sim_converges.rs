@@ -25,7 +25,7 @@ const POLICY_REGRESSIONS: [(u64, usize, usize); 8] = [
 ];
 
 /// The verdicts that every batch of combined seeds must reach, or its checks are void.
-const VERDICTS: [&str; 15] = [
+const VERDICTS: [&str; 17] = [
     "Client: Safe",
     "Client: Wait(SyncOff)",
     "Client: Wait(NoPeer)",
@@ -37,7 +37,9 @@ const VERDICTS: [&str; 15] = [
     "Client: Wait(Clock)",
     "Client: Wait(EarlierRelease)",
     "Client: Wait(NoVolume)",
+    "Client: Wait(Files())",
     "Shutdown: Safe",
+    "Shutdown: OnlyCopy(Files())",
     "Shutdown: StoredEarlier",
     "Shutdown: Wait(PeersUnknown)",
     "Shutdown: OnlyCopy(Withheld)",

@@ -11,7 +11,7 @@ use crate::failure::Problem;
 use peat_node_core::access::AccessPolicy;
 use peat_node_core::docs::row::{Revision, RowView, State};
 use peat_node_core::event::{Input, NetworkAction, Outputs};
-use peat_node_core::ids::{Key, POLICY_COLLECTION, PeerId};
+use peat_node_core::ids::{FILE_COLLECTION, Key, POLICY_COLLECTION, PeerId};
 use peat_node_core::sync::frame::Frame;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -120,7 +120,7 @@ impl World {
             let there = there.permissions(&self.nodes[a].me);
             let flows = COLLECTIONS
                 .into_iter()
-                .chain([EXPIRING])
+                .chain([EXPIRING, FILE_COLLECTION])
                 .filter(|name| here.at(name, "a").read && there.at(name, "a").write);
             self.access_policies.possible.extend(flows.filter(|_| a != b).map(|name| (b, name)));
         }

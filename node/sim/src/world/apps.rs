@@ -28,6 +28,7 @@ impl World {
             self.record_local_write(node, write);
         }
         self.acknowledged += usize::from(answer.is_ok());
+        self.finish_put(request, answer.is_ok());
         self.finish_short_lived(request, answer.is_ok());
         if let Some(collection) = self.policy_writes.remove(&request).filter(|_| answer.is_err()) {
             // Without the policy, tombstones would stay for days.

@@ -1,30 +1,34 @@
-//! Which disks have a row. Only the disks are read here: what an engine believes does not count.
+//! Which disks have a row, or the content of a file. Only the disks are read here: what an engine believes does not count.
 
 use super::short_lived::NOTES;
 use super::{Node, World, Written};
 use crate::failure::Problem;
+use peat_content::Spec;
 use peat_node_core::docs::row::RowView;
 use peat_node_core::event::Write;
 use peat_node_core::ids::Key;
 use peat_node_core::timestamp::Timestamp;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 pub(super) type Rows = BTreeMap<Key, Vec<u8>>;
 
-/// What a copy of a row must have.
+/// What a copy must have.
 #[derive(Debug, Clone)]
 pub(super) struct Original {
     pub(super) key: Key,
     last_write: Option<Timestamp>,
     /// A later write does not replace these.
     leaves: Vec<Written>,
+    /// If the original is the content of a file, and not its row.
+    content: Option<Spec>,
 }
 
 impl Original {
     /// One write, and the leaf that it has added.
     pub(super) fn of_write(key: Key, last_write: Option<Timestamp>, leaf: Option<&Written>) -> Self {
-        Self { leaves: Vec::from_iter(leaf.cloned()), key, last_write }
+        Self { leaves: Vec::from_iter(leaf.cloned()), key, last_write, content: None }
     }
 
     pub(super) fn is_in(&self, rows: &Rows) -> bool {
@@ -34,6 +38,12 @@ impl Original {
             document.is_some_and(|document| self.leaves.iter().all(|leaf| leaf.is_in(&document)))
         };
         last_write(row) >= self.last_write && (self.leaves.is_empty() || has_leaves())
+    }
+}
+
+impl fmt::Display for Original {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {:?}", if self.content.is_some() { "content" } else { "row" }, self.key)
     }
 }
 
@@ -48,25 +58,41 @@ pub(super) struct Loss {
     pub(super) at: Duration,
     pub(super) node: Node,
     pub(super) rows: Rows,
+    pub(super) contents: Vec<Spec>,
     /// Whether the node had announced its shutdown, so that its peers must not rely on it.
     pub(super) was_announced: bool,
 }
 
+impl Loss {
+    pub(super) fn had(&self, original: &Original) -> bool {
+        original.content.map_or_else(|| original.is_in(&self.rows), |spec| self.contents.contains(&spec))
+    }
+}
+
 impl World {
-    /// The row of `key` on the disk of `node`.
-    pub(super) fn original(&self, node: Node, key: &Key) -> Original {
+    /// The row of `key` on the disk of `node`, and the content that it describes if that is there too.
+    pub(super) fn originals(&self, node: Node, key: &Key) -> impl Iterator<Item = Original> + use<> {
+        let row = self.row(node, key);
+        let content = self.content(node, key).map(|spec| Original { content: Some(spec), ..row.clone() });
+        [row].into_iter().chain(content)
+    }
+
+    fn row(&self, node: Node, key: &Key) -> Original {
         let last_write = self.nodes[node].disk.rows.get(key).and_then(|row| last_write(row));
         // A recreated document has the same leaves as before its delete, and those need not survive.
         let document =
             (key.collection() != NOTES || self.knows_of_delete(node, key)).then(|| self.document(node, key)).flatten();
         let is_in = |written: &&Written| written.key == *key && document.as_ref().is_some_and(|it| written.is_in(it));
         let leaves = self.kept.iter().filter(is_in).cloned().collect();
-        Original { key: key.clone(), last_write, leaves }
+        Original { key: key.clone(), last_write, leaves, content: None }
     }
 
     /// Whether the disk of a node that `counts` has a copy.
     pub(super) fn has_copy(&self, original: &Original, counts: impl Fn(Node) -> bool) -> bool {
-        (0..self.nodes.len()).any(|node| counts(node) && original.is_in(&self.nodes[node].disk.rows))
+        (0..self.nodes.len()).filter(|node| counts(*node)).any(|node| match &original.content {
+            Some(spec) => self.has_content(node, spec),
+            None => original.is_in(&self.nodes[node].disk.rows),
+        })
     }
 
     /// Whether the copy on the disk of `other` is as durable as one on the disk of `node`.
@@ -81,11 +107,13 @@ impl World {
         let is_stored = |original: &Original| {
             let mut losses = self.losses.iter().filter(|loss| loss.at >= self.nodes[node].booted_at);
             self.has_copy(original, |other| self.is_as_durable(other, node))
-                || losses.any(|loss| self.is_as_durable(loss.node, node) && original.is_in(&loss.rows))
+                || losses.any(|loss| self.is_as_durable(loss.node, node) && loss.had(original))
         };
-        if let Some(original) = dropped.map(|(key, _)| self.original(node, key)).find(|original| !is_stored(original)) {
-            let (node, key) = (self.nodes[node].me, format!("{:?}", original.key));
-            self.violation.get_or_insert(Problem::Dropped { node, key });
+        if let Some(original) =
+            dropped.flat_map(|(key, _)| self.originals(node, key)).find(|original| !is_stored(original))
+        {
+            let (node, what) = (self.nodes[node].me, original.to_string());
+            self.violation.get_or_insert(Problem::Dropped { node, what });
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Nodes that shut down like a deleted pod, and clients that drain a node which keeps running.
 //!
-//! If the node's own verdict is that its rows are safe, the disk is removed with the node. Each of its rows must then be
-//! on another disk.
+//! If the node's own verdict is that its rows are safe, the disk is removed with the node. Each of its rows and files
+//! must then be on another disk.
 
 use super::copies::Original;
 use super::{Event, Node, World};
@@ -34,10 +34,15 @@ impl World {
             self.nodes[node].is_leaving = true;
             self.nodes[node].inbox.push_back(Input::Shutdown);
         }
-        self.tell(node, Input::AwaitPeers { begins: true });
+        self.set_draining(node, true);
         let peers_known_at = self.uptime + Duration::from_secs(self.mix_rng.random_bool(0.2).into());
         let drain = Drain { node, boot: self.nodes[node].boot, caller, since: self.uptime, peers_known_at };
         self.after(CHECK_INTERVAL, Event::ReadVerdict(drain));
+    }
+
+    fn set_draining(&mut self, node: Node, begins: bool) {
+        self.tell(node, Input::AwaitPeers { begins });
+        self.nodes[node].files.iter_mut().for_each(|files| files.contents.set_draining(begins));
     }
 
     /// Does what the verdict permits.
@@ -46,10 +51,11 @@ impl World {
         if !self.runs(node, boot) {
             return;
         }
+        self.report_files(node);
         let is_busy = self.nodes[node].writing || !self.nodes[node].inbox.is_empty();
         let copies = self.nodes[node].core.as_mut().filter(|_| !is_busy).and_then(|core| core.copies());
         let verdict = copies.map(|copies| copies.verdict(caller, self.uptime >= peers_known_at));
-        self.verdicts.extend(verdict.map(|verdict| format!("{caller:?}: {verdict:?}")));
+        self.verdicts.extend(verdict.map(|verdict| format!("{caller:?}: {verdict:?}").replace(char::is_numeric, "")));
         match verdict {
             Some(Verdict::Safe) if self.check_safe(drain) => {
                 self.removed += 1;
@@ -59,7 +65,7 @@ impl World {
                 self.after(CHECK_INTERVAL, Event::ReadVerdict(drain));
             }
             _ if caller == DrainFor::Shutdown => self.stop(node),
-            _ => self.tell(node, Input::AwaitPeers { begins: false }),
+            _ => self.set_draining(node, false),
         }
     }
 
@@ -71,12 +77,12 @@ impl World {
         // A shutdown cannot wait for a volume: the pod ends in any case.
         let counts =
             |other: Node| if caller == DrainFor::Client { self.is_as_durable(other, node) } else { other != node };
-        let originals = self.nodes[node].disk.rows.keys().map(|key| self.original(node, key));
+        let originals = self.nodes[node].disk.rows.keys().flat_map(|key| self.originals(node, key));
         let only_here: Vec<Original> = originals.filter(|original| !self.has_copy(original, counts)).collect();
         let losses = self.losses.iter().filter(|loss| loss.at >= since && !loss.was_announced && counts(loss.node));
-        let was_copied = |original: &&Original| losses.clone().any(|loss| original.is_in(&loss.rows));
+        let was_copied = |original: &&Original| losses.clone().any(|loss| loss.had(original));
         if let Some(original) = only_here.iter().find(|original| !was_copied(original)) {
-            let (node, what) = (self.nodes[node].me, format!("{:?}", original.key));
+            let (node, what) = (self.nodes[node].me, original.to_string());
             self.violation.get_or_insert(Problem::OnlyCopy { node, caller, what });
         }
         only_here.is_empty()

@@ -66,6 +66,7 @@ impl World {
         let is_ephemeral = self.nodes[node].is_ephemeral;
         self.nodes[node].booted_at = self.uptime;
         let earlier_peers = self.nodes.iter().map(|other| other.me).filter(|_| unsent_since.is_some()).collect();
+        let has_content = self.nodes[node].files.is_some();
         let SimNode { me, boot, core, clock_checkpoint, disk, inbox, access_policy, border, hold, is_leaving, .. } =
             &mut self.nodes[node];
         *boot += 1;
@@ -79,6 +80,7 @@ impl World {
             earlier_peers,
             first_sync,
             is_ephemeral,
+            has_content,
             has_operator: self.scenario.ephemeral > 0.0,
             compaction: self.scenario.compaction,
             access_policy: access_policy.clone(),
@@ -102,6 +104,7 @@ impl World {
         inbox.extend(border.place.is_some().then(|| Input::Border(border.clone())));
         inbox.extend(candidates);
         self.drive(node);
+        self.start_files(node);
         if node == 0 {
             self.repeat_policy_writes();
         }

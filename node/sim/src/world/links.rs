@@ -33,7 +33,7 @@ impl World {
     }
 
     /// Whether nothing that `from` sends arrives at `to`.
-    fn is_cut(&self, from: Node, to: Node) -> bool {
+    pub(super) fn is_cut(&self, from: Node, to: Node) -> bool {
         let silent = match self.cut {
             Cut::Both => true,
             Cut::From(side) => self.side[from] == side,
@@ -102,7 +102,7 @@ impl World {
         self.scenario.rate.map_or(Link::FAST, |rate| Link { rate, ..Link::FAST })
     }
 
-    fn link(&self, a: Node, b: Node) -> Link {
+    pub(super) fn link(&self, a: Node, b: Node) -> Link {
         self.links.get(&(a.min(b), a.max(b))).copied().unwrap_or_else(|| self.usual_link())
     }
 

@@ -4,7 +4,7 @@
 //! nothing, although receipts have become untrue.
 
 use super::checkpoint::Checkpoint;
-use super::copies::{Loss, Rows};
+use super::copies::Loss;
 use super::disks::Commits;
 use super::unsent::LocalWrites;
 use super::{Event, Node, SimNode, World, Written};
@@ -35,26 +35,29 @@ impl World {
         let mut keys: Vec<Key> = disk.rows.keys().filter(|key| self.is_redundant(node, key)).cloned().collect();
         keys.retain(|_| self.mix_rng.random_bool(0.2));
         let rows = keys.iter().filter_map(|key| Some((key.clone(), disk.rows.get(key)?.clone()))).collect();
-        self.lose(node, rows, false);
+        self.lose(Loss { at: self.uptime, node, rows, contents: Vec::new(), was_announced: false });
         self.nodes[node].core.iter_mut().for_each(|core| core.rows_lost(&keys));
         self.tell(node, Input::Tick);
     }
 
     /// A copy that waits for a handoff does not count: its node may have the receipt of this one already.
     fn is_redundant(&self, node: Node, key: &Key) -> bool {
-        self.has_copy(&self.original(node, key), |other| other != node && self.nodes[other].hold.has(key))
+        let holds = |other: Node| other != node && self.nodes[other].hold.has(key);
+        self.originals(node, key).all(|original| self.has_copy(&original, holds))
     }
 
     /// Ends the node and removes its disk.
     pub(super) fn remove_with_disk(&mut self, node: Node, was_announced: bool) {
         self.crash(node);
-        self.lose(node, self.nodes[node].disk.rows.clone(), was_announced);
+        let contents = self.nodes[node].files.iter_mut().flat_map(|files| files.contents.take_disk()).collect();
+        self.lose(Loss { at: self.uptime, node, rows: self.nodes[node].disk.rows.clone(), contents, was_announced });
         let SimNode { commits, checkpoint, clock_checkpoint, local_writes, .. } = &mut self.nodes[node];
         (*commits, *checkpoint, *clock_checkpoint) = (Commits::new(false), Checkpoint::default(), None);
         *local_writes = LocalWrites::default();
     }
 
-    fn lose(&mut self, node: Node, rows: Rows, was_announced: bool) {
+    fn lose(&mut self, loss: Loss) {
+        let (node, rows) = (loss.node, &loss.rows);
         self.forget_copied_writes();
         // What the disk had stored was acknowledged rightly, and can no longer be checked.
         let mut awaited = std::mem::take(&mut self.awaited);
@@ -64,6 +67,6 @@ impl World {
         let disk = &mut self.nodes[node].disk;
         disk.rows.retain(|key, _| !rows.contains_key(key));
         disk.history.retain(|(key, _), _| !rows.contains_key(key));
-        self.losses.push(Loss { at: self.uptime, node, rows, was_announced });
+        self.losses.push(loss);
     }
 }

@@ -4,6 +4,7 @@ use super::access_policies::AccessPolicies;
 use super::bounds::InFlight;
 use super::checkpoint::Checkpoint;
 use super::disks::Commits;
+use super::files::Files;
 use super::links::Cut;
 use super::short_lived::ShortLived;
 use super::unsent::LocalWrites;
@@ -57,6 +58,7 @@ impl World {
                         && !(scenario.has_sites && scenario.earlier_release.is_some()),
                     local_writes: LocalWrites::default(),
                     border: Border::default(),
+                    files: None,
                     disk: MemoryRows::default(),
                     commits: Commits::new(second_rng.random_bool(scenario.stalling)),
                     inbox: VecDeque::new(),
@@ -107,12 +109,14 @@ impl World {
             losses: Vec::new(),
             links: BTreeMap::new(),
             short_lived: ShortLived::default(),
+            files: Files::default(),
             trace: DefaultHasher::new(),
             access_policies: AccessPolicies::new(scenario.seed),
         };
         world.assign_policies(scenario.policy_changes, scenario.fault_time);
         world.choose_links();
         world.assign_places();
+        world.plan_files();
         all.iter().for_each(|&node| world.boot(node));
         world.set_collection_policies();
         world.set_merge_rules();
