@@ -25,6 +25,7 @@ use crate::docs::compaction::CompactionLimits;
 use crate::docs::full::FullError;
 use crate::event::{
     CloseReason, Condition, DialFailure, Input, NetworkAction, Outputs, Priority, Reply, RequestError, StorageFault,
+    depends_on_commit,
 };
 use crate::hold::Hold;
 use crate::ids::{ConnId, Key, PeerId, RequestId};
@@ -434,9 +435,22 @@ impl MeshEngine {
         }
     }
 
-    /// Releases `bytes` of a neighbour's window, because frames of [`NetworkAction::Send`] were sent or dropped. Handles no
-    /// timers: the driver also calls this after a failed commit, when it takes no outputs.
-    pub fn release_window(&mut self, conn: ConnId, peer: PeerId, priority: Priority, bytes: usize) {
+    /// The commit of `outputs` has failed: leaves in them what the driver must still do.
+    ///
+    /// Frames are dropped, because they may describe rows that were not stored. Neighbours get what they miss at the next
+    /// comparison. Dials and closes stay, and callers whose answers depend on the commit get `failure`.
+    pub fn abort(&mut self, outputs: &mut Outputs, failure: &RequestError) {
+        outputs.actions.retain(|action| {
+            let NetworkAction::Send { conn, peer, priority, frame } = action else { return true };
+            self.release_window(*conn, *peer, *priority, frame.len());
+            false
+        });
+        let dependent = outputs.answers.iter_mut().filter(|(_, answer)| depends_on_commit(answer));
+        dependent.for_each(|(_, answer)| *answer = Err(failure.clone()));
+    }
+
+    /// Releases `bytes` of a neighbour's window, because frames of [`NetworkAction::Send`] were sent or dropped.
+    fn release_window(&mut self, conn: ConnId, peer: PeerId, priority: Priority, bytes: usize) {
         if let Some(neighbour) = self.neighbours.get_mut(&peer).filter(|neighbour| neighbour.conn() == conn) {
             neighbour.release_window(priority, bytes);
         }

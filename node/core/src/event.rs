@@ -300,8 +300,7 @@ pub struct Outputs {
     pub writes: BTreeMap<Key, Write>,
     /// Actions on the network: frames to send, peers to dial, connections to close.
     pub actions: Vec<NetworkAction>,
-    /// Answers to callers. If `writes` cannot be committed, those for which [`depends_on_commit`] holds become
-    /// [`RequestError::Storage`].
+    /// Answers to callers. If `writes` cannot be committed, [`crate::MeshEngine::abort`] turns some into errors.
     pub answers: Vec<(RequestId, Result<Reply, RequestError>)>,
 }
 
@@ -428,7 +427,7 @@ pub enum RequestError {
 }
 
 /// Whether an answer depends on the commit of its batch. If that fails, the caller gets an error instead.
-pub const fn depends_on_commit(answer: &Result<Reply, RequestError>) -> bool {
+pub(crate) const fn depends_on_commit(answer: &Result<Reply, RequestError>) -> bool {
     match answer {
         Ok(Reply::Done | Reply::Stored { .. }) => false,
         Ok(Reply::Written(_) | Reply::Conflicts(_)) => true,

@@ -16,7 +16,7 @@ use crate::changes::RecentChanges;
 use crate::quota::{QuotaLimits, Quotas};
 use arc_swap::ArcSwapOption;
 use peat_node_core::docs::row;
-use peat_node_core::event::{CloseReason, Reply, RequestError, depends_on_commit};
+use peat_node_core::event::{CloseReason, Reply, RequestError};
 use peat_node_core::ids::RequestId;
 use peat_node_core::{Config, Input, MeshEngine, NetworkAction, Now, Outputs};
 use peat_node_messages::{Message, Network, NodeView, Request, changes_view};
@@ -256,22 +256,16 @@ impl<N: Network> Driver<N> {
 
     /// Persists, then sends, then answers. `must_publish`: publishes the view even if it is younger than
     /// [`MAX_VIEW_AGE`].
-    fn apply(&mut self, outputs: Outputs, must_publish: bool) {
+    fn apply(&mut self, mut outputs: Outputs, mut must_publish: bool) {
         self.metrics.health().set_pending_calls(self.callers.len());
-        let Outputs { writes, actions, answers } = outputs;
-        let has_writes = !writes.is_empty();
-        if let Err(failure) = self.storage.commit(writes, &mut self.engine) {
-            self.drop_frames(actions);
-            self.publish_view();
-            for (request, answer) in answers {
-                self.answer(request, if depends_on_commit(&answer) { Err(failure.clone()) } else { answer });
-            }
-            return;
-        }
-        if has_writes {
+        let has_writes = !outputs.writes.is_empty();
+        if let Err(failure) = self.storage.commit(std::mem::take(&mut outputs.writes), &mut self.engine) {
+            self.engine.abort(&mut outputs, &failure);
+            must_publish = true;
+        } else if has_writes {
             self.quotas.update(self.storage.store.usage(), Instant::now());
         }
-        for action in actions {
+        for action in outputs.actions {
             if let NetworkAction::Close { peer, reason: CloseReason::EarlierRelease, .. } = &action
                 && !std::mem::replace(&mut self.has_met_earlier_release, true)
             {
@@ -282,20 +276,7 @@ impl<N: Network> Driver<N> {
         if must_publish || self.view_published.elapsed() >= MAX_VIEW_AGE {
             self.publish_view();
         }
-        answers.into_iter().for_each(|(request, answer)| self.answer(request, answer));
-    }
-
-    /// Drops frames of a failed commit, since they may contain rows that were not stored. Neighbours get what they miss
-    /// at the next comparison of digests. Dials and closes are still carried out.
-    fn drop_frames(&mut self, actions: Vec<NetworkAction>) {
-        for action in actions {
-            match action {
-                NetworkAction::Send { conn, peer, priority, frame } => {
-                    self.engine.release_window(conn, peer, priority, frame.len())
-                }
-                action @ (NetworkAction::Dial { .. } | NetworkAction::Close { .. }) => self.network.execute(action),
-            }
-        }
+        outputs.answers.into_iter().for_each(|(request, answer)| self.answer(request, answer));
     }
 
     /// Refuses a write if the store is closed or a quota is exceeded. Documents that this turn has written count as

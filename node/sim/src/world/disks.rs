@@ -3,7 +3,7 @@
 //! After a batch that is durable, late or lost, the same happens as in the node's driver.
 
 use super::{Event, Node, SimNode, World};
-use peat_node_core::event::{NetworkAction, Outputs, RequestError, StorageFault, Write, depends_on_commit};
+use peat_node_core::event::{NetworkAction, Outputs, RequestError, StorageFault, Write};
 use peat_node_core::ids::Key;
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,32 +84,36 @@ impl World {
         }
     }
 
-    /// Persists, then sends, then answers; or does what the driver does after a failed commit.
-    pub(super) fn finish(&mut self, node: Node, outputs: Outputs) {
+    /// Persists, then sends, then answers.
+    pub(super) fn finish(&mut self, node: Node, mut outputs: Outputs) {
         self.check_handoff(node, &outputs.writes);
         if outputs.writes.values().any(|write| write.row.is_empty()) {
             self.forget_copied_writes();
         }
-        match self.fate(node, &outputs) {
-            Fate::Durable => self.perform(node, outputs),
-            Fate::Lost => self.fail(node, outputs),
-            Fate::Kept => {
-                self.nodes[node].disk.commit(outputs.writes.clone());
-                self.fail(node, outputs);
-            }
-            Fate::Late => {
-                self.nodes[node].commits.late.clone_from(&outputs.writes);
-                self.fail(node, outputs);
-            }
+        if !outputs.writes.is_empty() {
+            self.commit(node, &mut outputs);
         }
+        outputs.actions.into_iter().for_each(|action| self.send(node, action));
+        outputs.answers.into_iter().for_each(|(request, answer)| self.answer(node, request, answer));
         self.check_unsent(node);
         self.write_checkpoint_at_times(node);
     }
 
-    fn fate(&mut self, node: Node, outputs: &Outputs) -> Fate {
-        if outputs.writes.is_empty() {
-            return Fate::Durable;
+    fn commit(&mut self, node: Node, outputs: &mut Outputs) {
+        match self.fate(node) {
+            Fate::Durable => {
+                self.dropped += outputs.writes.values().filter(|write| write.row.is_empty()).count();
+                self.nodes[node].disk.commit(std::mem::take(&mut outputs.writes));
+                return self.recover(node);
+            }
+            Fate::Lost => {}
+            Fate::Kept => _ = self.nodes[node].disk.commit(outputs.writes.clone()),
+            Fate::Late => self.nodes[node].commits.late.clone_from(&outputs.writes),
         }
+        self.fail(node, outputs);
+    }
+
+    fn fate(&mut self, node: Node) -> Fate {
         if self.reopen_store(node) {
             // The engine built this batch on a state without those rows.
             return Fate::Lost;
@@ -182,41 +186,21 @@ impl World {
         }
     }
 
-    fn perform(&mut self, node: Node, outputs: Outputs) {
-        let Outputs { writes, actions, answers } = outputs;
-        if !writes.is_empty() {
-            self.dropped += writes.values().filter(|write| write.row.is_empty()).count();
-            self.nodes[node].disk.commit(writes);
-            self.recover(node);
-        }
-        actions.into_iter().for_each(|output| self.send(node, output));
-        answers.into_iter().for_each(|(request, answer)| self.answer(node, request, answer));
-    }
-
     /// The engine reverts the batch, no frame leaves, and callers get an error.
-    fn fail(&mut self, node: Node, outputs: Outputs) {
+    fn fail(&mut self, node: Node, outputs: &mut Outputs) {
         self.failed += 1;
         let fault = if self.is_full(node) { StorageFault::DiskFull } else { StorageFault::Failed };
         self.nodes[node].core.iter_mut().for_each(|core| core.set_disk_fault(Some(fault)));
         self.nodes[node].commits.failed.extend(outputs.writes.keys().cloned());
-        self.nodes[node].commits.doubtful.extend(outputs.writes.into_keys());
+        self.nodes[node].commits.doubtful.extend(outputs.writes.keys().cloned());
         self.report_outcomes(node);
-        let Some(core) = &mut self.nodes[node].core else { return };
-        let mut acts = Vec::new();
-        for output in outputs.actions {
-            match output {
-                NetworkAction::Send { conn, peer, priority, frame } => {
-                    self.in_flight.give_back(node, conn, priority, frame.len());
-                    core.release_window(conn, peer, priority, frame.len());
-                }
-                act @ (NetworkAction::Dial { .. } | NetworkAction::Close { .. }) => acts.push(act),
+        for action in &outputs.actions {
+            if let NetworkAction::Send { conn, priority, frame, .. } = action {
+                self.in_flight.give_back(node, *conn, *priority, frame.len());
             }
         }
-        acts.into_iter().for_each(|act| self.send(node, act));
-        let failed = RequestError::Storage { fault, reason: "the disk failed".into() };
-        for (request, answer) in outputs.answers {
-            self.answer(node, request, if depends_on_commit(&answer) { Err(failed.clone()) } else { answer });
-        }
+        let failure = RequestError::Storage { fault, reason: "the disk failed".into() };
+        self.nodes[node].core.iter_mut().for_each(|core| core.abort(outputs, &failure));
         self.wake(node);
         let boot = self.nodes[node].boot;
         self.after(RETRY_EVERY, Event::RetryCommit { node, boot });
