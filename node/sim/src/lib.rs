@@ -190,7 +190,8 @@ impl Scenario {
             has_expiry: rng.random_bool(0.3),
             has_sites: rng.random_bool(0.4),
             files: if rng.random_bool(0.4) { nodes * 3 } else { 0 },
-            writes: nodes * 30,
+            // Some verdicts need a pause between the writes.
+            writes: nodes * if rng.random_bool(0.25) { 6 } else { 30 },
             short_lived: 0.3,
             ..links
         }

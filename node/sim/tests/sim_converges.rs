@@ -115,13 +115,13 @@ fn mixed_releases_converge_though_only_some_nodes_correct_merges() {
 
 #[test]
 fn combined_features_lose_nothing_when_disks_go_on_the_verdict() {
-    let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 4], |nodes| vec![nodes as usize]);
+    let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 3, 4], |nodes| vec![nodes as usize]);
     let reports: Vec<Report> =
-        nodes.into_iter().flat_map(|nodes| every_seed(60, |seed| Scenario::combined(seed, nodes))).collect();
+        nodes.into_iter().flat_map(|nodes| every_seed(100, |seed| Scenario::combined(seed, nodes))).collect();
     println!("{} disks were removed", reports.iter().map(|report| report.removed).sum::<usize>());
     let has_occurred = |verdict: &&str| reports.iter().any(|report| report.verdicts.contains(*verdict));
     let missing: Vec<&str> = VERDICTS.into_iter().filter(|verdict| !has_occurred(verdict)).collect();
-    assert!(reports.len() < 100 || missing.is_empty(), "these verdicts never occurred: {missing:?}");
+    assert!(reports.len() < 300 || missing.is_empty(), "these verdicts never occurred: {missing:?}");
 }
 
 #[test]
