@@ -50,7 +50,7 @@ pub(crate) struct Args {
     /// Let nodes hold different parts, and others after most restarts.
     #[arg(long, conflicts_with_all = ["files", "calm", "gossip", "thin", "mixed"])]
     parts: bool,
-    /// Let each seed choose a combination of parts, access policies, thin links and releases.
+    /// Let each seed choose any combination of features, and remove disks when their nodes say that it is safe.
     #[arg(long, conflicts_with_all = ["files", "calm", "gossip", "thin", "mixed", "parts"])]
     combined: bool,
 }
