@@ -11,6 +11,7 @@ use peat_operator_core::peer::status::condition::READY;
 
 use super::{Finding, ObjectName, is_overdue};
 use crate::objects::Objects;
+use crate::output::plural;
 
 const DOCS: &str = "docs/kubernetes/sites.md#when-a-site-does-not-connect";
 const WRITES_DOCS: &str = "docs/kubernetes/sites.md#see-what-has-not-reached-the-hub";
@@ -34,7 +35,7 @@ fn blocked_writes(mesh: &PeatMesh) -> Option<Finding> {
     Some(Finding::new("WritesNotAtHub", object, writes.message.clone(), hint, WRITES_DOCS))
 }
 
-/// One line for each site whose writes wait for its hub, or may do so. That is no fault, but not "nothing wrong" either.
+/// One line for each mesh whose hub may lack writes. That is no fault, but not "nothing wrong" either.
 pub fn unconfirmed_writes(objects: &Objects, now: Timestamp) -> Vec<String> {
     let sites = objects.meshes.iter().filter(|mesh| mesh.spec.join.is_some() && objects.is_in_scope(&mesh.metadata));
     let lines = sites.filter(|mesh| blocked_writes(mesh).is_none()).filter_map(|mesh| {
@@ -47,7 +48,11 @@ pub fn unconfirmed_writes(objects: &Objects, now: Timestamp) -> Vec<String> {
         };
         Some(format!("{}: {text}", ObjectName::of("PeatMesh", &mesh.metadata)))
     });
-    lines.collect()
+    // A site does not send what the policy of its hub refuses, so the hub cannot count it.
+    let of_hubs = objects.peers.iter().filter(|peer| peer.status.as_ref().is_some_and(|status| status.site.is_some()));
+    let count = of_hubs.count();
+    let text = "a hub does not see which writes it lacks: run kubectl peat check or peat-node status in each site";
+    lines.chain((count > 0).then(|| format!("{}: {text}", plural(count, "site")))).collect()
 }
 
 fn hub(mesh: &PeatMesh, now: Timestamp) -> Option<Finding> {

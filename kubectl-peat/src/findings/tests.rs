@@ -325,6 +325,7 @@ fn site_is_reported_when_it_is_long_silent_or_its_certificate_ends() {
             },
         });
         set(&mut cluster, "/peers/-", site);
+        assert_eq!(unconfirmed_writes(&parse(&cluster), now.parse().unwrap()).len(), 1, "only the site knows");
         let found = sites::find(&parse(&cluster), now.parse().unwrap());
         found.into_iter().map(|finding| finding.reason).collect::<Vec<_>>().join(" ")
     };
