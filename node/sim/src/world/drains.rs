@@ -7,6 +7,7 @@ use super::copies::Original;
 use super::{Event, Node, World};
 use crate::failure::Problem;
 use peat_node_core::event::Input;
+use peat_node_core::ids::RequestId;
 use peat_node_core::{DrainFor, Verdict};
 use rand::Rng as _;
 use std::time::Duration;
@@ -32,6 +33,11 @@ impl World {
         }
         if caller == DrainFor::Shutdown {
             self.nodes[node].is_leaving = true;
+            // Otherwise a shutdown is seldom without a peer, and relies on earlier receipts too seldom.
+            if self.scenario.is_combined && self.mix_rng.random_bool(0.2) {
+                let request = RequestId(self.id());
+                self.nodes[node].inbox.push_back(Input::Sync { request, active: false });
+            }
             self.nodes[node].inbox.push_back(Input::Shutdown);
         }
         self.set_draining(node, true);
