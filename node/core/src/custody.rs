@@ -77,6 +77,8 @@ pub(crate) struct Custody {
     pub(crate) unsent: Ledger,
     /// Writes of this site that its hub has not confirmed. None unless this node belongs to a site.
     pub(crate) not_at_hub: Option<Ledger>,
+    /// Rows that the hub has according to a stale checkpoint. Some may have come from the site after it was written.
+    pub(crate) doubtful: Ledger,
     replication: Replication,
     connected: BTreeMap<PeerId, Standing>,
     /// Peers that have had their first sync.
@@ -138,6 +140,7 @@ impl Custody {
     /// There is nothing left to deliver of `key`.
     pub(crate) fn forget(&mut self, key: &Key) {
         self.unsent.remove(key);
+        self.doubtful.remove(key);
         self.not_at_hub.iter_mut().for_each(|ledger| ledger.remove(key));
     }
 
@@ -150,6 +153,7 @@ impl Custody {
         self.unsent.confirm(extent, as_of);
         if let Some(ledger) = self.not_at_hub.as_mut().filter(|_| is_hub) {
             ledger.confirm(extent, as_of);
+            self.doubtful.confirm(extent, as_of);
         }
         if let Extent::Key(key, is_leftover) = extent {
             self.concerns.acknowledged(peer, key, as_of, outputs);

@@ -76,8 +76,8 @@ pub struct Config {
     pub unsent_since: Option<Duration>,
     /// The same for receipts of the hub, if the previous process belonged to a site.
     pub not_at_hub_since: Option<Duration>,
-    /// [`Stats::sent_to_hub`] at that time.
-    pub sent_to_hub: u64,
+    /// [`Stats::not_at_hub_basis`] at that time.
+    pub not_at_hub_basis: u128,
     /// The peers of earlier processes, which may have given receipts.
     pub earlier_peers: Vec<PeerId>,
     /// How far the previous process was with the first sync. An empty store has not begun it.
@@ -114,7 +114,7 @@ impl Config {
             replicated_digest: None,
             unsent_since: None,
             not_at_hub_since: None,
-            sent_to_hub: 0,
+            not_at_hub_basis: 0,
             earlier_peers: Vec::new(),
             first_sync: FirstSync::Done,
             compaction: CompactionLimits::default(),
@@ -174,7 +174,7 @@ impl MeshEngine {
             replicated_digest,
             unsent_since,
             not_at_hub_since,
-            sent_to_hub,
+            not_at_hub_basis,
             earlier_peers,
             first_sync,
             compaction,
@@ -212,9 +212,9 @@ impl MeshEngine {
             is_ephemeral,
             has_operator,
             to_reconnect: BTreeSet::new(),
-            earlier: ledgers::Earlier { replicated_digest, unsent_since, not_at_hub_since },
+            earlier: ledgers::Earlier { replicated_digest, unsent_since, not_at_hub_since, not_at_hub_basis },
             next_review: Duration::ZERO,
-            hub: hub::State::new(sent_to_hub),
+            hub: hub::State::new(not_at_hub_basis as u64),
             written_alone: Outbox::default(),
             first_sync,
             absent: Absent::default(),
@@ -229,9 +229,10 @@ impl MeshEngine {
             self.first_sync = first_sync::State::new(FirstSync::Waiting);
             self.local.stage = Stage::New;
         }
-        self.restore_ledgers(&rows);
+        let at_hub = self.restore_ledgers(&rows);
         self.local.replica.restore(rows, wall);
         self.restore_replication();
+        self.doubt_if_stale(at_hub);
         self.local.custody.handoff.count = self.unheld_rows();
         self.local.custody.handoff.is_offered = self.local.custody.handoff.count > 0;
     }

@@ -6,7 +6,7 @@
 //! - The digest of the documents, if a peer had all of them. If the next process stops with the same documents before
 //!   it meets a peer, it need not wait for one.
 //! - The time before which every write had a receipt. Later rows count as unsent until a peer confirms them.
-//! - The same time for receipts of the hub, if the node belongs to a site, and a hash of the collections that it sends.
+//! - The same time for receipts of the hub, if the node belongs to a site, and a hash of the state for which it holds.
 //!
 //! Format of the file `clock`: milliseconds since the Unix epoch, boot id, uptime in milliseconds, digest or `-`, those
 //! two times in seconds since the Unix epoch, and the hash. It is not synced to disk: an older checkpoint is as good.
@@ -51,8 +51,8 @@ pub struct Checkpoint {
     pub unsent_since: Option<Duration>,
     /// Wall time before which the hub had confirmed all writes.
     pub not_at_hub_since: Option<Duration>,
-    /// A hash of the collections that were sent to the hub; 0: all.
-    pub sent_to_hub: u64,
+    /// A hash of the rows and the sent collections for which that time holds.
+    pub not_at_hub_basis: u128,
     /// How far the first sync was.
     pub first_sync: FirstSync,
 }
@@ -68,7 +68,7 @@ impl Checkpoint {
             replicated_digest: digest,
             unsent_since: time(4),
             not_at_hub_since: time(5),
-            sent_to_hub: text.split_whitespace().nth(6).and_then(|hash| hash.parse().ok()).unwrap_or_default(),
+            not_at_hub_basis: text.split_whitespace().nth(6).and_then(|hash| hash.parse().ok()).unwrap_or_default(),
             first_sync: marked_first_sync(data_dir),
         }
     }
@@ -178,8 +178,11 @@ fn write(data_dir: &Path, view: &NodeView) -> io::Result<()> {
     let (wall, uptime) = (view.known_time.as_millis(), uptime.as_millis());
     let unsent_since = view.stats.unsent_since.unwrap_or(view.known_time).as_secs();
     let not_at_hub_since = view.stats.not_at_hub_since.unwrap_or(view.known_time).as_secs();
-    let hub =
-        view.stats.not_at_hub.map(|_| format!(" {not_at_hub_since} {}", view.stats.sent_to_hub)).unwrap_or_default();
+    let hub = view
+        .stats
+        .not_at_hub
+        .map(|_| format!(" {not_at_hub_since} {}", view.stats.not_at_hub_basis))
+        .unwrap_or_default();
     fs::write(&unfinished, format!("{wall} {boot_id} {uptime} {digest} {unsent_since}{hub}\n"))?;
     fs::rename(unfinished, data_dir.join(FILE))
 }

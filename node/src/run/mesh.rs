@@ -339,7 +339,7 @@ impl Setup<'_> {
 
     fn engine_config(&self, access_policy: AccessPolicy) -> peat_node_core::Config {
         let config = self.config;
-        let Checkpoint { clock, replicated_digest, unsent_since, not_at_hub_since, sent_to_hub, first_sync } =
+        let Checkpoint { clock, replicated_digest, unsent_since, not_at_hub_since, not_at_hub_basis, first_sync } =
             Checkpoint::read(&config.data_dir);
         peat_node_core::Config {
             me: self.identity.id(),
@@ -352,7 +352,7 @@ impl Setup<'_> {
             replicated_digest,
             unsent_since,
             not_at_hub_since,
-            sent_to_hub,
+            not_at_hub_basis,
             earlier_peers: self.traffic.contacts().into_iter().map(|(peer, _)| peer).collect(),
             first_sync,
             compaction: CompactionLimits::default(),

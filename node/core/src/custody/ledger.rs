@@ -101,6 +101,15 @@ impl Ledger {
         }
     }
 
+    /// Adds the documents of `other` that are missing here.
+    pub(crate) fn append(&mut self, other: Self) {
+        for (key, entry) in other.documents {
+            if !self.has(&key) {
+                self.insert(&key, entry);
+            }
+        }
+    }
+
     pub(crate) fn remove(&mut self, key: &Key) {
         self.take(key);
     }

@@ -31,7 +31,7 @@ pub(super) struct State {
     /// The uptime of the next reports, if something has changed.
     due: Option<Duration>,
     /// A hash of the collections whose writes are counted. Before the first border, those of the previous process.
-    pub(super) counted: u64,
+    counted: u64,
 }
 
 /// The root, the time of the oldest change, the state of the site, and a sum that changes with the connections.
@@ -53,12 +53,15 @@ impl MeshEngine {
         let before = std::mem::replace(&mut self.local.border, border);
         if !matches!(self.local.border.place, Some(Place::Site(_))) {
             (self.local.custody.not_at_hub, self.hub) = (None, State::default());
+            self.local.custody.doubtful = Ledger::default();
             return;
         }
         let (has_counted, mark): (bool, Mark) =
             (self.local.custody.not_at_hub.is_some(), self.local.custody.next_mark());
         let ledger = self.local.custody.not_at_hub.get_or_insert_with(Ledger::default);
-        ledger.retain(|key| self.local.border.sends(key.collection()));
+        for ledger in [&mut *ledger, &mut self.local.custody.doubtful] {
+            ledger.retain(|key| self.local.border.sends(key.collection()));
+        }
         let counted = std::mem::replace(&mut self.hub.counted, self.local.border.sent_hash());
         if has_counted && [0, self.hub.counted].contains(&counted) {
             return;
@@ -67,6 +70,14 @@ impl MeshEngine {
         let was_counted = |key: &Key| has_counted && before.send.is_some() && before.sends(key.collection());
         let is_new = |key: &Key| self.local.border.sends(key.collection()) && !was_counted(key);
         ledger.add_undated(self.local.replica.keys().filter(is_new), self.local.replica.wall_and_newest(), mark);
+    }
+
+    /// A hash of the rows and deletes, unless some are in doubt, and in the lower half one of the counted collections.
+    pub(super) fn not_at_hub_basis(&self) -> u128 {
+        let Local { replica, custody, .. } = &self.local;
+        let rows = || replica.index.root() as u64 ^ replica.deletes.summary(Bucket::ROOT, None).0;
+        let rows = if custody.not_at_hub.is_some() && custody.doubtful.is_empty() { rows() } else { 0 };
+        u128::from(rows) << 64 | u128::from(self.hub.counted)
     }
 
     /// The writes of the site that the hub has not confirmed, and the number of nodes between this one and the hub.
@@ -102,6 +113,11 @@ impl MeshEngine {
         self.hub.due = Some(due);
         if self.local.uptime < due {
             return;
+        }
+        // Siblings rely on the report, so a row in doubt counts until the hub or one of them confirms it.
+        let doubtful = std::mem::take(&mut self.local.custody.doubtful);
+        if let Some(ledger) = &mut self.local.custody.not_at_hub {
+            ledger.append(doubtful);
         }
         let siblings = self.neighbours.iter().filter(|(_, neighbour)| neighbour.is_sibling());
         let siblings: Vec<PeerId> = siblings.map(|(peer, _)| *peer).collect();

@@ -19,11 +19,13 @@ pub(super) struct Earlier {
     pub(super) replicated_digest: Option<Digest>,
     pub(super) unsent_since: Option<Duration>,
     pub(super) not_at_hub_since: Option<Duration>,
+    pub(super) not_at_hub_basis: u128,
 }
 
 impl MeshEngine {
-    /// Counts the stored rows for which the previous process may have had no receipt.
-    pub(super) fn restore_ledgers(&mut self, rows: &[RowSummary]) {
+    /// Counts the stored rows for which the previous process may have had no receipt. Returns those that it took for
+    /// stored at the hub.
+    pub(super) fn restore_ledgers(&mut self, rows: &[RowSummary]) -> Vec<(Key, Duration)> {
         let ledger = |since: Duration| {
             let mut ledger = Ledger::default();
             let later = rows.iter().filter_map(RowSummary::written).filter(|(_, written)| since <= *written);
@@ -32,6 +34,15 @@ impl MeshEngine {
         };
         self.local.custody.not_at_hub = self.earlier.not_at_hub_since.map(ledger);
         self.local.custody.unsent = ledger(self.earlier.unsent_since.unwrap_or_default());
+        let is_older = |(_, written): &(&Key, Duration)| self.earlier.not_at_hub_since > Some(*written);
+        rows.iter().filter_map(RowSummary::written).filter(is_older).map(|(key, at)| (key.clone(), at)).collect()
+    }
+
+    /// If the rows have changed since the checkpoint, old ones may have come from a sibling meanwhile.
+    pub(super) fn doubt_if_stale(&mut self, at_hub: Vec<(Key, Duration)>) {
+        if !at_hub.is_empty() && self.not_at_hub_basis() != self.earlier.not_at_hub_basis {
+            at_hub.iter().for_each(|(key, written)| self.local.custody.doubtful.add(key, *written, 0));
+        }
     }
 
     /// A peer may have had exactly the stored documents. Their digest says nothing about collected deletes.

@@ -31,8 +31,8 @@ pub struct Stats {
     pub not_at_hub: Option<UnsentWrites>,
     /// The next [`Config::not_at_hub_since`](super::Config::not_at_hub_since), if the hub lacks a row of this node.
     pub not_at_hub_since: Option<Duration>,
-    /// A hash of the collections for which that time holds; 0: all.
-    pub sent_to_hub: u64,
+    /// A hash of the rows and the sent collections for which that time holds.
+    pub not_at_hub_basis: u128,
     /// Whether a neighbour holds all that this node holds.
     pub is_covered: bool,
     /// Rows that this node holds no longer, and keeps until a neighbour that holds them has acknowledged them.
@@ -80,7 +80,7 @@ impl MeshEngine {
             unsent_since: self.local.custody.unsent.oldest(),
             not_at_hub: self.not_at_hub().map(|(unsent, _)| unsent),
             not_at_hub_since: self.local.custody.not_at_hub.as_ref().and_then(|ledger| ledger.oldest()),
-            sent_to_hub: self.hub.counted,
+            not_at_hub_basis: self.not_at_hub_basis(),
             is_covered: self.neighbours.values().any(Neighbour::covers),
             leftovers: self.local.custody.handoff.count,
             frames_malformed: self.local.counters.frames_malformed,

@@ -355,15 +355,24 @@ impl TestNode {
         self.start(self.me.0[0] + 100);
     }
 
+    /// The same after a crash, with the checkpoint of an earlier moment.
+    pub(crate) fn restart_from(&mut self, checkpoint: Stats) {
+        self.start_from(self.me.0[0] + 100, checkpoint);
+    }
+
     fn start(&mut self, number: u8) {
+        self.start_from(number, self.stats());
+    }
+
+    fn start_from(&mut self, number: u8, checkpoint: Stats) {
         let rows = self.disk.rows.iter().map(|(key, row)| RowSummary::read(key.clone(), row).unwrap()).collect();
         let unsent_since = self.stats().unsent_since.or_else(|| Some(self.now().wall));
-        let Stats { not_at_hub, not_at_hub_since, sent_to_hub, .. } = self.stats();
+        let Stats { not_at_hub, not_at_hub_since, not_at_hub_basis, .. } = checkpoint;
         let not_at_hub_since = not_at_hub.map(|_| not_at_hub_since.unwrap_or_else(|| self.now().wall));
         self.core = MeshEngine::new(Config {
             unsent_since,
             not_at_hub_since,
-            sent_to_hub,
+            not_at_hub_basis,
             hold: self.hold.clone(),
             ..config(self.me, number)
         });

@@ -15,7 +15,7 @@ pub(super) struct Checkpoint {
     pub(super) replicated_digest: Option<u128>,
     pub(super) unsent_since: Option<Duration>,
     pub(super) not_at_hub_since: Option<Duration>,
-    pub(super) sent_to_hub: u64,
+    pub(super) not_at_hub_basis: u128,
     pub(super) first_sync: FirstSync,
 }
 
@@ -36,7 +36,7 @@ impl World {
             replicated_digest: (stats.replication == Replication::Replicated).then_some(stats.digest),
             unsent_since: Some(since(stats.unsent_since)),
             not_at_hub_since: stats.not_at_hub.map(|_| since(stats.not_at_hub_since)),
-            sent_to_hub: stats.sent_to_hub,
+            not_at_hub_basis: stats.not_at_hub_basis,
             first_sync: stats.first_sync,
         };
     }

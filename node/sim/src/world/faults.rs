@@ -61,7 +61,7 @@ impl World {
         let (actor, seed) = (self.rng.random(), self.rng.random());
         let peers: Vec<PeerId> = self.nodes[node].peers.iter().map(|&peer| self.nodes[peer].me).collect();
         let wall = now(self.uptime, self.nodes[node].skew).wall;
-        let Checkpoint { replicated_digest, unsent_since, not_at_hub_since, sent_to_hub, first_sync } =
+        let Checkpoint { replicated_digest, unsent_since, not_at_hub_since, not_at_hub_basis, first_sync } =
             self.nodes[node].checkpoint;
         let is_ephemeral = self.nodes[node].is_ephemeral;
         self.nodes[node].booted_at = self.uptime;
@@ -76,7 +76,7 @@ impl World {
             replicated_digest,
             unsent_since,
             not_at_hub_since,
-            sent_to_hub,
+            not_at_hub_basis,
             earlier_peers,
             first_sync,
             is_ephemeral,
