@@ -137,6 +137,12 @@ impl Custody {
         self.not_at_hub.iter_mut().for_each(|ledger| ledger.add(key, written, mark));
     }
 
+    /// The tombstone of `key` was collected. If it is an expiry, a comparison of deletes that began earlier may lack it.
+    pub(crate) fn record_collection(&mut self, key: &Key) {
+        let mark = self.next_mark();
+        self.not_at_hub.iter_mut().chain([&mut self.unsent]).for_each(|ledger| ledger.renew(key, mark));
+    }
+
     /// There is nothing left to deliver of `key`.
     pub(crate) fn forget(&mut self, key: &Key) {
         self.unsent.remove(key);

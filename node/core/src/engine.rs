@@ -309,6 +309,9 @@ impl MeshEngine {
                 let hold = Arc::clone(&self.hold);
                 for key in keys.iter().filter(|key| hold.has(key)) {
                     self.local.replica.expire(key, batch).unwrap_or_default();
+                    if self.local.replica.is_collected(key) {
+                        self.local.custody.record_collection(key);
+                    }
                 }
             }
             Input::Files(report) => self.on_files(&report),

@@ -110,6 +110,11 @@ impl Ledger {
         }
     }
 
+    /// If `key` has no receipt, it needs one as of `mark`.
+    pub(super) fn renew(&mut self, key: &Key, mark: Mark) {
+        self.documents.get_mut(key).into_iter().for_each(|entry| entry.last.mark = mark);
+    }
+
     pub(crate) fn remove(&mut self, key: &Key) {
         self.take(key);
     }

@@ -166,6 +166,7 @@ impl Neighbour {
                     // After a failed read, the next comparison names the tombstone again.
                     local.replica.collect_with_peer(&key, version, batch).unwrap_or_default();
                     if local.replica.collected_version(&key, batch) == Some(version) {
+                        local.custody.record_collection(&key);
                         self.on_equal_version(local, &key, batch.outputs);
                     }
                 }

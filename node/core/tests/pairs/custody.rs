@@ -7,6 +7,8 @@ use peat_node_core::docs::Document;
 use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_core::event::{Condition, Edit, FileCopy, FileReport, Reply, StorageFault, WriteConcern, WriteOptions};
 use peat_node_core::ids::ConnId;
+use peat_node_core::policy::{Deletion, Policy};
+use peat_node_core::sync::frame::Frame;
 use peat_node_core::sync::frame::VERSION_3;
 use peat_node_core::{FirstSync, Input, Obstacle, Pending, Verdict};
 use std::time::Duration;
@@ -319,4 +321,25 @@ fn sibling_with_a_stale_checkpoint_does_not_report_old_writes_as_stored_at_the_h
     gateway.tell(aurora(&["logs"]));
     talk(&mut pod, &mut gateway);
     assert_eq!([pod, gateway].map(|node| node.stats().not_at_hub.unwrap().documents), [1, 1]);
+}
+
+#[test]
+fn comparison_of_deletes_does_not_confirm_a_write_that_expired_meanwhile() {
+    let (mut hub, mut ship) = (TestNode::new(1), TestNode::new(2));
+    let policy = Policy { deletion: Deletion::Tombstone, tombstone_ttl: Some(1), ..Policy::default() };
+    ship.write("peat.collections/ships", Edit::Put(policy.to_document()), Condition::Always).unwrap();
+    ship.put("old", "{}");
+    ship.write("old", Edit::Delete, Condition::Always).unwrap();
+    talk(&mut hub, &mut ship);
+    let options = WriteOptions { condition: Condition::Always, ttl: Ttl::from_secs(1) };
+    ship.write("brief", Edit::Put(Document::default()), options).unwrap();
+    ship.await_peers(true);
+    let probes = ship.flight().into_iter().filter(|frame| matches!(frame, Frame::ProbeDeletes(_)));
+    probes.for_each(|frame| hub.receive(&ship, frame));
+    ship.ahead += Duration::from_secs(10);
+    ship.expire_if_due("brief");
+    let answers = hub.flight();
+    assert!(answers.iter().any(|frame| matches!(frame, Frame::DeletesResult(_))));
+    answers.into_iter().for_each(|frame| ship.receive(&hub, frame));
+    assert_eq!(unsent(&ship).0, 1);
 }
