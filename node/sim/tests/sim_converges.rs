@@ -24,6 +24,22 @@ const POLICY_REGRESSIONS: [(u64, usize, usize); 8] = [
     (212, 8, 192),
 ];
 
+/// (seed, nodes) of combined runs that once failed.
+const COMBINED_REGRESSIONS: [(u64, usize); 12] = [
+    (279, 3),
+    (669, 3),
+    (798, 3),
+    (1008, 3),
+    (1044, 3),
+    (1557, 3),
+    (2071, 3),
+    (2330, 3),
+    (2406, 3),
+    (3085, 4),
+    (3242, 4),
+    (3356, 4),
+];
+
 /// The verdicts that every batch of combined seeds must reach, or its checks are void.
 const VERDICTS: [&str; 17] = [
     "Client: Safe",
@@ -164,8 +180,8 @@ fn every_seed_that_once_failed_converges() {
     for (seed, nodes, writes, failing) in REGRESSIONS {
         both(Scenario { writes, failing, ..Scenario::faulty(seed, nodes) });
     }
-    for seed in [279, 669, 798, 1008, 1044, 1557] {
-        run(&Scenario::combined(seed, 3)).unwrap_or_else(|failure| panic!("{failure}"));
+    for (seed, nodes) in COMBINED_REGRESSIONS {
+        run(&Scenario::combined(seed, nodes)).unwrap_or_else(|failure| panic!("{failure}"));
     }
     for (seed, nodes, writes) in POLICY_REGRESSIONS {
         both(Scenario { writes, ..Scenario::with_policies(seed, nodes) });
