@@ -1,7 +1,7 @@
 //! The keys of all deleted and expired documents, whether their tombstones are collected or not.
 //!
 //! The index forgets a collected tombstone, so comparisons of documents do not find it. Neighbours compare this set
-//! instead, once for each connection: see `engine/deletes.rs`. Collection does not change the set, so two nodes that
+//! instead, once for each connection: see `neighbour/deletes.rs`. Collection does not change the set, so two nodes that
 //! collect at different times stay equal. A delete takes twelve bytes of memory and its key.
 
 use crate::docs::row::Revision;
