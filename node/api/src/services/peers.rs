@@ -135,6 +135,7 @@ pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
         covered: stats.is_some_and(|stats| stats.is_covered),
         leftover_documents: stats.map_or(0, |stats| stats.leftovers as u64),
         unsent_documents: unsent.documents as u64,
+        unsent_files: stats.map_or(0, |stats| stats.unsent_files as u64),
         oldest_unsent: unsent.oldest.map(|oldest| to_timestamp(UNIX_EPOCH + oldest)).into(),
         unsent_reason: to_reason(unsent).into(),
         not_at_hub: stats.and_then(|stats| stats.not_at_hub).map(to_not_at_hub).into(),

@@ -50,6 +50,7 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
         ]);
         fields.extend([
             ("unsent", json!(peers.unsent_documents)),
+            ("unsentFiles", json!(peers.unsent_files)),
             ("oldestUnsent", to_json(&peers.oldest_unsent.as_option())),
             ("unsentReason", json!((peers.unsent_documents > 0).then(|| enum_name(&peers.unsent_reason)))),
             (
@@ -71,6 +72,7 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
     fields.push(("firstSync", json!(sync_state::first_sync(peers.first_sync.as_known()))));
     let (oldest, reason) = (peers.oldest_unsent.as_option(), peers.unsent_reason.as_known());
     fields.push(("unsent", json!(sync_state::unsent(peers.unsent_documents, oldest, reason))));
+    fields.extend(sync_state::unsent_files(peers.unsent_files).map(|text| ("unsentFiles", json!(text))));
     if let Some(hub) = peers.not_at_hub.as_option() {
         fields.push((
             "notAtHub",
@@ -83,7 +85,8 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
         printer.table(&COLUMNS, &peers.peers.iter().map(row).collect::<Vec<_>>())?;
     }
     let all = peers.peers.iter().chain(&peers.absent_peers);
-    let rows: Vec<_> = all.map(|peer| [name(peer), short_id(peer), sync_state::of_peer(peer)]).collect();
+    let rows: Vec<_> =
+        all.map(|peer| [name(peer), short_id(peer), sync_state::of_peer(peer, peers.unsent_files)]).collect();
     if !rows.is_empty() {
         printer.table(&["NAME", "PEER", "SYNC"], &rows)?;
     }

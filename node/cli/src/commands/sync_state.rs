@@ -65,6 +65,11 @@ pub(super) fn unsent(documents: u64, oldest: Option<&Timestamp>, reason: Option<
     format!("{documents}, the oldest written {}{reason}", ago(oldest, SystemTime::now()))
 }
 
+/// Describes files whose content has no receipt, if there are any.
+pub(super) fn unsent_files(files: u64) -> Option<String> {
+    (files > 0).then(|| format!("{} for a peer with `--files all`", plural(files, "file waits", "files wait")))
+}
+
 /// The lines of the status of a node that holds a part.
 pub(super) fn part(peers: &PeersResponse) -> Vec<(&'static str, String)> {
     let covered = if peers.covered { "yes" } else { "no connected peer holds all of that" };
@@ -80,10 +85,11 @@ pub(super) fn part(peers: &PeersResponse) -> Vec<(&'static str, String)> {
 }
 
 /// Whether the peer has the documents of this node.
-pub(super) fn of_peer(peer: &Peer) -> String {
+pub(super) fn of_peer(peer: &Peer, unsent_files: u64) -> String {
     let is_reachable = peer.connection.as_option().is_some_and(|connection| !connection.silent_for.is_set());
     match peer.last_seen.as_option() {
         _ if peer.has_clone => "has a clone".to_owned(),
+        _ if peer.up_to_date && unsent_files > 0 => "has the documents".to_owned(),
         _ if peer.up_to_date && peer.partial => "up to date in its part".to_owned(),
         _ if peer.up_to_date => "up to date".to_owned(),
         _ if is_reachable => "syncing".to_owned(),

@@ -25,6 +25,8 @@ pub struct Stats {
     pub first_sync: FirstSync,
     /// Writes that no peer has confirmed.
     pub unsent: UnsentWrites,
+    /// Files whose content has no receipt.
+    pub unsent_files: usize,
     /// The next [`Config::unsent_since`](super::Config::unsent_since), if there are such writes.
     pub unsent_since: Option<Duration>,
     /// Writes of this site that the hub has not confirmed. None unless this node belongs to a site.
@@ -77,6 +79,7 @@ impl MeshEngine {
             replication: self.local.custody.replication(),
             first_sync: self.first_sync(),
             unsent: self.local.custody.unsent.count(self.common_obstacle(self.neighbours.values())),
+            unsent_files: self.local.custody.files_without_copy().0.unwrap_or_default(),
             unsent_since: self.local.custody.unsent.oldest(),
             not_at_hub: self.not_at_hub().map(|(unsent, _)| unsent),
             not_at_hub_since: self.local.custody.not_at_hub.as_ref().and_then(|ledger| ledger.oldest()),

@@ -1,6 +1,6 @@
 //! Killed nodes and damaged disks.
 
-use super::{CHUNK, content, file, get, info, node, put, stored, wait_for_state};
+use super::{CHUNK, content, file, get, info, node, peat_node, put, refusal, stored, wait_for_state};
 use peat_test_kit::node::{Node, admin_get, wait_until};
 use peat_test_kit::run;
 use std::fs::{self, File};
@@ -87,4 +87,25 @@ async fn node_that_stops_hands_its_files_over() {
     put(&alone, "only", b"copy", &[]);
     alone.shut_down().await;
     assert!(alone.log().contains("files that perhaps no peer keeps"), "{}", alone.log());
+}
+
+#[tokio::test]
+async fn drain_fails_while_the_node_has_the_last_copy_of_a_file_that_it_fetched() {
+    let mut writer = node("wanted", &[], &[]).await;
+    let other = node("wanted", &[&writer], &[]).await;
+    let reader = node("wanted", &[&writer, &other], &[]).await;
+    let command = |node: &Node, args: &[&str]| {
+        let mut command = peat_node(args);
+        command.args(["--api", &node.api_url()]);
+        command
+    };
+    put(&writer, "chart", b"depths", &[]);
+    get(&reader, "chart").await;
+    assert!(run(&mut command(&writer, &["status"])).contains("1 file waits"));
+    run(&mut command(&reader, &["drain", "--timeout", "60"]));
+    writer.shut_down().await;
+    let error = refusal(command(&reader, &["drain", "--timeout", "2"]));
+    assert!(error.contains("1 of the files"), "{error}");
+    get(&other, "chart").await;
+    run(&mut command(&reader, &["drain", "--timeout", "60"]));
 }
