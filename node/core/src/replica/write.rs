@@ -259,17 +259,19 @@ impl Replica {
         Ok(Some(since))
     }
 
-    /// Deletes the document without loading its history. Nothing changes if there is none.
+    /// Deletes the document without loading its history. Nothing changes if there is none. An expired one is deleted
+    /// too, because a longer time to live would bring it back.
     fn delete(&mut self, key: &Key, batch: &mut PendingRows<'_>) -> Result<Changed, ReplicaError> {
         let Some(row) = self.row(key, batch)? else { return Ok(None) };
         let view = RowView::parse(&row)?;
-        if !view.is_live() {
+        let visible = view.is_live();
+        if !visible && !view.revision.newest().is_expiry() {
             return Ok(None);
         }
         if self.forbids_deletes(key, batch)? {
-            return Err(ReplicaError::Immutable);
+            return if visible { Err(ReplicaError::Immutable) } else { Ok(None) };
         }
-        if view.revision.is_default() && self.begin_history(key, batch)? {
+        if visible && view.revision.is_default() && self.begin_history(key, batch)? {
             return self.delete(key, batch).map(|_| Some(Since::Start));
         }
         let stamp = self.next_timestamp(Some(view.revision.newest()))?;
@@ -277,11 +279,11 @@ impl Replica {
             Revision::Full { heads, lifecycle } => {
                 let since = Since::Heads(heads.clone());
                 let revision = Revision::Full { heads, lifecycle: Lifecycle { tombstone: Some(stamp), ..lifecycle } };
-                self.save_timestamps(key, FullRow { revision, layout: view.layout, text: None, visible: true }, batch);
+                self.save_timestamps(key, FullRow { revision, layout: view.layout, text: None, visible }, batch);
                 Ok(Some(since))
             }
             Revision::Latest { .. } => {
-                self.save_latest(key, Latest { timestamp: stamp, writer: self.me, ttl: None, text: None }, true, batch);
+                self.save_latest(key, Latest { timestamp: stamp, writer: self.me, ttl: None, text: None }, visible, batch);
                 Ok(Some(Since::Start))
             }
         }

@@ -209,6 +209,25 @@ fn prematurely_expired_document_returns_from_a_node_that_has_it() {
 }
 
 #[test]
+fn delete_of_an_expired_document_keeps_it_from_returning() {
+    for id in ["a", "beacons/a"] {
+        for is_collected in [false, true] {
+            let (mut informed, mut apart) = expired_prematurely(id);
+            if is_collected {
+                apart.collect_after(TOMBSTONE_TTL * 2);
+            }
+            let events = apart.events;
+            apart.write(id, Edit::Delete, Condition::Always).unwrap();
+            assert_eq!(apart.events, events, "readers see no second delete");
+            apart.restart();
+            sync(&mut informed, &mut apart);
+            assert_eq!((informed.read(id), apart.read(id)), (None, None), "{id}, {is_collected}");
+            assert_eq!(informed.digest(), apart.digest());
+        }
+    }
+}
+
+#[test]
 fn node_does_not_acknowledge_what_it_expired_prematurely() {
     for id in ["a", "beacons/a"] {
         let (mut informed, mut apart) = expired_prematurely(id);
