@@ -18,6 +18,9 @@ Of the scope, it needs `.Values` and `.Release`, and `.Chart` unless image.tag o
   "PEAT_NODE_LOG_LEVEL" (ternary "debug" .Values.logLevel (.Values.verbose | default false))
   "PEAT_NODE_NODE_ID" (.Values.nodeId | default (ternary "$(POD_NAME)" $fullname (empty .Values.agentAddr)))
 -}}
+{{- if not (or (include "peat-node.claim" .) (and (eq .Values.kind "StatefulSet") (ne .Values.persistence.enabled false))) -}}
+{{- $_ := set $env "PEAT_NODE_EPHEMERAL" true -}}
+{{- end -}}
 {{- with .Values.server -}}
 {{- range $name, $value := . -}}
 {{- $words := regexReplaceAll "([A-Z])" $name "_${1}" | upper | replace "SECONDS" "SECS" -}}

@@ -338,8 +338,8 @@ pub struct ManagedFlags {
     /// Name of the Kubernetes node
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
-    /// Whether the data directory ends with the pod. Nodes with a volume then keep documents that they no longer hold,
-    /// although this node has them [default: true, unless the pod's name starts with `peat-store-`]
+    /// Whether the data directory ends with the pod or container. Nodes with a volume then do not count its copies when
+    /// they drain or hold less [default: false without an operator or if the pod's name starts with `peat-store-`]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub ephemeral: Option<String>,
     /// UID of the mesh, the trust domain of its certificates

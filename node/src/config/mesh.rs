@@ -78,6 +78,8 @@ pub enum Mode {
 /// A mesh that is configured by flags.
 #[derive(Debug, Clone)]
 pub struct UnmanagedMesh {
+    /// Whether the data directory ends with the pod or container.
+    pub is_ephemeral: bool,
     /// Name of the mesh.
     pub app_id: String,
     /// What nodes prove to each other.
@@ -144,7 +146,10 @@ pub struct ManagedMesh {
 impl Mode {
     /// Whether the data directory ends with the pod.
     pub(crate) fn is_ephemeral(&self) -> bool {
-        matches!(self, Self::Managed(mesh) if mesh.is_ephemeral)
+        match self {
+            Self::Managed(mesh) => mesh.is_ephemeral,
+            Self::Unmanaged(mesh) => mesh.is_ephemeral,
+        }
     }
 
     /// The operator manages the mesh if any of its flags is set, apart from those that only describe the pod. A machine
@@ -164,7 +169,8 @@ impl Mode {
             ("mesh-dir", &managed.mesh_dir),
         ];
         let Some((managed_flag, _)) = operator_flags.into_iter().find(|(_, text)| given(text).is_some()) else {
-            return UnmanagedMesh::parse(unmanaged, relay, key_dir).map(Self::Unmanaged);
+            let is_ephemeral = boolean("ephemeral", &managed.ephemeral, false)?;
+            return UnmanagedMesh::parse(unmanaged, is_ephemeral, relay, key_dir).map(Self::Unmanaged);
         };
         match unmanaged_flag(unmanaged)? {
             Some(flag) => Err(ConfigError::Conflict { flag, managed: managed_flag }),
@@ -224,7 +230,12 @@ impl ManagedMesh {
 }
 
 impl UnmanagedMesh {
-    fn parse(flags: &UnmanagedFlags, relay: &mut Option<Relay>, key_dir: &Path) -> Result<Self, ConfigError> {
+    fn parse(
+        flags: &UnmanagedFlags,
+        is_ephemeral: bool,
+        relay: &mut Option<Relay>,
+        key_dir: &Path,
+    ) -> Result<Self, ConfigError> {
         let app_id = check_name("app-id", given(&flags.app_id).unwrap_or("peat-default"))?;
         let key = match (MeshKey::parse(flags)?, given(&flags.join_file)) {
             (MeshKey::Absent, _) => {
@@ -245,7 +256,7 @@ impl UnmanagedMesh {
         if (discovery.mdns || discovery.dns.is_some()) && key == MeshKey::Absent {
             return Err(invalid("discovery-mode", NEEDS_KEY));
         }
-        Ok(Self { app_id, key, key_file: path(&flags.shared_key_file), peers, discovery })
+        Ok(Self { is_ephemeral, app_id, key, key_file: path(&flags.shared_key_file), peers, discovery })
     }
 }
 

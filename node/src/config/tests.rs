@@ -227,6 +227,8 @@ fn name_of_the_pod_decides_whether_it_is_ephemeral_only_without_the_flag() {
     assert!(!is_ephemeral(&["--pod-name=peat-store-coast-0"]));
     assert!(!is_ephemeral(&["--pod-name=ferry-0", "--ephemeral=false"]));
     assert!(is_ephemeral(&["--pod-name=peat-store-front", "--ephemeral=true"]));
+    let without_operator = |flags: &[&str]| read(flags).unwrap().mode.is_ephemeral();
+    assert!(without_operator(&["--ephemeral"]) && !without_operator(&["--pod-name=ferry-0"]));
 }
 
 /// The operator checks the variables of sidecars by the same table.
