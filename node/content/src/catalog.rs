@@ -1,6 +1,7 @@
 //! Which contents a node knows, has and needs, and which give way when space runs out. No I/O.
 
 use crate::description::Priority;
+use crate::disk::Origin;
 use crate::spec::{Id, Spec};
 use peat_node_core::event::FileCopy;
 use peat_node_core::ids::{Collection, ConnId, FILE_COLLECTION, Key, partition_of};
@@ -63,8 +64,9 @@ pub(crate) struct Content {
     pub(crate) spec: Spec,
     /// None: nothing on disk, and no space reserved.
     pub(crate) held: Option<Held>,
-    /// Whether a caller has put it on this node.
-    pub(crate) is_put: bool,
+    pub(crate) origin: Origin,
+    /// Whether a neighbour waits until this node has read its whole copy again.
+    pub(crate) must_verify: bool,
     /// Whether this may be the only copy, because it needs a receipt and has none.
     pub(crate) is_unconfirmed: bool,
     /// The present connection that has given a receipt.
@@ -121,7 +123,13 @@ impl Content {
 
     /// A put has stored it.
     pub(crate) fn set_put(&mut self) {
-        (self.held, self.is_put, self.is_unconfirmed) = (Some(Held::Whole), true, true);
+        (self.held, self.must_verify) = (Some(Held::Whole), false);
+        self.set_origin(Origin::Put);
+    }
+
+    /// Earlier receipts do not count for the new origin.
+    pub(crate) fn set_origin(&mut self, origin: Origin) {
+        (self.origin, self.is_unconfirmed, self.confirmed_by) = (origin, origin == Origin::Put, None);
     }
 
     pub(crate) fn is_whole(&self) -> bool {
@@ -135,7 +143,7 @@ impl Content {
 
     /// Whether other nodes count on this copy.
     pub(crate) fn is_relied_on(&self, mode: Mode) -> bool {
-        mode == Mode::All || self.is_put
+        mode == Mode::All || self.origin != Origin::Fetched
     }
 
     /// The number of pieces from the first on that are on disk.
@@ -148,8 +156,8 @@ impl Content {
     }
 
     pub(crate) fn needs_check(&self) -> bool {
-        self.obstacle.is_none()
-            && matches!(&self.held, Some(held) if *held == Held::Unchecked || *held == Held::Partial(BTreeSet::new()))
+        let is_unchecked = |held: &Held| *held == Held::Unchecked || *held == Held::Partial(BTreeSet::new());
+        self.must_verify || self.obstacle.is_none() && self.held.as_ref().is_some_and(is_unchecked)
     }
 
     pub(crate) const fn is_asked_for(&self) -> bool {
@@ -237,6 +245,7 @@ impl Catalog {
         let (before, could_give_way) = (bytes(content), content.may_give_way(self.mode));
         change(content);
         self.used = self.used - before + bytes(content);
+        content.must_verify &= content.is_whole();
         if content.is_whole() {
             (content.is_requested, content.obstacle) = (false, None);
         }
@@ -255,7 +264,8 @@ impl Catalog {
         let content = self.contents.entry(id).or_insert_with(|| Content {
             spec,
             held: None,
-            is_put: false,
+            origin: Origin::Fetched,
+            must_verify: false,
             is_unconfirmed: false,
             confirmed_by: None,
             copy: FileCopy::NotNeeded,
@@ -382,7 +392,10 @@ impl Catalog {
 
     pub(crate) fn remove(&mut self, id: Id) {
         self.removed.push(id);
-        self.update(id, |content| (content.held, content.is_put, content.is_unconfirmed) = (None, false, false));
+        self.update(id, |content| {
+            content.held = None;
+            content.set_origin(Origin::Fetched);
+        });
     }
 
     /// Removes old content without a description, and ends the obstacles that are over.
@@ -401,13 +414,6 @@ impl Catalog {
         };
         for id in self.ids(is_over) {
             self.update(id, |content| content.obstacle = None);
-        }
-    }
-
-    /// Marks as unconfirmed all whole content that was put here.
-    pub(crate) fn reset_confirmations(&mut self) {
-        for id in self.ids(|content| content.is_whole() && content.is_put) {
-            self.update(id, |content| content.is_unconfirmed = true);
         }
     }
 

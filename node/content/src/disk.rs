@@ -11,12 +11,13 @@ use peat_store::encryption::at_rest::{self, StoreKeyError, StoreKeys};
 use peat_store::sync;
 use ring::aead::{Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce};
 use ring::digest::{Context, SHA256};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
 use tempfile::TempPath;
 use tracing::{info, warn};
 
@@ -36,6 +37,9 @@ const TEMPORARY: &str = "new-";
 
 /// Files that stay open with their chunk lists.
 const OPEN_FILES: usize = 8;
+
+/// How long a verification counts. A drain that takes several calls would otherwise read all content for each.
+const VERIFIED_TIME: Duration = Duration::from_secs(3600);
 
 /// Content leaves a tenth of the disk to documents, and at most this much.
 const MAX_RESERVE: u64 = 1 << 30;
@@ -71,6 +75,7 @@ pub(crate) struct Found {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
     Fetched = 0,
+    /// It was put here, or a neighbour has handed it over.
     Put = 1,
     /// It was put, and a node that keeps all files has reported a copy.
     Confirmed = 2,
@@ -104,6 +109,8 @@ pub(crate) struct Disk {
     key: Option<[u8; 32]>,
     /// Also locked while a name changes.
     open: Mutex<VecDeque<(Id, Arc<Blob>)>>,
+    /// When each content was last verified, and the modification time of its file then.
+    verified: Mutex<BTreeMap<Id, (Instant, SystemTime)>>,
 }
 
 impl Disk {
@@ -116,7 +123,7 @@ impl Disk {
         if let Some(wrapped) = wrapped.filter(|wrapped| Some(wrapped) != seal.as_ref()) {
             sync::replace_file(&folder, SEAL, &wrapped)?;
         }
-        let (disk, mut all) = (Self { folder, key, open: Mutex::default() }, Vec::new());
+        let (disk, mut all) = (Self { folder, key, open: Mutex::default(), verified: Mutex::default() }, Vec::new());
         for entry in fs::read_dir(&disk.folder)?.collect::<Result<Vec<_>, _>>()? {
             let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
             if name.starts_with(TEMPORARY) {
@@ -142,10 +149,8 @@ impl Disk {
             return sync::replace_file(&self.folder, KEEPS_ALL, &[]);
         }
         for found in found.iter_mut().filter(|found| found.is_whole) {
-            let blob = self.blob(found.spec.id())?;
             found.origin = Origin::Put;
-            blob.file.write_all_at(&[Origin::Put as u8], ORIGIN_AT as u64)?;
-            blob.file.sync_data()?;
+            self.set_origin(found.spec.id(), Origin::Put)?;
         }
         fs::remove_file(mark)
     }
@@ -229,13 +234,35 @@ impl Disk {
     pub(crate) fn remove(&self, id: Id) -> io::Result<Option<File>> {
         let mut open = self.lock();
         let file = File::open(self.path(id)).ok();
+        self.verified.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
         open.retain(|(other, _)| *other != id);
         fs::remove_file(self.path(id)).or_else(absent).map(|()| file)
     }
 
-    /// Not durable: if it is lost, the node asks again.
-    pub(crate) fn confirm(&self, id: Id) -> io::Result<()> {
-        self.blob(id)?.file.write_all_at(&[Origin::Confirmed as u8], ORIGIN_AT as u64)
+    /// Records the origin of a content. A confirmation need not be durable: if it is lost, the node asks again.
+    pub(crate) fn set_origin(&self, id: Id, origin: Origin) -> io::Result<()> {
+        let blob = self.blob(id)?;
+        let mut before = [0];
+        read_at(&blob.file, &mut before, ORIGIN_AT as u64)?;
+        if before != [origin as u8] {
+            blob.file.write_all_at(&[origin as u8], ORIGIN_AT as u64)?;
+        }
+        if origin == Origin::Put { blob.file.sync_data() } else { Ok(()) }
+    }
+
+    /// Checks a content that counts as whole, unless that was done lately and its file has not changed since.
+    pub(crate) fn verify(&self, spec: Spec) -> io::Result<Checked> {
+        let verified = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let modified = || fs::metadata(self.path(spec.id())).and_then(|found| found.modified()).ok();
+        let last = verified().get(&spec.id()).copied();
+        if last.is_some_and(|(at, then)| at.elapsed() < VERIFIED_TIME && Some(then) == modified()) {
+            return Ok(Checked::Whole);
+        }
+        let checked = self.check(spec)?;
+        if let Some(modified) = modified().filter(|_| checked == Checked::Whole) {
+            verified().insert(spec.id(), (Instant::now(), modified));
+        }
+        Ok(checked)
     }
 
     /// Reads a content, and makes it durable if it is whole.

@@ -58,6 +58,8 @@ struct Neighbour {
     has_reset_confirmations: bool,
     /// Its wants with their hops, and the answers that were sent.
     wants: BTreeMap<Id, (u8, Option<Have>)>,
+    /// Those of its wants that are handoffs.
+    handoffs: BTreeSet<Id>,
     /// The wants that it was sent.
     asked: BTreeMap<Id, Asked>,
     /// Contents for which it may need a frame.
@@ -77,6 +79,7 @@ struct Neighbour {
 #[derive(Debug, Default)]
 struct Asked {
     hops: u8,
+    is_handoff: bool,
     have: Have,
     is_fetch_sent: bool,
     /// It sent a wrong piece.
@@ -104,17 +107,17 @@ pub(crate) struct Exchange {
     neighbours: BTreeMap<ConnId, Neighbour>,
     needs: Needs,
     downloads: Downloads,
-    /// Callers that drain the node.
-    drains: usize,
-    /// For the shell: contents to check, and contents that another node has confirmed.
+    /// Callers that drain the node: all of them, and the clients among them.
+    drains: (usize, usize),
+    /// For the shell: contents to check, and contents whose origin has changed.
     pub(crate) unchecked: BTreeSet<Id>,
-    pub(crate) confirmed: Vec<Id>,
+    pub(crate) new_origins: Vec<Id>,
 }
 
 impl Exchange {
     pub(crate) fn new(catalog: Catalog) -> Self {
-        let (neighbours, needs, downloads, unchecked, confirmed) = Default::default();
-        Self { catalog, neighbours, needs, downloads, drains: 0, unchecked, confirmed }
+        let (neighbours, needs, downloads, unchecked, new_origins) = Default::default();
+        Self { catalog, neighbours, needs, downloads, drains: (0, 0), unchecked, new_origins }
     }
 
     /// Updates confirmations, checks and needs for the contents that changed. The shell calls it after every step.
@@ -182,20 +185,16 @@ impl Exchange {
                 neighbour.keeps_all = keeps_all;
                 self.refresh(conn);
             }
-            Frame::Want { id, hops } => {
+            Frame::Want { id, hops, is_handoff } => {
                 neighbour.wants.entry(id).or_default().0 = hops.min(MAX_HOPS - 1);
                 if neighbour.wants.len() > MAX_WANTS {
                     return Err(Violation("too many wants"));
                 }
-                // It lacks a content that was confirmed, so it may have lost its disk.
-                let is_confirmed = self.catalog.get(id).is_some_and(|found| found.is_put && !found.is_unconfirmed);
-                let may_have_lost_disk = is_confirmed && neighbour.keeps_all && self.catalog.mode == Mode::Wanted;
-                if may_have_lost_disk && !std::mem::replace(&mut neighbour.has_reset_confirmations, true) {
-                    self.catalog.reset_confirmations();
-                }
+                self.on_want(conn, id, is_handoff);
                 self.touch(id);
             }
             Frame::Unwant(id) => {
+                neighbour.handoffs.remove(&id);
                 if neighbour.wants.remove(&id).is_some() {
                     self.touch(id);
                 }
@@ -245,14 +244,17 @@ impl Exchange {
         let deferred = if frames.is_empty() { BTreeSet::new() } else { std::mem::take(&mut neighbour.deferred) };
         wants.extend(deferred.difference(&dirty).map(|id| (*id, self.want(*id, &neighbour))));
         for (id, hops) in wants {
-            let Some(hops) = hops.filter(|hops| neighbour.asked.get(&id).is_none_or(|asked| asked.hops != *hops))
+            let is_handoff = self.catalog.get(id).is_some_and(|content| self.is_handoff(content));
+            let is_sent = |asked: &Asked, hops: u8| (asked.hops, asked.is_handoff) == (hops, is_handoff);
+            let Some(hops) = hops.filter(|hops| neighbour.asked.get(&id).is_none_or(|asked| !is_sent(asked, *hops)))
             else {
                 continue;
             };
             let limit = if self.needs.get(id).is_some() { MAX_WANTS } else { needs::MAX_ACTIVE };
             if neighbour.asked.len() < limit || neighbour.asked.contains_key(&id) {
-                neighbour.asked.entry(id).or_default().hops = hops;
-                frames.push(Frame::Want { id, hops });
+                let asked = neighbour.asked.entry(id).or_default();
+                (asked.hops, asked.is_handoff) = (hops, is_handoff);
+                frames.push(Frame::Want { id, hops, is_handoff });
             } else {
                 neighbour.deferred.insert(id);
             }
@@ -260,7 +262,11 @@ impl Exchange {
         for id in dirty {
             let may_read = neighbour.may_read(self.catalog.get(id));
             if let Some((_, sent)) = neighbour.wants.get_mut(&id) {
-                let have = if may_read { self.have(id) } else { Have::default() };
+                let have = match may_read {
+                    true if neighbour.handoffs.contains(&id) => self.answer_handoff(id),
+                    true => self.have(id),
+                    false => Have::default(),
+                };
                 frames.extend((sent.replace(have) != Some(have)).then_some(Frame::Have(id, have)));
             }
             if self.should_fetch(id, &neighbour) {
@@ -281,7 +287,7 @@ impl Exchange {
             return None;
         }
         let own = self.needs.get(id).and_then(|need| match need {
-            Need::Confirmation => neighbour.can_confirm(content, self.catalog.mode).then_some(0),
+            Need::Confirmation => self.asks_for_receipt(content, neighbour).then_some(0),
             Need::Content { .. } => Some(if self.needs.searches_far(id) { MAX_HOPS - 1 } else { 0 }),
         });
         let can_pass_on = self.catalog.mode == Mode::Wanted && !content.is_whole() && content.obstacle.is_none();
@@ -301,7 +307,7 @@ impl Exchange {
             _ if pieces == content.spec.pieces() => Some(1),
             nearest => nearest.filter(|nearest| *nearest < MAX_HOPS - 1).map(|nearest| nearest + 1),
         };
-        Have { pieces, distance }
+        Have { pieces, distance, is_kept: false }
     }
 
     /// Whether `neighbour` is the one to ask for a content that it must fetch first.

@@ -7,6 +7,7 @@ use crate::disk::{Checked, Origin};
 use crate::exchange::{Arrived, Conditions, Exchange, Violation};
 use crate::spec::{Id, Spec};
 use crate::wire::Frame;
+use peat_node_core::DrainFor;
 use peat_node_core::event::FileReport;
 use peat_node_core::ids::ConnId;
 use std::collections::BTreeMap;
@@ -36,7 +37,7 @@ impl MemoryContents {
         for (spec, origin) in self.disk.values() {
             self.exchange.catalog.upsert(*spec, self.now, |content| {
                 content.held = Some(Held::Whole);
-                (content.is_put, content.is_unconfirmed) = (*origin != Origin::Fetched, *origin == Origin::Put);
+                content.set_origin(*origin);
             });
         }
     }
@@ -68,8 +69,8 @@ impl MemoryContents {
     }
 
     /// A caller begins or ends a drain.
-    pub fn set_draining(&mut self, begins: bool) {
-        self.step(|exchange, _| exchange.set_draining(begins));
+    pub fn set_draining(&mut self, caller: DrainFor, begins: bool) {
+        self.step(|exchange, _| exchange.set_draining(caller, begins));
     }
 
     /// What has changed about the copies of files.
@@ -128,13 +129,15 @@ impl MemoryContents {
         exchange.reconcile(*now);
         while let Some(id) = exchange.unchecked.pop_first() {
             if let Some(content) = exchange.catalog.get(id).filter(|content| content.needs_check()) {
-                disk.insert(id, (content.spec, Origin::Fetched));
+                disk.insert(id, (content.spec, content.origin));
                 exchange.checked(id, Checked::Whole);
                 exchange.reconcile(*now);
             }
         }
         exchange.catalog.removed.drain(..).for_each(|id| _ = disk.remove(&id));
-        exchange.confirmed.drain(..).for_each(|id| _ = disk.entry(id).and_modify(|it| it.1 = Origin::Confirmed));
+        for id in exchange.new_origins.drain(..) {
+            disk.get_mut(&id).zip(exchange.catalog.get(id)).into_iter().for_each(|(it, content)| it.1 = content.origin);
+        }
         result
     }
 }

@@ -9,10 +9,11 @@ pub use reader::Reader;
 pub use upload::{PutError, Upload};
 
 use crate::catalog::{Catalog, Claim, Content, Held, Mode, Totals};
-use crate::disk::{Disk, Found, OpenError, Origin};
+use crate::disk::{Checked, Disk, Found, OpenError};
 use crate::exchange::{Exchange, Status};
 use crate::spec::{Id, Spec};
 use connection::Wakers;
+use peat_node_core::DrainFor;
 use peat_node_core::event::FileReport;
 use peat_node_core::ids::ConnId;
 use peat_store::encryption::at_rest::StoreKeys;
@@ -57,6 +58,8 @@ struct Shared {
     config: Config,
     disk: Disk,
     state: Mutex<State>,
+    /// Locked while an origin is written.
+    origins: Mutex<()>,
     started: Instant,
     runtime: Handle,
     /// Notified when a content may have become whole, or has got a description.
@@ -64,6 +67,17 @@ struct Shared {
     reports: Notify,
     sent: AtomicU64,
     received: AtomicU64,
+}
+
+impl Shared {
+    /// Writes the origin that a content has now, so that the order of these calls does not matter.
+    fn save_origin(&self, id: Id) -> io::Result<()> {
+        let _order = self.origins.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let origin = state.exchange.catalog.get(id).filter(|content| content.is_whole()).map(|content| content.origin);
+        drop(state);
+        origin.map_or(Ok(()), |origin| self.disk.set_origin(id, origin))
+    }
 }
 
 /// The content of a node's files. Clones share it.
@@ -97,11 +111,11 @@ impl Drop for Lease {
 
 /// See [`Contents::drain`].
 #[derive(Debug)]
-pub struct Draining(Contents);
+pub struct Draining(Contents, DrainFor);
 
 impl Drop for Draining {
     fn drop(&mut self) {
-        self.0.step(|exchange, _| exchange.set_draining(false));
+        self.0.step(|exchange, _| exchange.set_draining(self.1, false));
     }
 }
 
@@ -123,14 +137,24 @@ impl Contents {
         for Found { spec, is_whole, origin } in found {
             catalog.upsert(spec, Duration::ZERO, |content| {
                 content.held = Some(if is_whole { Held::Whole } else { Held::Unchecked });
-                (content.is_put, content.is_unconfirmed) = (origin != Origin::Fetched, origin == Origin::Put);
+                content.set_origin(origin);
             });
         }
         let state = State { exchange: Exchange::new(catalog), wakers: BTreeMap::new(), checking: BTreeSet::new() };
         let (state, started, runtime) = (Mutex::new(state), Instant::now(), Handle::current());
-        let (arrivals, reports, sent, received) = Default::default();
-        let contents =
-            Self(Arc::new(Shared { config, disk, state, started, runtime, arrivals, reports, sent, received }));
+        let (origins, arrivals, reports, sent, received) = Default::default();
+        let contents = Self(Arc::new(Shared {
+            config,
+            disk,
+            state,
+            origins,
+            started,
+            runtime,
+            arrivals,
+            reports,
+            sent,
+            received,
+        }));
         contents.measure_disk().await?;
         Ok(contents)
     }
@@ -218,9 +242,9 @@ impl Contents {
     }
 
     /// Asks neighbours for a receipt of every content, until the result is dropped.
-    pub fn drain(&self) -> Draining {
-        self.step(|exchange, _| exchange.set_draining(true));
-        Draining(self.clone())
+    pub fn drain(&self, caller: DrainFor) -> Draining {
+        self.step(|exchange, _| exchange.set_draining(caller, true));
+        Draining(self.clone(), caller)
     }
 
     /// Resolves when there is something to [report](Self::report).
@@ -277,20 +301,18 @@ impl Contents {
                 Err(error) => warn!(%id, %error, "cannot remove the content of a file"),
             }
         }
-        if !exchange.confirmed.is_empty() {
-            let (shared, ids) = (Arc::clone(&self.0), std::mem::take(&mut exchange.confirmed));
-            self.0.runtime.spawn_blocking(move || ids.into_iter().try_for_each(|id| shared.disk.confirm(id)));
+        if !exchange.new_origins.is_empty() {
+            let (shared, ids) = (Arc::clone(&self.0), std::mem::take(&mut exchange.new_origins));
+            self.0.runtime.spawn_blocking(move || ids.into_iter().for_each(|id| drop(shared.save_origin(id))));
         }
         while checking.len() < MAX_CHECKS
             && let Some(id) = exchange.unchecked.pop_first()
         {
-            let Some(spec) = exchange.catalog.get(id).filter(|found| found.needs_check()).map(|found| found.spec)
-            else {
-                continue;
-            };
+            let Some(content) = exchange.catalog.get(id).filter(|found| found.needs_check()) else { continue };
+            let (spec, is_handoff) = (content.spec, content.must_verify);
             if checking.insert(id) {
                 exchange.catalog.update(id, |content| content.leases += 1);
-                self.0.runtime.spawn(self.clone().check(spec));
+                self.0.runtime.spawn(self.clone().check(spec, is_handoff));
             }
         }
         if exchange.catalog.has_unreported() {
@@ -301,15 +323,23 @@ impl Contents {
     }
 
     /// Checks a content that is leased for that.
-    async fn check(self, spec: Spec) {
+    async fn check(self, spec: Spec, is_handoff: bool) {
         let lease = Lease { contents: self.clone(), id: spec.id(), is_waiter: false };
-        let checked = self.blocking(move |disk| disk.check(spec)).await;
+        let shared = Arc::clone(&self.0);
+        let check = move |disk: &Disk| match if is_handoff { disk.verify(spec) } else { disk.check(spec) }? {
+            Checked::Whole if is_handoff => shared.save_origin(spec.id()).map(|()| Checked::Whole),
+            checked => Ok(checked),
+        };
+        let checked = self.blocking(check).await;
         self.with_state(|State { exchange, checking, .. }, now| {
             checking.remove(&lease.id);
             match checked {
                 Ok(checked) => exchange.checked(lease.id, checked),
                 Err(error) => {
                     error!(sha256 = %spec.sha256, %error, "cannot check the content of a file; the node tries again later");
+                    if is_handoff {
+ exchange.damaged(lease.id);
+ }
                     exchange.catalog.pause(lease.id, now);
                 }
             }

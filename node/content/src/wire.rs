@@ -13,6 +13,8 @@ pub(crate) struct Have {
     pub(crate) pieces: u32,
     /// Hops to a node with a whole, durable copy: 0 for the sender itself. None: it cannot get the rest.
     pub(crate) distance: Option<u8>,
+    /// Answers a handoff: the sender has read its whole copy since, and does not drop it without a receipt.
+    pub(crate) is_kept: bool,
 }
 
 /// A request for a piece, from `offset` to its end.
@@ -34,6 +36,8 @@ pub(crate) enum Frame {
     Want {
         id: Id,
         hops: u8,
+        /// Whether the sender will give up its copy on the answer.
+        is_handoff: bool,
     },
     /// Ends a want, and cancels its gets.
     Unwant(Id),
@@ -55,11 +59,15 @@ impl Frame {
             out.put_u32(kind << 24 | parts.iter().map(|part| part.len() as u32).sum::<u32>());
             parts.iter().for_each(|part| out.put_slice(part));
         };
+        // Earlier releases ignore this byte, and never send it.
+        let flag = |is_set: bool| &[1][..usize::from(is_set)];
         match self {
             Self::Hello { keeps_all, rate } => put(1, &[&[u8::from(*keeps_all)], &rate.to_be_bytes()]),
-            Self::Want { id, hops } => put(2, &[&id.0, &[*hops]]),
+            Self::Want { id, hops, is_handoff } => put(2, &[&id.0, &[*hops], flag(*is_handoff)]),
             Self::Unwant(id) => put(3, &[&id.0]),
-            Self::Have(id, have) => put(4, &[&id.0, &have.pieces.to_be_bytes(), &[have.distance.unwrap_or(u8::MAX)]]),
+            Self::Have(id, have) => {
+                put(4, &[&id.0, &have.pieces.to_be_bytes(), &[have.distance.unwrap_or(u8::MAX)], flag(have.is_kept)])
+            }
             Self::Fetch(id) => put(5, &[&id.0]),
             Self::Get(get) => put(6, &[&get.id.0, &get.piece.to_be_bytes(), &get.offset.to_be_bytes()]),
             Self::Data(bytes) => put(7, &[bytes]),
@@ -79,11 +87,18 @@ impl Frame {
         let rest = &mut body;
         Some(match kind {
             1 => Self::Hello { keeps_all: rest.try_get_u8().ok()? & 1 == 1, rate: rest.try_get_u64().ok()? },
-            2 => Self::Want { id: id(rest)?, hops: rest.try_get_u8().ok()? },
+            2 => Self::Want { id: id(rest)?, hops: rest.try_get_u8().ok()?, is_handoff: rest.first() == Some(&1) },
             3 => Self::Unwant(id(rest)?),
             4 => {
                 let (id, pieces, distance) = (id(rest)?, rest.try_get_u32().ok()?, rest.try_get_u8().ok()?);
-                Self::Have(id, Have { pieces, distance: (distance != u8::MAX).then_some(distance) })
+                Self::Have(
+                    id,
+                    Have {
+                        pieces,
+                        distance: (distance != u8::MAX).then_some(distance),
+                        is_kept: rest.first() == Some(&1),
+                    },
+                )
             }
             5 => Self::Fetch(id(rest)?),
             6 => Self::Get(Get { id: id(rest)?, piece: rest.try_get_u32().ok()?, offset: rest.try_get_u32().ok()? }),
@@ -104,9 +119,14 @@ mod tests {
         let (id, text) = (Id([0xaa; 16]), "aa".repeat(16));
         for (frame, bytes) in [
             (Frame::Hello { keeps_all: true, rate: 256 }, "01000009010000000000000100".to_owned()),
-            (Frame::Want { id, hops: 7 }, format!("02000011{text}07")),
+            (Frame::Want { id, hops: 7, is_handoff: false }, format!("02000011{text}07")),
+            (Frame::Want { id, hops: 0, is_handoff: true }, format!("02000012{text}0001")),
             (Frame::Unwant(id), format!("03000010{text}")),
-            (Frame::Have(id, Have { pieces: 3, distance: None }), format!("04000015{text}00000003ff")),
+            (Frame::Have(id, Have { pieces: 3, distance: None, is_kept: false }), format!("04000015{text}00000003ff")),
+            (
+                Frame::Have(id, Have { pieces: 3, distance: Some(0), is_kept: true }),
+                format!("04000016{text}000000030001"),
+            ),
             (Frame::Fetch(id), format!("05000010{text}")),
             (Frame::Get(Get { id, piece: 1, offset: 2 }), format!("06000018{text}0000000100000002")),
             (Frame::Data(Bytes::from_static(b"a")), "0700000161".to_owned()),
@@ -117,8 +137,10 @@ mod tests {
             frame.encode(&mut out);
             assert_eq!(hex::encode(&out), bytes);
             let ((kind, length), body) = (Frame::header(out.get_u32()), out.freeze());
+            let has_flag =
+                matches!(frame, Frame::Want { is_handoff: true, .. } | Frame::Have(_, Have { is_kept: true, .. }));
             assert_eq!((length, Frame::decode(kind, body.clone())), (body.len(), Some(frame)));
-            assert!(kind >= 7 || Frame::decode(kind, body.slice(1..)).is_none());
+            assert!(kind >= 7 || Frame::decode(kind, body.slice(1 + usize::from(has_flag)..)).is_none());
         }
     }
 }

@@ -147,6 +147,7 @@ impl Custody {
     pub(crate) fn forget(&mut self, key: &Key) {
         self.unsent.remove(key);
         self.doubtful.remove(key);
+        self.files.remove(key);
         self.not_at_hub.iter_mut().for_each(|ledger| ledger.remove(key));
     }
 

@@ -314,7 +314,7 @@ impl MeshEngine {
                     }
                 }
             }
-            Input::Files(report) => self.on_files(&report),
+            Input::Files(report) => self.on_files(report),
             // Anybody can announce a peer, so its handshake counts for more.
             Input::PeerIsPartial { peer, .. } if self.neighbours.contains_key(&peer) => {}
             Input::PeerIsPartial { peer, is_partial } => self.peers.set_partial(peer, is_partial),

@@ -74,7 +74,7 @@ impl Drain<'_> {
         let Ok(Some(_request)) = timeout_at(end, AcknowledgementRequest::send(self.messages)).await else {
             return Err(last);
         };
-        let _draining = self.contents.map(Contents::drain);
+        let _draining = self.contents.map(|contents| contents.drain(self.caller));
         loop {
             // Before the view, which then has the peers that made it true.
             let peers_known = *self.peers_known.borrow();

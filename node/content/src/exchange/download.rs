@@ -198,11 +198,11 @@ impl Exchange {
     /// A check of a content has ended.
     pub(crate) fn checked(&mut self, id: Id, checked: Checked) {
         // A put may have replaced it.
-        if self.catalog.get(id).is_none_or(|content| content.is_whole()) {
+        if self.catalog.get(id).is_none_or(|content| content.is_whole() && !content.must_verify) {
             return;
         }
         match checked {
-            Checked::Whole => self.catalog.update(id, |content| content.held = Some(Held::Whole)),
+            Checked::Whole => self.catalog.update(id, |it| (it.held, it.must_verify) = (Some(Held::Whole), false)),
             // A node that wants only some files has this one because it was asked for.
             Checked::Missing(missing) => self.catalog.update(id, |content| {
                 (content.held, content.is_requested) = (Some(Held::Partial(missing)), true);

@@ -1,33 +1,91 @@
 //! Asks neighbours for receipts of content, and reports them to the engine's custody.
 //!
-//! A put needs one receipt. Content that the node is about to give up needs one from a present connection: all content
-//! while a caller drains the node, and otherwise that of leftovers.
+//! A put needs one receipt from a node that keeps all files. Content that the node is about to give up needs one from a
+//! present connection: all content while a caller drains the node, and otherwise that of leftovers.
+//!
+//! Unless the node only shuts down, that is a *handoff*. The neighbour reads its copy before it answers, and from then
+//! on keeps it like one that was put there.
 
 use super::{Exchange, Neighbour};
 use crate::catalog::{Content, Mode};
+use crate::disk::Origin;
 use crate::spec::Id;
+use crate::wire::Have;
 use peat_names::command::EVERYBODY;
+use peat_node_core::DrainFor;
 use peat_node_core::event::{FileCopy, FileReport};
 use peat_node_core::ids::{ConnId, FILE_COLLECTION};
 use peat_node_core::sync::terms::Access;
 
 impl Neighbour {
-    /// Whether its copy can replace the one here. If other nodes count on this one, the neighbour must keep all files.
-    /// One with leftovers may have a copy that it is about to drop.
-    pub(super) fn can_confirm(&self, content: &Content, mode: Mode) -> bool {
+    /// Whether its receipts count for a content. One with leftovers may have a copy that it is about to drop.
+    fn can_confirm(&self, content: &Content) -> bool {
         let holds = |access: &Access| content.partitions().any(|partition| access.holds(FILE_COLLECTION, partition));
-        self.conditions.is_lasting
-            && (self.keeps_all || !content.is_relied_on(mode))
-            && self.conditions.access.as_ref().is_some_and(holds)
+        self.conditions.is_lasting && self.conditions.access.as_ref().is_some_and(holds)
     }
 }
 
 impl Exchange {
     /// A caller begins or ends a drain. Earlier receipts do not count for it.
-    pub(crate) fn set_draining(&mut self, begins: bool) {
-        self.drains = if begins { self.drains + 1 } else { self.drains.saturating_sub(1) };
+    pub(crate) fn set_draining(&mut self, caller: DrainFor, begins: bool) {
+        let (change, is_client) = (if begins { 1 } else { -1 }, isize::from(caller == DrainFor::Client));
+        let (all, clients) = self.drains;
+        self.drains = (all.saturating_add_signed(change), clients.saturating_add_signed(change * is_client));
         for id in self.catalog.ids(|content| content.held.is_some()) {
-            self.catalog.update(id, |content| content.confirmed_by = content.confirmed_by.filter(|_| !begins));
+            self.catalog.update(id, |it| it.confirmed_by = it.confirmed_by.filter(|_| !begins && !it.is_unconfirmed));
+        }
+    }
+
+    pub(super) const fn is_handoff(&self, content: &Content) -> bool {
+        content.is_stored() && (self.drains.1 > 0 || content.leftovers > 0)
+    }
+
+    /// Whether `neighbour` is asked for a receipt. The other neighbours are those in `self`.
+    pub(super) fn asks_for_receipt(&self, content: &Content, neighbour: &Neighbour) -> bool {
+        let has_no_keeper = || !self.neighbours.values().any(|other| other.keeps_all && other.can_confirm(content));
+        let may_be_any = || match self.catalog.mode {
+            // Others would rely on this node again as soon as they have taken the content.
+            Mode::All => false,
+            Mode::Wanted if self.is_handoff(content) => has_no_keeper(),
+            Mode::Wanted => !content.is_relied_on(Mode::Wanted),
+        };
+        neighbour.can_confirm(content) && (neighbour.keeps_all || may_be_any())
+    }
+
+    /// A neighbour has sent a want.
+    pub(super) fn on_want(&mut self, conn: ConnId, id: Id, is_handoff: bool) {
+        let (Some(neighbour), content) = (self.neighbours.get_mut(&conn), self.catalog.get(id)) else { return };
+        let (is_keeper, is_confirmed) =
+            (self.catalog.mode == Mode::All, content.is_some_and(|content| content.origin == Origin::Confirmed));
+        if is_handoff {
+            neighbour.handoffs.insert(id);
+            if neighbour.may_read(content) && content.is_some_and(Content::is_whole) {
+                self.catalog.update(id, |content| {
+                    content.must_verify = true;
+                    if !is_keeper && content.origin != Origin::Put {
+                        content.set_origin(Origin::Put);
+                    }
+                });
+            }
+            return;
+        }
+        neighbour.handoffs.remove(&id);
+        // It lacks a content that was confirmed, so it may have lost its disk.
+        let may_have_lost_disk = is_confirmed && neighbour.keeps_all && !is_keeper;
+        if may_have_lost_disk && !std::mem::replace(&mut neighbour.has_reset_confirmations, true) {
+            for id in self.catalog.ids(|content| content.is_whole() && content.origin == Origin::Confirmed) {
+                self.catalog.update(id, |content| content.set_origin(Origin::Put));
+                self.new_origins.push(id);
+            }
+        }
+    }
+
+    /// What this node has of a content, for a neighbour that will give up its own copy.
+    pub(super) fn answer_handoff(&self, id: Id) -> Have {
+        match self.catalog.get(id).filter(|content| content.is_whole() && content.is_described()) {
+            Some(content) if content.must_verify => Have { distance: Some(1), ..self.have(id) },
+            Some(content) => Have { is_kept: content.is_relied_on(self.catalog.mode), ..self.have(id) },
+            None => self.have(id),
         }
     }
 
@@ -41,26 +99,34 @@ impl Exchange {
     /// Applies a receipt for a content that has changed, or notes that it needs one.
     pub(super) fn update_receipt(&mut self, id: Id) {
         let Some(content) = self.catalog.get(id) else { return };
-        let is_given_up = content.is_stored() && (self.drains > 0 || content.leftovers > 0);
-        let needs_receipt = content.is_unconfirmed || is_given_up && content.confirmed_by.is_none();
-        let has_copy = |(_, other): &(&ConnId, &Neighbour)| {
-            other.can_confirm(content, self.catalog.mode) && other.have(id).distance == Some(0)
-        };
-        let confirmed_by = match needs_receipt.then(|| self.neighbours.iter().find(has_copy)) {
-            Some(found) => found.map(|(conn, _)| *conn),
-            None => content.confirmed_by,
-        };
-        let is_unconfirmed = needs_receipt && confirmed_by.is_none();
+        let is_given_up = content.is_stored() && (self.drains.0 > 0 || content.leftovers > 0);
+        let (is_relied_on, is_handoff) = (content.is_relied_on(self.catalog.mode), self.is_handoff(content));
+        let (mut origin, mut is_unconfirmed, mut confirmed_by) =
+            (content.origin, content.is_unconfirmed, content.confirmed_by);
+        if confirmed_by.is_none() && (is_unconfirmed || is_given_up) {
+            let has_copy = |(_, other): &(&ConnId, &Neighbour)| {
+                let have = other.have(id);
+                let is_enough = other.keeps_all || if is_handoff { have.is_kept } else { !is_relied_on };
+                other.can_confirm(content) && have.distance == Some(0) && is_enough
+            };
+            let found = self.neighbours.iter().filter(has_copy).max_by_key(|(_, other)| other.keeps_all);
+            let is_at_keeper = found.is_some_and(|(_, other)| other.keeps_all);
+            confirmed_by = found.map(|(conn, _)| *conn);
+            // Only a keeper ends the protection of a copy: two other nodes could hand it over to each other.
+            is_unconfirmed = found.is_none() || is_relied_on && !is_at_keeper;
+            if is_at_keeper && origin == Origin::Put {
+                origin = Origin::Confirmed;
+                self.new_origins.push(id);
+            }
+        }
         let copy = match confirmed_by {
             Some(conn) if is_given_up => FileCopy::At(conn),
             None if is_unconfirmed && content.is_stored() => FileCopy::Missing,
             Some(_) | None => FileCopy::NotNeeded,
         };
-        if content.is_put && content.is_unconfirmed && !is_unconfirmed {
-            self.confirmed.push(id);
-        }
-        if (content.is_unconfirmed, content.confirmed_by) != (is_unconfirmed, confirmed_by) {
-            self.catalog.update(id, |it| (it.is_unconfirmed, it.confirmed_by) = (is_unconfirmed, confirmed_by));
+        let state = (origin, is_unconfirmed, confirmed_by);
+        if (content.origin, content.is_unconfirmed, content.confirmed_by) != state {
+            self.catalog.update(id, |it| (it.origin, it.is_unconfirmed, it.confirmed_by) = state);
         }
         self.catalog.set_copy(id, copy);
     }
@@ -72,7 +138,7 @@ impl Exchange {
                 || self.catalog.unconfirmed().any(|content| neighbour.may_read(Some(content)))
         };
         let is_keeper = |it: &Neighbour| it.keeps_all && it.conditions.is_lasting && may_keep(it);
-        let has_keeper = self.drains > 0 && self.neighbours.values().any(is_keeper);
+        let has_keeper = self.drains.0 > 0 && self.neighbours.values().any(is_keeper);
         FileReport { changed: self.catalog.take_unreported(), has_keeper }
     }
 }

@@ -3,8 +3,9 @@
 use super::*;
 use crate::catalog::Claim;
 use crate::description::Priority;
-use crate::disk::Checked;
+use crate::disk::{Checked, Origin};
 use crate::spec::{CHUNK_BYTES, Hash, Spec};
+use peat_node_core::DrainFor;
 use peat_node_core::access::Permissions;
 use peat_node_core::event::FileCopy;
 use rand::rngs::StdRng;
@@ -284,7 +285,7 @@ fn too_much_of_anything_breaks_the_protocol() {
             && !receive(0, Frame::Missing)
     );
     let id = |number: usize| Id((number as u128).to_be_bytes());
-    assert!(!(0..=MAX_WANTS).all(|number| receive(0, Frame::Want { id: id(number), hops: 0 })));
+    assert!(!(0..=MAX_WANTS).all(|number| receive(0, Frame::Want { id: id(number), hops: 0, is_handoff: false })));
     assert!(!(0..=MAX_GETS).all(|number| receive(0, Frame::Get(Get { id: id(number), piece: 0, offset: 0 }))));
 }
 
@@ -338,6 +339,8 @@ fn keeper_that_has_lost_its_disk_voids_all_confirmations() {
     world.nodes[0].1 = Behaviour::Silent;
     world.connect(0, 1, with(Permissions::ALL));
     assert_eq!(unconfirmed(&mut world), files.len());
+    let origin = |file: &Spec| world.nodes[0].0.catalog.get(file.id()).unwrap().origin;
+    assert!(files.iter().all(|file| origin(file) == Origin::Put), "a restart must not confirm them again");
     world.cut(0, 1);
     world.nodes[0].1 = Behaviour::Honest;
     world.connect(0, 1, with(Permissions::ALL));
@@ -355,7 +358,7 @@ fn drain_needs_a_receipt_for_a_fetched_copy_from_a_neighbour_that_lasts() {
         world.nodes[1].0.take_report().changed.into_iter().map(|(_, copy)| copy).collect::<Vec<_>>()
     };
     assert_eq!((reported(&mut world), world.state(1, file)), (vec![], State::Here));
-    world.nodes[1].0.set_draining(true);
+    world.nodes[1].0.set_draining(DrainFor::Client, true);
     assert_eq!(reported(&mut world), [FileCopy::At(conn(0))]);
     world.cut(0, 1);
     assert_eq!(reported(&mut world), [FileCopy::Missing]);
@@ -363,6 +366,27 @@ fn drain_needs_a_receipt_for_a_fetched_copy_from_a_neighbour_that_lasts() {
     assert_eq!(reported(&mut world), []);
     world.nodes[1].0.set_conditions(conn(0), with(Permissions::ALL));
     assert_eq!(reported(&mut world), [FileCopy::At(conn(0))]);
-    world.nodes[1].0.set_draining(false);
+    world.nodes[1].0.set_draining(DrainFor::Client, false);
     assert!(reported(&mut world) == [FileCopy::NotNeeded] && world.is_quiet());
+}
+
+#[test]
+fn neighbour_keeps_a_cached_copy_that_is_handed_over_unless_a_keeper_drains() {
+    for (mode, copy, is_protected) in
+        [(Mode::Wanted, FileCopy::At(conn(1)), true), (Mode::All, FileCopy::Missing, false)]
+    {
+        let mut world = World::new(&[mode, Mode::Wanted], &[(0, 1)]);
+        let file = spec(1, 5);
+        world.put(file, Priority::Routine, &[0]);
+        world.request(1, file);
+        world.run(5);
+        world.nodes[0].0.set_draining(DrainFor::Client, true);
+        world.run(5);
+        assert_eq!(world.nodes[0].0.take_report().changed[0].1, copy);
+        for (number, (node, _)) in world.nodes.iter_mut().enumerate() {
+            node.catalog.capacity = 0;
+            node.catalog.make_room(0);
+            assert_eq!(node.catalog.removed.is_empty(), number == 0 || is_protected, "{mode:?}, node {number}");
+        }
+    }
 }

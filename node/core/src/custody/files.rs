@@ -32,15 +32,19 @@ impl Files {
                 FileCopy::Missing => Some(None),
                 FileCopy::At(conn) => Some(Some(conn)),
             };
-            if let Some(before) = self.receipts.remove(key) {
-                self.counts.entry(before).and_modify(|count| *count -= 1);
-            }
+            self.remove(key);
             if let Some(receipt) = receipt {
                 self.receipts.insert(key.clone(), receipt);
                 *self.counts.entry(receipt).or_default() += 1;
             }
         }
         self.counts.retain(|_, count| *count > 0);
+    }
+
+    pub(super) fn remove(&mut self, key: &Key) {
+        if let Some(before) = self.receipts.remove(key) {
+            self.counts.entry(before).and_modify(|count| *count -= 1);
+        }
     }
 
     /// Whether no content depends on the row of `key`, given the connections whose receipts `count`.

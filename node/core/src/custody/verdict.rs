@@ -53,7 +53,7 @@ pub enum Pending {
     /// This many files have no receipt.
     #[error(
         "the documents are stored, but no peer with `--files all` has {0} of the files: `peat-node file list` shows \
-         those that this node holds"
+         those that this node holds. Others may be leftovers: hold them again"
     )]
     Files(usize),
     /// The node cannot hand over its content.

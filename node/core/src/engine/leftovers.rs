@@ -20,8 +20,10 @@ impl MeshEngine {
     }
 
     /// Receipts for descriptions are not remembered while their content has none, so they are requested again.
-    pub(super) fn on_files(&mut self, report: &FileReport) {
-        self.local.custody.files.apply(report);
+    pub(super) fn on_files(&mut self, mut report: FileReport) {
+        // The catalog keeps the name of a dropped description until the process ends.
+        report.changed.retain(|(key, _)| self.hold.has(key) || self.local.replica.index.version(key).is_some());
+        self.local.custody.files.apply(&report);
         for (key, _) in report.changed.iter().filter(|(key, copy)| *copy != FileCopy::Missing && !self.hold.has(key)) {
             for neighbour in self.neighbours.values_mut() {
                 neighbour.ask_about(key);

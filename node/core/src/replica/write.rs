@@ -283,7 +283,12 @@ impl Replica {
                 Ok(Some(since))
             }
             Revision::Latest { .. } => {
-                self.save_latest(key, Latest { timestamp: stamp, writer: self.me, ttl: None, text: None }, visible, batch);
+                self.save_latest(
+                    key,
+                    Latest { timestamp: stamp, writer: self.me, ttl: None, text: None },
+                    visible,
+                    batch,
+                );
                 Ok(Some(Since::Start))
             }
         }

@@ -126,6 +126,7 @@ fn file_needs_a_receipt_for_its_content_from_a_present_connection() {
         (FileCopy::Missing, Verdict::Wait(Pending::Files(1)), 1),
         (FileCopy::At(ConnId(7)), Verdict::Wait(Pending::Files(1)), 1),
         (FileCopy::At(ConnId(1)), Verdict::Safe, 0),
+        (FileCopy::Missing, Verdict::Safe, 0),
     ] {
         ship.tell(Input::Files(FileReport { changed: vec![(key(FILE), copy)], has_keeper: true }));
         assert_eq!((drain(&mut ship, &mut hub), ship.keys().len()), (verdict, rows), "{copy:?}");

@@ -40,15 +40,15 @@ impl World {
             }
             self.nodes[node].inbox.push_back(Input::Shutdown);
         }
-        self.set_draining(node, true);
+        self.set_draining(node, caller, true);
         let peers_known_at = self.uptime + Duration::from_secs(self.mix_rng.random_bool(0.2).into());
         let drain = Drain { node, boot: self.nodes[node].boot, caller, since: self.uptime, peers_known_at };
         self.after(CHECK_INTERVAL, Event::ReadVerdict(drain));
     }
 
-    fn set_draining(&mut self, node: Node, begins: bool) {
+    fn set_draining(&mut self, node: Node, caller: DrainFor, begins: bool) {
         self.tell(node, Input::AwaitPeers { begins });
-        self.nodes[node].files.iter_mut().for_each(|files| files.contents.set_draining(begins));
+        self.nodes[node].files.iter_mut().for_each(|files| files.contents.set_draining(caller, begins));
     }
 
     /// Does what the verdict permits.
@@ -71,7 +71,7 @@ impl World {
                 self.after(CHECK_INTERVAL, Event::ReadVerdict(drain));
             }
             _ if caller == DrainFor::Shutdown => self.stop(node),
-            _ => self.set_draining(node, false),
+            _ => self.set_draining(node, caller, false),
         }
     }
 

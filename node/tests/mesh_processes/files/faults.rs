@@ -109,3 +109,16 @@ async fn drain_fails_while_the_node_has_the_last_copy_of_a_file_that_it_fetched(
     get(&other, "chart").await;
     run(&mut command(&reader, &["drain", "--timeout", "60"]));
 }
+
+#[tokio::test]
+async fn keeper_repairs_a_damaged_copy_before_it_confirms_it_to_a_drain() {
+    let keeper = node("all", &[], &[]).await;
+    let mut writer = node("wanted", &[&keeper], &[]).await;
+    let drain = || run(&mut peat_node(&["drain", "--timeout", "60", "--api", &writer.api_url()]));
+    put(&writer, "chart", &content(2 * CHUNK, 1), &[]);
+    drain();
+    File::options().write(true).open(&stored(&keeper)[0]).unwrap().write_all_at(b"junk", CHUNK as u64).unwrap();
+    drain();
+    writer.kill();
+    assert!(get(&keeper, "chart").await == content(2 * CHUNK, 1));
+}
