@@ -186,8 +186,11 @@ struct SimNode {
     access_policy: AccessPolicy,
     /// That of its present or last process.
     hold: Hold,
-    /// Whether it shuts down and accepts no calls.
-    is_leaving: bool,
+    /// Since when it shuts down and accepts no calls.
+    leaving_since: Option<Duration>,
+    /// The callers that drain it, and since when there has been one.
+    drains: usize,
+    draining_since: Duration,
 }
 
 pub(super) struct World {
@@ -237,6 +240,8 @@ pub(super) struct World {
     pieces: u64,
     /// When a link with a rate has sent what is queued, by connection and sender.
     busy_until: BTreeMap<(ConnId, Node), Duration>,
+    /// The nodes that have announced their shutdown on a connection.
+    announced: BTreeSet<(ConnId, Node)>,
     /// Duplicate frames, and failed commits.
     duplicates: u64,
     failed: u64,
@@ -334,7 +339,7 @@ impl World {
     }
 
     fn takes_calls(&self, node: Node) -> bool {
-        self.nodes[node].core.is_some() && !self.nodes[node].is_leaving
+        self.nodes[node].core.is_some() && self.nodes[node].leaving_since.is_none()
     }
 
     /// Gives an input to a node, if it runs.

@@ -31,6 +31,10 @@ impl Original {
         Self { leaves: Vec::from_iter(leaf.cloned()), key, last_write, content: None }
     }
 
+    pub(super) const fn is_row(&self) -> bool {
+        self.content.is_none()
+    }
+
     pub(super) fn is_in(&self, rows: &Rows) -> bool {
         let Some(row) = rows.get(&self.key) else { return false };
         let has_leaves = || {

@@ -32,7 +32,7 @@ impl World {
             return;
         }
         if caller == DrainFor::Shutdown {
-            self.nodes[node].is_leaving = true;
+            self.nodes[node].leaving_since = Some(self.uptime);
             // Otherwise a shutdown is seldom without a peer, and relies on earlier receipts too seldom.
             if self.scenario.is_combined && self.mix_rng.random_bool(0.2) {
                 let request = RequestId(self.id());
@@ -47,6 +47,11 @@ impl World {
     }
 
     fn set_draining(&mut self, node: Node, caller: DrainFor, begins: bool) {
+        let here = &mut self.nodes[node];
+        if here.drains == 0 {
+            here.draining_since = self.uptime;
+        }
+        here.drains = if begins { here.drains + 1 } else { here.drains - 1 };
         self.tell(node, Input::AwaitPeers { begins });
         self.nodes[node].files.iter_mut().for_each(|files| files.contents.set_draining(caller, begins));
     }
@@ -83,8 +88,14 @@ impl World {
         // A shutdown cannot wait for a volume: the pod ends in any case.
         let counts =
             |other: Node| if caller == DrainFor::Client { self.is_as_durable(other, node) } else { other != node };
+        // Such a peer has announced its shutdown before each of its receipts. Files have a stream of their own.
+        let was_leaving = |other: Node| {
+            let since = self.nodes[other].leaving_since.filter(|_| self.scenario.is_combined);
+            since.is_some_and(|since| since < self.nodes[node].draining_since)
+        };
+        let has_copy = |it: &Original| self.has_copy(it, |other| counts(other) && !(it.is_row() && was_leaving(other)));
         let originals = self.nodes[node].disk.rows.keys().flat_map(|key| self.originals(node, key));
-        let only_here: Vec<Original> = originals.filter(|original| !self.has_copy(original, counts)).collect();
+        let only_here: Vec<Original> = originals.filter(|original| !has_copy(original)).collect();
         let losses = self.losses.iter().filter(|loss| loss.at >= since && !loss.was_announced && counts(loss.node));
         let was_copied = |original: &&Original| losses.clone().any(|loss| loss.had(original));
         if let Some(original) = only_here.iter().find(|original| !was_copied(original)) {

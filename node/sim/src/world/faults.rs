@@ -67,10 +67,22 @@ impl World {
         self.nodes[node].booted_at = self.uptime;
         let earlier_peers = self.nodes.iter().map(|other| other.me).filter(|_| unsent_since.is_some()).collect();
         let has_content = self.nodes[node].files.is_some();
-        let SimNode { me, boot, core, clock_checkpoint, disk, inbox, access_policy, border, hold, is_leaving, .. } =
-            &mut self.nodes[node];
+        let SimNode {
+            me,
+            boot,
+            core,
+            clock_checkpoint,
+            disk,
+            inbox,
+            access_policy,
+            border,
+            hold,
+            leaving_since,
+            drains,
+            ..
+        } = &mut self.nodes[node];
         *boot += 1;
-        *is_leaving = false;
+        (*leaving_since, *drains) = (None, 0);
         let config = Config {
             clock_checkpoint: *clock_checkpoint,
             replicated_digest,

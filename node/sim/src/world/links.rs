@@ -6,7 +6,7 @@
 
 use super::{Event, Node, World};
 use bytes::Bytes;
-use peat_node_core::event::{DialFailure, Direction, Input, NetworkAction};
+use peat_node_core::event::{DialFailure, Direction, Input, NetworkAction, Priority};
 use peat_node_core::ids::ConnId;
 use peat_node_core::link::Link;
 use peat_node_core::sync::frame::Frame;
@@ -61,7 +61,7 @@ impl World {
                 let queued = self.queue_on_link(node, conn, &frame);
                 let (bytes, latency) = (frame.len(), queued + self.latency());
                 self.after(latency, Event::Arrive { node, boot, input: Input::Sent { conn, peer, priority, bytes } });
-                self.deliver(node, conn, frame, queued);
+                self.deliver(node, conn, priority, frame, queued);
             }
         }
     }
@@ -78,24 +78,32 @@ impl World {
         *busy_until - self.uptime
     }
 
-    fn deliver(&mut self, from: Node, conn: ConnId, frame: Bytes, queued: Duration) {
+    fn deliver(&mut self, from: Node, conn: ConnId, priority: Priority, frame: Bytes, queued: Duration) {
         let Some(&(a, b)) = self.conns.get(&conn) else { return };
         let to = if from == a { b } else { a };
         self.check_held(from, to, &frame);
+        if self.scenario.is_combined && frame == Frame::Leave.encode() {
+            self.announced.insert((conn, from));
+        }
         if self.is_cut(from, to) || self.rng.random_bool(self.scenario.loss) {
             return;
         }
         let (peer, boot, latency) = (self.nodes[from].me, self.nodes[to].boot, self.latency());
         // QUIC delivers nothing twice, but the engine does not rely on that: a frame only adds to what is known,
         // or repeats what a later one says. So every frame may arrive twice, the second time late.
-        if self.second_rng.random_bool(self.scenario.duplicates) {
-            self.duplicates += 1;
-            let again = latency_of(&mut self.second_rng, self.scenario.slow);
-            let input = Input::Frame { conn, peer, frame: frame.clone() };
-            self.after(queued + again, Event::Arrive { node: to, boot, input });
+        let is_repeated = self.second_rng.random_bool(self.scenario.duplicates);
+        let again = is_repeated.then(|| latency_of(&mut self.second_rng, self.scenario.slow));
+        self.duplicates += u64::from(is_repeated);
+        // The engine relies on the order of a stream in one place: no receipt overtakes the announcement of a shutdown.
+        let follows_leave = priority == Priority::Normal && self.announced.contains(&(conn, from));
+        for latency in again.into_iter().chain([latency]) {
+            for frame in follows_leave.then(|| Frame::Leave.encode()).into_iter().chain([frame.clone()]) {
+                self.after(
+                    queued + latency,
+                    Event::Arrive { node: to, boot, input: Input::Frame { conn, peer, frame } },
+                );
+            }
         }
-        let input = Input::Frame { conn, peer, frame };
-        self.after(queued + latency, Event::Arrive { node: to, boot, input });
     }
 
     fn usual_link(&self) -> Link {

@@ -68,7 +68,9 @@ impl World {
                     found: PeerAddresses::new(),
                     access_policy: AccessPolicy::default(),
                     hold: Hold::ALL,
-                    is_leaving: false,
+                    leaving_since: None,
+                    drains: 0,
+                    draining_since: Duration::ZERO,
                 }
             })
             .collect();
@@ -101,6 +103,7 @@ impl World {
             bytes: 0,
             pieces: 0,
             busy_until: BTreeMap::new(),
+            announced: BTreeSet::new(),
             duplicates: 0,
             failed: 0,
             dropped: 0,

@@ -55,7 +55,7 @@ impl World {
         // With inputs pending, the engine may not know the present border.
         let says_none = here.inbox.is_empty() && stats.not_at_hub.is_none_or(|count| count.documents == 0);
         if let Some(write) = not_at_hub.iter().find(is_sent).filter(|_| says_none) {
-            self.violation.get_or_insert(Problem::NotAtHub { node: here.me, key: format!("{:?}", write.key) });
+            self.violation.get_or_insert_with(|| Problem::NotAtHub { node: here.me, key: format!("{:?}", write.key) });
         }
     }
 }
