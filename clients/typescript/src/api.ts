@@ -57,8 +57,8 @@ export class NodeClient {
     return this.#node.call("/peat.node.v1.Node/AwaitFirstSync", request, options);
   }
 
-  /** Waits until a connected peer has acknowledged that it stores every document of this node, as a node does
-   * before it stops. DEADLINE_EXCEEDED: the message says what is missing. */
+  /** Waits until a connected peer has acknowledged that it stores every document and file of this node, as a
+   * node does before it stops. DEADLINE_EXCEEDED: the message says what is missing. */
   drain(request: DrainRequest = {}, options: CallOptions = {}): Promise<DrainResponse> {
     return this.#node.call("/peat.node.v1.Node/Drain", request, options);
   }
@@ -531,6 +531,8 @@ export interface PeersResponse {
   /** Set if the node belongs to a site: the writes of that site which the hub has not confirmed. A copy on
    * another node of the site does not count. */
   notAtHub?: NotAtHub;
+  /** Files whose content may be only on this node. Their descriptions count as documents. */
+  unsentFiles?: string;
 }
 
 /** Writes and deletes of a site that its hub has not confirmed. */

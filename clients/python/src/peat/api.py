@@ -460,6 +460,8 @@ class PeersResponse(TypedDict, total=False):
     notAtHub: NotAtHub
     """Set if the node belongs to a site: the writes of that site which the hub has not confirmed. A copy on
     another node of the site does not count."""
+    unsentFiles: str
+    """Files whose content may be only on this node. Their descriptions count as documents."""
 
 
 class NotAtHub(TypedDict, total=False):
@@ -1247,8 +1249,8 @@ class NodeClient:
     def drain(
         self, request: DrainRequest | None = None, *, timeout: float | None = None
     ) -> DrainResponse:
-        """Waits until a connected peer has acknowledged that it stores every document of this node, as a node does
-        before it stops. DEADLINE_EXCEEDED: the message says what is missing."""
+        """Waits until a connected peer has acknowledged that it stores every document and file of this node, as a
+        node does before it stops. DEADLINE_EXCEEDED: the message says what is missing."""
         return self._caller.call("/peat.node.v1.Node/Drain", request or {}, timeout)
 
     def set_log_level(
@@ -1324,8 +1326,8 @@ class AsyncNodeClient:
     async def drain(
         self, request: DrainRequest | None = None, *, timeout: float | None = None
     ) -> DrainResponse:
-        """Waits until a connected peer has acknowledged that it stores every document of this node, as a node does
-        before it stops. DEADLINE_EXCEEDED: the message says what is missing."""
+        """Waits until a connected peer has acknowledged that it stores every document and file of this node, as a
+        node does before it stops. DEADLINE_EXCEEDED: the message says what is missing."""
         return await self._caller.call("/peat.node.v1.Node/Drain", request or {}, timeout)
 
     async def set_log_level(

@@ -2115,7 +2115,9 @@ type PeersResponse struct {
 	UnsentReason UnsentReason `protobuf:"varint,9,opt,name=unsent_reason,json=unsentReason,proto3,enum=peat.node.v1.UnsentReason" json:"unsent_reason,omitempty"`
 	// Set if the node belongs to a site: the writes of that site which the hub has not confirmed. A copy on another node of
 	// the site does not count.
-	NotAtHub      *NotAtHub `protobuf:"bytes,10,opt,name=not_at_hub,json=notAtHub,proto3" json:"not_at_hub,omitempty"`
+	NotAtHub *NotAtHub `protobuf:"bytes,10,opt,name=not_at_hub,json=notAtHub,proto3" json:"not_at_hub,omitempty"`
+	// Files whose content may be only on this node. Their descriptions count as documents.
+	UnsentFiles   uint64 `protobuf:"varint,11,opt,name=unsent_files,json=unsentFiles,proto3" json:"unsent_files,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2218,6 +2220,13 @@ func (x *PeersResponse) GetNotAtHub() *NotAtHub {
 		return x.NotAtHub
 	}
 	return nil
+}
+
+func (x *PeersResponse) GetUnsentFiles() uint64 {
+	if x != nil {
+		return x.UnsentFiles
+	}
+	return 0
 }
 
 // Writes and deletes of a site that its hub has not confirmed.
@@ -3159,7 +3168,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12&\n" +
 	"\x04kind\x18\x04 \x01(\x0e2\x12.peat.node.v1.KindR\x04kind\x12\x18\n" +
 	"\apartial\x18\x05 \x01(\bR\apartial\"\x0e\n" +
-	"\fPeersRequest\"\xe8\x03\n" +
+	"\fPeersRequest\"\x8b\x04\n" +
 	"\rPeersResponse\x12(\n" +
 	"\x05peers\x18\x01 \x03(\v2\x12.peat.node.v1.PeerR\x05peers\x125\n" +
 	"\fabsent_peers\x18\x02 \x03(\v2\x12.peat.node.v1.PeerR\vabsentPeers\x126\n" +
@@ -3173,7 +3182,8 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\runsent_reason\x18\t \x01(\x0e2\x1a.peat.node.v1.UnsentReasonR\funsentReason\x124\n" +
 	"\n" +
 	"not_at_hub\x18\n" +
-	" \x01(\v2\x16.peat.node.v1.NotAtHubR\bnotAtHub\"\x90\x01\n" +
+	" \x01(\v2\x16.peat.node.v1.NotAtHubR\bnotAtHub\x12!\n" +
+	"\funsent_files\x18\v \x01(\x04R\vunsentFiles\"\x90\x01\n" +
 	"\bNotAtHub\x12\x1c\n" +
 	"\tdocuments\x18\x01 \x01(\x04R\tdocuments\x122\n" +
 	"\x06oldest\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x122\n" +

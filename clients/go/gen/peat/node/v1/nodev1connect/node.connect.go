@@ -79,8 +79,8 @@ type NodeClient interface {
 	// Waits until a node with a new store has the documents of the mesh. When the wait is over, the call returns the
 	// present state without an error.
 	AwaitFirstSync(context.Context, *v1.AwaitFirstSyncRequest) (*v1.AwaitFirstSyncResponse, error)
-	// Waits until a connected peer has acknowledged that it stores every document of this node, as a node does before it
-	// stops. DEADLINE_EXCEEDED: the message says what is missing.
+	// Waits until a connected peer has acknowledged that it stores every document and file of this node, as a node does
+	// before it stops. DEADLINE_EXCEEDED: the message says what is missing.
 	Drain(context.Context, *v1.DrainRequest) (*v1.DrainResponse, error)
 	// Changes the log filter of the node until it restarts. FAILED_PRECONDITION if the node runs within a program that
 	// has a logger of its own.
@@ -280,8 +280,8 @@ type NodeHandler interface {
 	// Waits until a node with a new store has the documents of the mesh. When the wait is over, the call returns the
 	// present state without an error.
 	AwaitFirstSync(context.Context, *v1.AwaitFirstSyncRequest) (*v1.AwaitFirstSyncResponse, error)
-	// Waits until a connected peer has acknowledged that it stores every document of this node, as a node does before it
-	// stops. DEADLINE_EXCEEDED: the message says what is missing.
+	// Waits until a connected peer has acknowledged that it stores every document and file of this node, as a node does
+	// before it stops. DEADLINE_EXCEEDED: the message says what is missing.
 	Drain(context.Context, *v1.DrainRequest) (*v1.DrainResponse, error)
 	// Changes the log filter of the node until it restarts. FAILED_PRECONDITION if the node runs within a program that
 	// has a logger of its own.
