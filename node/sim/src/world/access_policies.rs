@@ -4,7 +4,7 @@
 //! a separate generator, so that runs without policies replay unchanged. Every node may read the policies of
 //! collections; otherwise tombstones would have different lifetimes.
 
-use super::expiring::EXPIRING;
+use super::apps::EXPIRING;
 use super::flow::Flow;
 use super::{Event, Node, SimNode, World};
 use crate::failure::Problem;

@@ -1,7 +1,6 @@
 //! Applications: they read what is durable, write, and remember what was acknowledged.
 
 use super::edits::{Shape, merge_rules};
-use super::expiring::{EXPIRING, LIFETIME};
 use super::{Event, Node, SWEEP, World, Written};
 use crate::failure::Problem;
 use peat_node_core::docs::Document;
@@ -12,6 +11,12 @@ use peat_node_core::ids::{Collection, Key, POLICY_COLLECTION, RequestId, is_rese
 use peat_node_core::policy::{Deletion, Policy};
 use rand::Rng;
 use std::time::Duration;
+
+/// The collection whose documents expire by its policy.
+pub(super) const EXPIRING: &str = "beacons";
+
+/// Seconds that the policy gives a document: less than the clocks differ.
+pub(super) const LIFETIME: u64 = 20;
 
 /// How long a writer waits for a neighbour.
 const CONCERN_LIMIT: Duration = Duration::from_secs(10);

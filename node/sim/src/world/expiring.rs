@@ -1,6 +1,6 @@
 //! Documents that expire by the policy of their collection. Some writers set a longer time of their own.
 
-use super::apps::key;
+use super::apps::{EXPIRING, LIFETIME, key};
 use super::{Node, World};
 use peat_node_core::docs::Document;
 use peat_node_core::docs::lifecycle::Ttl;
@@ -8,11 +8,6 @@ use peat_node_core::event::{Condition, Edit, Input, WriteOptions};
 use peat_node_core::ids::RequestId;
 use rand::Rng as _;
 use serde_json::Map;
-
-pub(super) const EXPIRING: &str = "beacons";
-
-/// Seconds that the policy gives a document: less than the clocks differ.
-pub(super) const LIFETIME: u64 = 20;
 
 impl World {
     /// Accompanies some writes with such a document.

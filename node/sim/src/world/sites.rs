@@ -1,7 +1,7 @@
 //! A hub with sites. Each site sends and receives some collections, and changes these lists.
 
 use super::access_policies::COLLECTIONS;
-use super::expiring::EXPIRING;
+use super::apps::EXPIRING;
 use super::{Event, Node, World};
 use peat_node_core::access::{Border, Origin, Place};
 use peat_node_core::event::Input;
