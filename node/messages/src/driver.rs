@@ -5,7 +5,7 @@ use peat_node_core::ids::{Key, PeerId};
 use peat_node_core::{Input, NetworkAction, PeerView, Stats};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 /// A call of an application.
 #[expect(missing_docs, reason = "the fields are those of the linked inputs")]
@@ -71,6 +71,13 @@ pub struct NodeView {
     pub known_time: Duration,
     /// When the driver published this.
     pub published: Instant,
+}
+
+/// The state of the node after all earlier messages. None if the driver has ended.
+pub async fn fresh_view(messages: &mpsc::Sender<Message>) -> Option<Arc<NodeView>> {
+    let (answer, view) = oneshot::channel();
+    messages.send(Message::View(answer)).await.ok()?;
+    view.await.ok()
 }
 
 /// Whether the list of peers or the phase of the node may differ after this input, so that the view must be published.

@@ -7,5 +7,5 @@ pub mod address;
 mod driver;
 mod traffic;
 
-pub use driver::{Message, Network, NodeView, Request, changes_view};
+pub use driver::{Message, Network, NodeView, Request, changes_view, fresh_view};
 pub use traffic::{ConnectionInfo, Contact, NoTraffic, Svid, Traffic, TrafficStats};

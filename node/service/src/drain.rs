@@ -6,12 +6,12 @@ use peat_content::Contents;
 use peat_node_core::event::Input;
 use peat_node_core::ids::ConnId;
 use peat_node_core::{PeerView, Verdict};
-use peat_node_messages::{Message, NodeView, Traffic};
+use peat_node_messages::{Message, NodeView, Traffic, fresh_view};
 use stall::{Progress, StallDetector};
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
@@ -112,9 +112,7 @@ impl Drain<'_> {
         if let Some(contents) = self.contents {
             report_files(contents, self.messages).await?;
         }
-        let (answer, view) = oneshot::channel();
-        self.messages.send(Message::View(answer)).await.ok()?;
-        view.await.ok()
+        fresh_view(self.messages).await
     }
 
     fn progress(&self, peers: &[PeerView], files: usize) -> BTreeMap<ConnId, Progress> {

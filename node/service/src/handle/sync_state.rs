@@ -3,9 +3,8 @@
 use super::{HandleError, NodeHandle, Phase};
 use peat_node_core::FirstSync;
 use peat_node_core::ids::PeerId;
-use peat_node_messages::{Contact, Message};
+use peat_node_messages::{Contact, fresh_view};
 use std::time::Duration;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
@@ -75,9 +74,7 @@ impl NodeHandle {
         if published() == Some(FirstSync::Done) {
             return Ok(FirstSync::Done);
         }
-        let (answer, view) = oneshot::channel();
-        backend.messages.send(Message::View(answer)).await.map_err(|_| HandleError::Stopped)?;
-        let mut state = view.await.map_err(|_| HandleError::Stopped)?.stats.first_sync;
+        let mut state = fresh_view(&backend.messages).await.ok_or(HandleError::Stopped)?.stats.first_sync;
         while !holds(state) {
             if self.status().phase == Phase::ShuttingDown {
                 return Err(HandleError::Stopped);
@@ -90,12 +87,9 @@ impl NodeHandle {
 
     /// Has the driver publish a view that includes every answered call. A stuck driver leaves the earlier one.
     pub async fn refresh_view(&self) {
-        let (answer, view) = oneshot::channel();
-        let refresh = async {
-            self.backend().ok()?.messages.send(Message::View(answer)).await.ok()?;
-            view.await.ok()
-        };
-        let _ = timeout(REFRESH_TIMEOUT, refresh).await;
+        if let Ok(backend) = self.backend() {
+            let _ = timeout(REFRESH_TIMEOUT, fresh_view(&backend.messages)).await;
+        }
     }
 
     /// Peers that have dialled this node before, and that it does not know otherwise.
