@@ -17,6 +17,7 @@ use crate::spec::Id;
 use crate::wire::{Frame, Get, Have};
 use download::{Downloads, Requests};
 use needs::{Need, Needs};
+use peat_node_core::DrainFor;
 use peat_node_core::access::Permission;
 use peat_node_core::ids::{ConnId, FILE_COLLECTION};
 use peat_node_core::sync::terms::Access;
@@ -107,8 +108,8 @@ pub(crate) struct Exchange {
     neighbours: BTreeMap<ConnId, Neighbour>,
     needs: Needs,
     downloads: Downloads,
-    /// Callers that drain the node: all of them, and the clients among them.
-    drains: (usize, usize),
+    /// Callers that drain the node.
+    drains: Vec<DrainFor>,
     /// For the shell: contents to check, and contents whose origin has changed.
     pub(crate) unchecked: BTreeSet<Id>,
     pub(crate) new_origins: Vec<Id>,
@@ -117,7 +118,7 @@ pub(crate) struct Exchange {
 impl Exchange {
     pub(crate) fn new(catalog: Catalog) -> Self {
         let (neighbours, needs, downloads, unchecked, new_origins) = Default::default();
-        Self { catalog, neighbours, needs, downloads, drains: (0, 0), unchecked, new_origins }
+        Self { catalog, neighbours, needs, downloads, drains: Vec::new(), unchecked, new_origins }
     }
 
     /// Updates confirmations, checks and needs for the contents that changed. The shell calls it after every step.

@@ -338,8 +338,8 @@ impl Contents {
                 Err(error) => {
                     error!(sha256 = %spec.sha256, %error, "cannot check the content of a file; the node tries again later");
                     if is_handoff {
- exchange.damaged(lease.id);
- }
+                        exchange.damaged(lease.id);
+                    }
                     exchange.catalog.pause(lease.id, now);
                 }
             }

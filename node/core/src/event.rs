@@ -117,7 +117,7 @@ pub struct WriteConcern {
 }
 
 /// Where the content of a file on this node has another copy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileCopy {
     /// The content is not here, or nobody waits for a copy of it.
     NotNeeded,

@@ -28,16 +28,18 @@ impl Neighbour {
 impl Exchange {
     /// A caller begins or ends a drain. Earlier receipts do not count for it.
     pub(crate) fn set_draining(&mut self, caller: DrainFor, begins: bool) {
-        let (change, is_client) = (if begins { 1 } else { -1 }, isize::from(caller == DrainFor::Client));
-        let (all, clients) = self.drains;
-        self.drains = (all.saturating_add_signed(change), clients.saturating_add_signed(change * is_client));
+        if begins {
+            self.drains.push(caller);
+        } else if let Some(index) = self.drains.iter().position(|other| *other == caller) {
+            self.drains.swap_remove(index);
+        }
         for id in self.catalog.ids(|content| content.held.is_some()) {
             self.catalog.update(id, |it| it.confirmed_by = it.confirmed_by.filter(|_| !begins && !it.is_unconfirmed));
         }
     }
 
-    pub(super) const fn is_handoff(&self, content: &Content) -> bool {
-        content.is_stored() && (self.drains.1 > 0 || content.leftovers > 0)
+    pub(super) fn is_handoff(&self, content: &Content) -> bool {
+        content.is_stored() && (self.drains.contains(&DrainFor::Client) || content.leftovers > 0)
     }
 
     /// Whether `neighbour` is asked for a receipt. The other neighbours are those in `self`.
@@ -99,7 +101,7 @@ impl Exchange {
     /// Applies a receipt for a content that has changed, or notes that it needs one.
     pub(super) fn update_receipt(&mut self, id: Id) {
         let Some(content) = self.catalog.get(id) else { return };
-        let is_given_up = content.is_stored() && (self.drains.0 > 0 || content.leftovers > 0);
+        let is_given_up = content.is_stored() && (!self.drains.is_empty() || content.leftovers > 0);
         let (is_relied_on, is_handoff) = (content.is_relied_on(self.catalog.mode), self.is_handoff(content));
         let (mut origin, mut is_unconfirmed, mut confirmed_by) =
             (content.origin, content.is_unconfirmed, content.confirmed_by);
@@ -138,7 +140,7 @@ impl Exchange {
                 || self.catalog.unconfirmed().any(|content| neighbour.may_read(Some(content)))
         };
         let is_keeper = |it: &Neighbour| it.keeps_all && it.conditions.is_lasting && may_keep(it);
-        let has_keeper = self.drains.0 > 0 && self.neighbours.values().any(is_keeper);
+        let has_keeper = !self.drains.is_empty() && self.neighbours.values().any(is_keeper);
         FileReport { changed: self.catalog.take_unreported(), has_keeper }
     }
 }

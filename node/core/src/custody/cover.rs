@@ -22,12 +22,16 @@ impl Custody {
         answers: &[(PeerId, A)],
         replica: &Replica,
     ) -> [Option<Result<(), Pending>>; 3] {
-        let groups: [fn(&Self, &PeerId) -> bool; 3] =
-            [|custody, peer| !custody.is_leaving(peer), Self::is_lasting, Self::is_leaving];
-        groups.map(|is_in| {
-            let group: Vec<&A> = answers.iter().filter(|(peer, _)| is_in(self, peer)).map(|(_, it)| it).collect();
-            (!group.is_empty()).then(|| self.cover_by(&group, replica))
-        })
+        let group = |is_in: fn(&Self, &PeerId) -> bool| -> Vec<&A> {
+            answers.iter().filter(|(peer, _)| is_in(self, peer)).map(|(_, it)| it).collect()
+        };
+        let staying = group(|custody, peer| !custody.is_leaving(peer));
+        let (lasting, leaving) = (group(Self::is_lasting), group(Self::is_leaving));
+        let mut cover = |group: &[&A]| (!group.is_empty()).then(|| self.cover_by(group, replica));
+        let by_staying = cover(&staying);
+        // The peers that last are among those that stay, and a search may read every key.
+        let by_lasting = if lasting.len() == staying.len() { by_staying } else { cover(&lasting) };
+        [by_staying, by_lasting, cover(&leaving)]
     }
 
     fn cover_by<A: Answers>(&mut self, group: &[&A], replica: &Replica) -> Result<(), Pending> {

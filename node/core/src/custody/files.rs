@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 pub(crate) struct Files {
     /// Whether the disk has content about which nothing was reported yet.
     is_unreported: bool,
-    /// For each description, the connection that has given a receipt for the content.
-    receipts: BTreeMap<Key, Option<ConnId>>,
-    /// How often each value is in `receipts`.
-    counts: BTreeMap<Option<ConnId>, usize>,
+    /// The descriptions whose content needs a copy.
+    copies: BTreeMap<Key, FileCopy>,
+    /// How often each value is in `copies`.
+    counts: BTreeMap<FileCopy, usize>,
     has_keeper: bool,
 }
 
@@ -27,35 +27,30 @@ impl Files {
     pub(crate) fn apply(&mut self, report: &FileReport) {
         (self.is_unreported, self.has_keeper) = (false, report.has_keeper);
         for (key, copy) in &report.changed {
-            let receipt = match *copy {
-                FileCopy::NotNeeded => None,
-                FileCopy::Missing => Some(None),
-                FileCopy::At(conn) => Some(Some(conn)),
-            };
             self.remove(key);
-            if let Some(receipt) = receipt {
-                self.receipts.insert(key.clone(), receipt);
-                *self.counts.entry(receipt).or_default() += 1;
+            if *copy != FileCopy::NotNeeded {
+                self.copies.insert(key.clone(), *copy);
+                *self.counts.entry(*copy).or_default() += 1;
             }
         }
         self.counts.retain(|_, count| *count > 0);
     }
 
     pub(super) fn remove(&mut self, key: &Key) {
-        if let Some(before) = self.receipts.remove(key) {
+        if let Some(before) = self.copies.remove(key) {
             self.counts.entry(before).and_modify(|count| *count -= 1);
         }
     }
 
     /// Whether no content depends on the row of `key`, given the connections whose receipts `count`.
     pub(super) fn is_safe(&self, key: &Key, count: impl Fn(ConnId) -> bool) -> bool {
-        let has_copy = || self.receipts.get(key).is_none_or(|receipt| receipt.is_some_and(count));
+        let has_copy = || self.copies.get(key).is_none_or(|copy| is_at(*copy, count));
         key.collection() != FILE_COLLECTION || !self.is_unreported && has_copy()
     }
 
     /// How many files have no receipt from the connections that `count`. None if that is unknown.
     pub(super) fn without_copy(&self, count: impl Fn(ConnId) -> bool) -> Option<usize> {
-        let invalid = self.counts.iter().filter(|(receipt, _)| !receipt.is_some_and(&count));
+        let invalid = self.counts.iter().filter(|(copy, _)| !is_at(**copy, &count));
         (!self.is_unreported).then(|| invalid.map(|(_, files)| files).sum())
     }
 
@@ -63,4 +58,9 @@ impl Files {
     pub(super) const fn has_keeper(&self) -> bool {
         self.has_keeper
     }
+}
+
+/// Whether the receipt for a copy came from a connection for which `counts` holds.
+fn is_at(copy: FileCopy, counts: impl Fn(ConnId) -> bool) -> bool {
+    matches!(copy, FileCopy::At(conn) if counts(conn))
 }

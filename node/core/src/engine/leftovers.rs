@@ -25,10 +25,7 @@ impl MeshEngine {
         report.changed.retain(|(key, _)| self.hold.has(key) || self.local.replica.index.version(key).is_some());
         self.local.custody.files.apply(&report);
         for (key, _) in report.changed.iter().filter(|(key, copy)| *copy != FileCopy::Missing && !self.hold.has(key)) {
-            for neighbour in self.neighbours.values_mut() {
-                neighbour.ask_about(key);
-                neighbour.request_ack(key);
-            }
+            self.neighbours.values_mut().for_each(|neighbour| neighbour.ask_at_least_once(key));
         }
     }
 

@@ -117,6 +117,15 @@ impl Neighbour {
         }
     }
 
+    /// Like [`Neighbour::ask_about`], but also for a leftover that may not flow. An earlier release cannot refuse that,
+    /// so it is asked only once.
+    pub(crate) fn ask_at_least_once(&mut self, key: &Key) {
+        if self.flow.confirms(key) {
+            self.one_way.require_ack(key);
+        }
+        self.request_ack(key);
+    }
+
     /// Asks again about some refused documents. Those that expired there expire here too in the end. The others are
     /// asked about only while a caller waits, because the peer may have got them from another node.
     pub(super) fn repeat_refused(&mut self) {

@@ -103,13 +103,7 @@ impl Neighbour {
                 // A bucket that is empty although everything was sent: the neighbour may know deletes that are
                 // forgotten here.
                 ProbeOutcome::Empty | ProbeOutcome::Differs => {
-                    for (key, _) in view.below(bucket, None) {
-                        // An earlier release cannot refuse a leftover that may not flow, so it is asked only once.
-                        if self.flow.confirms(key) {
-                            self.one_way.require_ack(key);
-                        }
-                        self.request_ack(key);
-                    }
+                    view.below(bucket, None).for_each(|(key, _)| self.ask_at_least_once(key));
                 }
             }
         }

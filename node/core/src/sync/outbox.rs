@@ -199,7 +199,7 @@ impl Outbox {
         self.transfers.iter_mut().any(|slot| slot.take_if(|transfer| transfer.key == *key).is_some())
     }
 
-    /// Sends `key` anew if its pieces are under way.
+    /// Sends `key` again from its start if its pieces are under way.
     pub(crate) fn restart_transfer(&mut self, key: &Key) {
         if self.cancel_transfer(key) {
             self.set(key, Since::Start);

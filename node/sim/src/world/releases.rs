@@ -1,4 +1,5 @@
-//! The last node may run an earlier release. The same engine stands for it, and is told that its peers know no more.
+//! The last node may run an earlier release. It has the same engine, and its handshakes list only the older
+//! capabilities.
 
 use super::{Node, World};
 use peat_node_core::capability::{Capabilities, Capability};
