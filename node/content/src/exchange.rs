@@ -97,6 +97,11 @@ impl Neighbour {
         content.is_some_and(|content| content.partitions().any(|partition| self.permission(partition).read))
     }
 
+    /// Whether it may read or write one.
+    fn may_know(&self, content: Option<&Content>) -> bool {
+        content.is_some_and(|it| it.partitions().any(|partition| self.permission(partition) != Permission::NONE))
+    }
+
     fn have(&self, id: Id) -> Have {
         self.asked.get(&id).filter(|asked| !asked.is_distrusted).map(|asked| asked.have).unwrap_or_default()
     }
@@ -261,13 +266,8 @@ impl Exchange {
             }
         }
         for id in dirty {
-            let may_read = neighbour.may_read(self.catalog.get(id));
-            if let Some((_, sent)) = neighbour.wants.get_mut(&id) {
-                let have = match may_read {
-                    true if neighbour.handoffs.contains(&id) => self.answer_handoff(id),
-                    true => self.have(id),
-                    false => Have::default(),
-                };
+            let answer = neighbour.wants.contains_key(&id).then(|| self.answer(id, &neighbour));
+            if let Some(((_, sent), have)) = neighbour.wants.get_mut(&id).zip(answer) {
                 frames.extend((sent.replace(have) != Some(have)).then_some(Frame::Have(id, have)));
             }
             if self.should_fetch(id, &neighbour) {
@@ -283,10 +283,8 @@ impl Exchange {
 
     /// The hops of the want that `neighbour` should have.
     fn want(&self, id: Id, neighbour: &Neighbour) -> Option<u8> {
-        let content = self.catalog.get(id).filter(|content| content.is_described())?;
-        if content.partitions().all(|partition| neighbour.permission(partition) == Permission::NONE) {
-            return None;
-        }
+        let content =
+            self.catalog.get(id).filter(|content| content.is_described() && neighbour.may_know(Some(content)))?;
         let own = self.needs.get(id).and_then(|need| match need {
             Need::Confirmation => self.asks_for_receipt(content, neighbour).then_some(0),
             Need::Content { .. } => Some(if self.needs.searches_far(id) { MAX_HOPS - 1 } else { 0 }),

@@ -13,7 +13,7 @@ pub(crate) struct Have {
     pub(crate) pieces: u32,
     /// Hops to a node with a whole, durable copy: 0 for the sender itself. None: it cannot get the rest.
     pub(crate) distance: Option<u8>,
-    /// Answers a handoff: the sender has read its whole copy since, and does not drop it without a receipt.
+    /// The sender does not drop its whole copy without a receipt. If this answers a handoff, it has read the copy since.
     pub(crate) is_kept: bool,
 }
 

@@ -61,7 +61,7 @@ impl Exchange {
             (self.catalog.mode == Mode::All, content.is_some_and(|content| content.origin == Origin::Confirmed));
         if is_handoff {
             neighbour.handoffs.insert(id);
-            if neighbour.may_read(content) && content.is_some_and(Content::is_whole) {
+            if neighbour.may_know(content) && content.is_some_and(Content::is_whole) {
                 self.catalog.update(id, |content| {
                     content.must_verify = true;
                     if !is_keeper && content.origin != Origin::Put {
@@ -82,12 +82,18 @@ impl Exchange {
         }
     }
 
-    /// What this node has of a content, for a neighbour that will give up its own copy.
-    pub(super) fn answer_handoff(&self, id: Id) -> Have {
-        match self.catalog.get(id).filter(|content| content.is_whole() && content.is_described()) {
-            Some(content) if content.must_verify => Have { distance: Some(1), ..self.have(id) },
-            Some(content) => Have { is_kept: content.is_relied_on(self.catalog.mode), ..self.have(id) },
-            None => self.have(id),
+    /// The answer to a want. A neighbour that may only write the file gets a receipt, but no offer of pieces.
+    pub(super) fn answer(&self, id: Id, neighbour: &Neighbour) -> Have {
+        let (content, is_handoff) = (self.catalog.get(id), neighbour.handoffs.contains(&id));
+        let whole = content.filter(|content| content.is_whole() && content.is_described());
+        let must_verify = is_handoff && whole.is_some_and(|content| content.must_verify);
+        let is_kept = !must_verify && whole.is_some_and(|content| content.is_relied_on(self.catalog.mode));
+        if !neighbour.may_read(content) {
+            Have { is_kept: is_kept && neighbour.may_know(content), ..Have::default() }
+        } else if must_verify {
+            Have { distance: Some(1), ..self.have(id) }
+        } else {
+            Have { is_kept: is_kept && is_handoff, ..self.have(id) }
         }
     }
 
@@ -109,7 +115,7 @@ impl Exchange {
             let has_copy = |(_, other): &(&ConnId, &Neighbour)| {
                 let have = other.have(id);
                 let is_enough = other.keeps_all || if is_handoff { have.is_kept } else { !is_relied_on };
-                other.can_confirm(content) && have.distance == Some(0) && is_enough
+                other.can_confirm(content) && (have.distance == Some(0) || have.is_kept) && is_enough
             };
             let found = self.neighbours.iter().filter(has_copy).max_by_key(|(_, other)| other.keeps_all);
             let is_at_keeper = found.is_some_and(|(_, other)| other.keeps_all);

@@ -390,3 +390,23 @@ fn neighbour_keeps_a_cached_copy_that_is_handed_over_unless_a_keeper_drains() {
         }
     }
 }
+
+#[test]
+fn node_that_may_only_write_files_gets_receipts_but_no_content() {
+    let mut world = World::new(&[Mode::Wanted, Mode::All], &[(0, 1)]);
+    world.nodes[1].0.set_conditions(conn(0), with(Permissions::new(Permission { read: false, write: true }, [])));
+    let (own, foreign) = (spec(1, 5), spec(2, 5));
+    world.put(own, Priority::Routine, &[0]);
+    world.put(foreign, Priority::Routine, &[1]);
+    world.request(0, foreign);
+    world.run(10);
+    assert_eq!((world.nodes[0].0.catalog.totals().unconfirmed, world.state(0, foreign)), (0, State::Searching));
+    world.nodes[0].0.set_draining(DrainFor::Client, true);
+    world.run(5);
+    assert_eq!(world.nodes[0].0.take_report().changed.last().unwrap().1, FileCopy::At(conn(1)));
+    assert!(world.is_quiet());
+
+    world.nodes[1].0.set_conditions(conn(0), with(Permissions::NONE));
+    world.run(1);
+    assert_eq!(world.nodes[0].0.neighbours[&conn(1)].have(foreign.id()), Have::default());
+}

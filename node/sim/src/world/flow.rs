@@ -23,11 +23,6 @@ impl Flow {
         self.sends(key) && flows(&self.theirs, &self.ours, key)
     }
 
-    /// Whether the node may read the document at the peer.
-    pub(super) fn may_read(&self, key: &Key) -> bool {
-        self.theirs.permissions.at(key.collection(), key.partition()).read
-    }
-
     /// Whether the peer could send the document back.
     pub(super) fn may_take_over(&self, key: &Key) -> bool {
         self.ours.permissions.at(key.collection(), key.partition()).write

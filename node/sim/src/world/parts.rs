@@ -84,8 +84,7 @@ impl World {
             && self.is_same_place(node, peer)
             && !self.both_know(node, peer, Capability::Ephemeral);
         let lasts = self.is_as_durable(peer, node) && (here.is_ephemeral || !is_unknown);
-        // A keeper reports its copy of a content only to nodes that may read the file.
-        let takes_content = |key| self.content(node, key).is_none() || self.keeps_all_files(peer) && flow.may_read(key);
+        let takes_content = |key| self.content(node, key).is_none() || self.keeps_all_files(peer);
         let is_due =
             |key| lasts && takes_content(key) && !here.hold.has(key) && flow.sends(key) && flow.may_take_over(key);
         let mut rows = here.disk.rows.iter();
