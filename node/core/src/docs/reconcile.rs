@@ -38,7 +38,9 @@ pub(crate) fn within_generation(
     let corrections = catch_panic(|| {
         let history = &*doc.doc;
         let values = |heads: Option<&[ChangeHash]>| leaves::values(history, heads);
-        let (merged, sides) = (values(None), [values(Some(&ours)), values(Some(&theirs))]);
+        let (merged, mut sides) = (values(None), [values(Some(&ours)), values(Some(&theirs))]);
+        let doubles = lists::doubles(history, &theirs, &sides[1]);
+        doubles.iter().for_each(|(path, places)| remove_elements(&mut sides[1], path, places));
         let mut disputes = disputes::find([&sides[0], &sides[1]], &merged, rules);
         let meets_default = base.is_empty() && defaults::is_in(history);
         if disputes.is_empty() && !meets_default {
@@ -57,7 +59,11 @@ pub(crate) fn within_generation(
         if disputes.is_empty() && !meets_default {
             return Ok(Corrections::new());
         }
-        let sides = [Summary::at(history, generation, &ours)?, Summary::at(history, generation, &theirs)?];
+        let mut sides = [Summary::at(history, generation, &ours)?, Summary::at(history, generation, &theirs)?];
+        for (path, places) in &doubles {
+            remove_elements(&mut sides[1].values, path, places);
+            sides[1].lists.entry(path.clone()).and_modify(|log| remove_places(&mut log.added, places));
+        }
         let leftovers = if meets_default { defaults::leftovers(&sides) } else { Vec::new() };
         Ok(decide(history, merged, &sides, &leftovers, &disputes, rules, is_same_list))
     })?;
@@ -179,4 +185,37 @@ fn later_shape(
 
 fn list_at<'a>(values: &'a Values, path: &str) -> &'a [Value] {
     values.get(path).and_then(|value| value.as_ref()?.as_array()).map_or(&[], Vec::as_slice)
+}
+
+fn remove_elements(values: &mut Values, path: &str, places: &[usize]) {
+    if let Some(Some(Value::Array(items))) = values.get_mut(path) {
+        remove_places(items, places);
+    }
+}
+
+/// `places` are ascending.
+fn remove_places<T>(items: &mut Vec<T>, places: &[usize]) {
+    let mut all = 0..;
+    items.retain(|_| all.next().is_some_and(|place| places.binary_search(&place).is_err()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::docs::Document;
+
+    #[test]
+    fn branches_that_arrive_without_their_correction_double_no_element() {
+        let put = |doc: &mut FullDoc, json: &str, time: u64| {
+            doc.put(&Document::parse(json).unwrap(), Timestamp(time << 26)).unwrap().unwrap()
+        };
+        let mut ours = FullDoc::new([1; 16]);
+        let first = put(&mut ours, r#"{"l":["a","a"]}"#, 1);
+        let branches = [2, 3]
+            .map(|node| put(&mut FullDoc::load(&first, [node; 16]).unwrap(), r#"{"l":["a","a","x"]}"#, node.into()));
+        put(&mut ours, r#"{"l":["y","a","a"]}"#, 4);
+        let mut applied = ours.apply(&branches).unwrap();
+        within_generation(&mut ours, Generation::default(), &mut applied, Some(&Rules::default())).unwrap();
+        assert_eq!(ours.document().to_json(), r#"{"l":["y","a","a","x"]}"#);
+    }
 }

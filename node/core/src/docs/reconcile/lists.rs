@@ -3,8 +3,10 @@
 //! A value is in the result as often as on the side that has it more often, less the copies that the other side removed.
 
 use crate::docs::compaction::{ListLog, digest};
+use crate::docs::full::leaves::{self, Values};
 use crate::docs::full::{common_elements, is_numeric};
 use crate::timestamp::Timestamp;
+use automerge::{Automerge, ChangeHash};
 use serde_json::Value;
 use std::collections::HashMap;
 
@@ -44,6 +46,25 @@ pub(super) fn is_plausible(merged: &[Value], sides: [&[Value]; 2]) -> bool {
         let (one, other) = (one.get(value), other.get(value));
         (one.min(other)..=one.max(other)).contains(&counts.get(value))
     })
+}
+
+/// The places of the elements that the lists of `values`, those of `history` at `heads`, have more often than at any
+/// one head. A peer's branches can arrive without the correction of their merge, so nobody may have written these.
+pub(super) fn doubles(history: &Automerge, heads: &[ChangeHash], values: &Values) -> Vec<(String, Vec<usize>)> {
+    let of_list = |(path, value): (&String, &Option<Value>)| {
+        let items = value.as_ref()?.as_array().filter(|items| Counts::of(*items).0.len() < items.len())?;
+        let at_heads: Vec<Value> =
+            heads.iter().filter_map(|head| leaves::read_one(history, path, Some(&[*head]))?.value).collect();
+        let at_heads: Vec<Counts<'_>> = at_heads.iter().filter_map(Value::as_array).map(Counts::of).collect();
+        let mut seen = Counts::default();
+        let is_double = |place: &usize| {
+            let value = &items[*place];
+            *seen.at(value) += 1;
+            seen.get(value) > 1 && at_heads.iter().all(|counts| counts.get(value) < seen.get(value))
+        };
+        Some((path.clone(), (0..items.len()).filter(is_double).collect()))
+    };
+    values.iter().filter(|_| heads.len() > 1).filter_map(of_list).collect()
 }
 
 /// The merge of both sides; none if each is one value. `present`: the list to which the edits of both were applied, if
