@@ -306,8 +306,10 @@ impl MeshEngine {
             },
             Input::Expire { keys } => {
                 // A later `Expire` repeats documents that cannot be read now. A leftover tombstone must reach a holder.
-                let hold = Arc::clone(&self.hold);
-                for key in keys.iter().filter(|key| hold.has(key)) {
+                for key in &keys {
+                    if !self.hold.has(key) && !leftovers::is_live(key, batch) {
+                        continue;
+                    }
                     self.local.replica.expire(key, batch).unwrap_or_default();
                     if self.local.replica.is_collected(key) {
                         self.local.custody.record_collection(key);

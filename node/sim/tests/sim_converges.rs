@@ -13,7 +13,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const REGRESSIONS: [(u64, usize, usize, f64); 3] =
     [(976, 2, 120, 0.01), (1573, 6, 90, 0.05), (499_373_043, 100, 250, 0.01)];
 /// The same, for runs with access policies.
-const POLICY_REGRESSIONS: [(u64, usize, usize); 8] = [
+const POLICY_REGRESSIONS: [(u64, usize, usize); 9] = [
+    (42, 8, 192),
     (21428, 2, 12),
     (21428, 8, 48),
     (30803, 8, 48),
@@ -25,7 +26,7 @@ const POLICY_REGRESSIONS: [(u64, usize, usize); 8] = [
 ];
 
 /// (seed, nodes) of combined runs that once failed.
-const COMBINED_REGRESSIONS: [(u64, usize); 12] = [
+const COMBINED_REGRESSIONS: [(u64, usize); 13] = [
     (279, 3),
     (669, 3),
     (798, 3),
@@ -38,6 +39,7 @@ const COMBINED_REGRESSIONS: [(u64, usize); 12] = [
     (3085, 4),
     (3242, 4),
     (3356, 4),
+    (22548, 4),
 ];
 
 /// The verdicts that every batch of combined seeds must reach, or its checks are void.

@@ -5,7 +5,9 @@
 
 use super::MeshEngine;
 use crate::batch::PendingRows;
+use crate::docs::row::RowView;
 use crate::event::{FileCopy, FileReport};
+use crate::ids::Key;
 
 impl MeshEngine {
     /// Counts them. Reads every key of a node that has any.
@@ -38,4 +40,9 @@ impl MeshEngine {
             }
         }
     }
+}
+
+/// Whether the row of `key` can be read, and has a document.
+pub(super) fn is_live(key: &Key, batch: &PendingRows<'_>) -> bool {
+    batch.read(key).ok().flatten().is_some_and(|row| RowView::parse(&row).is_ok_and(|view| view.is_live()))
 }
