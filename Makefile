@@ -31,6 +31,7 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	PEAT_CHAOS_SECS=$(CHAOS_SECONDS) cargo xtask test --only pods --filter chaos::
 	PEAT_SITE_FAULTS=1 cargo xtask test --only pods --filter site_faults::
 	PEAT_SITES=$(SITES) cargo xtask test --only control-plane --filter all_sites_are_back
+	PEAT_KUBERNETES=compiled cargo xtask test --only pods --only chart --only control-plane
 	$(MAKE) test-kind
 	$(MAKE) test-kind PEAT_KIND_VERSION=1.33.4
 	$(MAKE) test-release

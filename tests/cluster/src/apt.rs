@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 use crate::Unsupported;
-use crate::binaries::cache_root;
 use crate::command::Run;
 use crate::files;
 use crate::progress::report;
@@ -71,7 +70,7 @@ pub async fn install_missing(is_wanted: impl Fn(&str) -> bool) -> Result<()> {
 
 /// Excludes other tests and test programs from apt. `apt-get update` fails instead of waiting for another one.
 pub async fn lock() -> Result<File> {
-    files::lock(&cache_root()?.join(".apt.lock")).await
+    files::lock(&files::cache_root()?.join(".apt.lock")).await
 }
 
 /// Installs `packages` if this process can. The caller holds the [`lock`].

@@ -1,9 +1,8 @@
-//! The Kubernetes binaries and tools, built from a pinned Go module into the user's cache.
+//! The Kubernetes binaries and tools: from conda-forge, or built from a pinned Go module into the user's cache.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -12,7 +11,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::Unsupported;
 use crate::command::Run;
-use crate::files;
+use crate::files::{self, cache_root, folder_in_env};
+use crate::prebuilt;
 use crate::progress::report;
 
 /// The Kubernetes version the pinned module builds.
@@ -34,9 +34,6 @@ const QUICK_BUILD: &[&str] = &["-gcflags=all=-dwarf=false -l", "-gcflags=std=-dw
 
 /// How often a build reports its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
-
-/// Stands in for `$KUBEBUILDER_ASSETS` where that is not set.
-static DEFAULT_ASSETS: OnceLock<PathBuf> = OnceLock::new();
 
 /// A program of the cluster, or a tool that works with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,11 +110,15 @@ impl Binary {
     }
 }
 
-/// The folder of built binaries, and an optional folder of ready ones.
+/// Where binaries come from.
 #[derive(Debug, Clone)]
 pub struct BinaryCache {
+    /// The folder of built binaries.
     dir: PathBuf,
+    /// A folder of ready binaries, which take precedence.
     assets: Option<PathBuf>,
+    /// Whether those of conda-forge come next.
+    takes_prebuilt: bool,
     /// Further flags of `go build`.
     flags: &'static [&'static str],
 }
@@ -135,29 +136,18 @@ impl Binaries {
     }
 }
 
-/// The user's cache folder: `$XDG_CACHE_HOME/peat`, else `~/.cache/peat`.
-pub(crate) fn cache_root() -> Result<PathBuf> {
-    let caches = folder_in_env("XDG_CACHE_HOME").or_else(|| folder_in_env("HOME").map(|home| home.join(".cache")));
-    let unsupported = || Unsupported("find a cache folder: set HOME or XDG_CACHE_HOME".to_owned());
-    Ok(caches.ok_or_else(unsupported)?.join("peat"))
-}
-
-fn folder_in_env(name: &str) -> Option<PathBuf> {
-    std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
-}
-
 impl BinaryCache {
     /// The user's cache: `$XDG_CACHE_HOME/peat/kube-<version>`, else under `~/.cache`. Binaries in
-    /// `$KUBEBUILDER_ASSETS` take precedence.
+    /// `$KUBEBUILDER_ASSETS` take precedence, and then those of conda-forge, unless `$PEAT_KUBERNETES` is `compiled`.
     pub fn from_env() -> Result<Self> {
         let dir = cache_root()?.join(format!("kube-{KUBERNETES_VERSION}"));
-        let assets = folder_in_env("KUBEBUILDER_ASSETS").or_else(|| DEFAULT_ASSETS.get().cloned());
-        Ok(Self { dir, assets, flags: QUICK_BUILD })
+        let takes_prebuilt = std::env::var_os("PEAT_KUBERNETES").is_none_or(|choice| choice != "compiled");
+        Ok(Self { dir, assets: folder_in_env("KUBEBUILDER_ASSETS"), takes_prebuilt, flags: QUICK_BUILD })
     }
 
-    /// Gives all later caches of this process a folder of ready binaries.
-    pub(crate) fn set_default_assets(folder: PathBuf) {
-        DEFAULT_ASSETS.get_or_init(|| folder);
+    /// The same cache without conda-forge, whose versions are older.
+    pub(crate) fn compiled(self) -> Self {
+        Self { takes_prebuilt: false, ..self }
     }
 
     /// The same cache, but the binaries in `folder` take precedence.
@@ -168,37 +158,41 @@ impl BinaryCache {
     /// A cache of binaries with all optimisations, as their makers release them, for benchmarks.
     #[must_use]
     pub fn optimised(self) -> Self {
-        Self { dir: self.dir.join("optimised"), flags: &[], ..self }
+        Self { dir: self.dir.join("optimised"), flags: &[], ..self.compiled() }
     }
 
     /// Returns the paths of `wanted`, after building the missing ones. On a cold machine this takes minutes, with
     /// progress on standard error. A lock serialises concurrent processes.
     pub async fn ensure(&self, wanted: &[Binary]) -> Result<Binaries> {
-        if !self.missing(wanted).is_empty() {
+        let mut paths = BTreeMap::new();
+        for &binary in wanted {
+            paths.extend(self.find_ready(binary).await.map(|path| (binary, path)));
+        }
+        let rest: Vec<Binary> = wanted.iter().copied().filter(|binary| !paths.contains_key(binary)).collect();
+        let missing = || rest.iter().copied().filter(|&binary| !self.is_built(binary)).collect::<Vec<_>>();
+        if !missing().is_empty() {
             let _lock = self.lock().await?;
             // Another process may have built them meanwhile.
-            let missing = self.missing(wanted);
+            let missing = missing();
             if !missing.is_empty() {
                 self.build(&missing).await?;
             }
         }
-        let paths = wanted.iter().filter_map(|&binary| Some((binary, self.find(binary)?))).collect();
+        paths.extend(rest.iter().map(|&binary| (binary, self.dir.join(binary.name()))));
         Ok(Binaries { paths })
     }
 
-    /// Those of `wanted` that would have to be built.
-    pub(crate) fn missing(&self, wanted: &[Binary]) -> Vec<Binary> {
-        wanted.iter().copied().filter(|&binary| self.find(binary).is_none()).collect()
+    async fn find_ready(&self, binary: Binary) -> Option<PathBuf> {
+        let within = |folder: &Path| Some(folder.join(binary.name())).filter(|path| path.is_file());
+        match self.assets.as_deref().and_then(within) {
+            None if self.takes_prebuilt => within(&prebuilt::folder().await?),
+            found => found,
+        }
     }
 
-    fn find(&self, binary: Binary) -> Option<PathBuf> {
-        let ready = self.assets.as_ref().map(|assets| assets.join(binary.name())).filter(|path| path.is_file());
-        ready.or_else(|| {
-            let path = self.dir.join(binary.name());
-            let current =
-                files::read(&self.fingerprint_path(binary)).is_ok_and(|built| built == binary.fingerprint(self.flags));
-            (current && path.is_file()).then_some(path)
-        })
+    fn is_built(&self, binary: Binary) -> bool {
+        files::read(&self.fingerprint_path(binary)).is_ok_and(|built| built == binary.fingerprint(self.flags))
+            && self.dir.join(binary.name()).is_file()
     }
 
     fn fingerprint_path(&self, binary: Binary) -> PathBuf {
@@ -291,7 +285,8 @@ mod tests {
         let assets = std::env::temp_dir().join(format!("peat-assets-{}", std::process::id()));
         files::create_dir(&assets).unwrap();
         files::write(&assets.join("etcd"), "").unwrap();
-        let cache = BinaryCache { dir: assets.join("cache"), assets: Some(assets.clone()), flags: &[] };
+        let cache =
+            BinaryCache { dir: assets.join("cache"), assets: Some(assets.clone()), takes_prebuilt: true, flags: &[] };
         let binaries = cache.ensure(&[Binary::Etcd]).await.unwrap();
         assert_eq!(binaries.path(Binary::Etcd), assets.join("etcd"));
         assert!(!assets.join("cache").exists(), "nothing is built");

@@ -8,6 +8,19 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use sha2::{Digest as _, Sha256};
 
+use crate::Unsupported;
+
+/// The user's cache folder: `$XDG_CACHE_HOME/peat`, else `~/.cache/peat`.
+pub(crate) fn cache_root() -> Result<PathBuf> {
+    let caches = folder_in_env("XDG_CACHE_HOME").or_else(|| folder_in_env("HOME").map(|home| home.join(".cache")));
+    let unsupported = || Unsupported("find a cache folder: set HOME or XDG_CACHE_HOME".to_owned());
+    Ok(caches.ok_or_else(unsupported)?.join("peat"))
+}
+
+pub(crate) fn folder_in_env(name: &str) -> Option<PathBuf> {
+    std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
+}
+
 /// Adds the action and the path to an I/O error.
 pub(crate) fn at<T>(action: &'static str, path: &Path, result: std::io::Result<T>) -> Result<T> {
     result.with_context(|| format!("{action} {}", path.display()))

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 
-use crate::binaries::cache_root;
 use crate::command::Run;
 use crate::files;
 use crate::progress::report;
@@ -79,7 +78,7 @@ impl Packages {
 
 /// [`Packages::ensure`], for packages that are chosen at run time.
 pub(crate) async fn install(name: &str, inputs: &[(&str, &str)], lines: &[&[&str]]) -> Result<PathBuf> {
-    let root = cache_root()?.join("packages");
+    let root = files::cache_root()?.join("packages");
     let (folder, fingerprint) = (root.join(name), fingerprint(inputs, lines));
     // Written last, so that an interrupted installation is repeated.
     let fingerprint_path = root.join(format!(".{name}.stamp"));

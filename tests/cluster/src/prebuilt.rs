@@ -1,23 +1,23 @@
-//! Kubernetes programs from conda-forge, which spare the demo and clusters for work by hand minutes of compiling.
+//! Kubernetes programs from conda-forge, which spare a cold machine twenty processor minutes of compiling.
 
-use anyhow::Result;
+use std::path::PathBuf;
 
-use crate::binaries::{Binary, BinaryCache};
+use tokio::sync::OnceCell;
+
 use crate::packages::{self, CONDA_KUBERNETES};
 use crate::progress::report;
 
-/// Makes the clusters of this process use conda-forge's programs, unless the pinned ones are compiled already or
-/// conda-forge cannot be reached. Tests do not call this: their version is newer.
-pub(crate) async fn prefer_prebuilt() -> Result<()> {
-    if BinaryCache::from_env()?.missing(Binary::NODE).is_empty() {
-        return Ok(());
-    }
+/// The folder of the programs, which are installed if they are missing. `None` if conda-forge cannot be reached.
+pub(crate) async fn folder() -> Option<PathBuf> {
+    static FOLDER: OnceCell<Option<PathBuf>> = OnceCell::const_new();
+    FOLDER.get_or_init(install).await.clone()
+}
+
+async fn install() -> Option<PathBuf> {
     let server = format!("kubernetes-server={CONDA_KUBERNETES}");
     let client = format!("kubernetes-client={CONDA_KUBERNETES}");
     let wanted = [&server, &client, "kubernetes-helm=4.2.0", "etcd=3.4.16", "coredns=1.8.4"];
-    match packages::conda("conda-local-cluster", &wanted).await {
-        Ok(folder) => BinaryCache::set_default_assets(folder),
-        Err(error) => report(format_args!("Kubernetes is compiled, because micromamba cannot install it: {error:#}")),
-    }
-    Ok(())
+    let folder = packages::conda("conda-local-cluster", &wanted).await;
+    let explain = |error: &_| report(format_args!("Kubernetes is compiled: micromamba cannot install it: {error:#}"));
+    folder.inspect_err(explain).ok()
 }

@@ -74,7 +74,7 @@ pub(crate) async fn kubernetes_of(version: &str) -> Result<PathBuf> {
 pub(super) async fn node_root() -> Result<PathBuf> {
     local::require_root()?;
     apt::tool("mmdebstrap").await?;
-    let etcd = async { Ok(BinaryCache::from_env()?.ensure(&[Binary::Etcd]).await?.path(Binary::Etcd)) };
+    let etcd = async { Ok(BinaryCache::from_env()?.compiled().ensure(&[Binary::Etcd]).await?.path(Binary::Etcd)) };
     let (kind, debian, kubernetes, etcd) = tokio::try_join!(KIND.ensure(), DEBIAN.ensure(), kubernetes(), etcd)?;
     let inputs = [
         ("KIND_FILES", kind.join("files")),

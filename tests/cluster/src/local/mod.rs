@@ -39,10 +39,9 @@ const PORT: u16 = 6443;
 const NODE_TIMEOUT: &str = "--timeout=180s";
 const DNS_TIMEOUT: &str = "--timeout=180s";
 
-/// Installs what a local cluster needs, with prebuilt programs where they can be had.
+/// Installs what a local cluster needs.
 pub async fn prepare() -> Result<()> {
     host_tools::ensure().await?;
-    crate::prebuilt::prefer_prebuilt().await?;
     BinaryCache::from_env()?.ensure(Binary::NODE).await.map(drop)
 }
 
