@@ -88,10 +88,9 @@ async fn files_of_other_programs_are_refused_and_stay() {
     let store = Store::open(&path).unwrap();
     store.write_later(|tables| tables.set_format(FORMAT + 1));
     store.close().await;
-    let content = fs::read(&path).unwrap();
     let error = Store::open(&path).unwrap_err().to_string();
     assert!(error.contains("a newer agent"), "{error}");
-    assert_eq!(fs::read(&path).unwrap().len(), content.len());
+    assert_eq!(file::load(&path).unwrap().1.format, FORMAT + 1);
 }
 
 #[tokio::test]

@@ -404,7 +404,7 @@ fn node_that_may_only_write_files_gets_receipts_but_no_content() {
     world.nodes[0].0.set_draining(DrainFor::Client, true);
     world.run(5);
     assert_eq!(world.nodes[0].0.take_report().changed.last().unwrap().1, FileCopy::At(conn(1)));
-    assert!(world.is_quiet());
+    assert_eq!(world.bytes(1, 0), 0);
 
     world.nodes[1].0.set_conditions(conn(0), with(Permissions::NONE));
     world.run(1);
