@@ -25,6 +25,7 @@ SEEDS = 200
 LINKS = --seed 1 --seed 2 --seed 3
 
 test-long: ## the same faults for hours, and new seeds of the simulator; CI runs it each night
+	$(MAKE) lint
 	PEAT_KILLS=$(KILLS) cargo xtask test --only nodes --filter killed::
 	$(MAKE) test-disks
 	PEAT_FAULT_RUNS=$(KILLS) cargo xtask test --only nodes --filter go_client
@@ -66,8 +67,8 @@ test-release: ## makes a release of this build, installs it as the manual says, 
 	cargo xtask test --only pods
 	cargo xtask test --only workloads --filter of_the_compose_file
 
-lint: ## format and lints only
-	@cargo xtask test --only format --only lints
+lint: ## format, lints, and the links in comments
+	@cargo xtask test --only format --only lints --only rustdoc
 
 image: ## the images of operator, node and relay with Docker, for clusters that pull from a registry
 	docker build --target operator -t peat-operator:dev .

@@ -26,7 +26,7 @@ use self::{
     logs::Logs,
     programs::{Env, Programs},
     results::Results,
-    stage::{PREPARATION, SUITES, Stage},
+    stage::{LONG, PREPARATION, SUITES, Stage},
     summary::{Report, Summary},
 };
 
@@ -79,7 +79,8 @@ impl Runner {
     /// Runs the selected ones of `stages`, one after the other.
     async fn lane(&self, stages: &[Stage]) -> Vec<Report> {
         let mut reports = Vec::new();
-        for &stage in stages.iter().filter(|stage| self.args.only.is_empty() || self.args.only.contains(stage)) {
+        let only = &self.args.only;
+        for &stage in stages.iter().filter(|stage| only.contains(stage) || only.is_empty() && !LONG.contains(stage)) {
             self.progress(&format!("{stage:<14} {}", stage.purpose()));
             let start = Instant::now();
             let results = Results::of_stage(stage, self.run(stage).await);

@@ -20,6 +20,9 @@ pub(crate) const SUITES: [&[Stage]; 4] = [
 /// Stages that only compute and measure no time. They run at the lowest priority.
 pub(crate) const BACKGROUND: &[Stage] = &[Stage::Lints, Stage::Rustdoc, Stage::Documentation, Stage::Simulator];
 
+/// Stages that run only if `--only` names them, as `make lint` and `make test-long` do.
+pub(crate) const LONG: &[Stage] = &[Stage::Rustdoc];
+
 /// One stage, in the order of the summary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Stage {
@@ -33,7 +36,7 @@ pub(crate) enum Stage {
     Scripts,
     /// clippy, with warnings denied
     Lints,
-    /// links in comments lead somewhere
+    /// links in comments lead somewhere (only by name)
     Rustdoc,
     /// Debian packages, Kubernetes and the relay are installed
     Tools,
