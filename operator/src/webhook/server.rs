@@ -12,7 +12,7 @@ use axum::{Json, Router};
 use k8s_openapi::api::core::v1::Pod;
 use kube::core::DynamicObject;
 use kube::core::admission::{AdmissionRequest, AdmissionResponse, AdmissionReview};
-use peat_operator_core::inject::{InjectError, InjectRequest, Injection, mutate_within};
+use peat_operator_core::inject::{InjectError, InjectRequest, Injection, lacks_its_mesh, mutate_within};
 use tokio::time::{Instant, sleep};
 
 use super::configuration::PATH;
@@ -92,24 +92,20 @@ async fn answer(webhook: &Webhook, request: &AdmissionRequest<Pod>) -> (Admissio
 async fn inject(webhook: &Webhook, pod: &Pod, namespace: &str) -> Injection {
     let deadline = Instant::now() + CACHE_WAIT;
     loop {
-        let injection = mutate_within(
-            &InjectRequest {
-                pod,
-                namespace: webhook.caches.namespace(namespace).view(),
-                meshes: &webhook.caches.mesh_index(),
-                config: &webhook.settings.inject_config(),
-            },
-            &webhook.caches.limits(namespace),
-        );
-        let may_be_stale = matches!(
-            &injection,
-            Injection::Failed {
-                error: InjectError::UnknownMesh { .. }
-                    | InjectError::NoMesh { .. }
-                    | InjectError::NamespaceNotAdmitted { .. },
-                ..
-            }
-        );
+        let (record, meshes) = (webhook.caches.namespace(namespace), webhook.caches.mesh_index());
+        let config = webhook.settings.inject_config();
+        let request = InjectRequest { pod, namespace: record.view(), meshes: &meshes, config: &config };
+        let injection = mutate_within(&request, &webhook.caches.limits(namespace));
+        let may_be_stale = lacks_its_mesh(&request)
+            || matches!(
+                &injection,
+                Injection::Failed {
+                    error: InjectError::UnknownMesh { .. }
+                        | InjectError::NoMesh { .. }
+                        | InjectError::NamespaceNotAdmitted { .. },
+                    ..
+                }
+            );
         if !may_be_stale || Instant::now() >= deadline {
             return injection;
         }

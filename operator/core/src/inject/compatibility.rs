@@ -86,9 +86,13 @@ fn check_store_volume(spec: &PodSpec, name: &str) -> Result<(), &'static str> {
     }
 }
 
+/// Whether injection may add a volume of this name.
+pub(super) fn is_sidecar_volume(name: &str) -> bool {
+    SIDECAR_VOLUMES.contains(&name) || name.starts_with(sidecar::VOLUME_FILES_PREFIX)
+}
+
 fn check_volumes(spec: &PodSpec, mesh: &NamespacedName, store_volume: Option<&str>) -> Result<(), InjectError> {
-    let is_taken = |name: &str| SIDECAR_VOLUMES.contains(&name) || name.starts_with(sidecar::VOLUME_FILES_PREFIX);
-    if let Some(volume) = spec.volumes.iter().flatten().find(|volume| is_taken(&volume.name)) {
+    if let Some(volume) = spec.volumes.iter().flatten().find(|volume| is_sidecar_volume(&volume.name)) {
         return Err(InjectError::VolumeConflict { mesh: mesh.clone(), volume: volume.name.clone() });
     }
     for container in containers(spec) {

@@ -146,9 +146,10 @@ pub fn mutate_within(request: &InjectRequest<'_>, limits: &Limits) -> Injection 
         MeshSelection::NotRequested => return Injection::Skipped(SkipReason::NotRequested),
         MeshSelection::OptedOut => return Injection::Skipped(SkipReason::OptedOut),
         MeshSelection::Mesh(mesh) => match compatibility::injected_mesh_id(request.pod) {
-            Some(id) if id == mesh.id && !is_marked(&request.pod.metadata, mesh) => {
-                mark_copy(request, annotations, mesh)
+            Some(id) if id != mesh.id || mesh_label(&request.pod.metadata).is_some_and(|uid| *uid != mesh.uid.0) => {
+                replace_sidecar(request, annotations, mesh, limits)
             }
+            Some(_) if !is_marked(&request.pod.metadata) => mark_copy(request, annotations, mesh),
             Some(_) => return Injection::Skipped(SkipReason::AlreadyInjected),
             None => inject_sidecar(request, annotations, mesh, limits),
         },
@@ -164,10 +165,36 @@ pub fn mutate_within(request: &InjectRequest<'_>, limits: &Limits) -> Injection 
     })
 }
 
-/// Whether the pod has the annotation of an injected pod, and the label of the mesh.
-fn is_marked(pod: &ObjectMeta, mesh: &ValidatedMesh) -> bool {
-    let label = pod.labels.as_ref().and_then(|labels| labels.get(label::MESH_UID));
-    label == Some(&mesh.uid.0) && pod.annotations.as_ref().is_some_and(|a| a.contains_key(annotation::INJECTED))
+/// Whether `pod` has a sidecar, and requests a mesh that does not exist. A restore may be about to create that.
+pub fn lacks_its_mesh(request: &InjectRequest<'_>) -> bool {
+    let no_annotations = BTreeMap::new();
+    let annotations = request.pod.metadata.annotations.as_ref().unwrap_or(&no_annotations);
+    compatibility::injected_mesh_id(request.pod).is_some()
+        && matches!(select_mesh(annotations, request.namespace, request.meshes), MeshSelection::Failed(_))
+}
+
+fn mesh_label(pod: &ObjectMeta) -> Option<&String> {
+    pod.labels.as_ref()?.get(label::MESH_UID)
+}
+
+/// Whether the pod has the annotation and the label of an injected pod.
+fn is_marked(pod: &ObjectMeta) -> bool {
+    mesh_label(pod).is_some() && pod.annotations.as_ref().is_some_and(|a| a.contains_key(annotation::INJECTED))
+}
+
+/// Gives a pod from a backup the sidecar of the mesh that it requests, in place of that of another or an earlier mesh.
+fn replace_sidecar(
+    request: &InjectRequest<'_>,
+    annotations: &BTreeMap<String, String>,
+    mesh: &ValidatedMesh,
+    limits: &Limits,
+) -> Result<Injection, InjectError> {
+    let (pod, removal) = patch::remove_sidecar(request.pod);
+    let mut injection = inject_sidecar(&InjectRequest { pod: &pod, ..*request }, annotations, mesh, limits)?;
+    if let Injection::Injected { patch, .. } = &mut injection {
+        patch.0.splice(..0, removal.0);
+    }
+    Ok(injection)
 }
 
 /// Lets a copy of an injected pod join, as `kubectl debug --copy-to` makes it: with the sidecar, but without label or

@@ -13,7 +13,7 @@ use k8s_openapi::{
 use peat_crds::names::{annotation, label, sidecar};
 use serde_json::{Value, json};
 
-use super::{pod_settings::PodSettings, sidecar::SidecarTemplate};
+use super::{compatibility::is_sidecar_volume, pod_settings::PodSettings, sidecar::SidecarTemplate};
 use crate::quantity::Amount;
 
 /// Marks a pod as a member of the mesh, by label and annotation.
@@ -66,6 +66,25 @@ pub(super) fn add_sidecar(
     Patch(ops)
 }
 
+/// The pod without its sidecar and the volumes of that, and the patch that removes them.
+pub(super) fn remove_sidecar(pod: &Pod) -> (Pod, Patch) {
+    let (mut pod, mut ops) = (pod.clone(), Vec::new());
+    if let Some(PodSpec { init_containers, volumes, .. }) = &mut pod.spec {
+        ops.extend(remove_all("initContainers", init_containers, |container| container.name == sidecar::CONTAINER));
+        ops.extend(remove_all("volumes", volumes, |volume| is_sidecar_volume(&volume.name)));
+    }
+    (pod, Patch(ops))
+}
+
+/// Removes elements from the list `field` of the spec, the last one first.
+fn remove_all<T>(field: &str, list: &mut Option<Vec<T>>, goes: impl Fn(&T) -> bool) -> Vec<PatchOperation> {
+    let Some(list) = list else { return Vec::new() };
+    let removed = list.iter().enumerate().rev().filter(|(_, element)| goes(element));
+    let ops = removed.map(|(index, _)| remove(&["spec", field, &index.to_string()])).collect();
+    list.retain(|element| !goes(element));
+    ops
+}
+
 /// Adds the Secrets for the image that the pod does not name itself.
 fn add_pull_secrets(spec: Option<&PodSpec>, names: &[String]) -> Vec<PatchOperation> {
     let listed = spec.and_then(|spec| spec.image_pull_secrets.as_ref());
@@ -82,7 +101,8 @@ fn add_pull_secrets(spec: Option<&PodSpec>, names: &[String]) -> Vec<PatchOperat
 /// sidecar's. Other pods have the documents.
 fn evictable_volumes(pod: &Pod, template: &SidecarTemplate<'_>) -> String {
     let listed = annotation(pod, annotation::EVICTABLE_VOLUMES).unwrap_or_default().split(',').map(str::trim);
-    let mut names: Vec<String> = listed.filter(|name| !name.is_empty()).map(str::to_owned).collect();
+    let mut names: Vec<String> =
+        listed.filter(|name| !name.is_empty() && !is_sidecar_volume(name)).map(str::to_owned).collect();
     let own = template.volumes().into_iter().filter(|volume| volume.empty_dir.is_some()).map(|volume| volume.name);
     names.extend(own);
     names.join(",")

@@ -238,6 +238,15 @@ fn copied_pod_keeps_its_sidecar_without_the_mesh() {
 }
 
 #[test]
+fn restored_pod_gets_the_sidecar_of_the_mesh_that_has_the_name_now() {
+    let coast: Namespace<'_> = ("coast", &[], &[]);
+    let fresh = patched(&pod_requesting("harbour"), &mutate_in(coast, &pod_requesting("harbour")));
+    let uid = fresh["metadata"]["labels"]["peat.mesh/mesh-uid"].as_str().unwrap();
+    let restored: Value = serde_json::from_str(&fresh.to_string().replace(uid, "earlier")).unwrap();
+    assert_eq!(patched(&restored, &mutate_in(coast, &restored)), fresh);
+}
+
+#[test]
 fn debug_copies_join_the_mesh() {
     let original = patched(&pod_requesting("harbour"), &mutate_in(("coast", &[], &[]), &pod_requesting("harbour")));
     let enabled: Namespace<'_> = ("coast", &[("peat.mesh/inject", "enabled")], &[]);
