@@ -4,6 +4,7 @@
 
 mod error;
 mod mesh;
+mod termination;
 mod watchdog;
 
 pub use error::RunError;

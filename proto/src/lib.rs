@@ -40,4 +40,7 @@ pub mod control {
 #[cfg(feature = "membership")]
 pub mod membership {
     tonic::include_proto!("peat.membership.v1");
+
+    /// Begins the termination message of a sidecar that ended with data which no peer had confirmed.
+    pub const UNCONFIRMED_PREFIX: &str = "UnconfirmedWrites: ";
 }

@@ -1,6 +1,6 @@
 //! The parts of a node behind its API: driver, transport, discovery and membership.
 
-use super::RunError;
+use super::{RunError, termination};
 use crate::access_policy;
 use crate::config::{Config, ConfiguredPeer, Join, ManagedMesh, MeshKey, Mode, UnmanagedMesh};
 use crate::discovery::{self, DiscoveryTasks};
@@ -16,7 +16,7 @@ use peat_node_core::event::{Address, Input, Source};
 use peat_node_core::ids::PeerId;
 use peat_node_identity::site_state::SiteState;
 use peat_node_identity::{Identity, hold};
-use peat_node_messages::{Message, Traffic as _};
+use peat_node_messages::{Message, Traffic as _, fresh_view};
 use peat_node_service::changes::FeedSource;
 use peat_node_service::checkpoint::{self, Checkpoint};
 use peat_node_service::command_policy::{self, CommandPolicy};
@@ -98,6 +98,8 @@ pub(super) struct Mesh {
     traffic: Arc<ConnectionStats>,
     checkpoints: Checkpoints,
     contents: Option<Contents>,
+    /// Whether the data folder ends with the pod.
+    is_ephemeral_sidecar: bool,
 }
 
 /// The task that writes checkpoints. When `stop` is cancelled, it writes a last one and ends.
@@ -171,6 +173,7 @@ impl Mesh {
             driver_ended: ended,
             traffic: Arc::clone(setup.traffic),
             checkpoints: setup.write_checkpoints(),
+            is_ephemeral_sidecar: matches!(&setup.config.mode, Mode::Managed(mesh) if mesh.is_ephemeral),
             contents,
         })
     }
@@ -206,11 +209,21 @@ impl Mesh {
             timeout: drain_timeout,
             stall_timeout: ACK_TIMEOUT,
         };
-        if let Err(reason) = abort.run_until_cancelled(drain.run()).await.unwrap_or(Err(DrainError::Aborted)) {
+        if self.is_ephemeral_sidecar {
+            termination::set_message(Some(termination::KILLED));
+        }
+        let error = abort.run_until_cancelled(drain.run()).await.unwrap_or(Err(DrainError::Aborted)).err();
+        if let Some(reason) = error {
             warn!(%reason, "the node shuts down with data that perhaps no peer has: keep its data folder");
         }
-        if let Some(files @ 1..) = self.contents.as_ref().map(|contents| contents.totals().unconfirmed) {
+        let files = self.contents.as_ref().map_or(0, |contents| contents.totals().unconfirmed);
+        if files > 0 {
             warn!(files, "the node shuts down with files that perhaps no peer keeps: keep its data folder");
+        }
+        if self.is_ephemeral_sidecar
+            && let Ok(Some(view)) = timeout(CHECKPOINT_TIMEOUT, fresh_view(&self.messages)).await
+        {
+            termination::set_message(termination::loss(view.stats.unsent.documents, files, error).as_deref());
         }
         let close = async {
             if let Some(discovery) = &self.discovery {
