@@ -107,7 +107,7 @@ impl Members {
     }
 
     async fn follow(&self, mut stream: JoinStream, stays: bool) {
-        stream.send(Request::Link(LinkState { connected_peers: 16, uncovered: false })).await;
+        stream.send(Request::Link(LinkState { connected_peers: 16, ..LinkState::default() })).await;
         while let Ok(Some(JoinResponse { message })) = stream.responses.message().await {
             match message {
                 Some(Response::Peers(delta)) => {

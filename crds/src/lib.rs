@@ -23,5 +23,6 @@ pub use peer::{PeatPeer, PeatPeerSpec, PeatPeerStatus};
 ///
 /// Use these instead of `PeatMesh::crd()`, which marks optional fields as nullable and requires a `spec`.
 pub fn all() -> Vec<CustomResourceDefinition> {
-    [schema::with_optional_spec(PeatMesh::crd()), PeatPeer::crd()].map(schema::without_nullable).into()
+    let mesh = schema::with_initial_status(schema::with_optional_spec(PeatMesh::crd()));
+    [mesh, PeatPeer::crd()].map(schema::without_nullable).into()
 }

@@ -168,7 +168,8 @@ pub struct PeatPeerStatus {
     pub phase: Option<PeerPhase>,
 
     /// Conditions of the types Registered (the node proved possession of its key) and Ready (the operator announces the
-    /// peer to other nodes, or the site has a certificate). Sites also have Connected.
+    /// peer to other nodes, or the site has a certificate). Sites also have Connected. Stores have Synced, and Drained
+    /// before the operator removes them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,

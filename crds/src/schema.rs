@@ -91,6 +91,17 @@ pub(crate) fn with_optional_spec(mut definition: CustomResourceDefinition) -> Cu
     definition
 }
 
+/// Gives a new object a status of no generation. Without any status, kstatus takes it for up to date.
+pub(crate) fn with_initial_status(mut definition: CustomResourceDefinition) -> CustomResourceDefinition {
+    let versions = definition.spec.versions.iter_mut();
+    let fields =
+        versions.filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut()?.properties.as_mut());
+    for status in fields.filter_map(|fields| fields.get_mut("status")) {
+        status.default = Some(JSON(json!({"observedGeneration": -1})));
+    }
+    definition
+}
+
 /// Removes `nullable` from every field; the derive sets it for each `Option`.
 ///
 /// With it, the API server keeps an explicit null, and `has()` in CEL is true for it: `podRef: null` would count as a

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 use peat_operator_core::inject::Limits;
-use peat_operator_core::mesh::{JoiningPod, KnownUids, MeshIndex, ValidatedMesh};
-use peat_operator_core::names::{EndpointId, NamespacedName};
+use peat_operator_core::mesh::{JoiningPod, KnownUids, MeshIndex, Stores, ValidatedMesh, Written};
+use peat_operator_core::names::{EndpointId, NamespacedName, store_name};
+use peat_operator_core::peer::status::joined_store;
+use peat_operator_core::store::{claim_ordinal, pod_ordinal};
 
 use crate::peers::{PeerDirectory, SessionTable};
 use crate::records::{
-    DeletedClaimRecord, LimitRangeRecord, MeshRecord, MeshState, NamespaceRecord, NodeRecord, PeerRecord, PodRecord,
+    ClaimRecord, LimitRangeRecord, MeshRecord, MeshState, NamespaceRecord, NodeRecord, PeerRecord, PodRecord,
     QuotaRecord, SecretRecord, UninjectedPodRecord,
 };
 use crate::reflector::{Cache, Uid};
@@ -40,8 +42,8 @@ pub struct Caches {
     pub secrets: Arc<Cache<SecretRecord>>,
     /// PeatPeers, indexed by UID of the pod; those of external nodes by key of the mesh.
     pub peers: Arc<Cache<PeerRecord>>,
-    /// Claims of stores that are being deleted, indexed by namespace.
-    pub deleted_claims: Arc<Cache<DeletedClaimRecord>>,
+    /// Claims of stores, indexed by namespace.
+    pub claims: Arc<Cache<ClaimRecord>>,
     /// LimitRanges, indexed by namespace.
     pub limit_ranges: Arc<Cache<LimitRangeRecord>>,
     /// ResourceQuotas, indexed by namespace.
@@ -132,6 +134,30 @@ impl Caches {
     /// Whether a PeatPeer registers a node for the pod with this UID.
     pub(crate) fn has_joined(&self, uid: &str) -> bool {
         self.peers.by_index(uid).iter().any(|peer| peer.registered_node().is_some())
+    }
+
+    /// The stores of a mesh, without what only the API server can tell.
+    pub(crate) fn stores(&self, mesh: &ValidatedMesh) -> Stores {
+        let name = store_name(&mesh.key.name);
+        let store = |(ordinal, pod): (i32, Arc<PodRecord>)| {
+            let store = pod.store.as_deref().filter(|_| pod.is_live())?.clone();
+            let peers = self.peers.by_index(&pod.uid);
+            Some(match peers.iter().find(|peer| peer.registered_node().is_some()) {
+                Some(peer) => (ordinal, joined_store(store, peer.conditions())),
+                None => (ordinal, store),
+            })
+        };
+        let claims = self.claims.by_index(&mesh.key.namespace);
+        let claims = claims.iter().filter_map(|it| Some((claim_ordinal(&name, &it.claim.name)?, it.claim.clone())));
+        let (pods, claims) = (self.store_pods(mesh).into_iter().filter_map(store).collect(), claims.collect());
+        Stores { name, spec: mesh.persistence.clone(), pods, claims, written: Written::default() }
+    }
+
+    /// The pods of the stores of a mesh with their ordinals, also those that stop.
+    pub(crate) fn store_pods(&self, mesh: &ValidatedMesh) -> Vec<(i32, Arc<PodRecord>)> {
+        let (name, pods) = (store_name(&mesh.key.name), self.pods.by_index(&mesh.uid.0));
+        let pods = pods.into_iter().filter(|pod| pod.store.is_some() && pod.namespace == mesh.key.namespace);
+        pods.filter_map(|pod| Some((pod_ordinal(&name, &pod.name)?, pod))).collect()
     }
 
     /// The pod with this UID, if it has started and its node has not joined its mesh yet.

@@ -96,7 +96,9 @@ impl Leadership {
         let (authorities, webhook_state) = (Arc::clone(&self.authorities), self.webhook_state.subscribe());
         requeue_meshes_on_change(workers, context, settings.ca_bundle.clone());
         requeue_meshes_on_change(workers, context, webhook_state.clone());
-        workers.start(MeshController::new(context.clone(), authorities, settings.clone(), webhook_state), metrics);
+        let meshes =
+            MeshController::new(context.clone(), authorities, settings.clone(), webhook_state, Arc::clone(metrics));
+        workers.start(meshes, metrics);
         workers.start(FederationController::new(context.clone(), Arc::clone(&self.authorities)), metrics);
         workers.start(PeerController::new(context.clone()), metrics);
         let uninjected_pods = UninjectedPodController::new(context.clone(), settings.clone(), Arc::clone(metrics));

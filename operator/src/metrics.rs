@@ -53,6 +53,7 @@ pub struct Metrics {
     certificates: Counter,
     reconciles: Family<Reconciled, Counter>,
     missing_sidecars: Family<MissingSidecar, Counter>,
+    unconfirmed_writes: Counter,
     streams: Gauge<i64, AtomicI64>,
     isolated: Gauge<i64, AtomicI64>,
     leader: Gauge<i64, AtomicI64>,
@@ -82,6 +83,9 @@ impl Default for Metrics {
         registry.register("reconciles", "Reconciliations completed or failed", reconciles.clone());
         let missing_sidecars = Family::<MissingSidecar, Counter>::default();
         registry.register("pods_not_served", "Pods that requested a sidecar and have none", missing_sidecars.clone());
+        let unconfirmed_writes = Counter::default();
+        let help = "Pods whose sidecar ended with data that no peer had confirmed";
+        registry.register("pods_with_unconfirmed_writes", help, unconfirmed_writes.clone());
         let streams = Gauge::<i64, AtomicI64>::default();
         registry.register("streams", "Joined nodes with an open stream", streams.clone());
         let isolated = Gauge::<i64, AtomicI64>::default();
@@ -107,6 +111,7 @@ impl Default for Metrics {
             certificates,
             reconciles,
             missing_sidecars,
+            unconfirmed_writes,
             streams,
             isolated,
             leader,
@@ -145,6 +150,11 @@ impl Metrics {
     /// Counts a pod without the sidecar that it requested.
     pub fn missing_sidecar(&self, reason: &'static str) {
         self.missing_sidecars.get_or_create(&MissingSidecar { reason }).inc();
+    }
+
+    /// Counts a pod that ended with unconfirmed writes.
+    pub fn unconfirmed_writes(&self) {
+        self.unconfirmed_writes.inc();
     }
 
     /// Adds `change` to the number of open streams.

@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
-    LimitRange, LimitRangeItem, Namespace, Node, PersistentVolumeClaim, Pod, ResourceQuota, Secret,
+    ContainerStatus, LimitRange, LimitRangeItem, Namespace, Node, PersistentVolumeClaim, Pod, ResourceQuota, Secret,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, OwnerReference, Time};
 use kube::ResourceExt;
 use kube::core::{DeserializeGuard, PartialObjectMeta};
 use peat_crds::names::{annotation, env, label, sidecar};
@@ -18,11 +18,17 @@ use peat_crds::peer::PeerType;
 use peat_crds::{PeatMesh, PeatPeer};
 use peat_operator_core::discovery::Peer;
 use peat_operator_core::inject::Quota;
-use peat_operator_core::mesh::{NamespaceView, ValidateError, ValidatedMesh, dns_problem, store_problem, validate};
+use peat_operator_core::mesh::{
+    Claim, NamespaceView, StorePod, ValidateError, ValidatedMesh, dns_problem, store_problem, validate,
+};
 use peat_operator_core::names::{NamespacedName, is_store};
 use peat_operator_core::peer::{self, PeerKind, ValidatedPeer};
+use peat_proto::membership::UNCONFIRMED_PREFIX;
 
 use crate::reflector::{Indexed, Uid};
+
+/// The label by which a StatefulSet records the template of a pod.
+const REVISION_LABEL: &str = "controller-revision-hash";
 
 /// A PeatMesh.
 #[derive(Debug, Clone, PartialEq)]
@@ -84,19 +90,21 @@ pub struct PodRecord {
     pub dns_problem: Option<String>,
     /// The phase is Succeeded or Failed: no container will run again.
     pub is_finished: bool,
-    /// It is a store, and does not run for this reason.
-    pub store_problem: Option<(&'static str, String)>,
+    /// What the pod tells of a store, if it is one.
+    pub store: Option<Box<StorePod>>,
+    /// When its sidecar ended with writes that no peer had confirmed, and what it said.
+    pub loss: Option<Box<(Time, String)>>,
     /// Its sidecar runs, and keeps the store in a volume, where a later pod of the same name finds it.
     pub keeps_store: bool,
 }
 
-/// The claim of a store, while it is being deleted.
+/// The claim of a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeletedClaimRecord {
+pub struct ClaimRecord {
     /// Namespace.
     pub namespace: String,
-    /// Name.
-    pub name: String,
+    /// The claim.
+    pub claim: Claim,
 }
 
 /// A LimitRange.
@@ -221,10 +229,10 @@ pub fn secret(object: PartialObjectMeta<Secret>) -> (Uid, Option<SecretRecord>) 
     (object.uid().unwrap_or_default(), mesh_uid.map(|mesh_uid| SecretRecord { mesh_uid, mesh, version }))
 }
 
-/// The record of a store's claim, if it is being deleted.
-pub fn deleted_claim(object: PartialObjectMeta<PersistentVolumeClaim>) -> (Uid, Option<DeletedClaimRecord>) {
-    let record = DeletedClaimRecord { namespace: object.namespace().unwrap_or_default(), name: object.name_any() };
-    (object.uid().unwrap_or_default(), object.metadata.deletion_timestamp.map(|_| record))
+/// The record of a store's claim.
+pub fn claim(object: PersistentVolumeClaim) -> (Uid, Option<ClaimRecord>) {
+    let record = ClaimRecord { namespace: object.namespace().unwrap_or_default(), claim: Claim::from(&object) };
+    (object.uid().unwrap_or_default(), Some(record))
 }
 
 /// The record of a LimitRange.
@@ -252,14 +260,18 @@ pub fn pod(pod: Pod) -> (Uid, Option<PodRecord>) {
     let meta = trimmed(&pod.metadata);
     let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
     let is_store = pod.labels().contains_key(label::STORE);
+    let revision = pod.labels().get(REVISION_LABEL).cloned();
     let has_lasting_name =
         pod.metadata.generate_name.is_none() || pod.owner_references().iter().any(|owner| owner.kind == "StatefulSet");
     let has_store_volume = has_lasting_name && pod.annotations().contains_key(annotation::STORE_VOLUME);
     let (spec, status) = (pod.spec.unwrap_or_default(), pod.status.unwrap_or_default());
-    let mut sidecars = status.init_container_statuses.iter().flatten().filter(|found| found.name == sidecar::CONTAINER);
-    let keeps_store = has_store_volume && sidecars.any(|sidecar| sidecar.ready);
+    let sidecar = status.init_container_statuses.iter().flatten().find(|found| found.name == sidecar::CONTAINER);
+    let keeps_store = has_store_volume && sidecar.is_some_and(|sidecar| sidecar.ready);
+    let is_finished = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
+    // A sidecar that restarts in its pod finds its data again.
+    let loss = sidecar.filter(|_| is_finished || meta.deletion_timestamp.is_some()).and_then(loss);
     let user = spec.security_context.as_ref().and_then(|context| context.fs_group).unwrap_or(sidecar::UID);
-    let store_problem = is_store.then(|| store_problem(&status, user)).flatten();
+    let store = is_store.then(|| StorePod { problem: store_problem(&status, user), revision, ..StorePod::default() });
     let mut containers = spec.init_containers.iter().flatten().chain(&spec.containers);
     let sidecar = containers.find(|container| container.name == sidecar::CONTAINER);
     let mut vars = sidecar.into_iter().flat_map(|container| container.env.iter().flatten());
@@ -280,11 +292,19 @@ pub fn pod(pod: Pod) -> (Uid, Option<PodRecord>) {
         dns_problem: dns_problem(&spec),
         node: spec.node_name,
         started: status.start_time,
-        is_finished: matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")),
-        store_problem,
+        is_finished,
+        store: store.map(Box::new),
+        loss: loss.map(Box::new),
         keeps_store,
     };
     (uid, Some(record))
+}
+
+/// Reads the termination message of a sidecar.
+fn loss(sidecar: &ContainerStatus) -> Option<(Time, String)> {
+    let ended = sidecar.state.as_ref()?.terminated.as_ref()?;
+    let text = ended.message.as_deref()?.strip_prefix(UNCONFIRMED_PREFIX)?;
+    Some((ended.finished_at.clone()?, text.to_owned()))
 }
 
 /// The record of a pod without a sidecar, if it requests one or the webhook could not inject it.
@@ -399,7 +419,7 @@ impl Indexed for SecretRecord {
     }
 }
 
-impl Indexed for DeletedClaimRecord {
+impl Indexed for ClaimRecord {
     const CACHE_NAME: &'static str = "claims of stores";
 
     fn index_key(&self) -> Option<&str> {
@@ -484,10 +504,14 @@ impl PeerRecord {
         self.object.labels().contains_key(label::PARTIAL)
     }
 
+    /// The conditions in its status.
+    pub fn conditions(&self) -> &[Condition] {
+        self.object.status.as_ref().map_or(&[], |status| &status.conditions)
+    }
+
     /// Whether a condition is false.
     pub fn is_unmet(&self, kind: &str) -> bool {
-        let mut conditions = self.object.status.iter().flat_map(|status| &status.conditions);
-        conditions.any(|condition| condition.type_ == kind && condition.status == "False")
+        self.conditions().iter().any(|condition| condition.type_ == kind && condition.status == "False")
     }
 
     /// The registered node of a pod. `None` for external nodes, and before the node registers.

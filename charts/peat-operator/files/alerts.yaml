@@ -36,6 +36,14 @@ groups:
           summary: Pods have started without the Peat sidecar that they request
           description: The reason is {{ $labels.reason }}.
           runbook: docs/operate/alerts.md#peatpodswithoutsidecar
+      - alert: PeatUnconfirmedWrites
+        expr: sum(increase(peat_operator_pods_with_unconfirmed_writes_total[15m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Pods have ended with writes that no peer had confirmed
+          description: The Events UnconfirmedWrites name the pods.
+          runbook: docs/operate/alerts.md#peatunconfirmedwrites
       - alert: PeatReconciliationFailing
         expr: sum by (controller) (rate(peat_operator_reconciles_total{outcome="error"}[5m])) > 0
         for: 15m

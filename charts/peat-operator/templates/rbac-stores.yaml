@@ -17,6 +17,14 @@ rules:
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, create, patch, delete]
+  # To enlarge claims, and to replace those that never had a volume.
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    verbs: [patch, delete]
+  # To quote why the pod of a store was refused.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
   # For spec.expose.
   - apiGroups: [""]
     resources: [services]

@@ -41,7 +41,7 @@ rules:
   - apiGroups: [""]
     resources: [limitranges, resourcequotas]
     verbs: [list, watch]
-  # Metadata only: a mesh is not durable while the claims of its stores are being deleted.
+  # To compare the claims of stores with the spec.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [list, watch]

@@ -11,30 +11,21 @@ use crate::{names, schema};
 
 /// Nodes with volumes, which keep the documents while no application runs.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
-#[x_kube(
-    validation = Rule::new("quantity(string(self.size)).compareTo(quantity(string(oldSelf.size))) == 0").message(
-        "size cannot change, since claims exist: enlarge those with kubectl edit pvc, and leave this field as it is"
-    ),
-    validation = Rule::new(
-        "has(self.storageClassName) == has(oldSelf.storageClassName) && \
-         (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)"
-    ).message("storageClassName cannot change, since claims exist: remove persistence, delete its claims, and add it again")
-)]
 #[serde(rename_all = "camelCase")]
 pub struct PersistenceSpec {
-    /// Number of stores, 1 to 7. Each has all documents.
+    /// Number of stores, 1 to 7. Each has all documents. A surplus store stays until another has its documents.
     #[serde(default = "default_replicas")]
     #[schemars(range(min = 1, max = 7))]
     pub replicas: i32,
 
-    /// Size of each volume. Immutable.
+    /// Size of each volume. Existing volumes grow if their StorageClass allows it, and never shrink.
     #[serde(default = "default_size")]
     #[schemars(schema_with = "schema::quantity")]
     #[x_kube(validation = Rule::new("quantity(string(self)).compareTo(quantity('64Mi')) >= 0")
         .message("size is too small for a document store; write 64Mi or more"))]
     pub size: Quantity,
 
-    /// StorageClass of the volumes. Defaults to that of the cluster. Immutable.
+    /// StorageClass of the volumes. Defaults to that of the cluster. A claim that has a volume keeps its class.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub storage_class_name: Option<String>,

@@ -14,13 +14,14 @@ use super::federation::{HubStatus, JoinStatus, NotAtHub};
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct PeatMeshStatus {
-    /// `metadata.generation` of the spec that this status describes.
+    /// `metadata.generation` of the spec that this status describes; -1 until the operator has seen the mesh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 
     /// Conditions of the types Accepted, AuthorityReady, InjectionReady, PodsInjected, PodsJoined, Durable and Ready.
     /// ConfigMapsApplied and PodsLinked are there only while they are false. Exposed goes with `spec.expose`, Joined,
-    /// HubConnected and HubStoresWrites with `spec.join`.
+    /// HubConnected and HubStoresWrites with `spec.join`. Reconciling or Stalled is true while the stores differ from the
+    /// spec.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,

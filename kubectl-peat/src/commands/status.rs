@@ -10,6 +10,7 @@ use peat_crds::mesh::status::{PeerCounts, PodCounts};
 use peat_crds::peer::{PeerPhase, PeerType};
 use peat_crds::{PeatMesh, PeatPeer};
 use peat_operator_core::federation::not_at_hub::reason;
+use peat_operator_core::mesh::status::is_progress;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -36,6 +37,9 @@ struct Status {
     peers: PeerCounts,
     /// Pods that have a sidecar and have not joined.
     not_joined: Vec<String>,
+    /// `Reconciling` or `Stalled`, while the stores differ from the spec.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    progress: Option<String>,
     /// Writes of a site that its hub has not confirmed.
     #[serde(skip_serializing_if = "Option::is_none")]
     not_at_hub: Option<NotAtHub>,
@@ -92,7 +96,9 @@ impl Status {
         let summary = status.summary.unwrap_or_default();
         let is_current = status.observed_generation == mesh.metadata.generation;
         let is_worth_telling = |condition: &&Condition| {
-            condition.status != "True" || ["Paused", reason::IN_TRANSIT].contains(&&*condition.reason)
+            condition.status != "True"
+                || is_progress(&condition.type_)
+                || ["Paused", reason::IN_TRANSIT].contains(&&*condition.reason)
         };
         let mut messages: Vec<String> =
             status.conditions.iter().filter(is_worth_telling).map(|condition| condition.message.clone()).collect();
@@ -120,6 +126,7 @@ impl Status {
             pods: status.pods.unwrap_or_default(),
             peers: status.peers.unwrap_or_default(),
             not_joined: not_joined.collect(),
+            progress: status.conditions.iter().map(|found| &found.type_).find(|kind| is_progress(kind)).cloned(),
             not_at_hub: status.not_at_hub,
         }
     }
@@ -129,6 +136,7 @@ impl Status {
         let Self { pods, peers, .. } = self;
         // The operator writes a PeatPeer for each pod with a sidecar.
         self.ready == "True"
+            && self.progress.is_none()
             && pods.missing == 0
             && peers.registered == peers.known
             && peers.known >= pods.injected
@@ -138,7 +146,8 @@ impl Status {
     fn text(&self) -> String {
         let Self { namespace, name, ready, messages, pods, peers, not_joined, .. } = self;
         let ready = if ready == "True" { "ready".to_owned() } else { format!("not ready: {ready}") };
-        let mut text = format!("{namespace}/{name}  {ready}\n");
+        let progress = self.progress.as_ref().map(|kind| format!(", {}", kind.to_lowercase())).unwrap_or_default();
+        let mut text = format!("{namespace}/{name}  {ready}{progress}\n");
         text += &format!("  pods   {} of {} have a sidecar, {} outdated\n", pods.injected, pods.matched, pods.outdated);
         text += &format!("  peers  {} of {} have joined\n", peers.registered, peers.known);
         not_joined.iter().for_each(|peer| text += &format!("         not yet: {peer}\n"));

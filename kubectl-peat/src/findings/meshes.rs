@@ -71,12 +71,20 @@ fn mesh_faults(objects: &Objects, mesh: &PeatMesh, now: Timestamp) -> Vec<Findin
         let hint = "set spec.paused to false";
         findings.push(Finding::new("MeshPaused", object(), problem, hint, MESH));
     }
+    let docs = "docs/kubernetes/persistence.md#the-condition-durable";
     if let Some(durable) = unmet(DURABLE) {
-        findings.push(not_durable(mesh, &durable.message));
+        findings.push(match mesh.spec.persistence {
+            Some(_) => Finding::new(NOT_DURABLE, object(), durable.message.clone(), "do what it says", docs),
+            None => not_durable(mesh, &durable.message),
+        });
     }
     if let Some(durable) = mesh.condition(DURABLE).filter(|durable| durable.reason == "Degraded") {
-        let docs = "docs/kubernetes/persistence.md#the-condition-durable";
         findings.push(Finding::new("StoreDegraded", object(), durable.message.clone(), "do what it says", docs));
+    }
+    // The findings above name most causes of a stall.
+    if let Some(stalled) = mesh.condition(condition::STALLED).filter(|_| findings.is_empty()) {
+        let docs = "docs/kubernetes/persistence.md#change-the-stores";
+        findings.push(Finding::new("MeshStalled", object(), stalled.message.clone(), "do what it says", docs));
     }
     let others =
         conditions.iter().filter(|found| ![&EXPLAINED[..], &SUMMARIES].concat().contains(&found.type_.as_str()));

@@ -12,6 +12,7 @@ mod revocations;
 mod session;
 mod sites;
 mod state;
+mod storage;
 
 pub use metrics::MembershipMetrics;
 
@@ -151,14 +152,14 @@ impl Membership {
                 self.send(Input::ExpectPeers(true)).await;
             }
             self.apply(state, update).await;
-            if state.is_none() {
+            let Some(named) = state.as_ref().map(|state| state.peers.keys().copied().collect()) else {
                 // This node has refused its first certificate. With an earlier one, it would go on.
                 return SessionError::InvalidCertificate;
-            }
+            };
             // After the update, so that the driver has a peer that was expected by the time that it is not any more.
             self.send(Input::ExpectPeers(session.expects_peers)).await;
             self.peers_known.send_replace(!session.expects_peers);
-            update = match session.next().await {
+            update = match session.next(&named).await {
                 Ok(update) => update,
                 Err(error) => return error,
             };

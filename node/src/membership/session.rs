@@ -4,6 +4,7 @@
 
 use super::mounts::{Server, TokenError, read_server, read_token};
 use super::sites::SiteSession;
+use super::storage::StorageReport;
 use super::{Membership, PeerAddresses};
 use peat_names::join_message;
 use peat_node_core::ids::PeerId;
@@ -19,7 +20,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::{Interval, interval, timeout};
+use tokio::time::{Instant, Interval, interval, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 use tonic::{Code, Status, Streaming};
@@ -38,8 +39,11 @@ const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Requests that wait for the network.
 const REQUEST_QUEUE: usize = 4;
 
-/// Minimum interval between two `LinkState` requests.
+/// Minimum interval between two `LinkState` requests, unless the state of the storage has changed.
 const LINK_STATE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Interval at which the node looks for such changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Minimum interval between two `TurnedAway` requests. The operator accepts one request per second on average.
 const TURNED_AWAY_INTERVAL: Duration = Duration::from_secs(2);
@@ -124,8 +128,9 @@ pub(super) struct Session {
     requests: mpsc::Sender<JoinRequest>,
     responses: Streaming<JoinResponse>,
     node: NodeHandle,
-    reported_link: Option<proto::LinkState>,
+    reported_link: Option<(proto::LinkState, Instant)>,
     link_state_interval: Interval,
+    storage: StorageReport,
     credentials: Arc<MeshCredentials>,
     turned_away_interval: Interval,
     sites: SiteSession,
@@ -158,7 +163,8 @@ impl Session {
             responses,
             node: node.clone(),
             reported_link: None,
-            link_state_interval: interval(LINK_STATE_INTERVAL),
+            link_state_interval: interval(POLL_INTERVAL),
+            storage: StorageReport::new(node.clone()),
             credentials: Arc::clone(credentials),
             turned_away_interval: interval(TURNED_AWAY_INTERVAL),
             sites: SiteSession::new(&membership.federation(), node).await,
@@ -185,20 +191,21 @@ impl Session {
         }
     }
 
-    /// Waits for the next update. Meanwhile it reports to the operator.
-    pub(super) async fn next(&mut self) -> Result<Update, SessionError> {
+    /// Waits for the next update. Meanwhile it reports to the operator. `named`: the peers that the operator names.
+    pub(super) async fn next(&mut self, named: &BTreeSet<PeerId>) -> Result<Update, SessionError> {
         loop {
             tokio::select! {
                 response = self.responses.message() => match response? {
                     Some(JoinResponse { message: Some(Response::Federation(state)) }) => self.sites.install(state).await,
                     Some(JoinResponse { message: Some(Response::SiteAnswer(site)) }) => self.sites.answer(site.answer),
+                    Some(JoinResponse { message: Some(Response::Drain(drain)) }) => self.storage.set_draining(drain.wanted),
                     Some(JoinResponse { message: Some(message) }) => return self.parse(message),
                     // A message of a later release.
                     Some(JoinResponse { message: None }) => {}
                     None => return Err(SessionError::Closed),
                 },
                 request = self.sites.next() => send(&self.requests, request).await?,
-                _ = self.link_state_interval.tick() => self.report_link_state().await?,
+                _ = self.link_state_interval.tick() => self.report_link_state(named).await?,
                 _ = self.turned_away_interval.tick() => self.report_turned_away().await?,
             }
         }
@@ -213,14 +220,17 @@ impl Session {
         response.try_into()
     }
 
-    /// Reports the state of the connections if it has changed.
-    async fn report_link_state(&mut self) -> Result<(), SessionError> {
+    /// Reports the state of connections and storage if it has changed.
+    async fn report_link_state(&mut self, named: &BTreeSet<PeerId>) -> Result<(), SessionError> {
         let connected_peers = u32::try_from(self.node.status().connected_peers).unwrap_or(u32::MAX);
         let uncovered = !self.node.hold().is_all() && !self.node.view().is_some_and(|view| view.stats.is_covered);
-        let link = proto::LinkState { connected_peers, uncovered };
-        if self.reported_link.replace(link) == Some(link) {
+        let link = proto::LinkState { connected_peers, uncovered, storage: Some(self.storage.state(named)) };
+        if let Some((last, at)) = &self.reported_link
+            && (*last == link || last.storage == link.storage && at.elapsed() < LINK_STATE_INTERVAL)
+        {
             return Ok(());
         }
+        self.reported_link = Some((link.clone(), Instant::now()));
         send(&self.requests, Request::Link(link)).await
     }
 
@@ -266,7 +276,7 @@ impl TryFrom<Response> for Update {
 
     fn try_from(response: Response) -> Result<Self, SessionError> {
         Ok(match response {
-            Response::Challenge(_) | Response::Federation(_) | Response::SiteAnswer(_) => {
+            Response::Challenge(_) | Response::Federation(_) | Response::SiteAnswer(_) | Response::Drain(_) => {
                 return Err(SessionError::OutOfOrder);
             }
             Response::Joined(joined) => Self::Joined {

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::{
     inject::{InjectConfig, Limits, SidecarTemplate},
     labels,
-    mesh::{ValidatedMesh, check_resources, requirements},
+    mesh::{StorePlan, ValidatedMesh, check_resources, requirements},
     names::store_name,
 };
 
@@ -41,9 +41,25 @@ pub fn is_own(labels: &BTreeMap<String, String>) -> bool {
     has(label::MANAGED_BY, labels::MANAGER) && has(label::COMPONENT, COMPONENT)
 }
 
-/// The name of the claim of a store's pod.
-pub fn claim_name(pod: &str) -> String {
-    format!("{CLAIM}-{pod}")
+/// The ordinal of a pod of the StatefulSet `set`.
+pub fn pod_ordinal(set: &str, pod: &str) -> Option<i32> {
+    pod.strip_prefix(set)?.strip_prefix('-')?.parse::<u8>().ok().map(i32::from)
+}
+
+/// The ordinal of a claim of the StatefulSet `set`.
+pub fn claim_ordinal(set: &str, claim: &str) -> Option<i32> {
+    pod_ordinal(set, claim.strip_prefix(CLAIM)?.strip_prefix('-')?)
+}
+
+impl StoreObjects {
+    /// The StatefulSet, as far as `plan` lets it follow the spec.
+    pub fn planned_set(&self, plan: &StorePlan) -> Value {
+        let mut set = self.stateful_set.clone();
+        set["spec"]["replicas"] = json!(plan.replicas);
+        set["spec"]["updateStrategy"] =
+            json!({"type": "RollingUpdate", "rollingUpdate": {"partition": plan.partition}});
+        set
+    }
 }
 
 /// Builds the objects. The PeatMesh with the UID `owner` owns them, but not the claims.

@@ -8,11 +8,11 @@ use k8s_openapi::api::core::v1::{Node, NodeAddress, Service};
 use kube::api::{Api, ListParams};
 use peat_crds::mesh::federation::{ExposeSpec, ServiceType};
 use peat_operator_core::federation::expose::{self, MAX_STORES, Store};
-use peat_operator_core::mesh::ValidatedMesh;
+use peat_operator_core::mesh::{Problem, ValidatedMesh};
 use tokio::time::Instant;
 
 use super::Context;
-use super::stores::{StoreError, write};
+use super::stores::write;
 use crate::error::api_message;
 use crate::reflector::Uid;
 
@@ -41,7 +41,7 @@ impl Gateways {
         context: &Context,
         mesh: &ValidatedMesh,
         owner: &str,
-    ) -> Result<Vec<Store>, StoreError> {
+    ) -> Result<Vec<Store>, Problem> {
         let replicas = mesh.persistence.as_ref().filter(|_| mesh.expose.is_some()).map_or(0, |spec| spec.replicas);
         let names: Vec<String> = (0..usize::try_from(replicas).unwrap_or(0)).map(|n| expose::name(mesh, n)).collect();
         let mut pods = context.caches.pods.by_index(&mesh.uid.0);
@@ -71,7 +71,7 @@ async fn write_services(
     mesh: &ValidatedMesh,
     owner: &str,
     inputs: Inputs,
-) -> Result<Applied, StoreError> {
+) -> Result<Applied, Problem> {
     let (spec, nodes) = &inputs;
     let mut addresses = Vec::new();
     for index in 0..MAX_STORES {
@@ -90,7 +90,7 @@ async fn write_services(
     Ok(Applied { inputs, addresses, until: Instant::now() + interval })
 }
 
-async fn node_addresses(context: &Context, name: &str) -> Result<Vec<NodeAddress>, StoreError> {
+async fn node_addresses(context: &Context, name: &str) -> Result<Vec<NodeAddress>, Problem> {
     // The operator may list nodes, and not get them.
     let params = ListParams::default().fields(&format!("metadata.name={name}"));
     let nodes = Api::<Node>::all(context.client.clone()).list(&params).await;

@@ -16,9 +16,9 @@ use peat_crds::mesh::status::{AuthorityCertificate, PeatMeshStatus};
 use peat_crds::{PeatMesh, names};
 use peat_operator_core::federation::condition::{EXPOSED, HUB_CONNECTED, HUB_STORES_WRITES, JOINED};
 use peat_operator_core::inject::Limits;
-use peat_operator_core::mesh::status::condition::DURABLE;
+use peat_operator_core::mesh::status::condition::{DURABLE, RECONCILING, STALLED};
 use peat_operator_core::mesh::status::{AuthorityState, Observed, WebhookState, rejected};
-use peat_operator_core::mesh::{BootstrapPeer, ConfigMapContent, ValidatedMesh, build, status};
+use peat_operator_core::mesh::{BootstrapPeer, ConfigMapContent, Stores, ValidatedMesh, Written, build, status};
 use peat_operator_core::names::MeshUid;
 use peat_operator_core::resources::{Applied, Resources};
 use peat_operator_core::store;
@@ -27,12 +27,13 @@ use tokio::time::Instant;
 
 use super::config_maps::{ApplyError, ConfigMapApplier};
 use super::observation::observe;
-use super::stores::{StoreApplier, StoreError};
+use super::stores::StoreApplier;
 use super::{Context, Reconciler, status_interval};
 use crate::authority::CertificateAuthority;
 use crate::authority::mesh::{MeshAuthorities, PreviousAuthority};
 use crate::authority::secret::SecretError;
 use crate::error::ErrorChain;
+use crate::metrics::Metrics;
 use crate::records::{MeshRecord, MeshState};
 use crate::reflector::Uid;
 use crate::settings::NodeSettings;
@@ -45,8 +46,9 @@ pub(crate) const STATUS_MANAGER: &str = "peat-operator-mesh-status";
 const MIN_BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Interval of reconciliations without a change. They repair ConfigMaps that others have changed or deleted.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(5 * 60);
-/// Interval at which the operator tries again to write stores that were refused.
-const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(15);
+/// Intervals at which the operator reads a StatefulSet of stores, which it does not watch, in each of these conditions.
+const STORE_POLL_INTERVALS: [(&str, Duration); 2] =
+    [(RECONCILING, Duration::from_secs(2)), (STALLED, Duration::from_secs(15))];
 /// How long the end of the last member is reported. After that, an earlier leader has done so.
 const LAST_COPY_NEWS: Duration = Duration::from_secs(30);
 
@@ -83,6 +85,7 @@ pub struct MeshController {
     stores: StoreApplier,
     bootstrap: Mutex<BTreeMap<Uid, Bootstrap>>,
     recorder: Recorder,
+    metrics: Arc<Metrics>,
     /// Deleted meshes whose members an Event has named.
     reported_deletions: Mutex<BTreeSet<Uid>>,
 }
@@ -136,6 +139,7 @@ impl MeshController {
         authorities: Arc<MeshAuthorities>,
         settings: NodeSettings,
         webhook_state: watch::Receiver<WebhookState>,
+        metrics: Arc<Metrics>,
     ) -> Self {
         let config_maps = ConfigMapApplier::new(context.client.clone());
         let stores = StoreApplier::new(context.client.clone());
@@ -150,6 +154,7 @@ impl MeshController {
             stores,
             bootstrap,
             recorder,
+            metrics,
             reported_deletions,
         }
     }
@@ -160,10 +165,13 @@ impl MeshController {
         object: &PeatMesh,
         mesh: &ValidatedMesh,
     ) -> Result<Action, MeshError> {
+        let Context { client, queues, .. } = &self.context;
+        let losses =
+            queues.losses.publish(client, (&record.uid, object), &self.metrics).await.map_err(MeshError::Event);
         if mesh.paused {
             let observed = self.observe(mesh, last_known_authority(object));
             self.write_status(object, status(mesh, None, observed, conditions(object), &now())).await?;
-            return Ok(Action::AwaitChange);
+            return losses.map(|()| Action::AwaitChange);
         }
         let result = self.apply(record, object, mesh).await;
         let (authority, applied) = match &result {
@@ -180,13 +188,17 @@ impl MeshController {
         let (mut observed, now) = (self.observe(mesh, authority), now());
         observed.refused_config_maps =
             result.iter().flat_map(|(_, _, refused)| refused).map(ApplyError::message).collect();
-        observed.durability.error = self.apply_stores(object, mesh, observed.durability.stores.len()).await.err();
-        let interval = if observed.durability.error.is_some() { STORE_RETRY_INTERVAL } else { RESYNC_INTERVAL };
+        observed.stores.written = self.apply_stores(object, mesh, &observed.stores).await;
         // When the next pod is late, the status changes.
         let late = observed.joining.iter().filter_map(|pod| pod.time_left(&now)).min();
         let late = late.map(|late| late.max(status_interval(&self.context.caches)));
-        self.write_status(object, status(mesh, applied, observed, conditions(object), &now)).await?;
+        let status = status(mesh, applied, observed, conditions(object), &now);
+        let poll = STORE_POLL_INTERVALS.iter().find(|(kind, _)| status.conditions.iter().any(|c| c.type_ == *kind));
+        let interval =
+            poll.map_or(RESYNC_INTERVAL, |(_, interval)| status_interval(&self.context.caches).max(*interval));
+        self.write_status(object, status).await?;
         self.report_last_copy(object, mesh).await?;
+        losses?;
         let (_, _, mut refused) = result?;
         match refused.pop() {
             Some(error) => Err(error.into()),
@@ -240,21 +252,21 @@ impl MeshController {
         observe(&self.context.caches, &self.settings, mesh, authority, self.webhook_state.borrow().clone())
     }
 
-    /// Applies or deletes the stores. `running`: how many of their pods exist.
-    async fn apply_stores(&self, object: &PeatMesh, mesh: &ValidatedMesh, running: usize) -> Result<(), StoreError> {
+    /// Applies or deletes the stores.
+    async fn apply_stores(&self, object: &PeatMesh, mesh: &ValidatedMesh, stores: &Stores) -> Written {
         let caches = &self.context.caches;
         if object.metadata.deletion_timestamp.is_some() || caches.namespace(&mesh.key.namespace).is_terminating {
-            return Ok(());
-        }
-        // Somebody may have deleted or scaled the StatefulSet.
-        if usize::try_from(mesh.persistence.as_ref().map_or(0, |spec| spec.replicas)) != Ok(running) {
-            self.stores.forget(&mesh.uid.0);
+            return Written::default();
         }
         // Without quotas: their use changes, and each change would restart the stores.
         let limits = Limits { quotas: Vec::new(), ..caches.limits(&mesh.key.namespace) };
         let (owner, config) = (object.metadata.uid.as_deref().unwrap_or_default(), self.settings.inject_config());
         let objects = mesh.persistence.as_ref().map(|spec| store::build(mesh, spec, owner, &config, &limits));
-        self.stores.apply(mesh, objects.transpose().map_err(|message| ("InvalidSpec", message))?).await
+        let written = match objects.transpose() {
+            Ok(objects) => self.stores.apply(mesh, stores, objects).await,
+            Err(message) => Err(("InvalidSpec", message)),
+        };
+        written.unwrap_or_else(|error| Written { error: Some(error), ..Written::default() })
     }
 
     /// Publishes an Event if the last member has ended, and no volume has its documents.
@@ -266,7 +278,13 @@ impl MeshController {
         if !is_emptied || has_volumes || caches.namespace(&mesh.key.namespace).is_terminating {
             return Ok(());
         }
-        let note = "the last pod of the mesh has ended, and its documents with it: set spec.persistence to keep them";
+        let note = match caches.stores(mesh).claims.values().any(|claim| claim.may_have_data && !claim.is_deleted) {
+            true => {
+                "the last pod of the mesh has ended. The claims of its former stores keep what those had, and \
+                     nothing that was written later: set spec.persistence to use them again"
+            }
+            false => "the last pod of the mesh has ended, and its documents with it: set spec.persistence to keep them",
+        };
         let event = Event {
             type_: EventType::Warning,
             reason: "LastCopyEnded".to_owned(),

@@ -4,6 +4,7 @@ mod config_maps;
 mod external_peer;
 mod federation;
 mod gateways;
+mod losses;
 mod mesh;
 mod observation;
 mod peer;
@@ -51,6 +52,8 @@ pub struct Queues {
     pub federations: WorkQueue<Uid>,
     /// UIDs of pods that request a sidecar, for [`UninjectedPodController`]. It reports those outside their mesh.
     pub uninjected_pods: WorkQueue<Uid>,
+    /// Pods that ended with unconfirmed writes, for [`MeshController`].
+    losses: losses::Losses,
 }
 
 /// What all controllers share.

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use peat_crds::mesh::status::{PeerCounts, PodCounts};
 use peat_operator_core::inject::pod_status::PodStatus;
+use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::mesh::status::{AuthorityState, Observed, WebhookState};
-use peat_operator_core::mesh::{Durability, StorePod, ValidatedMesh, claim_deleted};
-use peat_operator_core::names::{is_store, store_name};
+use peat_operator_core::names::is_store;
 use peat_operator_core::peer::status::condition::OF_LINKS;
-use peat_operator_core::store::claim_name;
 
 use crate::caches::Caches;
 use crate::records::PodRecord;
@@ -33,6 +32,7 @@ pub(super) fn observe(
     known.retain(|record| !record.is_store());
     let registered = known.iter().filter(|record| record.registered_node().is_some()).count();
     let mut pods = caches.pods.by_index(&mesh.uid.0);
+    let has_pod_volumes = pods.iter().any(|pod| pod.keeps_store && caches.has_joined(&pod.uid));
     pods.retain(|pod| pod.is_live() && !is_store(&mesh.key, &pod.namespace, &pod.name));
     // A quota may refuse their PeatPeers, or the mesh may no longer admit their namespace.
     let without_peer = pods.iter().filter(|pod| caches.peers.by_index(&pod.uid).is_empty()).count();
@@ -45,27 +45,9 @@ pub(super) fn observe(
         unlinked,
         uncovered,
         refused_config_maps: Vec::new(),
-        durability: durability(caches, mesh),
+        stores: caches.stores(mesh),
+        has_pod_volumes,
         sidecar_image: mesh.sidecar.image.clone().unwrap_or_else(|| settings.sidecar_image.clone()),
-    }
-}
-
-fn durability(caches: &Caches, mesh: &ValidatedMesh) -> Durability {
-    let pods = caches.pods.by_index(&mesh.uid.0);
-    let running = pods.iter().filter(|pod| pod.is_live());
-    let deleted = caches.deleted_claims.by_index(&mesh.key.namespace);
-    let lost_claim = |pod: &PodRecord| deleted.iter().any(|claim| claim.name == claim_name(&pod.name));
-    let stores = running.filter(|pod| is_store(&mesh.key, &pod.namespace, &pod.name)).map(|pod| StorePod {
-        name: pod.name.clone(),
-        has_joined: caches.has_joined(&pod.uid),
-        problem: lost_claim(pod).then(claim_deleted).or_else(|| pod.store_problem.clone()),
-    });
-    Durability {
-        stateful_set: store_name(&mesh.key.name),
-        replicas: mesh.persistence.as_ref().map(|spec| spec.replicas),
-        error: None,
-        stores: stores.collect(),
-        has_pod_volumes: pods.iter().any(|pod| pod.keeps_store && caches.has_joined(&pod.uid)),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Writes the StatefulSet and the PodDisruptionBudget of a mesh's stores.
+//! Writes the StatefulSet, the PodDisruptionBudget and the claims of a mesh's stores.
 //!
 //! They are read and written by name, so that the operator needs its permissions only in namespaces with stores.
 
@@ -8,33 +8,40 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
+use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use kube::core::NamespaceResourceScope;
 use kube::{Client, Resource, ResourceExt};
-use peat_operator_core::mesh::ValidatedMesh;
-use peat_operator_core::names::store_name;
+use peat_operator_core::mesh::{Claim, Problem, StorePlan, StoreSet, Stores, ValidatedMesh, Written};
 use peat_operator_core::store::{StoreObjects, is_own};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::error::{api_message, is_forbidden};
+use crate::error::{api_message, is_forbidden, is_not_found};
 use crate::reflector::Uid;
 
-/// Field manager of both objects.
+/// Field manager of the objects.
 const FIELD_MANAGER: &str = "peat-operator";
 /// How long unchanged objects are not applied again. Shorter than the interval at which meshes are reconciled.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2 * 60);
-
-/// Reason and message for the condition `Durable`.
-pub(super) type StoreError = (&'static str, String);
+/// Maximum number of characters of an Event that a message quotes.
+const MAX_QUOTED: usize = 400;
 
 /// Applies the stores of meshes. It remembers them, to send few requests for unchanged ones.
 pub(super) struct StoreApplier {
     client: Client,
     /// By UID of the mesh.
-    applied: Mutex<BTreeMap<Uid, (Option<StoreObjects>, Instant)>>,
+    applied: Mutex<BTreeMap<Uid, Applied>>,
+}
+
+/// Stores that needed no further request.
+struct Applied {
+    objects: Option<StoreObjects>,
+    /// With the result.
+    stores: Stores,
+    at: Instant,
 }
 
 impl StoreApplier {
@@ -42,17 +49,78 @@ impl StoreApplier {
         Self { client, applied: Mutex::default() }
     }
 
-    /// Applies `objects`, or deletes those of the mesh if there are none. The claims stay.
-    pub(super) async fn apply(&self, mesh: &ValidatedMesh, objects: Option<StoreObjects>) -> Result<(), StoreError> {
-        if self.lock().get(&mesh.uid.0).is_some_and(|(last, at)| *last == objects && at.elapsed() < REPAIR_INTERVAL) {
-            return Ok(());
+    /// Takes the next step from `stores` towards `objects`, or deletes those of the mesh if there are none. Claims with
+    /// data stay.
+    pub(super) async fn apply(
+        &self,
+        mesh: &ValidatedMesh,
+        stores: &Stores,
+        objects: Option<StoreObjects>,
+    ) -> Result<Written, Problem> {
+        if let Some(last) = self.lock().get(&mesh.uid.0)
+            && (&last.objects, &last.stores.pods, &last.stores.claims) == (&objects, &stores.pods, &stores.claims)
+            && last.at.elapsed() < REPAIR_INTERVAL
+        {
+            return Ok(last.stores.written.clone());
         }
         self.forget(&mesh.uid.0);
-        let (client, name) = (&self.client, store_name(&mesh.key.name));
-        write::<StatefulSet>(client, mesh, &name, objects.as_ref().map(|objects| &objects.stateful_set)).await?;
-        write::<PodDisruptionBudget>(client, mesh, &name, objects.as_ref().map(|objects| &objects.budget)).await?;
-        self.lock().insert(mesh.uid.0.clone(), (objects, Instant::now()));
-        Ok(())
+        let (client, name) = (&self.client, &stores.name);
+        let written = match &objects {
+            Some(objects) => self.write_set(mesh, stores, objects).await?,
+            None => write::<StatefulSet>(client, mesh, name, None).await.map(|_| Written::default())?,
+        };
+        write::<PodDisruptionBudget>(client, mesh, name, objects.as_ref().map(|objects| &objects.budget)).await?;
+        // Until then the StatefulSet may change, or get an Event, without a change of any pod or claim.
+        let is_settled = |set: &StoreSet| set.revision.is_some() && !lacks_pod(stores, set.replicas);
+        if objects.is_none() || written.set.as_ref().is_some_and(is_settled) && written.claim_refusals.is_empty() {
+            let stores = Stores { written: written.clone(), ..stores.clone() };
+            self.lock().insert(mesh.uid.0.clone(), Applied { objects, stores, at: Instant::now() });
+        }
+        Ok(written)
+    }
+
+    async fn write_set(
+        &self,
+        mesh: &ValidatedMesh,
+        stores: &Stores,
+        objects: &StoreObjects,
+    ) -> Result<Written, Problem> {
+        let api: Api<StatefulSet> = Api::namespaced(self.client.clone(), &mesh.key.namespace);
+        let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), &mesh.key.namespace);
+        let existing = read_own(&api, mesh, &stores.name).await?;
+        let plan = stores.plan(existing.as_ref().map(StoreSet::from).as_ref());
+        if let Some(set) = existing.as_ref().filter(|_| plan.replaces_set) {
+            let orphan = DeleteParams::orphan().preconditions(Preconditions { uid: set.uid(), resource_version: None });
+            api.delete(&stores.name, &orphan).await.map_err(|error| refused::<StatefulSet>(&stores.name, &error))?;
+        }
+        for Claim { name, version, .. } in &plan.stale_claims {
+            // With the version, a claim that has got a volume since stays.
+            let unchanged = Preconditions { uid: None, resource_version: version.clone() };
+            match claims.delete(name, &DeleteParams::default().preconditions(unchanged)).await {
+                Err(error) if !is_not_found(&error) => return Err(refused::<PersistentVolumeClaim>(name, &error)),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        if plan.replaces_set {
+            return Ok(Written::default());
+        }
+        let set = apply(&api, &stores.name, existing.as_ref(), objects.planned_set(&plan)).await?;
+        let pod_refusal = if lacks_pod(stores, plan.replicas) { self.pod_refusal(&set, stores).await } else { None };
+        let claim_refusals = enlarge(&claims, stores, &plan).await;
+        Ok(Written { set: Some(StoreSet::from(&set)), error: None, pod_refusal, claim_refusals })
+    }
+
+    /// The words of the API server, if the last attempt of `set` to create a pod failed.
+    async fn pod_refusal(&self, set: &StatefulSet, stores: &Stores) -> Option<String> {
+        let events: Api<Event> = Api::namespaced(self.client.clone(), &set.namespace()?);
+        let events = events.list(&ListParams::default().fields(&format!("involvedObject.uid={}", set.uid()?))).await;
+        let missing = (0..stores.wanted()).filter(|ordinal| !stores.pods.contains_key(ordinal));
+        let names: Vec<String> = missing.map(|ordinal| format!("{} ", stores.pod_name(ordinal))).collect();
+        let is_of_missing = |event: &Event| names.iter().any(|name| event.message.iter().any(|it| it.contains(name)));
+        let is_refusal = |event: &Event| event.reason.as_deref() == Some("FailedCreate");
+        let events = events.ok()?.items.into_iter().filter(is_of_missing);
+        let last = events.max_by_key(|event| (event.last_timestamp.clone(), is_refusal(event))).filter(is_refusal)?;
+        Some(last.message?.rsplit(" error: ").next()?.chars().take(MAX_QUOTED).collect())
     }
 
     /// Makes the next call send requests.
@@ -60,9 +128,25 @@ impl StoreApplier {
         self.lock().remove(mesh_uid);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Uid, (Option<StoreObjects>, Instant)>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Uid, Applied>> {
         self.applied.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn lacks_pod(stores: &Stores, replicas: i32) -> bool {
+    (0..replicas).any(|ordinal| !stores.pods.contains_key(&ordinal))
+}
+
+/// Requests the size of the spec for the small claims. Returns the refusals, by name of the claim.
+async fn enlarge(api: &Api<PersistentVolumeClaim>, stores: &Stores, plan: &StorePlan) -> BTreeMap<String, String> {
+    let size = stores.spec.as_ref().map(|spec| &spec.size);
+    let patch = Patch::Merge(json!({"spec": {"resources": {"requests": {"storage": size}}}}));
+    let mut refusals = BTreeMap::new();
+    for Claim { name, .. } in &plan.small_claims {
+        let refusal = api.patch(name, &PatchParams::default(), &patch).await.err();
+        refusals.extend(refusal.map(|error| (name.clone(), api_message(&error))));
+    }
+    refusals
 }
 
 /// Applies or deletes one object, unless somebody else has created one of that name. Returns what it applied.
@@ -71,39 +155,56 @@ pub(super) async fn write<K>(
     mesh: &ValidatedMesh,
     name: &str,
     desired: Option<&Value>,
-) -> Result<Option<K>, StoreError>
+) -> Result<Option<K>, Problem>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
 {
-    let (namespace, kind) = (&mesh.key.namespace, K::kind(&()));
-    let api: Api<K> = Api::namespaced(client.clone(), namespace);
-    let failed = |error| ("StoresRefused", format!("cannot write {kind} {name}: {}", api_message(&error)));
-    let existing = match api.get_opt(name).await {
-        Err(error) if is_forbidden(&error) && desired.is_none() => return Ok(None),
-        Err(error) if is_forbidden(&error) => {
-            let values = "persistence.enabled and persistence.namespaces of its chart";
-            return Err(("NotPermitted", format!("the operator may not run stores in {namespace}: see {values}")));
-        }
-        result => result.map_err(failed)?,
-    };
-    let params = PatchParams::apply(FIELD_MANAGER);
-    let written = match (existing, desired) {
-        (Some(own), Some(desired)) if is_own(own.labels()) => {
-            // With the UID, the API server rejects the patch for another object of the same name.
-            let mut desired = desired.clone();
-            desired["metadata"]["uid"] = json!(own.uid());
-            api.patch(name, &params.force(), &Patch::Apply(desired)).await.map(Some)
-        }
-        (Some(own), None) if is_own(own.labels()) => {
+    let api: Api<K> = Api::namespaced(client.clone(), &mesh.key.namespace);
+    match (read_own(&api, mesh, name).await, desired) {
+        (existing, Some(desired)) => apply(&api, name, existing?.as_ref(), desired.clone()).await.map(Some),
+        (Ok(Some(own)), None) => {
             let preconditions = Preconditions { uid: own.uid(), resource_version: None };
-            api.delete(name, &DeleteParams::background().preconditions(preconditions)).await.map(|_| None)
+            let deleted = api.delete(name, &DeleteParams::background().preconditions(preconditions)).await;
+            deleted.map(|_| None).map_err(|error| refused::<K>(name, &error))
         }
-        (Some(_), Some(_)) => {
-            return Err(("NameTaken", format!("{kind} {name} is not the operator's: delete or rename it")));
+        (Ok(None) | Err(("NotPermitted" | "NameTaken", _)), None) => Ok(None),
+        (Err(problem), None) => Err(problem),
+    }
+}
+
+/// Reads an object, which must be the operator's.
+async fn read_own<K>(api: &Api<K>, mesh: &ValidatedMesh, name: &str) -> Result<Option<K>, Problem>
+where
+    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
+{
+    match api.get_opt(name).await {
+        Ok(Some(other)) if !is_own(other.labels()) => {
+            Err(("NameTaken", format!("{} {name} is not the operator's: delete or rename it", K::kind(&()))))
         }
-        // Without force, so that it conflicts with an object that somebody has created since.
-        (None, Some(desired)) => api.patch(name, &params, &Patch::Apply(desired)).await.map(Some),
-        (_, None) => Ok(None),
-    };
-    written.map_err(failed)
+        Ok(own) => Ok(own),
+        Err(error) if is_forbidden(&error) => {
+            let (namespace, values) =
+                (&mesh.key.namespace, "persistence.enabled and persistence.namespaces of its chart");
+            Err(("NotPermitted", format!("the operator may not run stores in {namespace}: see {values}")))
+        }
+        Err(error) => Err(refused::<K>(name, &error)),
+    }
+}
+
+async fn apply<K>(api: &Api<K>, name: &str, existing: Option<&K>, mut desired: Value) -> Result<K, Problem>
+where
+    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
+{
+    // Without force, a new object conflicts with one that somebody has created since.
+    let mut params = PatchParams::apply(FIELD_MANAGER);
+    if let Some(own) = existing {
+        // With the UID, the API server rejects the patch for another object of the same name.
+        desired["metadata"]["uid"] = json!(own.uid());
+        params = params.force();
+    }
+    api.patch(name, &params, &Patch::Apply(desired)).await.map_err(|error| refused::<K>(name, &error))
+}
+
+fn refused<K: Resource<DynamicType = ()>>(name: &str, error: &kube::Error) -> Problem {
+    ("StoresRefused", format!("cannot write {} {name}: {}", K::kind(&()), api_message(error)))
 }

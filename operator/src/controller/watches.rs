@@ -21,8 +21,8 @@ use crate::peers::PodPhase;
 use crate::peers::Role;
 use crate::readiness::Readiness;
 use crate::records::{
-    self, DeletedClaimRecord, LimitRangeRecord, MeshRecord, NamespaceRecord, NodeRecord, PeerRecord, PodRecord,
-    QuotaRecord, SecretRecord, UninjectedPodRecord,
+    self, ClaimRecord, LimitRangeRecord, MeshRecord, NamespaceRecord, NodeRecord, PeerRecord, PodRecord, QuotaRecord,
+    SecretRecord, UninjectedPodRecord,
 };
 use crate::reflector::{Cache, Change, Indexed, Uid, reflect};
 
@@ -37,7 +37,7 @@ pub const CACHE_NAMES: [&str; 10] = [
     SecretRecord::CACHE_NAME,
     LimitRangeRecord::CACHE_NAME,
     QuotaRecord::CACHE_NAME,
-    DeletedClaimRecord::CACHE_NAME,
+    ClaimRecord::CACHE_NAME,
 ];
 /// Delay before the objects of a deleted mesh are deleted. A PeatMesh that is replaced returns within a moment; all
 /// replicas must then still know its authority, or they would inject pods with different UIDs.
@@ -81,13 +81,7 @@ impl Watches {
         self.watch(self.api(), all(), &caches.peers, records::peat_peer, peer_changed);
         self.watch(own_secrets, authorities, &caches.secrets, records::secret, secret_changed);
         self.watch(self.api(), all(), &caches.limit_ranges, records::limit_range, affects_stores);
-        self.watch(
-            self.api(),
-            all().labels(label::STORE),
-            &caches.deleted_claims,
-            records::deleted_claim,
-            affects_stores,
-        );
+        self.watch(self.api(), all().labels(label::STORE), &caches.claims, records::claim, affects_stores);
         self.watch(self.api(), all(), &caches.quotas, records::quota, |_, _, _| {});
     }
 
@@ -169,6 +163,12 @@ fn pod_changed(caches: &Caches, queues: &Queues, change: Change<PodRecord>) {
     let pod = change.record();
     queues.pods.add(pod.uid.clone());
     queues.uninjected_pods.add(pod.uid.clone());
+    if let Change::Upserted(pod, earlier) = &change
+        && pod.loss.is_some()
+        && earlier.as_ref().is_none_or(|earlier| earlier.loss.is_none())
+    {
+        queues.losses.push(Arc::clone(pod));
+    }
     queues.meshes.add_after(pod.mesh_uid.clone(), status_interval(caches));
     let phase = match &change {
         Change::Removed(_) => PodPhase::Absent,

@@ -11,6 +11,7 @@ mod handshake;
 mod hello;
 mod service;
 mod session;
+mod store;
 mod stream;
 mod token;
 

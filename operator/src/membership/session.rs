@@ -1,7 +1,7 @@
 //! The session of a joined node.
 //!
-//! The operator sends certificates, peers and revocations. The node sends its number of connected peers, and the
-//! revoked peers that it refused. It may also send changed addresses, but nodes of this release never do.
+//! The operator sends certificates, peers and revocations. The node sends the state of its connections and its
+//! disk, and the revoked peers that it refused. It may also send changed addresses, but nodes of this release never do.
 //!
 //! When a revoked node joins again, the operator tells only the nodes that should dial it. Any other node refuses its
 //! first connection, reports that in a [`TurnedAway`](wire::TurnedAway), gets a
@@ -18,17 +18,18 @@ use peat_operator_core::discovery::{Peer, Peers, diff};
 use peat_operator_core::identity::{CertificateRequest, renewal_delay};
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::names::{EndpointId, is_store};
-use peat_operator_core::peer::status::condition::OF_LINKS;
+use peat_operator_core::peer::status::{condition::OF_LINKS, of_links};
 use peat_proto::membership as wire;
 use peat_proto::membership::join_request::Message as Request;
 use peat_proto::membership::join_response::Message as Response;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::addresses::NodeAddresses;
 use super::context::Context;
 use super::error::JoinError;
 use super::federation;
 use super::hello::ProtocolError;
+use super::store::StoreSession;
 use super::stream::{Outbound, Stream};
 use super::token::TokenSubject;
 use crate::authority::{CertificateAuthority, issue_svid};
@@ -46,6 +47,8 @@ const REVOCATION_DELAY: Duration = Duration::from_millis(2);
 const KEYS_PER_REVOCATION: usize = 100;
 /// How long a node may be without a connection to any of its peers, before its PeatPeer says so.
 const LINK_TIMEOUT: Duration = Duration::from_secs(30);
+/// Interval at which the session of a store looks whether it is to hand over its data.
+const STORE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Messages that a node may send at once. After that it may send one per second.
 const MAX_BURST: u32 = 30;
 
@@ -80,6 +83,8 @@ pub(super) struct Session {
     /// When the PeatPeer is to say that each of [`OF_LINKS`] is false. `None` while it is not.
     link_deadlines: [Option<Instant>; 2],
     is_uncovered: bool,
+    /// `None` unless the node is a store.
+    store: Option<StoreSession>,
     sent_revocations: RevocationCursor,
     /// When to send the revocations since then. `None` if there are none.
     revoke_at: Option<Instant>,
@@ -116,6 +121,7 @@ impl Session {
         tracing::debug!(endpoint = ?member.endpoint_id, pod = member.subject.pod_uid, "a node joined");
         let gauges = StreamGauges::new(Arc::clone(&context.metrics));
         let rate_limit = RateLimit::new();
+        let store = StoreSession::of(mesh, &member.subject.pod);
         let mut session = Self {
             context,
             guard,
@@ -127,6 +133,7 @@ impl Session {
             sent_federation,
             link_deadlines: [None; 2],
             is_uncovered: false,
+            store,
             sent_revocations: RevocationCursor::default(),
             revoke_at: None,
             renew_at,
@@ -143,11 +150,17 @@ impl Session {
     pub(super) async fn serve(mut self, stream: &mut Stream) -> Result<(), JoinError> {
         let stop = self.context.stop.clone();
         loop {
+            if let Some(store) = &mut self.store
+                && let Some(drain) = store.next_request(&self.context.caches, &self.member.mesh_uid)
+            {
+                stream.outbound.send(Response::Drain(drain)).await?;
+            }
             self.track_link().await;
             let link_deadline =
                 self.link_deadlines.into_iter().flatten().filter(|deadline| *deadline > Instant::now()).min();
             tokio::select! {
                 () = sleep_until(link_deadline.unwrap_or(self.renew_at)), if link_deadline.is_some() => {}
+                () = sleep(STORE_POLL_INTERVAL), if self.store.is_some() => {}
                 () = stop.cancelled() => return Err(JoinError::ShuttingDown),
                 reason = self.guard.closed() => return Err(match reason {
                     CloseReason::Deleted => JoinError::PodDeleted,
@@ -180,7 +193,7 @@ impl Session {
         }
     }
 
-    /// Keeps the conditions `Linked` and `Covered` of the PeatPeer current. Only this replica knows what the node reports.
+    /// Keeps the conditions of the PeatPeer current that follow from what the node reports. Only this replica knows that.
     ///
     /// A node that connects in time causes no write.
     async fn track_link(&mut self) {
@@ -195,10 +208,10 @@ impl Session {
             let unmet = std::array::from_fn(|at| {
                 self.link_deadlines[at].is_some_and(|end| before[at] || end <= Instant::now())
             });
-            if before != unmet
-                && let Err(error) = Box::pin(peat_peer::set_links(client, &record.object, unmet)).await
-            {
-                tracing::warn!(peer = record.name, error = %ErrorChain(&error), "cannot write the conditions of its links");
+            let mut conditions = of_links(unmet);
+            conditions.extend(self.store.iter().flat_map(StoreSession::conditions));
+            if let Err(error) = peat_peer::set_reported(client, &record, conditions).await {
+                tracing::warn!(peer = record.name, error = %ErrorChain(&error), "cannot write the conditions of a PeatPeer");
             }
         }
     }
@@ -270,7 +283,10 @@ impl Session {
         }
         match request {
             Some(Request::Addresses(update)) => self.update_addresses(update).await,
-            Some(Request::Link(wire::LinkState { connected_peers, uncovered })) => {
+            Some(Request::Link(wire::LinkState { connected_peers, uncovered, storage })) => {
+                if let Some(store) = &mut self.store {
+                    store.receive(storage);
+                }
                 self.is_uncovered = uncovered;
                 self.gauges.set_connected_peers(connected_peers);
                 Ok(())

@@ -7,21 +7,22 @@ use kube::api::{Api, DeleteParams, ListParams, PostParams, Preconditions};
 use kube::{Client, ResourceExt};
 use peat_crds::PeatPeer;
 use peat_crds::names::{annotation, hold, label};
+use peat_operator_core::conditions::{NewCondition, merge};
 use peat_operator_core::discovery::Peer;
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::names::peer_revision;
-use peat_operator_core::peer::status::{condition, of_links, registered};
+use peat_operator_core::peer::status::{condition, registered};
 use peat_operator_core::peer::{PodRef, Registration, build};
 
 use crate::error::{is_conflict, is_namespace_terminating, is_not_found};
-use crate::records::PodRecord;
+use crate::records::{PeerRecord, PodRecord};
 use crate::status::{apply_status, now};
 
 /// Field manager of the spec.
 const SPEC_MANAGER: &str = "peat-operator";
 /// Field manager of the status.
 pub(crate) const STATUS_MANAGER: &str = "peat-operator-membership";
-/// Field manager of the conditions `Linked` and `Covered`.
+/// Field manager of the conditions that follow from the reports of the node.
 const LINK_MANAGER: &str = "peat-operator-link";
 /// Attempts to resolve a conflict with the peer controller.
 const ATTEMPTS: usize = 4;
@@ -112,10 +113,19 @@ pub(crate) async fn create_first(
     }
 }
 
-/// Sets each of [`condition::OF_LINKS`] to false, or removes it.
-pub(crate) async fn set_links(client: &Client, object: &PeatPeer, unmet: [bool; 2]) -> Result<(), kube::Error> {
-    let conditions = of_links(unmet, object.status.as_ref().map_or(&[], |status| &status.conditions), &now());
-    apply_status(client, object, &serde_json::json!({ "conditions": conditions }), LINK_MANAGER).await.map(drop)
+/// Replaces the conditions of [`condition::REPORTED`], unless they are as `new` already.
+pub(crate) async fn set_reported(
+    client: &Client,
+    record: &PeerRecord,
+    new: Vec<NewCondition>,
+) -> Result<(), kube::Error> {
+    let old = record.conditions().iter().filter(|old| condition::REPORTED.contains(&old.type_.as_str()));
+    let conditions = merge(record.conditions(), new, None, &now());
+    if old.clone().count() == conditions.len() && old.clone().all(|old| conditions.contains(old)) {
+        return Ok(());
+    }
+    let status = serde_json::json!({ "conditions": conditions });
+    Box::pin(apply_status(client, &record.object, &status, LINK_MANAGER)).await.map(drop)
 }
 
 /// Deletes a PeatPeer, unless a new one has taken its name.
@@ -177,7 +187,7 @@ impl PeerObjects<'_> {
     async fn write_status(&self, object: &PeatPeer, registration: Registration) -> Result<bool, PeerObjectError> {
         let mut old = object.status.clone();
         old.iter_mut()
-            .for_each(|old| old.conditions.retain(|other| !condition::OF_LINKS.contains(&other.type_.as_str())));
+            .for_each(|old| old.conditions.retain(|other| !condition::REPORTED.contains(&other.type_.as_str())));
         let old = old.as_ref();
         let conditions = old.map_or(&[][..], |status| status.conditions.as_slice());
         let status = registered(registration, object.metadata.generation, conditions, &now());

@@ -13,5 +13,6 @@ mod rejected_members;
 mod restore;
 mod samples;
 mod sites;
+mod store_edits;
 mod stores;
 mod zarf;

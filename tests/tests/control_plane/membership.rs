@@ -97,7 +97,7 @@ async fn second_key_is_rejected_while_the_first_is_connected() -> Result<()> {
     fixture.node.replace_key()?;
     fixture.expect_rejection(Code::FailedPrecondition, "another key").await?;
     // The first node stays connected.
-    second.stream.send(Request::Link(LinkState { connected_peers: 1, uncovered: false })).await;
+    second.stream.send(Request::Link(LinkState { connected_peers: 1, ..LinkState::default() })).await;
     let quiet = second.stream.receive_until(Duration::from_millis(500), |_| Some(())).await;
     assert!(quiet.is_err_and(|error| error.to_string().contains("did not send")));
     fixture.delete().await

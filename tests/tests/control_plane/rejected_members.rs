@@ -144,7 +144,7 @@ async fn invalid_messages_are_rejected_and_the_operator_keeps_serving() -> Resul
     stream.send(Request::Hello(Hello { token: "x".repeat(500_000), ..hello })).await;
     expect_status(&stream.receive().await.expect_err("too large"), Code::OutOfRange, "")?;
     let mut stream = fixture.node.open().await?;
-    stream.send(Request::Link(LinkState { connected_peers: 1, uncovered: false })).await;
+    stream.send(Request::Link(LinkState { connected_peers: 1, ..LinkState::default() })).await;
     expect_status(
         &stream.receive().await.expect_err("no hello"),
         Code::InvalidArgument,
@@ -157,7 +157,7 @@ async fn invalid_messages_are_rejected_and_the_operator_keeps_serving() -> Resul
 
     let mut flood = fixture.node.join_with_retry().await?;
     for _ in 0..40 {
-        flood.stream.send(Request::Link(LinkState { connected_peers: 1, uncovered: false })).await;
+        flood.stream.send(Request::Link(LinkState { connected_peers: 1, ..LinkState::default() })).await;
     }
     expect_status(&flood.stream.receive().await.expect_err("a flood"), Code::ResourceExhausted, "only changes")?;
     fixture.node.join_with_retry().await?;

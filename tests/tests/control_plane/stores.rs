@@ -1,25 +1,40 @@
 //! `spec.persistence`: the objects of the stores, the condition `Durable`, and what nodes learn of stores and other pods.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{DeleteParams, Patch, PatchParams};
 use peat_cluster::{RESTRICTED, wait_for_deletion, wait_for_object};
 use peat_crds::PeatMesh;
-use peat_proto::membership::LinkState;
 use peat_proto::membership::join_request::Message as Request;
 use peat_proto::membership::join_response::Message as Response;
+use peat_proto::membership::{LinkState, StorageState};
+use peat_tests::envtest::node::Membership;
 use peat_tests::envtest::pods::{is_injected, pod, unique_ip};
 use peat_tests::envtest::{Harness, TIMEOUT, condition, uid, wait_for_ready_mesh};
 use serde_json::{Value, json};
 
-const SET: &str = "peat-store-harbour";
-const STORE: &str = "peat-store-harbour-0";
+pub(crate) const SET: &str = "peat-store-harbour";
+pub(crate) const STORE: &str = "peat-store-harbour-0";
 
-async fn set_persistence(harness: &Harness, value: Value) -> kube::Result<PeatMesh> {
+pub(crate) async fn set_persistence(harness: &Harness, value: Value) -> kube::Result<PeatMesh> {
     let patch = Patch::Merge(json!({ "spec": { "persistence": value } }));
     harness.api().patch("harbour", &PatchParams::default(), &patch).await
+}
+
+/// Joins as the node of a store, once its pod exists.
+pub(crate) async fn join_store(harness: &Harness, mesh: &PeatMesh, ordinal: u8) -> Result<Membership> {
+    let (name, ip) = (format!("{SET}-{ordinal}"), unique_ip());
+    let pod: Pod = wait_for_object(TIMEOUT, "the store", &harness.api(), &name, |_| true).await?;
+    harness.set_pod_ip(&name, ip).await?;
+    harness.node(mesh, &pod, ip).await?.join_with_retry().await
+}
+
+/// Reports what the disk of a store has.
+pub(crate) async fn report(store: &Membership, synced: bool, drain_obstacle: Option<&str>) {
+    let storage = Some(StorageState { synced, drain_obstacle: drain_obstacle.map(str::to_owned) });
+    store.stream.send(Request::Link(LinkState { connected_peers: 1, uncovered: false, storage })).await;
 }
 
 #[tokio::test]
@@ -40,7 +55,7 @@ async fn store_runs_in_a_restricted_namespace_and_every_pod_dials_it() -> Result
     let ip = unique_ip();
     harness.set_pod_ip(STORE, ip).await?;
     let node = harness.node(&mesh, &store, ip).await?;
-    let _joined = node.join_with_retry().await?;
+    let joined = node.join_with_retry().await?;
     for member in &mut members {
         let mut dials_store = false;
         let select = |response: &Response| {
@@ -50,6 +65,10 @@ async fn store_runs_in_a_restricted_namespace_and_every_pod_dials_it() -> Result
         };
         member.stream.receive_until(TIMEOUT, select).await?;
     }
+    report(&joined, false, None).await;
+    harness.wait_for_reason("harbour", "Durable", "InitialSync").await?;
+    // As a node of an earlier release, which cannot say what it has.
+    joined.stream.send(Request::Link(LinkState { connected_peers: 3, ..LinkState::default() })).await;
     assert_eq!(harness.wait_for_reason("harbour", "Durable", "Stored").await?, "1 of 1 stores run");
     let summary = harness.api::<PeatMesh>().get("harbour").await?.status.and_then(|status| status.summary);
     assert_eq!(summary.map(|summary| (summary.pods, summary.peers)), Some(("3/3".into(), "3/3".into())));
@@ -89,10 +108,6 @@ async fn stores_follow_the_spec_and_leave_their_claims() -> Result<()> {
     let (sets, claims) = (harness.api::<StatefulSet>(), harness.api::<PersistentVolumeClaim>());
     let name = format!("data-{STORE}");
     let claim = wait_for_object(TIMEOUT, "the claim", &claims, &name, |_| true).await?;
-    for immutable in [json!({ "size": "2Gi" }), json!({ "storageClassName": "other" })] {
-        let refused = set_persistence(&harness, immutable).await.err().context("the change was accepted")?;
-        assert!(refused.to_string().contains("cannot change"), "{refused}");
-    }
     set_persistence(&harness, json!({ "replicas": 3, "nodeSelector": null })).await?;
     let is_changed =
         |set: &StatefulSet| json!(set)["spec"]["replicas"] == 3 && !json!(set.spec).to_string().contains("fast");
@@ -135,15 +150,31 @@ async fn end_of_the_last_copy_is_an_event() -> Result<()> {
 }
 
 #[tokio::test]
+async fn pod_that_is_deleted_with_unconfirmed_writes_is_an_event() -> Result<()> {
+    let harness = Harness::start("unconfirmed").await?;
+    harness.create_ready_mesh("harbour", json!({})).await?;
+    let (ferry, _) = harness.create_member("ferry", "harbour").await?;
+    let now = k8s_openapi::jiff::Timestamp::now();
+    let ended = json!({ "exitCode": 0, "finishedAt": now, "message": "UnconfirmedWrites: two of them" });
+    let sidecar = json!({ "name": "peat-node", "image": "i", "imageID": "i", "ready": false, "restartCount": 0,
+                          "state": { "terminated": ended } });
+    let status = Patch::Merge(json!({ "status": { "phase": "Succeeded", "initContainerStatuses": [sidecar] } }));
+    harness.api::<Pod>().patch_status("ferry", &PatchParams::default(), &status).await?;
+    harness.delete_pod(&ferry).await?;
+    harness.wait_for_event("UnconfirmedWrites", "/ferry has ended: two of them").await?;
+    harness.namespace.delete().await
+}
+
+#[tokio::test]
 async fn mesh_is_not_ready_while_a_pod_reaches_no_peer() -> Result<()> {
     let harness = Harness::start("unlinked").await?;
     let mesh = harness.create_ready_mesh("harbour", json!({})).await?;
     let (_, _, ferry) = harness.join_new_pod("ferry", &mesh).await?;
     let _tug = harness.join_new_pod("tug", &mesh).await?;
-    ferry.stream.send(Request::Link(LinkState { connected_peers: 0, uncovered: false })).await;
+    ferry.stream.send(Request::Link(LinkState { connected_peers: 0, ..LinkState::default() })).await;
     let message = harness.wait_for_reason("harbour", "Ready", "PodsNotLinked").await?;
     assert!(message.contains("/ferry") && message.contains("11204/UDP"), "{message}");
-    ferry.stream.send(Request::Link(LinkState { connected_peers: 1, uncovered: false })).await;
+    ferry.stream.send(Request::Link(LinkState { connected_peers: 1, ..LinkState::default() })).await;
     assert_eq!(condition(&wait_for_ready_mesh(&harness.api(), "harbour").await?, "PodsLinked"), None);
     harness.namespace.delete().await
 }

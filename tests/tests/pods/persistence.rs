@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 
 const STORES: &str = "peat.mesh/store";
 
-async fn kubectl(mesh: &Mesh, args: &[&str]) -> Result<String> {
+pub(crate) async fn kubectl(mesh: &Mesh, args: &[&str]) -> Result<String> {
     mesh.release.cluster.kubectl(["-n", mesh.namespace.name()].iter().chain(args)).await
 }
 
-async fn patch(mesh: &Mesh, object: &str, spec: Value) -> Result<()> {
+pub(crate) async fn patch(mesh: &Mesh, object: &str, spec: Value) -> Result<()> {
     kubectl(mesh, &["patch", object, "--type=merge", "-p", &json!({ "spec": spec }).to_string()]).await.map(drop)
 }
 
@@ -30,7 +30,7 @@ async fn deploy(mesh: &Mesh) -> Result<()> {
     patch(mesh, "deployment/ferry", json!({ "template": template })).await
 }
 
-async fn wait_until_gone(mesh: &Mesh, selector: &str) -> Result<()> {
+pub(crate) async fn wait_until_gone(mesh: &Mesh, selector: &str) -> Result<()> {
     wait_for(TIMEOUT, &format!("the end of {selector}"), async || {
         let left = kubectl(mesh, &["get", "pods", "-l", selector, "-o=name"]).await.map_err(|e| format!("{e:#}"))?;
         if left.trim().is_empty() { Ok(()) } else { Err(left) }
@@ -60,6 +60,18 @@ async fn scale_to_zero(mesh: &Mesh) -> Result<()> {
     wait_until_gone(mesh, "app=ferry").await
 }
 
+/// Runs a pod that writes the document `job`, and returns the termination message of its sidecar.
+async fn run_job(mesh: &Mesh) -> Result<String> {
+    let mut spec = mesh::job_pod_spec(&["doc", "put", "soundings", "job", "{}"]);
+    spec["terminationGracePeriodSeconds"] = json!(120);
+    let annotations = json!({ annotation::INJECT: NAME });
+    let metadata = json!({ "name": "job", "namespace": mesh.namespace.name(), "annotations": annotations });
+    let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec });
+    mesh.release.cluster.apply(&pod.to_string()).await?;
+    kubectl(mesh, &["wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/job", "--timeout=180s"]).await?;
+    kubectl(mesh, &["get", "pod/job", "-o=jsonpath={.status.initContainerStatuses[0].state.terminated.message}"]).await
+}
+
 /// Checks without waiting: the application has started only after the first sync.
 async fn check_has_all(member: &Member, ids: &[String]) -> Result<()> {
     let found = member.peat_node(&["doc", "list", "soundings"]).await?;
@@ -82,13 +94,7 @@ async fn stores_keep_every_write_whichever_pods_end() -> Result<()> {
 
     // A pod writes and ends while the stores come back.
     kubectl(&mesh, &["delete", "pods", "-l", STORES, "--grace-period=1"]).await?;
-    let mut spec = mesh::job_pod_spec(&["doc", "put", "soundings", "job", "{}"]);
-    spec["terminationGracePeriodSeconds"] = json!(120);
-    let metadata = json!({ "name": "job", "namespace": namespace, "annotations": { annotation::INJECT: NAME } });
-    cluster
-        .apply(&json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec }).to_string())
-        .await?;
-    kubectl(&mesh, &["wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/job", "--timeout=180s"]).await?;
+    assert_eq!(run_job(&mesh).await?, "");
     ids.extend(["last", "job"].map(str::to_owned));
 
     // Another mesh of the same name finds the volumes.
@@ -119,6 +125,9 @@ async fn stores_keep_the_file_of_a_pod_that_has_ended() -> Result<()> {
     writer.peat_node(&["file", "put", "/usr/bin/peat-node", "firmware"]).await?;
     writer.peat_node(&["file", "put", "/etc/hostname", "writer"]).await?;
     scale_to_zero(&mesh).await?;
+    // The second store goes only after its handover.
+    patch(&mesh, &format!("peatmesh/{NAME}"), json!({ "persistence": { "replicas": 1 } })).await?;
+    wait_until_gone(&mesh, "apps.kubernetes.io/pod-index=1").await?;
 
     let reader = mesh.scale(namespace, "ferry", 1).await?.remove(0);
     reader.peat_node(&["file", "get", "firmware", "/dev/null", "--wait=2m"]).await?;
@@ -131,6 +140,15 @@ async fn stores_keep_the_file_of_a_pod_that_has_ended() -> Result<()> {
 async fn pods_that_end_together_hand_their_documents_to_the_replacements() -> Result<()> {
     let (release, _guard) = Release::shared().await?;
     let mesh = Mesh::create(release, "handover").await?;
+    let message = run_job(&mesh).await?;
+    assert!(message.contains("no peer has confirmed 1 document(s)"), "the job has no peer: {message}");
+    wait_for(TIMEOUT, "the Event", async || {
+        let events = kubectl(&mesh, &["get", "events", "--field-selector=reason=UnconfirmedWrites"]).await;
+        events
+            .map_err(|e| format!("{e:#}"))
+            .and_then(|all| if all.contains("/job has ended") { Ok(()) } else { Err(all) })
+    })
+    .await?;
     deploy(&mesh).await?;
     // Alone in its mesh, it starts without a first sync.
     mesh.scale(mesh.namespace.name(), "ferry", 1).await?;

@@ -7,7 +7,8 @@ use peat_crds::mesh::status::{
     AuthorityCertificate, AuthorityStatus, MeshSummary, PeatMeshStatus, PeerCounts, PodCounts,
 };
 
-use super::{Durability, JoiningPod, ValidateError, ValidatedMesh, durability::NOT_CONFIGURED};
+use super::durability::{NOT_CONFIGURED, durable};
+use super::{JoiningPod, Stores, ValidateError, ValidatedMesh, progress::progress};
 use crate::{
     conditions::{self, ConditionStatus, NewCondition},
     resources::{Applied, Resources},
@@ -33,6 +34,10 @@ pub mod condition {
     pub const CONFIG_MAPS_APPLIED: &str = "ConfigMapsApplied";
     /// The documents would outlast all pods.
     pub const DURABLE: &str = crate::mesh::durability::DURABLE;
+    /// The stores differ from the spec, and the operator works on that. Present only while it is true.
+    pub const RECONCILING: &str = crate::mesh::progress::RECONCILING;
+    /// The spec cannot be reached without help. Present only while it is true.
+    pub const STALLED: &str = crate::mesh::progress::STALLED;
     /// New pods can join the mesh, and its members are linked.
     pub const READY: &str = "Ready";
 }
@@ -89,8 +94,10 @@ pub struct Observed {
     pub uncovered: Vec<String>,
     /// Why ConfigMaps could not be written, one message for each.
     pub refused_config_maps: Vec<String>,
-    /// What keeps the documents.
-    pub durability: Durability,
+    /// The stores.
+    pub stores: Stores,
+    /// Whether a sidecar that runs and has joined keeps its store in a volume.
+    pub has_pod_volumes: bool,
     /// Image of new sidecars.
     pub sidecar_image: String,
 }
@@ -114,7 +121,8 @@ pub fn status(
         unlinked,
         uncovered,
         refused_config_maps,
-        durability,
+        stores,
+        has_pod_volumes,
         sidecar_image,
     } = observed;
     let mut conditions = vec![
@@ -127,12 +135,22 @@ pub fn status(
     conditions.extend(pods_linked(&unlinked));
     conditions.extend(covered(&uncovered));
     conditions.extend(config_maps_applied(&refused_config_maps));
-    conditions.push(durability.condition());
-    let conditions = with_ready(conditions, peers.registered > 0);
+    conditions.push(durable(&stores, has_pod_volumes));
+    let mut old = old.to_vec();
+    old.retain(|c| !is_progress(&c.type_) || c.observed_generation == mesh.generation);
+    let progress = match &mesh.sidecar_error {
+        Some(error) => Some(NewCondition::met(condition::STALLED, error.category(), error.to_string())),
+        None => progress(&stores, &old, now).filter(|_| !mesh.paused),
+    };
+    // The time of these conditions says since when their reason holds.
+    old.retain(|c| !is_progress(&c.type_) || progress.as_ref().is_some_and(|new| new.reason == c.reason));
+    conditions.extend(progress);
+    let has_members = peers.registered > 0 || stores.pods.values().any(|store| store.has_joined);
+    let conditions = with_ready(conditions, has_members);
     let summary = summary(&conditions, pods, peers);
     PeatMeshStatus {
         observed_generation: mesh.generation,
-        conditions: conditions::merge(old, conditions, mesh.generation, now),
+        conditions: conditions::merge(&old, conditions, mesh.generation, now),
         mesh_id: Some(mesh.id.clone()),
         pods: Some(pods),
         peers: Some(peers),
@@ -156,7 +174,8 @@ pub fn rejected(
     now: &Time,
 ) -> PeatMeshStatus {
     let (reason, message) = (error.category(), error.to_string());
-    let new = with_ready(vec![NewCondition::unmet(condition::ACCEPTED, reason, message.clone())], false);
+    let accepted = NewCondition::unmet(condition::ACCEPTED, reason, message.clone());
+    let new = with_ready(vec![accepted, NewCondition::met(condition::STALLED, reason, message.clone())], false);
     PeatMeshStatus {
         observed_generation: generation,
         conditions: conditions::merge(old_conditions(old), new, generation, now),
@@ -181,6 +200,11 @@ pub fn uninstalled(generation: Option<i64>, old: Option<&PeatMeshStatus>, now: &
         summary: Some(summary_of_error(reason, message.to_owned())),
         ..PeatMeshStatus::default()
     }
+}
+
+/// Whether conditions of this type are true while something is left to do.
+pub fn is_progress(kind: &str) -> bool {
+    [condition::RECONCILING, condition::STALLED].contains(&kind)
 }
 
 fn old_conditions(old: Option<&PeatMeshStatus>) -> &[Condition] {
@@ -313,7 +337,7 @@ fn first_few(items: &[String]) -> String {
 /// Adds `Ready`, which has the status of the first condition that is not met.
 ///
 /// A single pod without a sidecar does not keep new pods from joining, so `PodsInjected` does not count. Neither does
-/// `PodsJoined` if a pod has joined, nor `Covered`, `ConfigMapsApplied` or `Durable`.
+/// `PodsJoined` if a pod or a store has joined, nor `Covered`, `ConfigMapsApplied` or `Durable`.
 fn with_ready(mut conditions: Vec<NewCondition>, has_members: bool) -> Vec<NewCondition> {
     let blocks = |c: &&NewCondition| match c.kind {
         condition::PODS_INJECTED | condition::COVERED | condition::CONFIG_MAPS_APPLIED | condition::DURABLE => false,
@@ -335,7 +359,10 @@ fn summary(conditions: &[NewCondition], pods: PodCounts, peers: PeerCounts) -> M
         ready: ready.map_or("True", |c| c.reason).to_owned(),
         pods: format!("{}/{}", pods.injected, pods.matched),
         peers: format!("{}/{}", peers.registered, peers.known),
-        message: conditions.iter().find(unmet).map_or_else(String::new, |c| c.message.clone()),
+        message: conditions
+            .iter()
+            .find(|c| unmet(c) || is_progress(c.kind))
+            .map_or_else(String::new, |c| c.message.clone()),
     }
 }
 
@@ -345,7 +372,7 @@ mod tests {
 
     use super::*;
     use crate::conditions::tests::at;
-    use crate::mesh::{ConfigMapContent, build, validate::tests::valid_mesh};
+    use crate::mesh::{ConfigMapContent, build, stores::tests::stores, validate::tests::valid_mesh};
 
     fn applied(mesh: &ValidatedMesh) -> Resources<Applied> {
         let content = ConfigMapContent {
@@ -367,7 +394,8 @@ mod tests {
             unlinked: vec![],
             uncovered: vec![],
             refused_config_maps: vec![],
-            durability: Durability { has_pod_volumes: true, ..Durability::default() },
+            stores: Stores::default(),
+            has_pod_volumes: true,
             sidecar_image: "peat-node:test".into(),
         }
     }
@@ -426,14 +454,34 @@ mod tests {
 
     #[test]
     fn durability_does_not_affect_ready_and_links_do() {
-        for replicas in [None, Some(2)] {
-            let status =
-                status_of(Observed { durability: Durability { replicas, ..Durability::default() }, ..healthy() });
+        for stores in [Stores::default(), stores("{}", 0)] {
+            let has_spec = stores.spec.is_some();
+            let status = status_of(Observed { stores, has_pod_volumes: false, ..healthy() });
             assert_eq!((reason(&status, "Durable").0.as_str(), reason(&status, "Ready").0.as_str()), ("False", "True"));
-            assert_eq!(status.summary.unwrap().message.is_empty(), replicas.is_none());
+            assert_eq!(status.summary.unwrap().message.is_empty(), !has_spec);
         }
         let status = status_of(Observed { unlinked: vec!["coast/ferry-0".into()], ..healthy() });
         assert_eq!(reason(&status, "Ready"), ("False".into(), "PodsNotLinked".into()));
+    }
+
+    #[test]
+    fn first_pod_beside_a_store_leaves_the_mesh_ready() {
+        let joining = vec![JoiningPod { name: "coast/job".into(), since: at(1), problem: None }];
+        let peers = PeerCounts { known: 1, registered: 0 };
+        let status = status_of(Observed { peers, joining, stores: stores("{}", 2), ..healthy() });
+        assert_eq!(reason(&status, "Ready").0, "True");
+    }
+
+    #[test]
+    fn edit_of_the_spec_ends_a_stall() {
+        let (mesh, mut stores) = (valid_mesh("{}"), stores("{}", 2));
+        stores.unbind(0);
+        let stalled = || vec![NewCondition::met(condition::STALLED, "VolumePending", "")];
+        for (generation, kind) in [(7, "Stalled"), (6, "Reconciling")] {
+            let old = conditions::merge(&[], stalled(), Some(generation), &at(0));
+            let status = status(&mesh, None, Observed { stores: stores.clone(), ..healthy() }, &old, &at(1));
+            assert_eq!(reason(&status, kind), ("True".into(), "VolumePending".into()));
+        }
     }
 
     #[test]
@@ -502,6 +550,7 @@ mod tests {
         let error = ValidateError::PeersPerNode(99);
         let status = rejected(&error, Some(2), None, &at(1));
         assert_eq!(reason(&status, "Ready"), ("False".into(), "InvalidBootstrapPeers".into()));
+        assert_eq!(reason(&status, "Stalled").0, "True");
         assert!(status.summary.unwrap().message.contains("write 1 to 16"));
     }
 }

@@ -7,6 +7,7 @@ use super::ExternalError;
 use crate::{
     conditions::{self, NewCondition},
     discovery::Peer,
+    mesh::{Handover, StorePod},
 };
 
 /// Condition types of a PeatPeer.
@@ -21,7 +22,16 @@ pub mod condition {
     pub const COVERED: &str = "Covered";
     /// Those that the node's connections decide.
     pub const OF_LINKS: [&str; 2] = [LINKED, COVERED];
+    /// A store has had the documents of the mesh. Unknown if its release does not say.
+    pub const SYNCED: &str = "Synced";
+    /// Other volumes have all data of a store. Present only while the operator waits for that.
+    pub const DRAINED: &str = "Drained";
+    /// Those that follow from the reports of the node.
+    pub const REPORTED: [&str; 4] = [LINKED, COVERED, SYNCED, DRAINED];
 }
+
+/// Maximum number of characters of a node's words that a condition quotes.
+const MAX_OBSTACLE: usize = 400;
 
 /// The registration of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,18 +67,43 @@ pub fn registered(
     }
 }
 
-/// Those of [`condition::OF_LINKS`] that are `unmet`. `old`: the conditions in the current status.
-pub fn of_links(unmet: [bool; 2], old: &[Condition], now: &Time) -> Vec<Condition> {
+/// Those of [`condition::OF_LINKS`] that are `unmet`.
+pub fn of_links(unmet: [bool; 2]) -> Vec<NewCondition> {
     let all = [
         NewCondition::unmet(condition::LINKED, "NoConnection", "the node reaches none of its peers"),
         NewCondition::unmet(condition::COVERED, "NoCoveringPeer", "no connected peer holds all that the node holds"),
     ];
-    conditions::merge(
-        old,
-        all.into_iter().zip(unmet).filter(|(_, is_unmet)| *is_unmet).map(|(it, _)| it).collect(),
-        None,
-        now,
-    )
+    all.into_iter().zip(unmet).filter(|(_, is_unmet)| *is_unmet).map(|(it, _)| it).collect()
+}
+
+/// [`condition::SYNCED`] of a store. `None`: it is of an earlier release.
+pub fn synced(is_synced: Option<bool>) -> NewCondition {
+    match is_synced {
+        Some(true) => NewCondition::met(condition::SYNCED, "Synced", "the store has had the documents of the mesh"),
+        Some(false) => NewCondition::unmet(condition::SYNCED, "InitialSync", "the store lacks documents of its peers"),
+        None => NewCondition::unknown(condition::SYNCED, "EarlierRelease", "its release does not report this"),
+    }
+}
+
+/// [`condition::DRAINED`] of a store. `obstacle`: why it is not, else empty.
+pub fn drained(obstacle: &str) -> NewCondition {
+    match obstacle {
+        "" => NewCondition::met(condition::DRAINED, "Drained", "other volumes have all its documents and files"),
+        _ => NewCondition::unmet(condition::DRAINED, "NoCopy", obstacle.chars().take(MAX_OBSTACLE).collect::<String>()),
+    }
+}
+
+/// The pod of a store that has joined, with what the `conditions` of its PeatPeer say.
+pub fn joined_store(pod: StorePod, conditions: &[Condition]) -> StorePod {
+    let find = |kind: &str| conditions.iter().find(|found| found.type_ == kind);
+    let synced = find(condition::SYNCED).map(|found| found.status.as_str());
+    let handover = match find(condition::DRAINED) {
+        _ if synced == Some("Unknown") => Handover::Unsupported,
+        Some(drained) if drained.status == "True" => Handover::Done,
+        Some(drained) => Handover::Waiting(drained.message.clone()),
+        None => Handover::Unknown,
+    };
+    StorePod { has_joined: true, is_synced: synced.is_some_and(|status| status != "False"), handover, ..pod }
 }
 
 /// The status of an external node that the operator announces. Nobody has proved possession of its key.

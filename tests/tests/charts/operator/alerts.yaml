@@ -55,6 +55,7 @@ tests:
       - series: 'apiserver_admission_webhook_rejection_count{name="pod.inject.peat.mesh", error_type="calling_webhook_error"}'
         values: _x20 8 9 10 10 11 11 11 12x30
       - { series: 'peat_operator_reconciles_total{controller="mesh", outcome="error"}', values: 0+1x60 }
+      - { series: peat_operator_pods_with_unconfirmed_writes_total, values: 0x30 1x30 }
       # The counter appears with its first pod. Both replicas count each pod.
       - { series: 'peat_operator_pods_not_served_total{pod="x", reason="no_mesh"}', values: _x30 1x30 }
       - { series: 'peat_operator_pods_not_served_total{pod="y", reason="no_mesh"}', values: _x30 1x30 }
@@ -65,6 +66,7 @@ tests:
           - { labels: '{alertname="PeatPodsRejected"}', value: 1 }
           - { labels: '{alertname="PeatPodsWithoutSidecar"}', value: 1 }
           - { labels: '{alertname="PeatReconciliationFailing"}', value: 1 }
+          - { labels: '{alertname="PeatUnconfirmedWrites"}', value: 1 }
 
   - name: faults that nodes report
     interval: 1m

@@ -305,7 +305,7 @@ spec:
                     type: string
                   replicas:
                     default: 2
-                    description: Number of stores, 1 to 7. Each has all documents.
+                    description: Number of stores, 1 to 7. Each has all documents. A surplus store stays until another has its documents.
                     format: int32
                     maximum: 7.0
                     minimum: 1.0
@@ -342,7 +342,7 @@ spec:
                     type: integer
                   size:
                     default: 1Gi
-                    description: Size of each volume. Immutable.
+                    description: Size of each volume. Existing volumes grow if their StorageClass allows it, and never shrink.
                     maxLength: 32
                     pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                     x-kubernetes-int-or-string: true
@@ -350,7 +350,7 @@ spec:
                     - message: size is too small for a document store; write 64Mi or more
                       rule: quantity(string(self)).compareTo(quantity('64Mi')) >= 0
                   storageClassName:
-                    description: StorageClass of the volumes. Defaults to that of the cluster. Immutable.
+                    description: StorageClass of the volumes. Defaults to that of the cluster. A claim that has a volume keeps its class.
                     maxLength: 253
                     type: string
                   tolerations:
@@ -378,11 +378,6 @@ spec:
                     maxItems: 32
                     type: array
                 type: object
-                x-kubernetes-validations:
-                - message: 'size cannot change, since claims exist: enlarge those with kubectl edit pvc, and leave this field as it is'
-                  rule: quantity(string(self.size)).compareTo(quantity(string(oldSelf.size))) == 0
-                - message: 'storageClassName cannot change, since claims exist: remove persistence, delete its claims, and add it again'
-                  rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
               sidecar:
                 default:
                   apiPort: 50051
@@ -663,6 +658,8 @@ spec:
             - message: 'join.relay needs persistence, because only stores use the relay; write persistence: {}'
               rule: '!has(self.join) || !has(self.join.relay) || has(self.persistence)'
           status:
+            default:
+              observedGeneration: -1
             description: The observed state of a mesh.
             properties:
               authority:
@@ -695,7 +692,8 @@ spec:
                 description: |-
                   Conditions of the types Accepted, AuthorityReady, InjectionReady, PodsInjected, PodsJoined, Durable and Ready.
                   ConfigMapsApplied and PodsLinked are there only while they are false. Exposed goes with `spec.expose`, Joined,
-                  HubConnected and HubStoresWrites with `spec.join`.
+                  HubConnected and HubStoresWrites with `spec.join`. Reconciling or Stalled is true while the stores differ from the
+                  spec.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -798,7 +796,7 @@ spec:
                 - reportedAt
                 type: object
               observedGeneration:
-                description: '`metadata.generation` of the spec that this status describes.'
+                description: '`metadata.generation` of the spec that this status describes; -1 until the operator has seen the mesh.'
                 format: int64
                 type: integer
               peers:

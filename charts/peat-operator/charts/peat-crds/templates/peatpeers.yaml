@@ -223,7 +223,8 @@ spec:
               conditions:
                 description: |-
                   Conditions of the types Registered (the node proved possession of its key) and Ready (the operator announces the
-                  peer to other nodes, or the site has a certificate). Sites also have Connected.
+                  peer to other nodes, or the site has a certificate). Sites also have Connected. Stores have Synced, and Drained
+                  before the operator removes them.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

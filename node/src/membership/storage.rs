@@ -1,0 +1,69 @@
+//! What a node tells the operator about its disk: whether it has had the documents, and whether others have its data.
+
+use peat_node_core::ids::PeerId;
+use peat_node_core::{FirstSync, PeerView};
+use peat_node_service::handle::NodeHandle;
+use peat_proto::membership::StorageState;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// A drain that takes longer reports why, and begins again.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
+const DRAIN_PAUSE: Duration = Duration::from_secs(3);
+
+/// The source of [`StorageState`].
+#[derive(Debug)]
+pub(super) struct StorageReport {
+    node: NodeHandle,
+    /// It stays true: from then on, a peer that shuts down waits until its writes are here.
+    is_synced: bool,
+    /// The result of the last drain while the operator asks for one, and the guard of the task that drains.
+    drain: Option<(watch::Receiver<Option<String>>, DropGuard)>,
+}
+
+impl StorageReport {
+    pub(super) const fn new(node: NodeHandle) -> Self {
+        Self { node, is_synced: false, drain: None }
+    }
+
+    /// Begins or ends draining.
+    pub(super) fn set_draining(&mut self, is_wanted: bool) {
+        self.drain = is_wanted.then(|| {
+            let (node, (report, result), stop) = (self.node.clone(), watch::channel(None), CancellationToken::new());
+            tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+                while !report.is_closed() {
+                    let obstacle = node.drain(DRAIN_TIMEOUT).await.err().map(|error| error.to_string());
+                    report.send_replace(Some(obstacle.unwrap_or_default()));
+                    sleep(DRAIN_PAUSE).await;
+                }
+            }));
+            (result, stop.drop_guard())
+        });
+    }
+
+    /// The present state. `named`: the peers that the operator names.
+    pub(super) fn state(&mut self, named: &BTreeSet<PeerId>) -> StorageState {
+        if !self.is_synced {
+            self.is_synced = self.node.view().is_some_and(|view| is_synced(view.stats.first_sync, &view.peers, named));
+        }
+        let drain_obstacle = self.drain.as_ref().and_then(|(result, _)| result.borrow().clone());
+        StorageState { synced: self.is_synced, drain_obstacle }
+    }
+}
+
+/// The first sync also waits for a hub, and for pods that have yet to start. Neither has documents that a store must
+/// keep, so it is enough to have caught up with the pods that run.
+fn is_synced(first_sync: FirstSync, peers: &[PeerView], named: &BTreeSet<PeerId>) -> bool {
+    let is_met = |peer: &PeerView| peer.is_up_to_date || peer.is_leaving && peer.connected.is_none();
+    match first_sync {
+        FirstSync::Done => true,
+        FirstSync::Running => false,
+        FirstSync::Alone | FirstSync::Waiting => {
+            named.iter().all(|id| peers.iter().any(|peer| peer.peer == *id && is_met(peer)))
+                && peers.iter().filter(|peer| peer.connected.is_some()).all(is_met)
+        }
+    }
+}
