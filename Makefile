@@ -19,6 +19,7 @@ test-kind: ## the suites that need Kubernetes, on three nodes of kind; PEAT_KIND
 SOAK = 1h
 KILLS = 1000
 CHAOS_SECONDS = 600
+STORE_STEPS = 100
 NODES = 1000
 SITES = 200
 SEEDS = 200
@@ -30,6 +31,7 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	$(MAKE) test-disks
 	PEAT_FAULT_RUNS=$(KILLS) cargo xtask test --only nodes --filter go_client
 	PEAT_CHAOS_SECS=$(CHAOS_SECONDS) cargo xtask test --only pods --filter chaos::
+	PEAT_STORE_STEPS=$(STORE_STEPS) cargo xtask test --only pods --filter store_faults::
 	PEAT_SITE_FAULTS=1 cargo xtask test --only pods --filter site_faults::
 	PEAT_SITES=$(SITES) cargo xtask test --only control-plane --filter all_sites_are_back
 	PEAT_KUBERNETES=compiled cargo xtask test --only pods --only chart --only control-plane

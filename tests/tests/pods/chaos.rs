@@ -37,7 +37,7 @@ async fn mesh_survives_kills_of_everything_around_it() -> Result<()> {
         .with_context(|| format!("PEAT_SEED={seed}"))
 }
 
-fn variable(name: &str) -> Result<Option<u64>> {
+pub(crate) fn variable(name: &str) -> Result<Option<u64>> {
     std::env::var(name).ok().map(|value| value.parse().with_context(|| format!("{name}={value}"))).transpose()
 }
 
@@ -99,7 +99,7 @@ async fn delete_pod(release: &Release, member: &Member) -> Result<()> {
 }
 
 /// At least one pod that has joined, whatever else is under way.
-async fn running_members(mesh: &Mesh, namespace: &str) -> Result<Vec<Member>> {
+pub(crate) async fn running_members(mesh: &Mesh, namespace: &str) -> Result<Vec<Member>> {
     wait_for(TIMEOUT, "a member", async || match mesh.members(namespace, DEPLOYMENT).await {
         Ok(members) if members.is_empty() => Err("none".to_owned()),
         Ok(members) => Ok(members),

@@ -10,5 +10,6 @@ mod parts;
 mod persistence;
 mod several_nodes;
 mod stateful;
+mod store_faults;
 mod uninstall;
 mod volumes;
