@@ -63,7 +63,8 @@ class Agents(NodeTest):
         thread = threading.Thread(target=hold_less)
         thread.start()
         self.addCleanup(thread.join)
-        with self.assertRaisesRegex(peat.Error, "does not hold `commands:borealis`"):
+        # The node may be killed while the agent still reports the command.
+        with self.assertRaisesRegex(peat.Error, "does not hold `(commands|command_results):borealis`"):
             peat.Agent(client, "borealis").commands({"add": sum})
 
     def test_fleet_has_every_agent_with_its_deployments(self):
