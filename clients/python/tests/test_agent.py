@@ -55,7 +55,10 @@ class Agents(NodeTest):
         self.assertTrue(client.wait_first_sync(60))
 
         def hold_less():
-            client.wait_result("borealis", client.send_command("borealis", "add", [1], ttl=60), 60)
+            command = client.send_command("borealis", "add", [1], ttl=60)
+            client.wait_result("borealis", command, 60)
+            # The agent writes the status after the result.
+            wait_for("the status", lambda: client.get("commands", command).value.get("status") == 3)
             site.kill()
             site.flags[-1] = "*:aurora"
             site.start()
@@ -63,8 +66,7 @@ class Agents(NodeTest):
         thread = threading.Thread(target=hold_less)
         thread.start()
         self.addCleanup(thread.join)
-        # The node may be killed while the agent still reports the command.
-        with self.assertRaisesRegex(peat.Error, "does not hold `(commands|command_results):borealis`"):
+        with self.assertRaisesRegex(peat.Error, "does not hold `commands:borealis`"):
             peat.Agent(client, "borealis").commands({"add": sum})
 
     def test_fleet_has_every_agent_with_its_deployments(self):
