@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 use peat_operator_core::inject::Limits;
 use peat_operator_core::mesh::{JoiningPod, KnownUids, MeshIndex, Stores, ValidatedMesh, Written};
-use peat_operator_core::names::{EndpointId, NamespacedName, store_name};
+use peat_operator_core::names::{EndpointId, NamespacedName, store_name, store_ordinal};
 use peat_operator_core::peer::status::joined_store;
-use peat_operator_core::store::{claim_ordinal, pod_ordinal};
+use peat_operator_core::store::claim_ordinal;
 
 use crate::peers::{PeerDirectory, SessionTable};
 use crate::records::{
@@ -148,16 +148,15 @@ impl Caches {
             })
         };
         let claims = self.claims.by_index(&mesh.key.namespace);
-        let claims = claims.iter().filter_map(|it| Some((claim_ordinal(&name, &it.claim.name)?, it.claim.clone())));
+        let claims = claims.iter().filter_map(|it| Some((claim_ordinal(&mesh.key, &it.claim.name)?, it.claim.clone())));
         let (pods, claims) = (self.store_pods(mesh).into_iter().filter_map(store).collect(), claims.collect());
         Stores { name, spec: mesh.persistence.clone(), pods, claims, written: Written::default() }
     }
 
     /// The pods of the stores of a mesh with their ordinals, also those that stop.
     pub(crate) fn store_pods(&self, mesh: &ValidatedMesh) -> Vec<(i32, Arc<PodRecord>)> {
-        let (name, pods) = (store_name(&mesh.key.name), self.pods.by_index(&mesh.uid.0));
-        let pods = pods.into_iter().filter(|pod| pod.store.is_some() && pod.namespace == mesh.key.namespace);
-        pods.filter_map(|pod| Some((pod_ordinal(&name, &pod.name)?, pod))).collect()
+        let pods = self.pods.by_index(&mesh.uid.0).into_iter().filter(|pod| pod.store.is_some());
+        pods.filter_map(|pod| Some((store_ordinal(&mesh.key, &pod.namespace, &pod.name)?, pod))).collect()
     }
 
     /// The pod with this UID, if it has started and its node has not joined its mesh yet.

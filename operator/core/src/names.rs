@@ -122,8 +122,13 @@ pub fn store_name(mesh: &str) -> String {
 
 /// Whether the pod `namespace/pod` is a store of `mesh`.
 pub fn is_store(mesh: &NamespacedName, namespace: &str, pod: &str) -> bool {
-    let is_of_set = |(set, ordinal): (&str, &str)| ordinal.parse::<u8>().is_ok() && set == store_name(&mesh.name);
-    namespace == mesh.namespace && pod.rsplit_once('-').is_some_and(is_of_set)
+    store_ordinal(mesh, namespace, pod).is_some()
+}
+
+/// The ordinal of the pod `namespace/pod`, if it is a store of `mesh`.
+pub fn store_ordinal(mesh: &NamespacedName, namespace: &str, pod: &str) -> Option<i32> {
+    let (set, ordinal) = pod.rsplit_once('-').filter(|_| namespace == mesh.namespace)?;
+    ordinal.parse::<u8>().ok().filter(|_| set == store_name(&mesh.name)).map(i32::from)
 }
 
 /// Whether `text` is a valid name of a namespace (a DNS label of RFC 1123).

@@ -16,7 +16,7 @@ use crate::{
     inject::{InjectConfig, Limits, SidecarTemplate},
     labels,
     mesh::{StorePlan, ValidatedMesh, check_resources, requirements},
-    names::store_name,
+    names::{NamespacedName, store_name, store_ordinal},
 };
 
 /// Value of the label `app.kubernetes.io/component`.
@@ -41,14 +41,9 @@ pub fn is_own(labels: &BTreeMap<String, String>) -> bool {
     has(label::MANAGED_BY, labels::MANAGER) && has(label::COMPONENT, COMPONENT)
 }
 
-/// The ordinal of a pod of the StatefulSet `set`.
-pub fn pod_ordinal(set: &str, pod: &str) -> Option<i32> {
-    pod.strip_prefix(set)?.strip_prefix('-')?.parse::<u8>().ok().map(i32::from)
-}
-
-/// The ordinal of a claim of the StatefulSet `set`.
-pub fn claim_ordinal(set: &str, claim: &str) -> Option<i32> {
-    pod_ordinal(set, claim.strip_prefix(CLAIM)?.strip_prefix('-')?)
+/// The ordinal of a claim in the namespace of `mesh`, if it belongs to one of its stores.
+pub fn claim_ordinal(mesh: &NamespacedName, claim: &str) -> Option<i32> {
+    store_ordinal(mesh, &mesh.namespace, claim.strip_prefix(CLAIM)?.strip_prefix('-')?)
 }
 
 impl StoreObjects {

@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::{Api, PostParams};
 use kube::{Client, Resource as _};
 use peat_crds::PeatMesh;
 
+use super::uninjected_pod::pod_reference;
 use crate::error::{is_conflict, is_namespace_terminating};
 use crate::metrics::Metrics;
 use crate::records::PodRecord;
@@ -66,14 +66,6 @@ fn event(pod: &PodRecord, mesh: &PeatMesh, now: Timestamp) -> Option<Event> {
     let (_, text) = pod.loss.as_deref().filter(|(ended, _)| now.duration_since(ended.0) < MAX_AGE)?;
     let mut note = format!("pod {}/{} has ended: {text}", pod.namespace, pod.name);
     note.truncate(note.floor_char_boundary(MAX_NOTE_BYTES));
-    let related = ObjectReference {
-        api_version: Some("v1".to_owned()),
-        kind: Some("Pod".to_owned()),
-        namespace: Some(pod.namespace.clone()),
-        name: Some(pod.name.clone()),
-        uid: Some(pod.uid.clone()),
-        ..ObjectReference::default()
-    };
     Some(Event {
         metadata: ObjectMeta { name: Some(format!("peat-unconfirmed-{}", pod.uid)), ..ObjectMeta::default() },
         type_: Some("Warning".to_owned()),
@@ -81,7 +73,7 @@ fn event(pod: &PodRecord, mesh: &PeatMesh, now: Timestamp) -> Option<Event> {
         action: Some("Drain".to_owned()),
         note: Some(note),
         regarding: Some(mesh.object_ref(&())),
-        related: Some(related),
+        related: Some(pod_reference(&pod.namespace, &pod.name, &pod.uid)),
         event_time: Some(MicroTime(now)),
         reporting_controller: Some("peat-operator".to_owned()),
         reporting_instance: Some("peat-operator".to_owned()),

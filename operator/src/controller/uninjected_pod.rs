@@ -206,7 +206,7 @@ fn regarding(pod: &UninjectedPodRecord) -> ObjectReference {
     }
 }
 
-fn pod_reference(namespace: &str, name: &str, uid: &str) -> ObjectReference {
+pub(super) fn pod_reference(namespace: &str, name: &str, uid: &str) -> ObjectReference {
     ObjectReference {
         api_version: Some("v1".to_owned()),
         kind: Some("Pod".to_owned()),

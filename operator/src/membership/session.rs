@@ -17,7 +17,7 @@ use jiff::Timestamp;
 use peat_operator_core::discovery::{Peer, Peers, diff};
 use peat_operator_core::identity::{CertificateRequest, renewal_delay};
 use peat_operator_core::mesh::ValidatedMesh;
-use peat_operator_core::names::{EndpointId, is_store};
+use peat_operator_core::names::EndpointId;
 use peat_operator_core::peer::status::{condition::OF_LINKS, of_links};
 use peat_proto::membership as wire;
 use peat_proto::membership::join_request::Message as Request;
@@ -270,7 +270,7 @@ impl Session {
 
     async fn receive(&mut self, outbound: &Outbound, request: Option<Request>) -> Result<(), JoinError> {
         let pod = &self.member.subject.pod;
-        let as_store = || self.mesh().ok().filter(|mesh| is_store(&mesh.key, &pod.namespace, &pod.name));
+        let as_store = || self.store.as_ref().and_then(|_| self.mesh().ok());
         // A gateway sends one at a time, and must not lose its stream because many sites ask.
         if let Some(Request::SiteRequest(site)) = &request
             && let Some(mesh) = as_store()
@@ -301,7 +301,7 @@ impl Session {
             }
             Some(Request::SiteLinks(links)) => {
                 let mesh = self.mesh()?;
-                if is_store(&mesh.key, &pod.namespace, &pod.name) {
+                if self.store.is_some() {
                     Box::pin(federation::write_site_links(&self.context, &mesh, &pod.name, links)).await;
                 }
                 Ok(())

@@ -3,9 +3,8 @@
 use peat_operator_core::conditions::NewCondition;
 use peat_operator_core::identity::PodIdentity;
 use peat_operator_core::mesh::ValidatedMesh;
-use peat_operator_core::names::store_name;
+use peat_operator_core::names::store_ordinal;
 use peat_operator_core::peer::status::{drained, synced};
-use peat_operator_core::store::pod_ordinal;
 use peat_proto::membership::{Drain, StorageState};
 
 use crate::caches::Caches;
@@ -21,8 +20,7 @@ pub(super) struct StoreSession {
 impl StoreSession {
     /// `None` unless `pod` is a store of `mesh`.
     pub(super) fn of(mesh: &ValidatedMesh, pod: &PodIdentity) -> Option<Self> {
-        let ordinal =
-            pod_ordinal(&store_name(&mesh.key.name), &pod.name).filter(|_| pod.namespace == mesh.key.namespace)?;
+        let ordinal = store_ordinal(&mesh.key, &pod.namespace, &pod.name)?;
         Some(Self { ordinal, is_draining: false, storage: None })
     }
 

@@ -14,7 +14,7 @@ pub(super) const RECONCILING: &str = "Reconciling";
 /// It cannot get there without help.
 pub(super) const STALLED: &str = "Stalled";
 /// How long a fault may last before the mesh is stalled. Volumes, images and Kubernetes nodes take a while to come.
-const PATIENCE: Duration = Duration::from_secs(120);
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Errors of writing the stores that no retry resolves.
 const FINAL_ERRORS: [&str; 3] = ["InvalidSpec", "NotPermitted", "NameTaken"];
 
@@ -35,7 +35,7 @@ pub(super) fn progress(stores: &Stores, old: &[Condition], now: &Time) -> Option
     let (outlook, reason, _) = *differences.first()?;
     let has_lasted = |before: &Condition| {
         let age = now.0.duration_since(before.last_transition_time.0);
-        let is_overdue = before.type_ == RECONCILING && age.is_positive() && age.unsigned_abs() >= PATIENCE;
+        let is_overdue = before.type_ == RECONCILING && age.is_positive() && age.unsigned_abs() >= STALL_TIMEOUT;
         before.reason == reason && (before.type_ == STALLED || is_overdue)
     };
     let kind = match outlook {
