@@ -94,6 +94,8 @@ pub struct PodRecord {
     pub store: Option<Box<StorePod>>,
     /// When its sidecar ended with writes that no peer had confirmed, and what it said.
     pub loss: Option<Box<(Time, String)>>,
+    /// Its data ends with it, and the kubelet has not reported how its sidecar ended.
+    pub has_unreported_data: bool,
     /// Its sidecar runs, and keeps the store in a volume, where a later pod of the same name finds it.
     pub keeps_store: bool,
 }
@@ -270,6 +272,10 @@ pub fn pod(pod: Pod) -> (Uid, Option<PodRecord>) {
     let is_finished = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
     // A sidecar that restarts in its pod finds its data again.
     let loss = sidecar.filter(|_| is_finished || meta.deletion_timestamp.is_some()).and_then(loss);
+    let is_unreported = sidecar.and_then(|sidecar| sidecar.state.as_ref()).is_some_and(|state| {
+        let ended = state.terminated.as_ref();
+        state.running.is_some() || ended.is_some_and(|ended| ended.reason.as_deref() == Some("ContainerStatusUnknown"))
+    });
     let user = spec.security_context.as_ref().and_then(|context| context.fs_group).unwrap_or(sidecar::UID);
     let store = is_store.then(|| StorePod { problem: store_problem(&status, user), revision, ..StorePod::default() });
     let mut containers = spec.init_containers.iter().flatten().chain(&spec.containers);
@@ -295,6 +301,7 @@ pub fn pod(pod: Pod) -> (Uid, Option<PodRecord>) {
         is_finished,
         store: store.map(Box::new),
         loss: loss.map(Box::new),
+        has_unreported_data: is_unreported && !has_store_volume,
         keeps_store,
     };
     (uid, Some(record))

@@ -1,4 +1,4 @@
-//! Publishes an Event for each pod whose sidecar ended with writes that no peer had confirmed.
+//! Publishes an Event for each pod whose sidecar ended with writes that no peer had confirmed, or may have.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,6 +21,9 @@ const MAX_WAITING: usize = 4096;
 const MAX_AGE: SignedDuration = SignedDuration::from_mins(55);
 /// The API server accepts notes of up to 1,024 bytes.
 const MAX_NOTE_BYTES: usize = 1024;
+
+const UNREPORTED: &str = "it was removed before its sidecar had stopped, as by a forced delete or the loss of its \
+                          Kubernetes node. If it had writes that no peer had confirmed, they are lost";
 
 /// The pods that wait for their Event. They are kept here, because a deleted pod leaves the cache at once.
 #[derive(Debug, Default)]
@@ -47,7 +50,8 @@ impl Losses {
         for pod in pods {
             if let Some(event) = event(&pod, mesh, Timestamp::now()) {
                 match api.create(&PostParams::default(), &event).await {
-                    Ok(_) => metrics.unconfirmed_writes(),
+                    Ok(_) if pod.loss.is_some() => metrics.unconfirmed_writes(),
+                    Ok(_) => {}
                     Err(error) if is_conflict(&error) || is_namespace_terminating(&error) => {}
                     Err(error) => return Err(error),
                 }
@@ -63,13 +67,17 @@ impl Losses {
 }
 
 fn event(pod: &PodRecord, mesh: &PeatMesh, now: Timestamp) -> Option<Event> {
-    let (_, text) = pod.loss.as_deref().filter(|(ended, _)| now.duration_since(ended.0) < MAX_AGE)?;
+    let (reason, text) = match pod.loss.as_deref() {
+        Some((ended, _)) if now.duration_since(ended.0) >= MAX_AGE => return None,
+        Some((_, text)) => ("UnconfirmedWrites", text.as_str()),
+        None => ("SidecarLost", UNREPORTED),
+    };
     let mut note = format!("pod {}/{} has ended: {text}", pod.namespace, pod.name);
     note.truncate(note.floor_char_boundary(MAX_NOTE_BYTES));
     Some(Event {
         metadata: ObjectMeta { name: Some(format!("peat-unconfirmed-{}", pod.uid)), ..ObjectMeta::default() },
         type_: Some("Warning".to_owned()),
-        reason: Some("UnconfirmedWrites".to_owned()),
+        reason: Some(reason.to_owned()),
         action: Some("Drain".to_owned()),
         note: Some(note),
         regarding: Some(mesh.object_ref(&())),

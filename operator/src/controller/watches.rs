@@ -163,10 +163,11 @@ fn pod_changed(caches: &Caches, queues: &Queues, change: Change<PodRecord>) {
     let pod = change.record();
     queues.pods.add(pod.uid.clone());
     queues.uninjected_pods.add(pod.uid.clone());
-    if let Change::Upserted(pod, earlier) = &change
-        && pod.loss.is_some()
-        && earlier.as_ref().is_none_or(|earlier| earlier.loss.is_none())
-    {
+    let has_loss = match &change {
+        Change::Upserted(pod, earlier) => pod.loss.is_some() && earlier.as_ref().is_none_or(|it| it.loss.is_none()),
+        Change::Removed(pod) => pod.has_unreported_data,
+    };
+    if has_loss {
         queues.losses.push(Arc::clone(pod));
     }
     queues.meshes.add_after(pod.mesh_uid.clone(), status_interval(caches));
