@@ -21,7 +21,8 @@ metadata:
 rules:
   - apiGroups: [peat.mesh]
     resources: [peatmeshes]
-    verbs: [list, watch]
+    # `federate` lets it list the sites that have joined after the backup from which a hub is restored.
+    verbs: [list, watch, federate]
   - apiGroups: [peat.mesh]
     resources: [peatpeers]
     verbs: [list, watch, create, delete]

@@ -22,7 +22,8 @@ pub struct SiteSpec {
     #[schemars(length(min = 64, max = 64), regex(pattern = r"^[0-9a-f]{64}$"))]
     pub key: Option<String>,
 
-    /// With `key`: the operator issues a new certificate whenever this number changes, for a site without a link.
+    /// The operator issues a new certificate whenever this number changes: for a site without a link, or to admit one
+    /// that was revoked after the backup from which the hub is restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renewal: Option<i64>,
 

@@ -3,6 +3,7 @@
 //! Sites are often away, so that alone is a finding only after a day.
 
 use jiff::{SignedDuration, Timestamp};
+use peat_crds::names::annotation;
 use peat_crds::{PeatMesh, PeatPeer};
 use peat_operator_core::federation::condition::{HUB_CONNECTED, HUB_STORES_WRITES};
 use peat_operator_core::federation::not_at_hub::reason;
@@ -77,6 +78,10 @@ fn site(peer: &PeatPeer, now: Timestamp) -> Option<Finding> {
     };
     if ready.status != "True" && ready.reason != "Invited" {
         return finding("SiteNotReady", &format!("{}: {}", ready.reason, ready.message), "do what the message says");
+    }
+    if peer.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(annotation::ADOPTED)) {
+        let hint = "if it is yours, remove its annotation peat.mesh/adopted. Otherwise delete the PeatPeer";
+        return finding("SiteAdopted", "it has joined after the backup from which the hub was restored", hint);
     }
     if let Some(problem) = clone_warning(peer) {
         return finding(

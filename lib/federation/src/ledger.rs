@@ -1,11 +1,14 @@
 //! The hub's record of its sites, from which it answers requests and signs notices.
 
+mod recovery;
+
 use crate::lineage::Lineage;
 use crate::request::{Answer, Application, Request};
 use crate::signed::{Key, Signed, Signer};
 use crate::standing::Standing;
 use crate::statements::{Certificate, Gateway, Hub, Notice, name_hash};
 use prost::Message;
+use recovery::Witness;
 use std::collections::BTreeMap;
 
 /// Most sites of a hub, counting those that were shut out and whose certificates have not expired.
@@ -23,6 +26,12 @@ pub enum SiteError {
     /// Its PeatPeer was deleted.
     #[error("the hub has shut out site {0}: create its PeatPeer again, or run `kubectl peat invite` there")]
     Removed(String),
+    /// The ledger is from a backup, and the site was revoked after that.
+    #[error(
+        "the hub was restored from a backup, and had withdrawn the certificate of site {0} after that: delete its \
+         PeatPeer, or raise spec.site.renewal to admit it again"
+    )]
+    RevokedSinceBackup(String),
     /// Its invitation has ended.
     #[error("the invitation of site {0} has expired: run `kubectl peat invite` at the hub again")]
     Expired(String),
@@ -55,7 +64,7 @@ pub struct Terms {
     /// Whether it may write orders and collection policies.
     #[prost(bool, tag = "4")]
     pub may_order: bool,
-    /// If `admits` is the key of the site: a new certificate is issued whenever this number changes.
+    /// A new certificate is issued whenever this number changes.
     #[prost(int64, tag = "5")]
     pub renewal: i64,
 }
@@ -81,6 +90,15 @@ pub struct Site {
     /// When all its certificates have ended.
     #[prost(uint64, tag = "6")]
     pub not_after: u64,
+    /// The ledger knows all revocations of the name up to this serial. 0: an earlier release wrote the record.
+    #[prost(uint64, tag = "7")]
+    known_until: u64,
+    /// The later ones that it knows. Any other was made by a ledger that was lost.
+    #[prost(uint64, repeated, tag = "8")]
+    known_voids: Vec<u64>,
+    /// Whether such a ledger has revoked it.
+    #[prost(bool, tag = "9")]
+    is_revoked: bool,
 }
 
 /// An entry of the notice.
@@ -91,6 +109,18 @@ struct Void {
     /// When the certificates that it voids have ended.
     #[prost(uint64, tag = "2")]
     until: u64,
+}
+
+impl Site {
+    const fn is_admitted(&self) -> bool {
+        !self.is_removed && !self.is_revoked
+    }
+}
+
+impl Void {
+    fn raise(&mut self, serial: u64, until: u64) {
+        *self = Self { serial: self.serial.max(serial), until: self.until.max(until) };
+    }
 }
 
 /// The authority of the hub at one moment.
@@ -125,20 +155,29 @@ pub struct Ledger {
     voided: BTreeMap<u64, Void>,
     #[prost(message, optional, tag = "4")]
     notice: Option<Signed>,
+    /// By name: certificates of a lost ledger, until [`Ledger::set_sites`] finds their sites.
+    #[prost(btree_map = "string, message", tag = "5")]
+    witnessed: BTreeMap<String, Witness>,
+    /// The most rotations of the authority that a site has shown.
+    #[prost(uint64, tag = "6")]
+    rotations_seen: u64,
 }
 
 impl Ledger {
     /// Makes `wanted` the sites of the hub, and shuts out all others. Returns those that it cannot admit.
     pub fn set_sites(&mut self, wanted: &BTreeMap<String, Terms>, issuer: Issuer<'_>) -> BTreeMap<String, SiteError> {
         let (serial, now) = (self.next_number(issuer), issuer.now);
+        self.upgrade();
+        let mut removed = Vec::new();
         for (name, site) in self.sites.iter_mut().filter(|(_, site)| !site.is_removed) {
             let Terms { invited_until, renewal, .. } = site.terms;
             let is_same = |new: &Terms| Terms { invited_until, renewal, ..new.clone() } == site.terms;
             if !wanted.get(name).is_some_and(is_same) {
                 (site.is_removed, site.issued) = (true, 0);
-                self.voided.insert(name_hash(name), Void { serial, until: site.not_after });
+                removed.push(name.clone());
             }
         }
+        removed.iter().for_each(|name| self.void(name, serial, issuer));
         self.voided.retain(|_, void| now <= void.until);
         self.sites.retain(|name, site| {
             let is_remembered =
@@ -146,21 +185,36 @@ impl Ledger {
             !site.is_removed || is_remembered || wanted.contains_key(name)
         });
         let refused = wanted.iter().filter_map(|(name, terms)| Some((name.clone(), self.admit(name, terms).err()?)));
-        let refused = refused.collect();
+        let mut refused: BTreeMap<String, SiteError> = refused.collect();
+        self.apply_witnessed(issuer);
+        let revoked = self.sites.iter().filter(|(_, site)| site.is_revoked && !site.is_removed);
+        refused.extend(revoked.map(|(name, _)| (name.clone(), SiteError::RevokedSinceBackup(name.clone()))));
         self.publish(issuer);
+        self.upgrade();
         for (name, _) in wanted.iter().filter(|(_, terms)| terms.invited_until.is_none()) {
             // People carry the certificates of these sites, so they are issued without a request.
-            if self.sites.get(name).is_some_and(|site| !site.is_removed && site.issued == 0) {
+            if self.sites.get(name).is_some_and(|site| site.is_admitted() && site.issued == 0) {
                 self.renew(name, issuer);
             }
         }
         refused
     }
 
+    /// Voids the certificates of `name` below `serial`.
+    fn void(&mut self, name: &str, serial: u64, issuer: Issuer<'_>) {
+        // A lost ledger may have issued a certificate until just now. The notice has no room for that beyond a limit.
+        let mut until = if self.voided.len() < MAX_SITES { issuer.now + issuer.lifetime } else { 0 };
+        if let Some(site) = self.sites.get_mut(name) {
+            site.record_void(serial);
+            until = until.max(site.not_after);
+        }
+        self.voided.entry(name_hash(name)).or_default().raise(serial, until);
+    }
+
     fn admit(&mut self, name: &str, terms: &Terms) -> Result<(), SiteError> {
         if let Some(site) = self.sites.get_mut(name).filter(|site| !site.is_removed) {
             if site.terms.renewal != terms.renewal {
-                site.issued = 0;
+                (site.issued, site.is_revoked) = (0, false);
             }
             site.terms = terms.clone();
             return Ok(());
@@ -168,7 +222,7 @@ impl Ledger {
         let earlier = self.sites.get(name).cloned().unwrap_or_default();
         let is_returning = earlier.terms.admits == terms.admits && earlier.terms.is_cluster == terms.is_cluster;
         let key = match terms.invited_until {
-            _ if is_returning => earlier.key,
+            _ if is_returning => earlier.key.clone(),
             Some(_) => Key::new(),
             None => terms.admits.clone(),
         };
@@ -183,7 +237,14 @@ impl Ledger {
         if self.sites.len() >= MAX_SITES && !self.sites.contains_key(name) {
             return Err(SiteError::Full);
         }
-        let site = Site { terms: terms.clone(), key, not_after: earlier.not_after, ..Site::default() };
+        let mut site = Site { terms: terms.clone(), key, not_after: earlier.not_after, ..Site::default() };
+        if is_returning {
+            // A tool that restores the PeatPeers after the PeatMesh removes every site for a moment.
+            (site.known_until, site.known_voids) = (earlier.known_until, earlier.known_voids);
+            site.is_revoked = earlier.is_revoked && earlier.terms.renewal == terms.renewal;
+        } else {
+            site.known_until = self.voided.get(&name_hash(name)).map_or(0, |void| void.serial).max(self.hub.number);
+        }
         self.sites.insert(name.to_owned(), site);
         Ok(())
     }
@@ -191,21 +252,6 @@ impl Ledger {
     /// Says where sites find the hub.
     pub fn set_gateways(&mut self, gateways: Vec<Gateway>, relay: String, relay_ca: String, issuer: Issuer<'_>) {
         (self.hub.gateways, self.hub.relay, self.hub.relay_ca) = (gateways, relay, relay_ca);
-        self.publish(issuer);
-    }
-
-    /// Takes over a notice of this hub that is newer than its own: the ledger was restored from a backup.
-    pub fn recover(&mut self, news: &Answer, issuer: Issuer<'_>) {
-        let Some(mut standing) = self.standing() else { return };
-        if standing.learn(news) != Ok(true) {
-            return;
-        }
-        let Notice { hub, voided } = standing.notice();
-        for (site, serial) in voided {
-            let void = self.voided.entry(site).or_default();
-            *void = Void { serial: serial.max(void.serial), until: void.until.max(issuer.now + issuer.lifetime) };
-        }
-        (self.hub.number, self.notice) = (hub.number, None);
         self.publish(issuer);
     }
 
@@ -246,8 +292,9 @@ impl Ledger {
                     ..Answer::default()
                 }
             }
-            Err(error @ SiteError::Removed(_)) => Answer { notice: self.notice.clone(), ..Answer::refused(error) },
-            Err(error) => Answer::refused(error),
+            Err(error @ SiteError::Invalid) => Answer::refused(error),
+            // With it, a site that is newer than a restored ledger finds the gateways, and shows its certificate there.
+            Err(error) => Answer { notice: self.notice.clone(), ..Answer::refused(error) },
         }
     }
 
@@ -262,6 +309,9 @@ impl Ledger {
         let name = name.clone();
         if site.is_removed {
             return Err(SiteError::Removed(name));
+        }
+        if site.is_revoked {
+            return Err(SiteError::RevokedSinceBackup(name));
         }
         if site.terms.is_cluster != is_cluster {
             return Err(SiteError::Type(name));
@@ -295,7 +345,7 @@ impl Ledger {
 
     /// The last certificate of a site, signed by the newest key. None if it has none, or is shut out.
     pub fn certificate(&self, name: &str, issuer: Issuer<'_>) -> Option<Signed> {
-        let site = self.sites.get(name).filter(|site| !site.is_removed && site.issued != 0)?;
+        let site = self.sites.get(name).filter(|site| site.is_admitted() && site.issued != 0)?;
         let Site { terms: Terms { is_cluster, may_order, .. }, key, serial, issued, not_after, .. } = site.clone();
         let not_after = not_after.min(issued + issuer.lifetime);
         let certificate = Certificate { name: name.to_owned(), key, is_cluster, may_order, serial, issued, not_after };

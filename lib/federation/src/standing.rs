@@ -142,6 +142,8 @@ impl Standing {
         // Only the newest key may sign, so a retired one cannot end the updates by a high number.
         let is_accepted = (hub.lineage.links.len(), hub.number) > (known.lineage.links.len(), known.number)
             && hub.lineage.extends(&self.hub.lineage)
+            // A restored hub may lack the newest key, and its nodes must still obey its own notices.
+            && (!self.is_hub() || hub.lineage == self.hub.lineage)
             && signed.verify::<Notice>(&hub.lineage.newest()).is_some();
         if is_accepted {
             self.notice = Some(signed.clone());
@@ -150,6 +152,17 @@ impl Standing {
             }
         }
         is_accepted
+    }
+
+    /// Whether `signed` is a notice of the hub that has a revocation which the present one has not.
+    pub fn lacks_revocation_of(&self, signed: &Signed) -> bool {
+        let Some(Notice { hub, voided }) = signed.unverified().filter(|_| self.notice.as_ref() != Some(signed)) else {
+            return false;
+        };
+        let (ours, known) = (&self.hub.lineage, self.notice().voided);
+        voided.iter().any(|(site, serial)| known.get(site) != Some(serial))
+            && (hub.lineage.extends(ours) || ours.extends(&hub.lineage))
+            && signed.verify::<Notice>(&hub.lineage.newest()).is_some()
     }
 
     /// None for a site without a certificate.

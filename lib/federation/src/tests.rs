@@ -1,5 +1,7 @@
 //! A hub and its sites, with a clock that the test sets.
 
+mod restored;
+
 use super::*;
 use std::collections::BTreeMap;
 
@@ -266,20 +268,6 @@ fn clock_that_was_never_set_refuses_only_what_had_expired() {
     let (unset, current) = (hub.machine("unset", 11), hub.machine("current", 12));
     assert!(meet(&unset, &current, 0).is_ok());
     assert_eq!(meet(&unset, &old, 0), Err(TrustError::Expired("old".into())));
-}
-
-#[test]
-fn restored_hub_learns_whom_it_had_shut_out() {
-    let mut hub = Harbour::new(1);
-    let (ship, mut witness) = (hub.machine("ship", 10), hub.machine("witness", 11));
-    let mut restored = hub.clone();
-    hub.now += DAY;
-    hub.remove("ship");
-    hub.serve(&mut witness);
-    restored.with(|ledger, issuer| ledger.recover(&witness.news(), issuer));
-    let gateway = restored.ledger.standing().unwrap();
-    assert_eq!(meet(&gateway, &ship, START), Err(TrustError::Void("ship".into())));
-    assert_eq!(witness.learn(&gateway.news()), Ok(true));
 }
 
 #[test]

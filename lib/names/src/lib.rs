@@ -51,6 +51,10 @@ pub mod annotation {
     pub const MESH: &str = "peat.mesh/mesh";
     /// Set by the operator on the Secret of a certificate authority: sites or a hub know its key, so it is never deleted.
     pub const FEDERATED: &str = "peat.mesh/federated";
+    /// Set by the operator on the PeatPeer of a site that had a certificate and no PeatPeer, as after a restore.
+    pub const ADOPTED: &str = "peat.mesh/adopted";
+    /// Set by `kubectl peat restore` on the claim that it has filled: the time of the backup.
+    pub const RESTORED: &str = "peat.mesh/restored";
     /// Of the cluster autoscaler: names of `emptyDir` volumes, separated by commas, with which it may evict the pod.
     pub const EVICTABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
 }

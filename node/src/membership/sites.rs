@@ -2,11 +2,11 @@
 
 use super::hub_link::{HubLinkReports, to_wire};
 use crate::federation::Federation;
-use peat_federation::{Answer, Message as _};
+use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _};
 use peat_node_core::access::{Origin, Place};
 use peat_node_identity::site_state::SiteState;
 use peat_node_service::handle::NodeHandle;
-use peat_node_transport::SiteRequest;
+use peat_node_transport::{Exhibit, SiteRequest};
 use peat_proto::membership::join_request::Message as Request;
 use peat_proto::membership::{self as proto, HubLink, SiteLink};
 use std::collections::BTreeMap;
@@ -31,6 +31,8 @@ pub(super) struct SiteSession {
     next_report: Instant,
     /// What the operator has.
     news: Answer,
+    /// The number of the last exhibit that it has.
+    evidence: u64,
     hub_link: HubLinkReports,
     /// The sites of the last report: whether each has been up to date since the last refresh, and has a clone.
     sites: Option<BTreeMap<String, (bool, bool)>>,
@@ -48,6 +50,7 @@ impl SiteSession {
             asking: None,
             next_report: Instant::now(),
             news: Answer::default(),
+            evidence: 0,
             hub_link: HubLinkReports::default(),
             sites: None,
             receipts: BTreeMap::new(),
@@ -93,11 +96,28 @@ impl SiteSession {
             return Some(Request::HubNews(proto::HubNews { answer: self.news.encode_to_vec() }));
         }
         if sites.is_gateway(&self.node.status().endpoint) {
-            return self.report_sites();
+            return self.report_evidence().or_else(|| self.report_sites());
         }
         let link = sites.hub_link.borrow().clone();
         let not_at_hub = self.node.view().and_then(|view| view.stats.not_at_hub).map(to_wire);
         self.hub_link.next(link.map(|link| HubLink { not_at_hub, ..link }), Instant::now()).map(Request::HubLink)
+    }
+
+    fn report_evidence(&mut self) -> Option<Request> {
+        let mut report = proto::Evidence::default();
+        while let Some((number, exhibit)) = self.federation.sites.evidence.next(self.evidence) {
+            let size = report.encoded_len();
+            let (list, bytes) = match exhibit {
+                Exhibit::Notice(notice) => (&mut report.notices, notice.encode_to_vec()),
+                Exhibit::Passport(passport) => (&mut report.passports, passport.encode_to_vec()),
+            };
+            if size > 0 && size + bytes.len() > MAX_ANSWER_BYTES / 2 {
+                break;
+            }
+            list.push(bytes);
+            self.evidence = number;
+        }
+        (report != proto::Evidence::default()).then_some(Request::Evidence(report))
     }
 
     fn report_sites(&mut self) -> Option<Request> {

@@ -1,10 +1,12 @@
 //! Nodes of different places pass on the hub's notice, and part when it shuts one out.
 //!
 //! The acceptor opens a stream for that. A message is the number of the sender's notice in 64 bits, a 32-bit length and
-//! the notice. The first message has no notice; later ones are sent when the peer has an older one.
+//! the notice. The first message has no notice; later ones are sent when the peer has an older one. A site also sends
+//! its hub, once, the notices in its [evidence](super::evidence).
 
 use super::close::CloseCode;
 use super::connection::Connection;
+use super::evidence::Exhibit;
 use super::sites::{Sites, Visitor};
 use noq::{RecvStream, SendStream};
 use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _, Signed};
@@ -26,7 +28,7 @@ pub(super) async fn run(sites: &Sites, visitor: &Visitor, connection: &Connectio
             Direction::Out => connection.accept_bi().await?,
         };
         let known = watch::Sender::new(None);
-        tokio::try_join!(write(sites, send, &known), read(sites, recv, &known))
+        tokio::try_join!(write(sites, send, &known, visitor.is_hub()), read(sites, recv, &known))
     };
     // If the stream fails, so does the connection, or the peer does without notices.
     let _ = tokio::join!(shut_out, exchange);
@@ -34,7 +36,12 @@ pub(super) async fn run(sites: &Sites, visitor: &Visitor, connection: &Connectio
 }
 
 /// `known`: the number of the peer's notice, once it has sent it.
-async fn write(sites: &Sites, mut send: SendStream, known: &watch::Sender<Option<u64>>) -> io::Result<()> {
+async fn write(
+    sites: &Sites,
+    mut send: SendStream,
+    known: &watch::Sender<Option<u64>>,
+    is_hub: bool,
+) -> io::Result<()> {
     let (mut states, mut numbers) = (sites.state.subscribe(), known.subscribe());
     let mut is_first = true;
     loop {
@@ -42,11 +49,14 @@ async fn write(sites: &Sites, mut send: SendStream, known: &watch::Sender<Option
         let number = state.standing.notice().hub.number;
         let is_newer = numbers.borrow_and_update().is_some_and(|known| known < number);
         if is_first || is_newer {
-            let notice =
-                state.standing.notice.as_ref().filter(|_| is_newer).map(Signed::encode_to_vec).unwrap_or_default();
-            let length = u32::try_from(notice.len()).map_err(io::Error::other)?;
             known.send_modify(|known| *known = known.map(|known| known.max(number)));
-            send.write_all(&[&number.to_be_bytes()[..], &length.to_be_bytes(), &notice].concat()).await?;
+            send.write_all(&message(number, state.standing.notice.as_ref().filter(|_| is_newer))).await?;
+        }
+        while let Some((at, exhibit)) = sites.evidence.next_for_hub().filter(|_| is_hub) {
+            if let Exhibit::Notice(notice) = exhibit {
+                send.write_all(&message(number, Some(&notice))).await?;
+            }
+            sites.evidence.mark_at_hub(at);
         }
         is_first = false;
         tokio::select! {
@@ -54,6 +64,11 @@ async fn write(sites: &Sites, mut send: SendStream, known: &watch::Sender<Option
             _ = numbers.changed() => {}
         }
     }
+}
+
+fn message(number: u64, notice: Option<&Signed>) -> Vec<u8> {
+    let notice = notice.map(Signed::encode_to_vec).unwrap_or_default();
+    [&number.to_be_bytes()[..], &(notice.len() as u32).to_be_bytes(), &notice].concat()
 }
 
 async fn read(sites: &Sites, mut recv: RecvStream, known: &watch::Sender<Option<u64>>) -> io::Result<()> {

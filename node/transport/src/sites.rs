@@ -2,6 +2,7 @@
 
 use super::certificate::verify_signed_by;
 use super::close::Refusal;
+use super::evidence::Evidence;
 use peat_federation::{Answer, Certificate, Claim, Message as _, Passport, Request, Standing, TrustError};
 use peat_node_core::access::{Origin, Place};
 use peat_node_core::ids::PeerId;
@@ -36,6 +37,10 @@ pub(super) struct Visitor {
 }
 
 impl Visitor {
+    pub(super) const fn is_hub(&self) -> bool {
+        self.site.is_none()
+    }
+
     /// Whether its connection may go on. Only a notice ends it; the end of its certificate does not.
     pub(super) fn is_welcome(&self, standing: &Standing) -> bool {
         standing.hub.lineage.first == self.hub && self.site.as_ref().is_none_or(|site| standing.check(site, 0).is_ok())
@@ -54,6 +59,8 @@ pub struct Sites {
     /// Locked by the session with the operator, while there is one.
     pub requests: Arc<Mutex<mpsc::Receiver<SiteRequest>>>,
     request_queue: mpsc::Sender<SiteRequest>,
+    /// What a restored hub needs to know.
+    pub evidence: Evidence,
 }
 
 impl Default for Sites {
@@ -65,6 +72,7 @@ impl Default for Sites {
             refused: Notify::new(),
             requests: Arc::new(Mutex::new(requests)),
             request_queue,
+            evidence: Evidence::default(),
         }
     }
 }
@@ -87,6 +95,11 @@ impl Sites {
             let Some(state) = state else { return false };
             let mut next = SiteState::clone(state);
             result = next.standing.learn(news);
+            for notice in [&state.standing.notice, &news.notice].into_iter().flatten() {
+                if next.standing.lacks_revocation_of(notice) {
+                    self.evidence.add_notice(notice.clone());
+                }
+            }
             let is_changed = next != **state;
             *state = Arc::new(next);
             is_changed
@@ -135,6 +148,9 @@ impl Sites {
                 verify_signed_by(&keys, leaf, peer, earliest, grace).map_err(|error| refusal(&error))?
             }
         };
+        if let Some(site) = site.as_ref().filter(|_| standing.is_hub()) {
+            self.evidence.add_passport(&site.name, passport);
+        }
         let origin = match &site {
             Some(site) => Origin::Other { place: Place::Site(site.name.as_str().into()), may_order: site.may_order },
             None => Origin::Other { place: Place::Hub, may_order: true },

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
+use kube::api::{Api, PostParams};
 use peat_crds::mesh::federation::HubStatus;
 use peat_crds::names::{annotation, secret};
-use peat_crds::{PeatMesh, PeatMeshStatus};
-use peat_federation::{Invitation, Ledger, Message as _, Signed, Site, Standing, Terms};
+use peat_crds::{PeatMesh, PeatMeshStatus, PeatPeer};
+use peat_federation::{Certificate, Invitation, Ledger, Message as _, Signed, Site, Standing, Terms};
 use peat_operator_core::conditions::{self, NewCondition};
 use peat_operator_core::federation::condition::{EXPOSED, JOINED};
 use peat_operator_core::federation::expose::{self, Store};
@@ -26,6 +27,7 @@ use super::{Context, Reconciler};
 use crate::authority::CertificateAuthority;
 use crate::authority::mesh::{MeshAuthorities, secret_name};
 use crate::authority::secret::SecretError;
+use crate::error::{ErrorChain, is_conflict};
 use crate::records::{MeshState, PeerRecord};
 use crate::reflector::Uid;
 use crate::status::{CONNECTION_MANAGER, apply_status, link_conditions, now};
@@ -123,9 +125,14 @@ impl FederationController {
             let joined = apply_join(authority, mesh, invitation.as_ref(), &wanted);
             let records = apply_sites(authority, mesh, exposed, &wanted, &now);
             let is_hub = authority.federation.joined.is_none();
-            Ok((joined, records, authority.federation.ledger.as_ref().filter(|_| is_hub).map(hub_status)))
+            let ledger = authority.federation.ledger.as_ref().filter(|_| is_hub);
+            let unlisted: Vec<_> = ledger.into_iter().flat_map(Ledger::unlisted).cloned().collect();
+            Ok((joined, records, ledger.map(hub_status), unlisted, ledger.is_some_and(Ledger::lacks_newest_key)))
         });
-        let (joined, records, hub) = update.await?;
+        let (joined, records, hub, unlisted, lacks_key) = update.await?;
+        for certificate in unlisted.iter().filter(|_| !is_deleted) {
+            self.adopt(certificate, &mesh.key).await;
+        }
 
         let mut status = PeatMeshStatus { hub, ..PeatMeshStatus::default() };
         let mut new = Vec::new();
@@ -133,6 +140,7 @@ impl FederationController {
         match (&mesh.expose, &stores) {
             (Some(spec), Some(stores)) => new.push(match unused {
                 Some(uid) => expose::second_authority(&secret_name(&mesh.uid), &secret_name(&MeshUid(uid))),
+                None if lacks_key => expose::outdated_authority(&secret_name(&mesh.uid)),
                 None => expose::condition(spec, stores.as_deref()),
             }),
             (None, Some(Ok(_))) => {}
@@ -159,7 +167,9 @@ impl FederationController {
                 terms.as_ref().and_then(|_| records.get(&peer.name).unwrap_or(&Err(Rejection::NoHub)).as_ref());
             self.write_site(peer, record.map(|(site, certificate)| (site, certificate.clone())), &running).await?;
         }
-        let is_pending = matches!(joined, Some(Err(_))) || exposed.iter().any(|store| store.addresses.is_empty());
+        let is_pending = matches!(joined, Some(Err(_)))
+            || !unlisted.is_empty()
+            || exposed.iter().any(|store| store.addresses.is_empty());
         let is_idle = !has_services && peers.is_empty() && joined.is_none();
         Ok(Action::RequeueAfter(if is_pending {
             PENDING_INTERVAL
@@ -168,6 +178,21 @@ impl FederationController {
         } else {
             POLL_INTERVAL
         }))
+    }
+
+    /// Creates the PeatPeer of a site that has none. If that keeps failing, the ledger revokes the site.
+    async fn adopt(&self, certificate: &Certificate, mesh: &NamespacedName) {
+        let (api, site) =
+            (Api::<PeatPeer>::namespaced(self.context.client.clone(), &mesh.namespace), &certificate.name);
+        match api.create(&PostParams::default(), &site::adopted(certificate, mesh)).await {
+            Ok(_) => {
+                tracing::warn!(%mesh, site, "created the PeatPeer of a site that has joined after the backup of this hub")
+            }
+            Err(error) if is_conflict(&error) => {}
+            Err(error) => {
+                tracing::warn!(%mesh, site, error = %ErrorChain(&error), "cannot create the PeatPeer of a site")
+            }
+        }
     }
 
     /// None if the mesh names none, or its Secret does not exist.

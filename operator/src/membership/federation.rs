@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use peat_crds::PeatMeshStatus;
-use peat_federation::{Answer, Message as _, Request};
+use peat_federation::{Answer, Message as _, Passport, Request, Signed};
 use peat_operator_core::conditions;
 use peat_operator_core::federation::{join, not_at_hub, site};
 use peat_operator_core::mesh::ValidatedMesh;
@@ -54,7 +54,26 @@ pub(super) async fn store_news(context: &Context, mesh: &ValidatedMesh, news: &[
     let news = Answer::decode(news).unwrap_or_default();
     let learn = |authority: &mut CertificateAuthority| match &mut authority.federation.joined {
         Some(joined) => drop(joined.learn(&news)),
-        None => drop(authority.with_ledger(mesh, now().0, |ledger, issuer| ledger.recover(&news, issuer))),
+        None => drop(authority.with_ledger(mesh, now().0, |ledger, issuer| {
+            news.notice.iter().for_each(|notice| ledger.recover(notice, issuer));
+        })),
+    };
+    update(context, mesh, learn).await
+}
+
+/// Adds what sites have shown a gateway to the ledger, which verifies it again.
+pub(super) async fn store_evidence(
+    context: &Context,
+    mesh: &ValidatedMesh,
+    evidence: wire::Evidence,
+) -> Result<(), SecretError> {
+    let passports: Vec<_> = evidence.passports.iter().filter_map(|bytes| Passport::decode(&bytes[..]).ok()).collect();
+    let notices: Vec<_> = evidence.notices.iter().filter_map(|bytes| Signed::decode(&bytes[..]).ok()).collect();
+    let learn = |authority: &mut CertificateAuthority| {
+        authority.with_ledger(mesh, now().0, |ledger, issuer| {
+            passports.iter().for_each(|passport| ledger.witness(passport, issuer));
+            notices.iter().for_each(|notice| ledger.recover(notice, issuer));
+        });
     };
     update(context, mesh, learn).await
 }

@@ -306,8 +306,11 @@ impl Session {
                 }
                 Ok(())
             }
+            Some(Request::Evidence(evidence)) if self.store.is_some() => {
+                Ok(Box::pin(federation::store_evidence(&self.context, &*self.mesh()?, evidence)).await?)
+            }
             // Only stores are gateways.
-            Some(Request::SiteRequest(_)) => Ok(()),
+            Some(Request::SiteRequest(_) | Request::Evidence(_)) => Ok(()),
             Some(Request::Hello(_) | Request::Proof(_)) => Err(ProtocolError::Repeated.into()),
             // A message that only a newer version of the protocol has.
             None => Ok(()),

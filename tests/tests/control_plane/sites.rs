@@ -4,6 +4,7 @@
 mod gateways;
 mod hub_outage;
 mod joining;
+mod old_backup;
 mod parts;
 mod place;
 mod released;

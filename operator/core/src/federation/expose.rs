@@ -114,6 +114,16 @@ pub fn second_authority(used: &str, unused: &str) -> NewCondition {
     NewCondition::unmet(EXPOSED, "SecondAuthority", message)
 }
 
+/// The condition `Exposed` of a mesh whose authority is from a backup that is older than its last rotation.
+pub fn outdated_authority(secret: &str) -> NewCondition {
+    let message = format!(
+        "the sites know a newer key than Secret {secret} has, so they learn of no new gateway or revocation: replace \
+         the data of the Secret from a backup made after the last rotation. Without one, create a new mesh and invite \
+         the sites again"
+    );
+    NewCondition::unmet(EXPOSED, "AuthorityOutdated", message)
+}
+
 /// The condition `Exposed`. `stores`: or the reason and message of a Service that cannot be written.
 pub fn condition(spec: &ExposeSpec, stores: Result<&[Store], &(&'static str, String)>) -> NewCondition {
     let stores = match stores {

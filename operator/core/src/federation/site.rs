@@ -1,10 +1,11 @@
 //! The PeatPeer of a site: its terms for the ledger, and its status.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-use peat_crds::PeatPeer;
-use peat_crds::peer::site::{SiteConnection, SiteStatus, SiteType};
-use peat_crds::peer::{PeatPeerStatus, PeerPhase, PeerSummary};
-use peat_federation::{Message as _, Signed, Site, SiteError, Terms};
+use peat_crds::names::annotation;
+use peat_crds::peer::site::{SiteConnection, SiteSpec, SiteStatus, SiteType};
+use peat_crds::peer::{MeshRef, PeatPeerStatus, PeerPhase, PeerSummary, PeerType};
+use peat_crds::{PeatPeer, PeatPeerSpec};
+use peat_federation::{Certificate, Message as _, Signed, Site, SiteError, Terms};
 
 use super::condition::CONNECTED;
 use super::{seconds, time};
@@ -54,6 +55,7 @@ impl Rejection {
             Self::Namespace(_) => "NamespaceNotAdmitted",
             Self::Name | Self::Incomplete | Self::Key(_) => "InvalidSite",
             Self::NoHub => "NoHub",
+            Self::Ledger(SiteError::RevokedSinceBackup(_)) => "RevokedSinceBackup",
             Self::Ledger(_) => "SiteConflict",
         }
     }
@@ -78,6 +80,19 @@ pub fn terms(peer: &PeatPeer, mesh: &ValidatedMesh) -> Result<Terms, Rejection> 
     };
     let (admits, is_cluster) = (key.parse::<EndpointId>()?.0.to_vec(), site.kind == SiteType::Cluster);
     Ok(Terms { admits, invited_until, is_cluster, may_order: site.may_order, renewal: site.renewal.unwrap_or(0) })
+}
+
+/// The PeatPeer of a site that has shown a valid `certificate` of `mesh`, and has none.
+pub fn adopted(certificate: &Certificate, mesh: &NamespacedName) -> PeatPeer {
+    let kind = if certificate.is_cluster { SiteType::Cluster } else { SiteType::Machine };
+    let (key, may_order) = (Some(hex::encode(&certificate.key)), certificate.may_order);
+    let site = Some(SiteSpec { kind, key, may_order, ..SiteSpec::default() });
+    let mesh_ref = MeshRef { namespace: mesh.namespace.clone(), name: mesh.name.clone(), uid: None };
+    let spec = PeatPeerSpec { kind: PeerType::Site, mesh_ref, pod_ref: None, external: None, site };
+    let mut peer = PeatPeer::new(&certificate.name, spec);
+    peer.metadata.namespace = Some(mesh.namespace.clone());
+    peer.metadata.annotations = Some([(annotation::ADOPTED.to_owned(), "true".to_owned())].into());
+    peer
 }
 
 /// The status of a site, without its connection. `record`: its entry in the ledger, and the certificate to show.

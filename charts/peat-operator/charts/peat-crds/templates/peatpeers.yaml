@@ -170,7 +170,9 @@ spec:
                     description: Whether the site may write orders (`commands`, `desired`) and collection policies, and pass those of the hub on.
                     type: boolean
                   renewal:
-                    description: 'With `key`: the operator issues a new certificate whenever this number changes, for a site without a link.'
+                    description: |-
+                      The operator issues a new certificate whenever this number changes: for a site without a link, or to admit one
+                      that was revoked after the backup from which the hub is restored.
                     format: int64
                     type: integer
                   type:

@@ -1,0 +1,168 @@
+//! Brings a ledger that was restored from a backup up to date.
+//!
+//! The ledger that was lost has signed notices and certificates since the backup, and the sites still have them. A notice
+//! shows whom it has revoked, and a certificate whom it has admitted. No ledger knows that it was restored, so both are
+//! always checked, and change nothing if the ledger has issued them itself.
+
+use super::{Issuer, Ledger, Site};
+use crate::lineage::Lineage;
+use crate::signed::Signed;
+use crate::standing::Passport;
+use crate::statements::{Certificate, Notice, name_hash};
+use prost::Message;
+
+/// Most revocations of one site that are remembered one by one.
+const MAX_KNOWN_VOIDS: usize = 4;
+
+/// A site that cannot be listed within so many seconds is revoked. Nobody could see it, or revoke it.
+const LISTING_TIME: u64 = 300;
+
+/// A certificate that this ledger has not issued.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct Witness {
+    #[prost(message, required, tag = "1")]
+    certificate: Certificate,
+    /// Since when its site is known to be unlisted, or 0.
+    #[prost(uint64, tag = "2")]
+    unlisted_since: u64,
+}
+
+impl Site {
+    fn knows_void(&self, serial: u64) -> bool {
+        serial <= self.known_until || self.known_voids.contains(&serial)
+    }
+
+    pub(super) fn record_void(&mut self, serial: u64) {
+        if !self.knows_void(serial) {
+            self.known_voids.push(serial);
+            self.known_voids.sort_unstable();
+        }
+        if self.known_voids.len() > MAX_KNOWN_VOIDS {
+            self.known_until = self.known_voids.remove(0);
+        }
+    }
+}
+
+impl Ledger {
+    /// Takes over the revocations of a notice of this hub, whether it is newer than the present one or not.
+    pub fn recover(&mut self, signed: &Signed, issuer: Issuer<'_>) {
+        let Some(Notice { hub, voided }) = signed.unverified().filter(|notice: &Notice| {
+            let (theirs, ours) = (&notice.hub.lineage, issuer.lineage);
+            let is_trusted = theirs.extends(ours) || ours.trusted_keys(issuer.now).contains(&theirs.newest());
+            is_trusted && self.notice.is_some() && signed.verify::<Notice>(&theirs.newest()).is_some()
+        }) else {
+            return;
+        };
+        self.upgrade();
+        self.note_rotations(&hub.lineage, issuer);
+        let is_newer = hub.number > self.hub.number;
+        if is_newer {
+            (self.hub.number, self.notice) = (hub.number, None);
+        }
+        let revoked = self.sites.iter().filter_map(|(name, site)| {
+            let serial = *voided.get(&name_hash(name)).filter(|serial| !site.knows_void(**serial))?;
+            Some((name.clone(), serial, site.serial >= serial))
+        });
+        for (name, serial, is_renewed) in revoked.collect::<Vec<_>>() {
+            self.void(&name, serial, issuer);
+            self.sites.entry(name.clone()).and_modify(|site| site.is_revoked = true);
+            if is_renewed {
+                // The site was first, and has a certificate of this ledger.
+                self.void(&name, self.next_number(issuer), issuer);
+            }
+        }
+        // A serial is a time in milliseconds. An old notice has entries whose certificates have ended.
+        for (site, serial) in voided.into_iter().filter(|(_, at)| is_newer || at / 1000 + issuer.lifetime >= issuer.now)
+        {
+            if self.voided.get(&site).is_none_or(|void| void.serial < serial) {
+                self.voided.entry(site).or_default().raise(serial, issuer.now + issuer.lifetime);
+            }
+        }
+        self.publish(issuer);
+    }
+
+    /// A site has connected with `passport`. If the ledger lacks its certificate, [`Ledger::set_sites`] takes that over.
+    pub fn witness(&mut self, passport: &Passport, issuer: Issuer<'_>) {
+        let shown = Lineage { first: issuer.lineage.first.clone(), links: passport.hub_links.clone() };
+        self.note_rotations(&shown, issuer);
+        let is_own = |new: &Certificate| {
+            self.sites.get(&new.name).is_some_and(|site| site.key == new.key && new.serial <= site.serial)
+        };
+        if passport.certificate.as_ref().and_then(Certificate::unverified).is_none_or(|new| is_own(&new)) {
+            return;
+        }
+        let claim = self.standing().and_then(|standing| standing.verify(passport, issuer.now).ok());
+        let Some(certificate) = claim.and_then(|claim| claim.site) else { return };
+        let witness = self.witnessed.entry(certificate.name.clone()).or_default();
+        if witness.certificate.serial < certificate.serial {
+            witness.certificate = certificate;
+        }
+    }
+
+    /// The certificates of sites that have connected, and are not among those of [`Ledger::set_sites`].
+    pub fn unlisted(&self) -> impl Iterator<Item = &Certificate> {
+        self.witnessed.values().map(|witness| &witness.certificate)
+    }
+
+    /// Whether the authority was rotated after the backup. Sites then accept no notice of this ledger.
+    pub fn lacks_newest_key(&self) -> bool {
+        self.rotations_seen > self.hub.lineage.links.len() as u64
+    }
+
+    fn note_rotations(&mut self, shown: &Lineage, issuer: Issuer<'_>) {
+        if shown != issuer.lineage && shown.extends(issuer.lineage) {
+            self.rotations_seen = self.rotations_seen.max(shown.links.len() as u64);
+        }
+    }
+
+    /// The records of an earlier release are complete up to its last notice.
+    pub(super) fn upgrade(&mut self) {
+        let old = self.sites.values_mut().filter(|site| site.known_until == 0);
+        old.for_each(|site| site.known_until = self.hub.number);
+    }
+
+    pub(super) fn apply_witnessed(&mut self, issuer: Issuer<'_>) {
+        for (name, mut witness) in std::mem::take(&mut self.witnessed) {
+            if self.voided.get(&name_hash(&name)).is_some_and(|void| witness.certificate.serial < void.serial) {
+                continue;
+            }
+            if witness.unlisted_since == 0 {
+                witness.unlisted_since = issuer.now;
+            }
+            let now = self.next_number(issuer).max(witness.certificate.serial + 1);
+            let void = match self.sites.get_mut(&name).filter(|site| !site.is_removed) {
+                Some(site) => take_over(site, witness.certificate, now),
+                None if issuer.now > witness.unlisted_since + LISTING_TIME => Some(now),
+                None => {
+                    self.witnessed.insert(name, witness);
+                    continue;
+                }
+            };
+            if let Some(serial) = void {
+                self.void(&name, serial, issuer);
+                // New certificates get the number of the notice.
+                self.hub.number = self.hub.number.max(serial);
+            }
+        }
+    }
+}
+
+/// Makes `shown` the last certificate of `site`, unless a later one is. Returns the serial below which certificates must
+/// be voided, if any must. `now`: one above all serials so far.
+fn take_over(site: &mut Site, shown: Certificate, now: u64) -> Option<u64> {
+    let is_newer_than_terms = shown.serial > site.known_until;
+    if !site.key.is_empty() && site.key != shown.key && shown.serial < site.known_until.max(site.serial) {
+        // An earlier holder of the name, or the same cluster before a rotation.
+        let first_own = if site.serial == 0 { site.known_until } else { site.known_until.min(site.serial) };
+        return (shown.serial < first_own).then_some(first_own);
+    }
+    let (terms, is_first) = (&site.terms, site.serial == 0);
+    let has_same_terms = (terms.is_cluster, terms.may_order) == (shown.is_cluster, shown.may_order);
+    // The terms are those of the backup, and must not give back a right that was withdrawn since.
+    site.is_revoked =
+        terms.is_cluster != shown.is_cluster || is_newer_than_terms && terms.may_order && !shown.may_order;
+    site.known_until = if is_first { shown.serial } else { site.known_until.max(shown.serial) };
+    (site.key, site.serial, site.issued) = (shown.key, shown.serial, if has_same_terms { shown.issued } else { 0 });
+    site.not_after = site.not_after.max(shown.not_after);
+    (!has_same_terms).then_some(now)
+}
