@@ -267,7 +267,7 @@ pub struct EnvVar {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct StorageSpec {
-    /// Size limit of the disk volume. The kubelet evicts a pod that exceeds it.
+    /// Size limit of the disk volume. The sidecar refuses writes before it is reached.
     #[serde(default = "default_size_limit")]
     #[schemars(schema_with = "schema::quantity")]
     #[x_kube(validation = Rule::new("quantity(string(self)).compareTo(quantity('64Mi')) >= 0")

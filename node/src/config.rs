@@ -74,6 +74,8 @@ pub struct Config {
     pub attachments: AttachmentConfig,
     /// Quotas on puts.
     pub quotas: QuotaLimits,
+    /// The size of the volume, if its file system does not decide.
+    pub disk_limit: Option<u64>,
     /// Encryption of documents.
     pub document_cipher: DocumentCipher,
     /// Garbage collection of tombstones.
@@ -169,6 +171,7 @@ impl Config {
             files: files::parse(files, api.has_registry, attachments.is_on(), &mut warnings)?,
             attachments,
             quotas: quotas(documents)?,
+            disk_limit: limit(flags::DISK_LIMIT, &documents.disk_limit_bytes)?,
             document_cipher: document_encryption(&documents.encryption_key, &documents.encryption_key_file)?,
             gc: gc(documents, &mut warnings)?,
             grace_period: seconds(flags::GRACE_PERIOD, &node.grace_period_secs)?,

@@ -17,7 +17,7 @@ use crate::shutdown::{calls_timeout, drain_timeout};
 use mesh::Mesh;
 use peat_files::FileError;
 use peat_node_api::{Api, Listen};
-use peat_node_identity::{Identity, write_private_file};
+use peat_node_identity::{Identity, NODE_ID_FILE, write_private_file};
 use peat_node_service::attachments::{self, Sender};
 use peat_node_service::command_policy;
 use peat_node_service::handle::NodeHandle;
@@ -36,9 +36,6 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::info;
 use watchdog::Watchdog;
-
-/// File in the data folder with the generated id of a node that has no `--node-id`.
-const NODE_ID_FILE: &str = "node-id";
 
 /// Checks the files that the node follows while it runs.
 ///

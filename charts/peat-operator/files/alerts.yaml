@@ -119,21 +119,35 @@ groups:
           description: "{{ $labels.namespace }}/{{ $labels.pod }} refuses writes of its application and documents of peers."
           runbook: docs/operate/alerts.md#peatnodewritesfailing
       - alert: PeatStoreFillingUp
-        # Without a quota, the limit is unknown. 512 MiB are half of the default of spec.sidecar.storage.sizeLimit.
+        # Nodes of earlier releases have no budget. 512 MiB are half of the default of spec.sidecar.storage.sizeLimit.
         expr: >-
           max without (quota) (peat_node_quota_near{quota!="put-rate"}) == 1
-          or peat_node_store_disk_bytes > 512 * 1024 * 1024
-          unless max without (quota) (peat_node_quota_limit{quota="bytes"})
-          or peat_node_disk_free_bytes < 2 * peat_node_store_disk_bytes
+          or peat_node_disk_pressure >= 1
+          or (
+            peat_node_store_disk_bytes > 512 * 1024 * 1024
+            unless max without (quota) (peat_node_quota_limit{quota="bytes"})
+            or peat_node_disk_free_bytes < 2 * peat_node_store_disk_bytes
+          ) unless peat_node_disk_pressure
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: The store of a Peat node runs out of space
           description: >-
-            {{ $labels.namespace }}/{{ $labels.pod }} nears its quota, its volume's limit or the end of its disk. All pods
+            {{ $labels.namespace }}/{{ $labels.pod }} has used 80 % of its quota or its disk budget. All pods
             of a mesh have the same documents, so all get there together.
           runbook: docs/operate/alerts.md#peatstorefillingup
+      - alert: PeatDiskFull
+        expr: peat_node_disk_pressure >= 2
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: A Peat node refuses puts, because its disk is full
+          description: >-
+            {{ $labels.namespace }}/{{ $labels.pod }} has used its disk budget. Delete documents or files, or enlarge
+            its volume.
+          runbook: docs/operate/alerts.md#peatdiskfull
       - alert: PeatStoreDamaged
         expr: >-
           peat_node_rows_set_aside > max_over_time(peat_node_rows_set_aside[1h] offset 15m)

@@ -533,6 +533,10 @@ export interface PeersResponse {
   notAtHub?: NotAtHub;
   /** Files whose content may be only on this node. Their descriptions count as documents. */
   unsentFiles?: string;
+  /** The disk space at which the node refuses puts, and how much of it is used. That counts documents,
+   * histories, files, journals, and the space that the store needs to compact its tables. */
+  diskBudgetBytes?: string;
+  diskUsedBytes?: string;
 }
 
 /** Writes and deletes of a site that its hub has not confirmed. */

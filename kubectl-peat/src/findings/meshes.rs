@@ -18,7 +18,8 @@ pub(super) const DURABLE: &str = "Durable";
 /// Reason of the finding that they would not.
 pub(super) const NOT_DURABLE: &str = "NotDurable";
 /// Conditions that have findings of their own.
-const EXPLAINED: [&str; 6] = [
+const EXPLAINED: [&str; 7] = [
+    condition::DISK_AVAILABLE,
     condition::ACCEPTED,
     condition::AUTHORITY_READY,
     condition::INJECTION_READY,
@@ -70,6 +71,10 @@ fn mesh_faults(objects: &Objects, mesh: &PeatMesh, now: Timestamp) -> Vec<Findin
         let problem = "it is paused: the operator writes no ConfigMaps for it, and new pods do not join";
         let hint = "set spec.paused to false";
         findings.push(Finding::new("MeshPaused", object(), problem, hint, MESH));
+    }
+    if let Some(disk) = unmet(condition::DISK_AVAILABLE) {
+        let docs = "docs/operate/storage.md#the-disk-is-full";
+        findings.push(Finding::new("DiskPressure", object(), disk.message.clone(), "do what it says", docs));
     }
     let docs = "docs/kubernetes/persistence.md#the-condition-durable";
     if let Some(durable) = unmet(DURABLE) {

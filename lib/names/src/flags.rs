@@ -73,6 +73,7 @@ numbers! {
     QUOTA_BYTES: "quota-bytes", Count, 1..=UNLIMITED, 0;
     QUOTA_DOCUMENTS: "quota-documents", Count, 1..=UNLIMITED, 0;
     QUOTA_PUT_RATE: "quota-put-rate", Count, 1..=UNLIMITED, 0;
+    DISK_LIMIT: "disk-limit-bytes", Bytes, 8_388_608..=UNLIMITED, 0;
     FILES_MAX_BYTES: "files-max-bytes", Bytes, 65_536..=UNLIMITED, 0;
     FILES_RATE: "files-rate", Bytes, 100..=UNLIMITED, 0;
     ATTACHMENT_FILE_BYTES: "attachment-max-file-bytes", Bytes, 0..=UNLIMITED, 256 << 20;

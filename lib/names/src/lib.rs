@@ -195,6 +195,9 @@ pub mod env {
     /// Whether the node's data ends with its pod. Images of earlier releases ignore it.
     pub const EPHEMERAL: &str = "PEAT_NODE_EPHEMERAL";
 
+    /// The size limit of the node's volume. `spec.sidecar.env` may override it, except in stores. Images of earlier
+    /// releases ignore it.
+    pub const DISK_LIMIT: &str = "PEAT_NODE_DISK_LIMIT_BYTES";
     /// Which files a node keeps. `spec.sidecar.env` sets it, and stores then keep all.
     pub const FILES: &str = "PEAT_NODE_FILES";
     /// Disk space for files. `spec.sidecar.env` may override it, except in stores.

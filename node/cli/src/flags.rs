@@ -152,8 +152,12 @@ pub struct DocumentFlags {
     /// 1572864]
     #[arg(long, value_name = "BYTES")]
     pub max_document_bytes: Option<String>,
-    /// Bytes of documents and histories at which the node refuses puts. Documents from peers are always accepted
-    /// [default: no limit]
+    /// Disk space that documents, histories and files may take together, such as `1Gi`. Set it if the volume has a limit
+    /// that its file system does not show [default: the free space of the file system]
+    #[arg(long, value_name = "BYTES")]
+    pub disk_limit_bytes: Option<String>,
+    /// Bytes of live documents and their histories at which the node refuses puts. It does not limit documents from
+    /// peers [default: no limit]
     #[arg(long, value_name = "BYTES")]
     pub quota_bytes: Option<String>,
     /// Number of documents at which the node refuses puts of new ones [default: no limit]

@@ -364,13 +364,28 @@ impl Catalog {
         if lacking(self) > self.freeable || self.room() < bytes {
             return false;
         }
+        self.evict(bytes);
+        true
+    }
+
+    /// Frees space until `bytes` more fit, or nothing is left that may give way.
+    pub(crate) fn evict(&mut self, bytes: u64) {
+        let fits = |catalog: &Self| catalog.used + bytes <= catalog.capacity;
+        if fits(self) {
+            return;
+        }
         let contents = self.contents.iter().filter(|(_, content)| content.may_give_way(self.mode));
         let mut order: Vec<_> = contents.map(|(id, found)| (found.is_described(), found.touched, *id)).collect();
         order.sort_unstable_by(|a, b| b.cmp(a));
-        while let Some((.., id)) = order.pop().filter(|_| lacking(self) > 0) {
+        while let Some((.., id)) = order.pop().filter(|_| !fits(self)) {
             self.remove(id);
         }
-        true
+    }
+
+    /// Bytes on disk or reserved, and those of them that do not give way.
+    pub(crate) fn usage(&mut self) -> (u64, u64) {
+        self.room();
+        (self.used, self.used.saturating_sub(self.freeable))
     }
 
     /// Reserves the space for a content that is about to arrive.
@@ -405,7 +420,7 @@ impl Catalog {
             self.remove(id);
         }
         // Documents may have taken the disk, or the limit is lower than at the last start.
-        self.make_room(0);
+        self.evict(0);
         let room = self.room();
         let is_over = |content: &Content| match content.obstacle {
             Some(Obstacle::Space) => disk_bytes(content.spec.size) <= room,

@@ -5,6 +5,8 @@
 //! with AES-256-GCM, by a key from the salt and the data key in the file `seal`. Its place is its nonce: a piece is
 //! checked before it is written, so one place only ever gets one plaintext.
 
+pub(crate) mod backup;
+
 use crate::encryption::{aead, failed};
 use crate::spec::{CHUNK_BYTES, Hash, Hasher, Id, Spec};
 use peat_store::encryption::at_rest::{self, StoreKeyError, StoreKeys};

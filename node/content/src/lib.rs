@@ -16,8 +16,12 @@ mod wire;
 
 pub use catalog::{Claim, Mode, Totals};
 pub use description::{Description, DescriptionError, Priority, View, names_node};
+pub use disk::backup::{ContentFolder, restore_content};
 pub use disk::{OpenError, has_content};
 pub use encryption::ContentKey;
 pub use exchange::{Conditions, State, Status, Violation};
 pub use service::{Config, Contents, Draining, Lease, Link, PutError, Reader, Upload};
 pub use spec::{Hash, MAX_BYTES, Spec};
+
+/// The folder of the content, in the data folder.
+pub const FOLDER: &str = "files";

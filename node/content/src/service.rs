@@ -67,6 +67,8 @@ struct Shared {
     reports: Notify,
     sent: AtomicU64,
     received: AtomicU64,
+    /// Bytes that the disk budget leaves for content.
+    allowance: AtomicU64,
 }
 
 impl Shared {
@@ -154,6 +156,7 @@ impl Contents {
             reports,
             sent,
             received,
+            allowance: AtomicU64::new(u64::MAX),
         }));
         contents.measure_disk().await?;
         Ok(contents)
@@ -199,6 +202,25 @@ impl Contents {
     /// Figures of all contents.
     pub fn totals(&self) -> Totals {
         self.step(|exchange, _| exchange.catalog.totals())
+    }
+
+    /// Bytes that content takes on disk.
+    pub fn used_bytes(&self) -> u64 {
+        self.step(|exchange, _| exchange.catalog.used)
+    }
+
+    /// The same, and those of them that do not give way to documents. Visits every content.
+    pub fn usage(&self) -> (u64, u64) {
+        self.step(|exchange, _| exchange.catalog.usage())
+    }
+
+    /// Limits content to what the disk budget leaves for it. Copies that other nodes have give way at once.
+    pub fn set_allowance(&self, bytes: u64) {
+        self.0.allowance.store(bytes, Ordering::Relaxed);
+        self.step(|exchange, _| {
+            exchange.catalog.capacity = exchange.catalog.capacity.min(bytes);
+            exchange.catalog.evict(0);
+        });
     }
 
     /// Bytes of content that were sent and received since the start.
@@ -268,9 +290,10 @@ impl Contents {
 
     async fn measure_disk(&self) -> io::Result<()> {
         let spare = self.blocking(Disk::spare_bytes).await?;
+        let limit = self.0.allowance.load(Ordering::Relaxed).min(self.0.config.max_bytes.unwrap_or(u64::MAX));
         self.step(|exchange, _| {
             let capacity = u64::try_from(i128::from(exchange.catalog.used) + spare).unwrap_or(0);
-            exchange.catalog.capacity = capacity.min(self.0.config.max_bytes.unwrap_or(u64::MAX));
+            exchange.catalog.capacity = capacity.min(limit);
         });
         Ok(())
     }

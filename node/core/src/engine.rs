@@ -4,6 +4,7 @@
 mod access;
 mod broadcast;
 mod concerns;
+mod disk;
 mod drain;
 mod first_sync;
 mod flush;
@@ -196,6 +197,7 @@ impl MeshEngine {
             stage: first_sync.committed,
             is_leaving: false,
             disk_fault: None,
+            is_full: false,
             has_disk_failed: false,
             uptime: Duration::ZERO,
             rng: ChaCha8Rng::from_seed(seed),
@@ -316,6 +318,8 @@ impl MeshEngine {
                     }
                 }
             }
+            Input::CollectEarly { keys } => keys.iter().for_each(|key| self.collect_early(key, batch)),
+            Input::DiskFull(is_full) => self.set_full(is_full),
             Input::Files(report) => self.on_files(report),
             // Anybody can announce a peer, so its handshake counts for more.
             Input::PeerIsPartial { peer, .. } if self.neighbours.contains_key(&peer) => {}
@@ -429,16 +433,6 @@ impl MeshEngine {
             self.neighbours.values_mut().for_each(Neighbour::restart_acks);
         }
         self.neighbours.values_mut().for_each(|neighbour| neighbour.on_commit_failed(&self.local));
-    }
-
-    /// Commits fail for this reason, or succeed again. Neighbours are notified, so that they can say why their writes are
-    /// not stored.
-    pub fn set_disk_fault(&mut self, fault: Option<StorageFault>) {
-        // The frames of a failed commit are dropped, so each failure repeats the report.
-        if std::mem::replace(&mut self.local.disk_fault, fault).or(fault).is_some() {
-            self.local.has_disk_failed = true;
-            self.neighbours.values_mut().for_each(|neighbour| neighbour.report_disk(fault));
-        }
     }
 
     /// The commit of `outputs` has failed: leaves in them what the driver must still do.

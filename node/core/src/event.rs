@@ -151,6 +151,10 @@ pub enum Input {
     ReadConflicts { request: RequestId, key: Key },
     /// These documents may have expired, or their tombstones may be due for collection.
     Expire { keys: Vec<Key> },
+    /// The disk runs short: collects these tombstones before their time, which frees their histories.
+    CollectEarly { keys: Vec<Key> },
+    /// Whether the disk budget is used up. The node then stores only deletes and settings of its peers, and they pause.
+    DiskFull(bool),
     /// `source` names `peer` as a dial candidate. The addresses replace its earlier ones.
     AddCandidate { source: Source, peer: PeerId, addresses: Vec<Address> },
     /// Discovery says whether `peer` holds only a part. Reported before its `AddCandidate`.

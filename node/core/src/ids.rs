@@ -102,6 +102,11 @@ pub fn is_reserved(collection: &str) -> bool {
     matches!(collection, POLICY_COLLECTION | ADDRESS_COLLECTION | FILE_COLLECTION | RECEIPT_COLLECTION)
 }
 
+/// Whether a node with a full disk takes documents of `collection`. They are few, and a policy may free space.
+pub(crate) fn is_essential(collection: &str) -> bool {
+    matches!(collection, POLICY_COLLECTION | ADDRESS_COLLECTION)
+}
+
 /// Stands for the collections, or the partitions, that are not named. No name has a `:`.
 pub(crate) const OTHER: &str = ":";
 

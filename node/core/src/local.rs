@@ -43,6 +43,8 @@ pub(crate) struct Local {
     pub(crate) is_leaving: bool,
     /// Why commits fail, if they do.
     pub(crate) disk_fault: Option<StorageFault>,
+    /// Whether the disk budget is used up.
+    pub(crate) is_full: bool,
     pub(crate) has_disk_failed: bool,
     /// Uptime of the present input or flush.
     pub(crate) uptime: Duration,
@@ -51,6 +53,11 @@ pub(crate) struct Local {
 }
 
 impl Local {
+    /// What neighbours are told about the disk.
+    pub(crate) fn disk_state(&self) -> Option<StorageFault> {
+        self.disk_fault.or_else(|| self.is_full.then_some(StorageFault::DiskFull))
+    }
+
     /// Reports to custody that the row of `key` has changed: by a local write, or by a merge.
     pub(crate) fn record_change(&mut self, key: &Key, sender: Option<Sender>, batch: &PendingRows<'_>) {
         // A peer that holds less may hold even less after its next start.

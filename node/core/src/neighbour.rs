@@ -27,6 +27,7 @@ use std::time::Duration;
 
 mod ack_frames;
 mod acks;
+mod collected;
 mod compare;
 mod comparison;
 mod confirm;
@@ -36,6 +37,7 @@ mod deletes;
 mod documents;
 mod filter;
 mod first_sync;
+mod full_disk;
 mod lifecycle;
 mod probes;
 mod receipts;
@@ -87,7 +89,7 @@ pub(crate) struct Neighbour {
     digests: BTreeSet<Bucket>,
     /// Buckets whose keys are to be sent, with the key behind which the list continues.
     key_lists: BTreeMap<Bucket, Option<Key>>,
-    /// Tombstones to report as collected: the peer named them, and this node has collected them.
+    /// Tombstones to report as collected: the peer named them, or this node has collected them early.
     collected: BTreeMap<Key, Version>,
     /// How changes are pushed to the peer, and by it.
     push: PushState,
@@ -124,6 +126,8 @@ pub(crate) struct Neighbour {
     /// Uptime at which this node opens the next comparison of roots.
     next_root: Duration,
     comparisons: Comparisons,
+    /// Comparisons since one of the two disks became full.
+    paused_comparisons: u32,
     /// Whether the roots were equal at some time on this connection.
     was_equal: bool,
     first_sync: first_sync::Progress,
@@ -182,6 +186,7 @@ impl Neighbour {
             must_send_root: false,
             next_root: Duration::ZERO,
             comparisons: Comparisons::default(),
+            paused_comparisons: 0,
             was_equal: false,
             first_sync: first_sync::Progress::default(),
             next_ack_repeat: Duration::ZERO,
@@ -340,13 +345,6 @@ impl Neighbour {
             || self.one_way.has_work(uptime)
             || self.next_root <= uptime
             || self.push.has_work(uptime)
-    }
-
-    /// Tells the peer that a tombstone that it named is collected here.
-    fn report_collected(&mut self, key: &Key, version: Version) {
-        if self.supports_version_2 && self.flow.sends(key) {
-            self.collected.insert(key.clone(), version);
-        }
     }
 
     /// Records whether content of this version left gaps. Returns whether it did so before: then the peer has no more

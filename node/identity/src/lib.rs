@@ -24,6 +24,9 @@ use tracing::warn;
 /// Name of the key file: the secret key as 64 hexadecimal digits and a newline, readable by its owner only.
 pub const KEY_FILE: &str = "endpoint.key";
 
+/// File in the data folder with the generated id of a node that has no `--node-id`.
+pub const NODE_ID_FILE: &str = "node-id";
+
 /// Why a key could not be loaded or generated.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {

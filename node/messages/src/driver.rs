@@ -87,6 +87,8 @@ pub fn changes_view(input: &Input) -> bool {
         | Input::AwaitConcern { .. }
         | Input::ReadConflicts { .. }
         | Input::Expire { .. }
+        | Input::CollectEarly { .. }
+        | Input::DiskFull(_)
         | Input::Frame { .. }
         | Input::Sent { .. }
         | Input::HandshakeWasted { .. }

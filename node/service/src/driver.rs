@@ -12,6 +12,7 @@ mod uptime;
 pub use health::{CommitState, DriverHealth};
 pub use metrics::DriverMetrics;
 
+use crate::budget::{Budget, Level};
 use crate::changes::RecentChanges;
 use crate::quota::{QuotaLimits, Quotas};
 use arc_swap::ArcSwapOption;
@@ -52,6 +53,8 @@ pub struct Setup<N> {
     pub config: Config,
     /// How much applications may store.
     pub quotas: QuotaLimits,
+    /// The disk budget.
+    pub budget: Arc<Budget>,
     /// The store.
     pub store: Arc<dyn Store>,
     /// Connections to peers.
@@ -121,6 +124,7 @@ struct Driver<N> {
     storage: Storage,
     network: N,
     quotas: Quotas,
+    budget: Arc<Budget>,
     queue: mpsc::Receiver<Message>,
     /// Callers that wait for an answer.
     callers: HashMap<RequestId, oneshot::Sender<Result<Reply, RequestError>>>,
@@ -137,7 +141,7 @@ struct Driver<N> {
 
 impl<N: Network> Driver<N> {
     fn load(setup: Setup<N>) -> Result<Self, DriverError> {
-        let Setup { config, quotas, store, network, messages: queue, view, metrics } = setup;
+        let Setup { config, quotas, budget, store, network, messages: queue, view, metrics } = setup;
         let storage = Storage::new(store, Arc::clone(&metrics));
         let mut engine = MeshEngine::new(config);
         let wall = wall_clock();
@@ -150,6 +154,7 @@ impl<N: Network> Driver<N> {
             storage,
             network,
             quotas,
+            budget,
             queue,
             callers: HashMap::new(),
             next_request: 0,
@@ -204,6 +209,7 @@ impl<N: Network> Driver<N> {
         let mut view_requests = Vec::new();
         let (mut stops, mut must_publish, mut has_input) = (false, false, false);
         self.quotas.update(self.storage.store.usage(), Instant::now());
+        self.follow_budget(&mut outputs);
         for message in messages.drain(..) {
             let input = match message {
                 Message::Request { request, answer } => match self.refusal(&request, &outputs) {
@@ -254,6 +260,15 @@ impl<N: Network> Driver<N> {
         stops
     }
 
+    /// Takes over the use of the disk budget, and tells the engine when peers must pause.
+    fn follow_budget(&mut self, outputs: &mut Outputs) {
+        let before = std::mem::replace(&mut self.quotas.disk, self.budget.disk_use());
+        let is_full = self.quotas.disk.level == Level::Exhausted;
+        if is_full != (before.level == Level::Exhausted) {
+            self.engine.handle(self.now(), Input::DiskFull(is_full), &self.storage.rows(), outputs);
+        }
+    }
+
     /// Persists, then sends, then answers. `must_publish`: publishes the view even if it is younger than
     /// [`MAX_VIEW_AGE`].
     fn apply(&mut self, mut outputs: Outputs, mut must_publish: bool) {
@@ -263,6 +278,7 @@ impl<N: Network> Driver<N> {
             self.engine.abort(&mut outputs, &failure);
             must_publish = true;
         } else if has_writes {
+            self.budget.set_footprint(self.storage.store.footprint());
             self.quotas.update(self.storage.store.usage(), Instant::now());
         }
         for action in outputs.actions {

@@ -5,20 +5,20 @@
 
 use crate::changes;
 use futures::future::ready;
-use futures::stream::{StreamExt as _, TryStreamExt as _};
+use futures::stream::{Stream, StreamExt as _, TryStreamExt as _};
 use peat_node_core::Input;
 use peat_node_core::docs::row::{RowView, State};
 use peat_node_core::ids::POLICY_COLLECTION;
 use peat_node_core::ids::{Collection, Key};
 use peat_node_core::policy::{DEFAULT_POLICIES, Policy};
 use peat_node_core::timestamp::is_unset;
-use peat_node_messages::Message;
-use peat_store::{Position, Store, StoreError};
+use peat_node_messages::{Message, fresh_view};
+use peat_store::{Position, Row, Store, StoreError};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -32,6 +32,9 @@ const MAX_POLICY_AGE: Duration = Duration::from_secs(10);
 
 /// Scanning all rows for tombstones takes at most one fiftieth of the time.
 const TOMBSTONE_SCAN_SHARE: u32 = 50;
+
+/// Most tombstones that are collected early at a time.
+const EARLY_BATCH: usize = 1000;
 
 /// Garbage collection of tombstones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +65,38 @@ pub async fn run(store: Arc<dyn Store>, messages: mpsc::Sender<Message>, config:
         }
     };
     stop.run_until_cancelled(work).await;
+}
+
+/// Has the engine collect all tombstones that have a history, whatever their age.
+pub(crate) async fn collect_early(store: &Arc<dyn Store>, messages: &mpsc::Sender<Message>) {
+    let has_history = |_: &Key, view: &RowView<'_>| view.state == State::Deleted && view.layout.records > 0;
+    let rows = changes::rows(Arc::clone(store), Position::first());
+    // Fails only when the driver has ended.
+    let _ = send_keys(rows, has_history, EARLY_BATCH, messages, |keys| Input::CollectEarly { keys }).await;
+}
+
+/// Sends the engine the keys of the `rows` that are selected. An error of the store is only logged: an unreadable
+/// collection must not delay the others.
+async fn send_keys(
+    rows: impl Stream<Item = Result<(Key, Row), StoreError>>,
+    selects: impl Fn(&Key, &RowView<'_>) -> bool,
+    batch: usize,
+    messages: &mpsc::Sender<Message>,
+    input: fn(Vec<Key>) -> Input,
+) -> Result<(), ScanError> {
+    let keys = rows.try_filter_map(move |(key, row)| {
+        // Corrupt rows are skipped: the next read of them reports them.
+        let is_selected = RowView::parse(&row.bytes).is_ok_and(|view| selects(&key, &view));
+        ready(Ok(is_selected.then_some(key)))
+    });
+    let mut batches = pin!(keys.ready_chunks(batch));
+    while let Some(keys) = batches.next().await {
+        let Ok(keys) = keys.into_iter().collect::<Result<Vec<Key>, StoreError>>().inspect_err(log) else { break };
+        // Waits for the driver. Reading is faster than writing, and all waiting keys would become one batch in memory.
+        messages.send(Message::Event(input(keys))).await.map_err(|_| ScanError::DriverEnded)?;
+        fresh_view(messages).await.ok_or(ScanError::DriverEnded)?;
+    }
+    Ok(())
 }
 
 fn log(error: &StoreError) {
@@ -126,8 +161,7 @@ impl Scanner {
         Ok(pause)
     }
 
-    /// Sends the engine the keys from `position` on whose `expiry` has passed. An error of the store is only logged: an
-    /// unreadable collection must not delay the others.
+    /// Sends the engine the keys from `position` on whose `expiry` has passed.
     async fn send_due(
         &self,
         position: Position,
@@ -136,32 +170,9 @@ impl Scanner {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         // The engine may know the time from other nodes, and decides in any case.
         let now = if is_unset(now) { Duration::MAX } else { now };
-        let due = changes::rows(Arc::clone(&self.store), position).try_filter_map(|(key, row)| {
-            // Corrupt rows are skipped: the next read of them reports them.
-            let is_due = RowView::parse(&row.bytes).is_ok_and(|view| expiry(&key, &view).is_some_and(|at| at <= now));
-            ready(Ok(is_due.then_some(key)))
-        });
-        let mut due = pin!(due.ready_chunks(self.config.batch));
-        while let Some(keys) = due.next().await {
-            match keys.into_iter().collect::<Result<Vec<Key>, StoreError>>() {
-                Ok(keys) => self.send(keys).await?,
-                Err(error) => {
-                    log(&error);
-                    break;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Sends `keys` and waits until the driver has handled them. Reading is faster than writing, and all waiting keys
-    /// would become one batch in memory.
-    async fn send(&self, keys: Vec<Key>) -> Result<(), ScanError> {
-        let (done, is_done) = oneshot::channel();
-        for message in [Message::Event(Input::Expire { keys }), Message::View(done)] {
-            self.messages.send(message).await.map_err(|_| ScanError::DriverEnded)?;
-        }
-        is_done.await.map(drop).map_err(|_| ScanError::DriverEnded)
+        let is_due = move |key: &Key, view: &RowView<'_>| expiry(key, view).is_some_and(|at| at <= now);
+        let rows = changes::rows(Arc::clone(&self.store), position);
+        send_keys(rows, is_due, self.config.batch, &self.messages, |keys| Input::Expire { keys }).await
     }
 }
 

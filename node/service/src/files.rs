@@ -16,9 +16,6 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-/// The folder of the content, in the data folder.
-pub const FOLDER: &str = "files";
-
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// What decides the [`Claim`] of a description.

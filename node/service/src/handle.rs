@@ -13,6 +13,7 @@ pub use documents::{Items, ListedDocument};
 pub use files::{File, FileError, NewFile, file_key};
 pub use scan::ScannedDocument;
 
+use crate::budget::{Budget, DiskUse};
 use crate::changes::{FeedError, RecentChanges, Subscribers};
 use crate::command_policy::{CommandPolicy, CommandRefused};
 use crate::drain::{Drain, DrainError, DrainFor};
@@ -137,6 +138,8 @@ pub struct Backend {
     pub messages: mpsc::Sender<Message>,
     /// The store.
     pub store: Arc<dyn Store>,
+    /// Its disk budget.
+    pub budget: Arc<Budget>,
     /// The highest committed sequence number.
     pub committed: watch::Receiver<Seq>,
     /// The latest changes up to that number.
@@ -248,6 +251,11 @@ impl NodeHandle {
         };
         let connected_peers = view.map_or(0, |view| view.stats.connected_peers);
         Status { endpoint: self.0.endpoint, phase, sync_active, connected_peers }
+    }
+
+    /// The use of the disk budget.
+    pub fn disk_use(&self) -> DiskUse {
+        self.backend().map(|backend| backend.budget.disk_use()).unwrap_or_default()
     }
 
     /// What the driver published last.

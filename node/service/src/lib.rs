@@ -5,6 +5,7 @@
 
 mod agent_sync;
 pub mod attachments;
+pub mod budget;
 pub mod changes;
 pub mod checkpoint;
 pub mod command_policy;
@@ -14,3 +15,4 @@ pub mod expiry;
 pub mod files;
 pub mod handle;
 pub mod quota;
+pub mod reclaim;

@@ -1,11 +1,13 @@
 //! Quotas: how much an application may store, and how fast it may write.
 //!
-//! A node refuses puts with a reason long before its disk is full. It never refuses deletes, reads, collection policies
-//! or documents of peers: nodes that took different documents would not converge.
+//! A node refuses puts with a reason long before its disk is full. A quota never refuses deletes, reads, collection
+//! policies or documents of peers: nodes that took different documents would not converge.
 //!
 //! The limit on documents is exact. Bytes are counted when they are stored, so one commit may exceed their limit. The
 //! store counts as it writes, so nothing is scanned for this.
 
+use crate::budget::{DiskUse, Level};
+use peat_cli::output::size;
 use peat_node_core::event::Edit;
 use peat_node_core::ids::Key;
 use peat_node_core::ids::is_reserved;
@@ -31,7 +33,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The configured quotas. None: no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct QuotaLimits {
-    /// Bytes of documents and their histories.
+    /// Bytes of live documents and their histories.
     pub bytes: Option<u64>,
     /// Live documents.
     pub documents: Option<u64>,
@@ -44,10 +46,7 @@ pub struct QuotaLimits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum QuotaExceeded {
     /// See [`QuotaLimits::bytes`].
-    #[error(
-        "--quota-bytes: {used} of {limit} bytes are used: delete documents, whose histories are removed with \
-         their tombstones (--tombstone-ttl-hours), or raise the quota"
-    )]
+    #[error("--quota-bytes: {used} of {limit} bytes are used: delete documents, or raise the quota")]
     Bytes { used: u64, limit: u64 },
     /// See [`QuotaLimits::documents`].
     #[error("--quota-documents: {used} of {limit} documents are stored: delete some, or raise the quota")]
@@ -55,6 +54,14 @@ pub enum QuotaExceeded {
     /// See [`QuotaLimits::put_rate`].
     #[error("--quota-put-rate: more than {limit} puts a second: try again in a second, or raise the quota")]
     PutRate { limit: u64 },
+    /// See [`crate::budget`].
+    #[error(
+        "the disk is full: {} of its budget of {} are used. Delete documents or files, which frees space within a \
+         minute, or enlarge the volume (spec.sidecar.storage.sizeLimit, spec.persistence.size, or --disk-limit-bytes)",
+        size(*used),
+        size(*limit)
+    )]
+    Disk { used: u64, limit: u64 },
 }
 
 impl QuotaExceeded {
@@ -63,6 +70,7 @@ impl QuotaExceeded {
             Self::Bytes { .. } => Quota::Bytes,
             Self::Documents { .. } => Quota::Documents,
             Self::PutRate { .. } => Quota::PutRate,
+            Self::Disk { .. } => Quota::Disk,
         }
     }
 }
@@ -72,10 +80,11 @@ enum Quota {
     Bytes,
     Documents,
     PutRate,
+    Disk,
 }
 
 impl Quota {
-    const ALL: [Self; 3] = [Self::Bytes, Self::Documents, Self::PutRate];
+    const CONFIGURED: [Self; 3] = [Self::Bytes, Self::Documents, Self::PutRate];
 
     /// The name in flags and labels.
     const fn name(self) -> &'static str {
@@ -83,6 +92,7 @@ impl Quota {
             Self::Bytes => "bytes",
             Self::Documents => "documents",
             Self::PutRate => "put-rate",
+            Self::Disk => "disk",
         }
     }
 }
@@ -129,7 +139,11 @@ impl QuotaMetrics {
         registry.register("quota_used", help, self.used.clone());
         registry.register("quota_limit", "Configured limit of each quota", self.limit.clone());
         registry.register("quota_near", "1 while at least 80 % of a quota is used", self.near.clone());
-        registry.register("quota_refused", "Puts refused because they exceed a quota", self.refused.clone());
+        registry.register(
+            "quota_refused",
+            "Puts refused because they exceed a quota or the disk budget",
+            self.refused.clone(),
+        );
     }
 }
 
@@ -184,6 +198,8 @@ impl TokenBucket {
 pub(crate) struct Quotas {
     limits: QuotaLimits,
     usage: Usage,
+    /// The use of the disk budget.
+    pub(crate) disk: DiskUse,
     /// Documents created since the last update. Recorded only near the limit.
     created: BTreeSet<Key>,
     /// Most writes between two updates.
@@ -196,13 +212,13 @@ impl Quotas {
     /// `batch`: the most writes between two calls of [`Quotas::update`].
     pub(crate) fn new(limits: QuotaLimits, batch: usize, now: Instant, metrics: Arc<QuotaMetrics>) -> Self {
         *metrics.puts() = limits.put_rate.map(|rate| TokenBucket::new(rate, now));
-        for (quota, limit) in Quota::ALL.into_iter().zip([limits.bytes, limits.documents, limits.put_rate]) {
+        for (quota, limit) in Quota::CONFIGURED.into_iter().zip([limits.bytes, limits.documents, limits.put_rate]) {
             if let Some(limit) = limit {
                 set(&metrics.limit, quota, limit);
             }
         }
         let (usage, created) = (Usage::default(), BTreeSet::new());
-        Self { limits, usage, created, batch: batch as u64, warned: [false; 3], metrics }
+        Self { limits, usage, disk: DiskUse::default(), created, batch: batch as u64, warned: [false; 3], metrics }
     }
 
     /// Takes over the present usage of the store. The driver calls this in each turn.
@@ -247,7 +263,10 @@ impl Quotas {
     }
 
     fn check(&mut self, key: &Key, exists: impl FnOnce() -> bool) -> Result<(), QuotaExceeded> {
-        let Usage { documents, bytes } = self.usage;
+        let Usage { documents, bytes, .. } = self.usage;
+        if self.disk.level >= Level::Full {
+            return Err(QuotaExceeded::Disk { used: self.disk.used, limit: self.disk.budget });
+        }
         if let Some(limit) = self.limits.bytes.filter(|limit| bytes >= *limit) {
             return Err(QuotaExceeded::Bytes { used: bytes, limit });
         }
@@ -302,7 +321,7 @@ mod tests {
     fn without_limits_no_put_is_refused() {
         let now = Instant::now();
         let mut quotas = quotas(QuotaLimits::default(), now);
-        quotas.update(Usage { documents: u64::MAX, bytes: u64::MAX }, now);
+        quotas.update(Usage { documents: u64::MAX, bytes: u64::MAX, deleted_bytes: 0 }, now);
         assert_eq!(quotas.admit(&key("a"), &put(), || unreachable!()), Ok(()));
     }
 
@@ -310,9 +329,9 @@ mod tests {
     fn document_quota_counts_each_new_document_once() {
         let now = Instant::now();
         let mut quotas = quotas(QuotaLimits { documents: Some(1_000), ..QuotaLimits::default() }, now);
-        quotas.update(Usage { documents: 10, bytes: 0 }, now);
+        quotas.update(Usage { documents: 10, bytes: 0, deleted_bytes: 0 }, now);
         assert_eq!(quotas.admit(&key("a"), &put(), || unreachable!()), Ok(()), "far from the limit no row is read");
-        quotas.update(Usage { documents: 999, bytes: 0 }, now);
+        quotas.update(Usage { documents: 999, bytes: 0, deleted_bytes: 0 }, now);
         assert_eq!(quotas.admit(&key("stored"), &put(), || true), Ok(()));
         assert_eq!(quotas.admit(&key("a"), &put(), || false), Ok(()));
         assert_eq!(quotas.admit(&key("a"), &put(), || false), Ok(()));
@@ -357,7 +376,7 @@ mod tests {
         let now = Instant::now();
         let mut quotas = quotas(QuotaLimits { bytes: Some(100), ..QuotaLimits::default() }, now);
         let warned = |bytes| {
-            quotas.update(Usage { documents: 0, bytes }, now);
+            quotas.update(Usage { documents: 0, bytes, deleted_bytes: 0 }, now);
             quotas.warned[Quota::Bytes as usize]
         };
         assert_eq!([79, 80, 79, 60, 59, 79, 80].map(warned), [false, true, true, true, false, false, true]);

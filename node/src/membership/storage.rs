@@ -2,10 +2,11 @@
 
 use peat_node_core::ids::PeerId;
 use peat_node_core::{FirstSync, PeerView};
+use peat_node_service::budget::Level;
 use peat_node_service::handle::NodeHandle;
-use peat_proto::membership::StorageState;
+use peat_proto::membership::{DiskPressure, StorageState};
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -13,6 +14,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// A drain that takes longer reports why, and begins again.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 const DRAIN_PAUSE: Duration = Duration::from_secs(3);
+
+/// A lower level of the disk is reported after this time. Near a limit, it changes with each compaction.
+const PRESSURE_TIME: Duration = Duration::from_secs(10);
 
 /// The source of [`StorageState`].
 #[derive(Debug)]
@@ -22,11 +26,13 @@ pub(super) struct StorageReport {
     is_synced: bool,
     /// The result of the last drain while the operator asks for one, and the guard of the task that drains.
     drain: Option<(watch::Receiver<Option<String>>, DropGuard)>,
+    /// The level of the disk that is reported, and when the disk last had it.
+    pressure: (Level, Instant),
 }
 
 impl StorageReport {
-    pub(super) const fn new(node: NodeHandle) -> Self {
-        Self { node, is_synced: false, drain: None }
+    pub(super) fn new(node: NodeHandle) -> Self {
+        Self { node, is_synced: false, drain: None, pressure: (Level::Normal, Instant::now()) }
     }
 
     /// Begins or ends draining.
@@ -34,7 +40,7 @@ impl StorageReport {
         self.drain = is_wanted.then(|| {
             let (node, (report, result), stop) = (self.node.clone(), watch::channel(None), CancellationToken::new());
             tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
-                while !report.is_closed() {
+                loop {
                     let obstacle = node.drain(DRAIN_TIMEOUT).await.err().map(|error| error.to_string());
                     report.send_replace(Some(obstacle.unwrap_or_default()));
                     sleep(DRAIN_PAUSE).await;
@@ -50,7 +56,17 @@ impl StorageReport {
             self.is_synced = self.node.view().is_some_and(|view| is_synced(view.stats.first_sync, &view.peers, named));
         }
         let drain_obstacle = self.drain.as_ref().and_then(|(result, _)| result.borrow().clone());
-        StorageState { synced: self.is_synced, drain_obstacle }
+        let level = self.node.disk_use().level;
+        if level >= self.pressure.0 || self.pressure.1.elapsed() >= PRESSURE_TIME {
+            self.pressure = (level, Instant::now());
+        }
+        let pressure = match self.pressure.0 {
+            Level::Normal => DiskPressure::Unspecified,
+            Level::NearlyFull => DiskPressure::NearlyFull,
+            Level::Full => DiskPressure::Full,
+            Level::Exhausted => DiskPressure::Exhausted,
+        };
+        StorageState { synced: self.is_synced, drain_obstacle, pressure: pressure.into() }
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
     let age = |unsent: UnsentWrites| unsent.oldest.and_then(|oldest| (UNIX_EPOCH + oldest).elapsed().ok());
     let not_at_hub = stats.not_at_hub.unwrap_or_default();
     let (subscribers, lag) = node.subscriber_lag();
-    let (traffic, quarantined) = (node.sync_stats(), node.quarantined());
+    let (traffic, quarantined, disk) = (node.sync_stats(), node.quarantined(), node.disk_use());
     let phase = match node.status().phase {
         Phase::Initializing => 1,
         Phase::Ready => 2,
@@ -78,6 +78,9 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
             "1 while no peer, except those shutting down, is known to have all documents of this node",
             u64::from(stats.replication != Replication::Replicated),
         ),
+        ("disk_budget_bytes", "Disk space at which the node refuses puts", disk.budget),
+        ("disk_used_bytes", "Use of that by documents, histories, files, journals and room to compact", disk.used),
+        ("disk_pressure", "0 none, 1 nearly full, 2 full: puts are refused, 3 peers pause too", disk.level as u64),
         ("cache_bytes", "Estimated memory of cached documents", stats.cache_bytes as u64),
         ("subscribers", "Open change feeds", subscribers as u64),
         ("subscriber_lag_changes", "Changes that the slowest change feed has not read yet", lag),

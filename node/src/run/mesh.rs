@@ -17,11 +17,13 @@ use peat_node_core::ids::PeerId;
 use peat_node_identity::site_state::SiteState;
 use peat_node_identity::{Identity, hold};
 use peat_node_messages::{Message, Traffic as _, fresh_view};
+use peat_node_service::budget::Budget;
 use peat_node_service::changes::FeedSource;
 use peat_node_service::checkpoint::{self, Checkpoint};
 use peat_node_service::command_policy::{self, CommandPolicy};
 use peat_node_service::drain::{Drain, DrainError, DrainFor};
 use peat_node_service::handle::{Backend, NodeHandle};
+use peat_node_service::reclaim::Reclaimer;
 use peat_node_service::{driver, expiry, files};
 use peat_node_transport::{ConnectionStats, Credentials, Keyring, MeshCredentials, Relay, Sites, Transport};
 use peat_store::Store;
@@ -121,7 +123,9 @@ impl Mesh {
         let contents = setup.open_contents().await?;
         let transport = setup.bind_transport(&messages, &authentication, contents.clone()).await?;
         setup.traffic.restore(checkpoint::last_seen::read(data_dir));
-        let driver::Running { committed, recent, ended } = setup.start_driver(&messages, queue, &transport).await?;
+        let budget = Arc::new(Budget::default());
+        let driver::Running { committed, recent, ended } =
+            setup.start_driver(&messages, queue, &transport, Arc::clone(&budget)).await?;
         if let Some(contents) = &contents {
             let (store, committed, recent) = (Arc::clone(&setup.store), committed.clone(), Arc::clone(&recent));
             let feed = FeedSource { store, committed, recent, subscribers: Arc::default() };
@@ -132,12 +136,15 @@ impl Mesh {
             };
             files::start(contents.clone(), feed, holder, messages.clone(), setup.stop.child_token()).await;
         }
+        // After the descriptions of files. Until then, all content seems free to give way.
+        setup.start_reclaimer(&messages, contents.clone(), Arc::clone(&budget)).await;
         // Before any write. A disk that refuses this refuses those too, and the next checkpoint tries again.
         let _ = setup.node.view().map(|view| checkpoint::mark_first_sync(&setup.config.data_dir, &view));
         let (set_peers_known, peers_known) = watch::channel(!matches!(authentication, Authentication::Managed(..)));
         setup.node.attach(Backend {
             messages: messages.clone(),
             store: Arc::clone(&setup.store),
+            budget,
             committed,
             recent,
             peers_known: peers_known.clone(),
@@ -293,7 +300,7 @@ impl Setup<'_> {
 
     async fn open_contents(&self) -> Result<Option<Contents>, RunError> {
         let Some(config) = self.config.files.clone() else { return Ok(None) };
-        let path = self.config.data_dir.join(files::FOLDER);
+        let path = self.config.data_dir.join(peat_content::FOLDER);
         let opened = Contents::open(path.clone(), self.config.store_keys.clone(), config).await;
         opened.map(Some).map_err(|source| RunError::Content { path, source })
     }
@@ -329,12 +336,14 @@ impl Setup<'_> {
         messages: &mpsc::Sender<Message>,
         queue: mpsc::Receiver<Message>,
         transport: &Transport,
+        budget: Arc<Budget>,
     ) -> Result<driver::Running, RunError> {
         let (config, metrics, stop) = (self.config, self.metrics, self.stop);
         let (file, policy) = config.mesh.access_policy_file.as_deref().map(access_policy::read).transpose()?.unzip();
         let running = driver::start(driver::Setup {
             config: self.engine_config(policy.unwrap_or_default()),
             quotas: config.quotas,
+            budget,
             store: Arc::clone(&self.store),
             network: transport.clone(),
             messages: queue,
@@ -348,6 +357,13 @@ impl Setup<'_> {
             tokio::spawn(access_policy::follow(file, messages.clone(), metrics, stop.child_token()));
         }
         Ok(running)
+    }
+
+    async fn start_reclaimer(&self, messages: &mpsc::Sender<Message>, contents: Option<Contents>, budget: Arc<Budget>) {
+        let Config { data_dir, disk_limit: limit, quotas, .. } = self.config;
+        let (store, folder, messages) = (Arc::clone(&self.store), data_dir.join(peat_store::FOLDER), messages.clone());
+        let reclaimer = Reclaimer { store, folder, contents, limit: *limit, quota: quotas.bytes, budget, messages };
+        tokio::spawn(self.stop.child_token().run_until_cancelled_owned(reclaimer.start().await));
     }
 
     fn engine_config(&self, access_policy: AccessPolicy) -> peat_node_core::Config {
@@ -375,7 +391,8 @@ impl Setup<'_> {
             hold: config.mesh.part.hold.clone(),
             is_ephemeral: config.mode.is_ephemeral(),
             has_operator: matches!(config.mode, Mode::Managed(_)),
-            has_content: config.files.is_some() || peat_content::has_content(&config.data_dir.join(files::FOLDER)),
+            has_content: config.files.is_some()
+                || peat_content::has_content(&config.data_dir.join(peat_content::FOLDER)),
         }
     }
 

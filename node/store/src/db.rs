@@ -2,6 +2,7 @@
 //!
 //! What to do about damage is decided in `disk` and `rebuild`.
 
+mod compaction;
 mod create;
 mod data_key;
 mod error;
@@ -359,9 +360,13 @@ impl FjallStore {
         self.database.persist(PersistMode::SyncAll)
     }
 
+    const fn keyspaces(&self) -> [&Keyspace; 5] {
+        [&self.rows, &self.history, &self.log, &self.meta, &self.quarantine]
+    }
+
     /// Writes all memtables to disk. Returns false if that takes longer than `limit`; the journal has the rest.
     pub(crate) fn write_out(&self, limit: Duration) -> fjall::Result<bool> {
-        let keyspaces = [&self.rows, &self.history, &self.log, &self.meta, &self.quarantine];
+        let keyspaces = self.keyspaces();
         for keyspace in keyspaces {
             keyspace.rotate_memtable()?;
         }

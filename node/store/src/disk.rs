@@ -15,8 +15,8 @@ use crate::fjall_files::journal;
 use crate::rebuild::{self, finish_interrupted, remove_leftovers};
 use crate::usage::UsageCounter;
 use crate::{
-    BackupEntries, FOLDER, Incarnation, Position, Quarantine, Row, RowScanner, RowVisitor, Seq, Store, StoreError,
-    StoreId, Usage,
+    BackupEntries, FOLDER, Footprint, Incarnation, Position, Quarantine, Row, RowScanner, RowVisitor, Seq, Store,
+    StoreError, StoreId, Usage,
 };
 use backup_readers::BackupReaders;
 use fjall::KvPair;
@@ -35,6 +35,9 @@ const SHORT_JOURNAL: u64 = 1024 * 1024;
 /// How long closing waits for tables to be written; the journal has everything all the same.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long freeing space waits for that.
+const WRITE_OUT_TIMEOUT: Duration = Duration::from_secs(5);
+
 #[derive(Debug, thiserror::Error)]
 #[error("the store was opened again after a failed write: try again")]
 struct Reopened;
@@ -52,6 +55,8 @@ pub struct DiskStore {
     last: AtomicU64,
     incarnations: Incarnations,
     usage: UsageCounter,
+    /// See [`Footprint::garbage`].
+    garbage: AtomicU64,
     backup_readers: BackupReaders,
     damaged_records: DamagedRecords,
     damaged_parts: DamagedParts,
@@ -108,6 +113,7 @@ impl DiskStore {
             last: AtomicU64::new(engine.last_seq().unwrap_or(0)),
             incarnations: Incarnations::load(&engine),
             usage: UsageCounter::default(),
+            garbage: AtomicU64::default(),
             backup_readers: BackupReaders::default(),
             damaged_records: DamagedRecords::default(),
             damaged_parts: DamagedParts::new(folder.clone()),
@@ -146,15 +152,39 @@ impl DiskStore {
         self.backup_readers.end_all();
         self.set_id(None);
         *engine = None;
+        self.open_engine(&mut engine)?;
+        warn!("the store is open again after a failed write");
+        Ok(())
+    }
+
+    fn open_engine(&self, engine: &mut Option<FjallStore>) -> Result<(), StoreError> {
         let opened = FjallStore::open(&self.folder, &self.keys).map_err(|error| {
             if matches!(error, OpenError::Damaged(_)) {
                 self.damaged_parts.report();
             }
             error.into_store_error(&self.folder)
         })?;
-        self.replace_engine(&mut engine, opened)?;
-        warn!("the store is open again after a failed write");
-        Ok(())
+        self.replace_engine(engine, opened)
+    }
+
+    fn has_long_journal(&self) -> bool {
+        journal::used_bytes(&self.folder).is_ok_and(|bytes| bytes > SHORT_JOURNAL)
+    }
+
+    /// Closes the engine. Its journals are emptied if it writes all their rows to tables in time.
+    fn close_engine(&self, closing: FjallStore, limit: Duration) {
+        let is_written_out =
+            !closing.is_poisoned() && self.has_long_journal() && closing.write_out(limit).unwrap_or(false);
+        if closing.is_poisoned() {
+            // If this fails, nothing can be written here: the next start finds out by itself.
+            return journal::mark_unsynced(&self.folder).unwrap_or_default();
+        }
+        drop(closing);
+        reach(FailPoint::BeforeRenewal);
+        if is_written_out && let Err(error) = journal::replace_with_empty(&self.folder) {
+            let error: &dyn std::error::Error = &error;
+            warn!(error, "the journal could not be emptied: the next start replays it");
+        }
     }
 
     /// Replaces a damaged store by a copy of what is readable.
@@ -262,6 +292,7 @@ impl Store for DiskStore {
         self.incarnations.committed(before + 1);
         self.damaged_records.remove_histories(writes);
         self.usage.replace(removed, added);
+        self.garbage.fetch_add(removed.bytes + removed.deleted_bytes, Ordering::AcqRel);
         self.last.store(last, Ordering::Release);
         Ok(last)
     }
@@ -347,23 +378,43 @@ impl Store for DiskStore {
         let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);
         self.backup_readers.end_all();
         self.set_id(None);
-        let Some(closing) = engine.take() else { return };
-        if closing.is_poisoned() {
-            // If this fails, nothing can be written here: the next start finds out by itself.
-            return journal::mark_unsynced(&self.folder).unwrap_or_default();
-        }
-        let is_long = journal::used_bytes(&self.folder).is_ok_and(|bytes| bytes > SHORT_JOURNAL);
-        let is_written_out = is_long && closing.write_out(CLOSE_TIMEOUT).unwrap_or(false);
-        drop(closing);
-        reach(FailPoint::BeforeRenewal);
-        if is_written_out && let Err(error) = journal::replace_with_empty(&self.folder) {
-            let error: &dyn std::error::Error = &error;
-            warn!(error, "the journal could not be emptied: the next start replays it");
-        }
+        engine.take().into_iter().for_each(|closing| self.close_engine(closing, CLOSE_TIMEOUT));
     }
 
     fn usage(&self) -> Usage {
         self.usage.read()
+    }
+
+    fn footprint(&self) -> Footprint {
+        self.with(|engine| Ok(engine.footprint(self.garbage.load(Ordering::Acquire)))).unwrap_or_default()
+    }
+
+    fn compact(&self) -> Result<(), StoreError> {
+        let failed = |source: fjall::Error| StoreError::Commit { rows: 0, source: Box::new(source) };
+        let garbage = self.garbage.load(Ordering::Acquire);
+        let keyspaces = self.with(|engine| {
+            engine.write_out(WRITE_OUT_TIMEOUT).and_then(|_| engine.remove_replaced_tables()).map_err(failed)?;
+            Ok(engine.compactable())
+        })?;
+        for keyspace in keyspaces {
+            // Without the lock: one thread that waits to replace the engine would stop all readers.
+            keyspace.major_compact().map_err(failed)?;
+            self.with(|engine| engine.remove_replaced_tables().map_err(failed))?;
+        }
+        self.garbage.fetch_sub(garbage, Ordering::AcqRel);
+        Ok(())
+    }
+
+    fn empty_journals(&self) -> Result<(), StoreError> {
+        if !self.has_long_journal() {
+            return Ok(());
+        }
+        let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);
+        // The next commit opens a poisoned engine again, and tells the driver.
+        let Some(closing) = engine.take_if(|engine| !engine.is_poisoned()) else { return Ok(()) };
+        self.backup_readers.end_all();
+        self.close_engine(closing, WRITE_OUT_TIMEOUT);
+        self.open_engine(&mut engine).inspect_err(|_| self.set_id(None))
     }
 
     fn quarantined(&self) -> Quarantine {

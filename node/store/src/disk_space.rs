@@ -1,11 +1,9 @@
 //! Used and free disk space.
 
+use crate::fjall_files::journal::BLOCK_BYTES;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
-
-/// Unit of [`MetadataExt::blocks`](std::os::unix::fs::MetadataExt::blocks) on every file system.
-pub(crate) const BLOCK_BYTES: u64 = 512;
 
 /// Bytes allocated for all files below `folder`; for a sparse file that is less than its length.
 ///
@@ -26,6 +24,14 @@ pub fn allocated_bytes(folder: PathBuf) -> io::Result<u64> {
         }
     }
     Ok(bytes)
+}
+
+/// Bytes allocated for the journals of the store in `folder`.
+///
+/// # Errors
+/// Those of the file system.
+pub fn journal_bytes(folder: &Path) -> io::Result<u64> {
+    crate::fjall_files::journal::used_bytes(folder)
 }
 
 /// Bytes that an unprivileged process can still write to the file system of `folder`. A pod's volume may have a lower

@@ -29,7 +29,7 @@ pub use disk::DiskStore;
 pub use error::StoreError;
 pub use memory::MemoryStore;
 pub use position::Position;
-pub use usage::Usage;
+pub use usage::{Footprint, Usage};
 
 use peat_node_core::event::Write;
 use peat_node_core::ids::Key;
@@ -191,6 +191,22 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
 
     /// How much is stored, as of the last commit; zero until the store is loaded.
     fn usage(&self) -> Usage;
+
+    /// What the store takes of its disk. Reads no file.
+    fn footprint(&self) -> Footprint;
+
+    /// Rewrites all tables without their garbage. That needs [`Footprint::largest`] of free space, and takes long. Reads
+    /// and commits go on meanwhile.
+    ///
+    /// # Errors
+    /// [`StoreError::Commit`]; nothing is lost then.
+    fn compact(&self) -> Result<(), StoreError>;
+
+    /// Empties the journals, which otherwise grow to 64 MB. Reads and commits wait meanwhile, and backups end.
+    ///
+    /// # Errors
+    /// The store could not be opened again. The next commit tries that.
+    fn empty_journals(&self) -> Result<(), StoreError>;
 
     /// How much was quarantined so far.
     fn quarantined(&self) -> Quarantine;

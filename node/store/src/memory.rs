@@ -2,8 +2,8 @@
 
 use crate::codec::{BackupEntry, encode_plain, record_key};
 use crate::{
-    BackupEntries, Incarnation, Position, Quarantine, Row, RowScanner, RowVisitor, Seq, Store, StoreError, StoreId,
-    Usage,
+    BackupEntries, Footprint, Incarnation, Position, Quarantine, Row, RowScanner, RowVisitor, Seq, Store, StoreError,
+    StoreId, Usage,
 };
 use peat_node_core::event::{History, Write};
 use peat_node_core::ids::Key;
@@ -257,6 +257,18 @@ impl Store for MemoryStore {
         let mut usage = Usage::default();
         self.tables().rows.values().for_each(|row| usage.add(Usage::of_row(&row.bytes)));
         usage
+    }
+
+    fn footprint(&self) -> Footprint {
+        Footprint::default()
+    }
+
+    fn compact(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    fn empty_journals(&self) -> Result<(), StoreError> {
+        Ok(())
     }
 
     fn quarantined(&self) -> Quarantine {

@@ -12,15 +12,31 @@ use std::sync::{Mutex, PoisonError};
 pub struct Usage {
     /// Live documents.
     pub documents: u64,
-    /// Bytes of rows and their histories, tombstones included.
+    /// Bytes of their rows and histories.
     pub bytes: u64,
+    /// Bytes of the histories of deleted documents, which go when their tombstones are collected.
+    pub deleted_bytes: u64,
+}
+
+/// What the store takes of its disk, without its journals.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Footprint {
+    /// Bytes of all tables, and of the rows that wait for one.
+    pub tables: u64,
+    /// Those of the largest part that is compacted as a whole.
+    pub largest: u64,
+    /// At most this many bytes were replaced or removed since the last compaction of this process.
+    pub garbage: u64,
 }
 
 impl Usage {
     /// Usage of one row and its history, whose length the row contains.
     pub(crate) fn of_row(row: &[u8]) -> Self {
-        let (live, bytes) = row::live_and_size(row).unwrap_or((false, row.len() as u64));
-        Self { documents: live.into(), bytes }
+        match row::live_and_size(row) {
+            Some((true, bytes)) => Self { documents: 1, bytes, deleted_bytes: 0 },
+            Some((false, bytes)) => Self { deleted_bytes: bytes - row.len() as u64, ..Self::default() },
+            None => Self { bytes: row.len() as u64, ..Self::default() },
+        }
     }
 
     /// Usage of damaged values, as far as it can be determined; of encrypted ones only the bytes.
@@ -33,6 +49,7 @@ impl Usage {
     pub(crate) const fn add(&mut self, other: Self) {
         self.documents += other.documents;
         self.bytes += other.bytes;
+        self.deleted_bytes += other.deleted_bytes;
     }
 }
 
@@ -53,5 +70,6 @@ impl UsageCounter {
         let mut usage = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         usage.documents = (usage.documents + added.documents).saturating_sub(removed.documents);
         usage.bytes = (usage.bytes + added.bytes).saturating_sub(removed.bytes);
+        usage.deleted_bytes = (usage.deleted_bytes + added.deleted_bytes).saturating_sub(removed.deleted_bytes);
     }
 }

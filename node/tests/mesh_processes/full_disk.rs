@@ -11,11 +11,12 @@ use std::time::Duration;
 /// Pause between polls. The node probes its disk every ten seconds.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A node without documents on a small disk, and the address of its health endpoints.
+/// A node without documents on a small disk, and the address of its health endpoints. Its budget is too large, so that
+/// writes reach the disk, as when another program fills that faster than the node measures.
 async fn empty_node() -> (Node, SocketAddr) {
     let admin = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let mut node = Node::prepare_on_disk(&["--shared-key", KEY, "--admin-listen", &admin.to_string()], "48m");
-    node.start(&[]).await;
+    node.start(&["--disk-limit-bytes", "1GiB"]).await;
     (node, admin)
 }
 

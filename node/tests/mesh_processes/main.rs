@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub, reason = "a test suite")]
 
 mod backup;
+mod disk_budget;
 mod files;
 mod full_disk;
 mod in_process;

@@ -18,6 +18,7 @@
 pub mod backoff;
 pub mod conditions;
 pub mod discovery;
+pub mod disk;
 pub mod federation;
 pub mod identity;
 pub mod inject;

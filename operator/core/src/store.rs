@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Container, EnvVar, PodSpec, Volume, VolumeMount};
+use k8s_openapi::api::core::v1::{Container, EnvVar, PersistentVolumeClaim, Pod, PodSpec, Volume, VolumeMount};
 use peat_crds::{
     mesh::PersistenceSpec,
     names::{GROUP, VERSION, annotation, env, label, port, sidecar},
@@ -101,6 +101,35 @@ pub fn build(
         "spec": {"selector": selector, "maxUnavailable": 1, "unhealthyPodEvictionPolicy": "AlwaysAllow"},
     });
     Ok(StoreObjects { stateful_set, budget })
+}
+
+/// The claim of the first store, and a pod that fills it with the archive on its standard input. The pod runs where and
+/// as whom the store will, and is no member of the mesh.
+///
+/// The error says which setting of the mesh is invalid.
+pub fn restore_objects(
+    mesh: &ValidatedMesh,
+    spec: &PersistenceSpec,
+    config: &InjectConfig,
+    limits: &Limits,
+) -> Result<(PersistentVolumeClaim, Pod), String> {
+    let (name, mut set) = (store_name(&mesh.key.name), build(mesh, spec, "", config, limits)?.stateful_set);
+    let claim_name = format!("{CLAIM}-{name}-0");
+    let metadata = json!({"name": claim_name, "labels": {label::STORE: name}});
+    let claim = json!({"metadata": metadata, "spec": set["spec"]["volumeClaimTemplates"][0]["spec"]});
+    let mut pod = set["spec"]["template"]["spec"].take();
+    pod["restartPolicy"] = json!("Never");
+    pod["volumes"] = json!([{"name": CLAIM, "persistentVolumeClaim": {"claimName": claim_name}}]);
+    let container = &mut pod["containers"][0];
+    let is_folder = |var: &&Value| var["name"] == env::DATA_DIR || var["name"] == env::KEY_DIR;
+    container["env"] = container["env"].as_array().into_iter().flatten().filter(is_folder).cloned().collect();
+    container["volumeMounts"] = json!([{"name": CLAIM, "mountPath": sidecar::DATA_DIR}]);
+    container["command"] = json!(["peat-node", "restore", "-"]);
+    ["stdin", "stdinOnce"].into_iter().for_each(|field| container[field] = json!(true));
+    ["startupProbe", "readinessProbe", "ports"].into_iter().for_each(|field| container[field] = Value::Null);
+    let metadata = json!({"name": format!("{name}-restore"), "annotations": {annotation::INJECT: "false"}});
+    let parsed = (serde_json::from_value(claim), serde_json::from_value(json!({"metadata": metadata, "spec": pod})));
+    parsed.0.and_then(|claim| Ok((claim, parsed.1?))).map_err(|error| error.to_string())
 }
 
 /// The metadata of an object of the stores, which the PeatMesh with the UID `owner` owns.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use peat_crds::mesh::status::{PeerCounts, PodCounts};
+use peat_operator_core::disk::DiskPressure;
 use peat_operator_core::inject::pod_status::PodStatus;
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::mesh::status::{AuthorityState, Observed, WebhookState};
@@ -11,10 +12,10 @@ use peat_operator_core::names::is_store;
 use peat_operator_core::peer::status::condition::OF_LINKS;
 
 use crate::caches::Caches;
-use crate::records::PodRecord;
+use crate::records::{PeerRecord, PodRecord};
 use crate::settings::NodeSettings;
 
-/// What the caches know about a mesh. Stores count only for its durability and its links.
+/// What the caches know about a mesh. Stores count only for its durability, links and disks.
 pub(super) fn observe(
     caches: &Caches,
     settings: &NodeSettings,
@@ -23,12 +24,15 @@ pub(super) fn observe(
     webhook: WebhookState,
 ) -> Observed {
     let mut known = caches.pod_peers(&mesh.uid.0);
+    let pod_name = |record: &PeerRecord| {
+        let pod = caches.pods.get(&record.object.spec.pod_ref.as_ref()?.uid)?;
+        pod.meta.deletion_timestamp.is_none().then(|| format!("{}/{}", pod.namespace, pod.name))
+    };
     let [unlinked, uncovered] = OF_LINKS.map(|condition| {
-        let records = known.iter().filter(|record| record.is_unmet(condition));
-        let pods = records.filter_map(|record| caches.pods.get(&record.object.spec.pod_ref.as_ref()?.uid));
-        let pods = pods.filter(|pod| pod.meta.deletion_timestamp.is_none());
-        pods.map(|pod| format!("{}/{}", pod.namespace, pod.name)).collect()
+        known.iter().filter(|record| record.is_unmet(condition)).filter_map(|record| pod_name(record)).collect()
     });
+    let short = known.iter().filter_map(|record| Some((DiskPressure::of(record.conditions())?, pod_name(record)?)));
+    let short_of_disk = short.collect();
     known.retain(|record| !record.is_store());
     let registered = known.iter().filter(|record| record.registered_node().is_some()).count();
     let mut pods = caches.pods.by_index(&mesh.uid.0);
@@ -44,6 +48,7 @@ pub(super) fn observe(
         joining: pods.iter().filter_map(|pod| caches.joining_pod(&pod.uid)).collect(),
         unlinked,
         uncovered,
+        short_of_disk,
         refused_config_maps: Vec::new(),
         stores: caches.stores(mesh),
         has_pod_volumes,

@@ -15,6 +15,7 @@ use std::time::{Duration, SystemTime};
 use futures::FutureExt as _;
 use jiff::Timestamp;
 use peat_operator_core::discovery::{Peer, Peers, diff};
+use peat_operator_core::disk::DiskPressure;
 use peat_operator_core::identity::{CertificateRequest, renewal_delay};
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::names::EndpointId;
@@ -83,6 +84,7 @@ pub(super) struct Session {
     /// When the PeatPeer is to say that each of [`OF_LINKS`] is false. `None` while it is not.
     link_deadlines: [Option<Instant>; 2],
     is_uncovered: bool,
+    pressure: Option<DiskPressure>,
     /// `None` unless the node is a store.
     store: Option<StoreSession>,
     sent_revocations: RevocationCursor,
@@ -133,6 +135,7 @@ impl Session {
             sent_federation,
             link_deadlines: [None; 2],
             is_uncovered: false,
+            pressure: None,
             store,
             sent_revocations: RevocationCursor::default(),
             revoke_at: None,
@@ -209,6 +212,7 @@ impl Session {
                 self.link_deadlines[at].is_some_and(|end| before[at] || end <= Instant::now())
             });
             let mut conditions = of_links(unmet);
+            conditions.extend(self.pressure.map(DiskPressure::condition));
             conditions.extend(self.store.iter().flat_map(StoreSession::conditions));
             if let Err(error) = peat_peer::set_reported(client, &record, conditions).await {
                 tracing::warn!(peer = record.name, error = %ErrorChain(&error), "cannot write the conditions of a PeatPeer");
@@ -284,6 +288,12 @@ impl Session {
         match request {
             Some(Request::Addresses(update)) => self.update_addresses(update).await,
             Some(Request::Link(wire::LinkState { connected_peers, uncovered, storage })) => {
+                self.pressure = storage.as_ref().and_then(|storage| match storage.pressure() {
+                    wire::DiskPressure::Unspecified => None,
+                    wire::DiskPressure::NearlyFull => Some(DiskPressure::NearlyFull),
+                    wire::DiskPressure::Full => Some(DiskPressure::Full),
+                    wire::DiskPressure::Exhausted => Some(DiskPressure::Exhausted),
+                });
                 if let Some(store) = &mut self.store {
                     store.receive(storage);
                 }

@@ -462,6 +462,10 @@ class PeersResponse(TypedDict, total=False):
     another node of the site does not count."""
     unsentFiles: str
     """Files whose content may be only on this node. Their descriptions count as documents."""
+    diskBudgetBytes: str
+    """The disk space at which the node refuses puts, and how much of it is used. That counts documents,
+    histories, files, journals, and the space that the store needs to compact its tables."""
+    diskUsedBytes: str
 
 
 class NotAtHub(TypedDict, total=False):

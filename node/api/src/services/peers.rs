@@ -119,7 +119,7 @@ fn parse_public_key(id: &str) -> Result<PeerId, ConnectError> {
 /// Every known peer with its connection, or with the state of its dials, and the state of sync.
 pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
     let stats = handle.view().map(|view| view.stats);
-    let unsent = stats.unwrap_or_default().unsent;
+    let (unsent, disk) = (stats.unwrap_or_default().unsent, handle.disk_use());
     let to_absent = |(peer, Contact { name, last_seen }): (PeerId, Contact)| node::Peer {
         endpoint_id: peer.to_string(),
         state: node::PeerState::PEER_STATE_IDLE.into(),
@@ -135,6 +135,8 @@ pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
         covered: stats.is_some_and(|stats| stats.is_covered),
         leftover_documents: stats.map_or(0, |stats| stats.leftovers as u64),
         unsent_documents: unsent.documents as u64,
+        disk_budget_bytes: disk.budget,
+        disk_used_bytes: disk.used,
         unsent_files: stats.map_or(0, |stats| stats.unsent_files as u64),
         oldest_unsent: unsent.oldest.map(|oldest| to_timestamp(UNIX_EPOCH + oldest)).into(),
         unsent_reason: to_reason(unsent).into(),

@@ -66,6 +66,8 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
             ("hold", json!(peers.hold)),
             ("covered", json!(peers.covered)),
             ("leftovers", json!(peers.leftover_documents)),
+            ("diskBudgetBytes", json!(peers.disk_budget_bytes)),
+            ("diskUsedBytes", json!(peers.disk_used_bytes)),
         ]);
         return printer.fields(&fields);
     }
@@ -80,6 +82,7 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
         ));
     }
     fields.extend(sync_state::part(&peers).into_iter().map(|(name, text)| (name, json!(text))));
+    fields.extend(disk(peers.disk_used_bytes, peers.disk_budget_bytes).map(|text| ("disk", json!(text))));
     printer.fields(&fields)?;
     if !peers.peers.is_empty() {
         printer.table(&COLUMNS, &peers.peers.iter().map(row).collect::<Vec<_>>())?;
@@ -91,6 +94,12 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
         printer.table(&["NAME", "PEER", "SYNC"], &rows)?;
     }
     Ok(())
+}
+
+/// None of an earlier release.
+fn disk(used: u64, budget: u64) -> Option<String> {
+    let state = if used >= budget { "full, so puts are refused: " } else { "" };
+    (used > 0).then(|| format!("{state}{} of {} used", size(used), size(budget)))
 }
 
 pub(super) async fn drain(args: &ClientArgs) -> Result<(), CommandError> {

@@ -100,13 +100,14 @@ impl Neighbour {
     /// link both are as ready, since each opens one only if its root has changed.
     pub(super) fn schedule_comparison(&mut self, local: &mut Local) {
         let intervals = if local.me < self.peer || self.link.is_thin() { 1 } else { LARGER_ID_INTERVALS };
-        let interval = self.link.comparison_interval() * intervals;
+        let interval = self.link.comparison_interval() * intervals * self.pause_factor();
         self.next_root = local.uptime + local.rng.random_range(interval * 4 / 5..=interval * 6 / 5);
     }
 
     /// The transport has measured the link again.
     pub(crate) fn set_link(&mut self, link: Link, uptime: Duration) {
         self.link = link;
-        self.next_root = self.next_root.min(uptime + link.comparison_interval() * (LARGER_ID_INTERVALS + 1));
+        let longest = link.comparison_interval() * (LARGER_ID_INTERVALS + 1) * self.pause_factor();
+        self.next_root = self.next_root.min(uptime + longest);
     }
 }

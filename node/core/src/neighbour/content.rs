@@ -1,6 +1,7 @@
 //! Sends the content of documents: small ones together in a frame, large ones in [pieces](crate::sync::pieces).
 
 use super::Neighbour;
+use super::full_disk::Share;
 use crate::batch::PendingRows;
 use crate::event::Priority;
 use crate::ids::Key;
@@ -34,6 +35,14 @@ impl Neighbour {
         let frame_bytes = self.frame_bytes();
         while size < frame_bytes && postponed < MAX_POSTPONED_BYTES {
             let Some((key, since)) = self.next_document(priority) else { break };
+            let (since, is_whole) = match self.share(local, &key, &since, batch) {
+                Share::All => (since, true),
+                Share::Timestamps(since) => (since, false),
+                Share::Nothing => {
+                    self.request_after_content(&key);
+                    continue;
+                }
+            };
             // After a failed read, the next comparison finds the document again.
             let Ok(Some((payload, rest))) = local.replica.payload(&key, &since, frame_bytes, batch) else { continue };
             let Ok(Some(version)) = local.replica.version(&key, batch) else { continue };
@@ -53,10 +62,10 @@ impl Neighbour {
             }
             if let Some(rest) = rest {
                 self.enqueue_exactly(&key, rest);
-            } else if !self.needs_pieces(bytes) {
+            } else if is_whole && !self.needs_pieces(bytes) {
                 self.record_sent(priority, &key, &version, local.custody.next_mark(), local.uptime);
             }
-            if local.custody.concerns.has(&key) || self.needs_ack_at_once(&key) {
+            if is_whole && (local.custody.concerns.has(&key) || self.needs_ack_at_once(&key)) {
                 self.request_ack(&key);
             }
             self.request_after_content(&key);

@@ -29,7 +29,9 @@ impl Neighbour {
                     }
                 }
             }
-            Frame::Announce(rows) | Frame::Collected(rows) => rows.retain(|(key, _)| flow.receives(key)),
+            Frame::Announce(rows) | Frame::Collected(rows) | Frame::CollectedEarly(rows) => {
+                rows.retain(|(key, _)| flow.receives(key));
+            }
             Frame::AckRequest(requests) => requests.retain(|(key, _, _)| flow.may_answer(key)),
             Frame::Ack(acks) => acks.retain(|(key, _)| flow.may_ask(key)),
             Frame::Refusal(refusals) => refusals.retain(|(key, _, _)| flow.may_ask(key)),

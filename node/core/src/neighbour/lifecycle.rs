@@ -37,8 +37,8 @@ impl Neighbour {
         }
         self.request_concerns(local);
         self.deletes.begins = local.uptime + self.link.comparison_interval();
-        if local.disk_fault.is_some() {
-            self.report_disk(local.disk_fault);
+        if local.disk_state().is_some() {
+            self.report_disk(local.disk_state());
         }
         // Queued at once, so that callers that wait for the peer see what it lacks.
         if let Some(written_alone) = written_alone {
@@ -89,6 +89,7 @@ impl Neighbour {
     /// Sync was switched on.
     pub(crate) fn resume(&mut self, uptime: Duration) {
         self.next_root = uptime;
+        self.forget_disk();
         self.restart_first_sync(uptime);
     }
 
@@ -125,6 +126,7 @@ impl Neighbour {
     /// The frames of a batch were dropped, in both directions.
     pub(crate) fn on_commit_failed(&mut self, local: &Local) {
         self.restart_first_sync(local.uptime);
+        self.forget_disk();
         self.recent = Recent::default();
         self.compare_again();
         if local.is_leaving {

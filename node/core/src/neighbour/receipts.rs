@@ -6,6 +6,7 @@ use crate::capability::Capability;
 use crate::docs::row::Version;
 use crate::event::{Priority, StorageFault};
 use crate::ids::Key;
+use crate::local::Local;
 use crate::sync::frame::{Frame, HubReport};
 use crate::sync::tally::{Received, Sent};
 use crate::unsent::{Mark, Obstacle};
@@ -159,8 +160,14 @@ impl Neighbour {
         self.receipts.their_disk
     }
 
-    pub(super) const fn on_disk(&mut self, fault: Option<StorageFault>) {
+    pub(super) fn on_disk(&mut self, local: &Local, fault: Option<StorageFault>) {
         self.receipts.their_disk = fault;
+        self.resume_unless_full(local);
+    }
+
+    /// The peer's report that it has space again may have been dropped. If it is still full, it repeats that.
+    pub(super) fn forget_disk(&mut self) {
+        self.receipts.their_disk.take_if(|fault| *fault == StorageFault::DiskFull);
     }
 
     /// Queues the state of the local disk.

@@ -3,7 +3,7 @@
 //! Handlers only change what is stored or pending. The flush makes the frames, from the state at that moment. A handler
 //! that fails because of the store does nothing more: the next comparison of roots repeats its work.
 
-use super::Neighbour;
+use super::{Neighbour, full_disk};
 use crate::access::Permissions;
 use crate::batch::PendingRows;
 use crate::docs::row::Version;
@@ -129,7 +129,7 @@ impl Neighbour {
             ReceiptRequest(number) => self.on_receipt_request(number),
             Frame::Receipt { number, sum, differing } => self.on_receipt(local, number, sum, differing, batch.outputs),
             Frame::Refusal(refusals) => self.on_refusal(local, refusals, batch, events),
-            Frame::Disk(fault) => self.on_disk(fault),
+            Frame::Disk(fault) => self.on_disk(local, fault),
             Frame::HubReport(report) => {
                 self.on_hub_report(report);
                 events.push(Event::HubReport);
@@ -149,8 +149,10 @@ impl Neighbour {
             Frame::Docs(_) if local.is_leaving => {}
             Frame::Docs(docs) => {
                 for (key, version, payload) in docs {
-                    let result = self.on_doc(local, &key, version, payload, batch, events);
-                    local.counters.merges_failed += u64::from(result.is_err());
+                    if let Some(payload) = full_disk::admit(local, &key, payload) {
+                        let result = self.on_doc(local, &key, version, payload, batch, events);
+                        local.counters.merges_failed += u64::from(result.is_err());
+                    }
                     self.record_received(&key, &version, local.replica.index.version(&key) == Some(version));
                 }
             }
@@ -161,16 +163,8 @@ impl Neighbour {
                 }
             }
             Frame::Ack(acks) => self.on_ack(local, acks, batch.outputs),
-            Frame::Collected(theirs) => {
-                for (key, version) in theirs {
-                    // After a failed read, the next comparison names the tombstone again.
-                    local.replica.collect_with_peer(&key, version, batch).unwrap_or_default();
-                    if local.replica.collected_version(&key, batch) == Some(version) {
-                        local.custody.record_collection(&key);
-                        self.on_equal_version(local, &key, batch.outputs);
-                    }
-                }
-            }
+            Frame::Collected(theirs) => self.on_collected(local, theirs, false, batch),
+            Frame::CollectedEarly(theirs) => self.on_collected(local, theirs, true, batch),
             Frame::Announce(theirs) => self.on_announce(local, theirs, batch.outputs),
             Frame::SetPushMode(mode) => self.push.set_mode(mode),
             Frame::FirstSync { stage, has_sent_one_way, asks } => {

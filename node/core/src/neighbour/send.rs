@@ -66,14 +66,15 @@ impl Neighbour {
             return;
         }
         let root = self.shared_root(local);
+        self.count_paused_comparison(local);
         self.schedule_comparison(local);
         // The peer then repeats its terms.
         self.must_send_known_terms |= self.awaits_terms;
         self.must_send_clock |= is_unset(local.replica.wall());
         // A pending root stays pending, however long the window is full.
         self.must_send_root |= self.is_worth_comparing(root, local.uptime);
-        if local.has_disk_failed && (local.disk_fault.is_some() || !self.link.is_thin()) {
-            self.report_disk(local.disk_fault);
+        if local.has_disk_failed && (local.disk_state().is_some() || !self.link.is_thin()) {
+            self.report_disk(local.disk_state());
         }
         self.ask_about_overdue(local);
     }
@@ -118,9 +119,7 @@ impl Neighbour {
             return Some(self.root_frame(local));
         }
         if !self.collected.is_empty() {
-            let most = MAX_ANNOUNCED.min(frame_bytes / ANNOUNCED_BYTES);
-            let rows = std::iter::from_fn(|| self.collected.pop_first()).take(most).collect();
-            return Some(Frame::Collected(rows));
+            return Some(self.collected_frame(local, MAX_ANNOUNCED.min(frame_bytes / ANNOUNCED_BYTES), batch));
         }
         if compares && !self.digests.is_empty() {
             let most = MAX_BUCKETS.min(frame_bytes / size_of::<[u64; FAN_OUT]>());

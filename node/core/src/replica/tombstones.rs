@@ -4,7 +4,8 @@
 //! that the policy of its collection sets. Then it is *collected*: the index forgets it, its history is dropped, and
 //! only a short row stays in the store, with its key in the [set of deletes](super::deletes). A node that still has the document, however long it was away, learns of the
 //! delete when it shows the document to a node with that row. So nothing comes back; and since the row rejects only
-//! edits from before the delete, no edit is lost that the delete has not seen.
+//! edits from before the delete, no edit is lost that the delete has not seen. That holds at any age, so a node whose disk
+//! runs short collects early.
 
 use super::expiry::{RETRY_AFTER, lifetime};
 use super::loaded::Latest;
@@ -78,12 +79,39 @@ impl Replica {
         self.expiry.deadlines.next().map(|deadline| deadline.saturating_sub(self.expiry.now))
     }
 
+    /// Collects the tombstone of `key` whatever its age. Returns its version, if there was one.
+    pub(crate) fn collect_early(
+        &mut self,
+        key: &Key,
+        batch: &mut PendingRows<'_>,
+    ) -> Result<Option<Version>, ReplicaError> {
+        let Some(row) = batch.read(key)? else { return Ok(None) };
+        let view = RowView::parse(&row)?;
+        Ok((view.state == State::Deleted).then(|| {
+            self.collect(key, &view, batch);
+            view.version
+        }))
+    }
+
+    /// Whether a peer with the same time would keep the tombstone of `key` that is collected here.
+    pub(crate) fn is_collected_early(&mut self, key: &Key, batch: &PendingRows<'_>) -> bool {
+        let Ok(Some(revision)) = self.stored_revision(key, batch) else { return false };
+        !self.is_half_over(key, revision.newest(), batch).unwrap_or(true)
+    }
+
+    /// Whether a tombstone with this timestamp has had half of its lifetime.
+    fn is_half_over(&mut self, key: &Key, deleted: Timestamp, batch: &PendingRows<'_>) -> Result<bool, ReplicaError> {
+        let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
+        Ok(self.expiry.now >= deleted.wall() + policy.tombstone_lifetime(self.expiry.tombstone_ttl) / 2)
+    }
+
     /// Collects a tombstone that a peer has collected in this version. Not long before its time, or a peer with a wrong
-    /// clock would decide for all.
+    /// clock would decide for all, unless the peer knows that it `is_early`.
     pub(crate) fn collect_with_peer(
         &mut self,
         key: &Key,
         version: Version,
+        is_early: bool,
         batch: &mut PendingRows<'_>,
     ) -> Result<(), ReplicaError> {
         // A shortcut: most tombstones that peers name are not here.
@@ -92,9 +120,7 @@ impl Replica {
         }
         let Some(row) = batch.read(key)? else { return Ok(()) };
         let view = RowView::parse(&row)?;
-        let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
-        let earliest = view.revision.newest().wall() + policy.tombstone_lifetime(self.expiry.tombstone_ttl) / 2;
-        if view.state == State::Deleted && self.expiry.now >= earliest {
+        if view.state == State::Deleted && (is_early || self.is_half_over(key, view.revision.newest(), batch)?) {
             self.collect(key, &view, batch);
         }
         Ok(())

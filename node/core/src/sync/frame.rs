@@ -135,7 +135,7 @@ pub enum Frame {
     },
     /// Answers [`Frame::AckRequest`] for states that the sender lacks and will not store, with the reason.
     Refusal(Vec<(Key, u64, Obstacle)>),
-    /// The commits of the sender fail, or succeed again.
+    /// The disk of the sender fails or is full, or works again. A full one is sent only deletes and settings.
     Disk(Option<StorageFault>),
     /// As [`Frame::ProbeAll`], of deletes. An empty list asks the receiver to begin its own probes.
     ProbeDeletes(Vec<(Bucket, u64)>),
@@ -150,6 +150,8 @@ pub enum Frame {
     },
     /// Sent within a site: what has not reached the hub.
     HubReport(HubReport),
+    /// As [`Frame::Collected`], of tombstones that were collected early to free a disk. The receiver always follows.
+    CollectedEarly(Vec<(Key, Version)>),
 }
 
 /// What a node of a site knows about the writes that have not reached the hub.
@@ -225,6 +227,14 @@ pub enum Payload {
 }
 
 impl Payload {
+    /// Whether readers see a document in this state.
+    pub(crate) fn is_live(&self) -> bool {
+        match self {
+            Self::Changes { lifecycle, .. } => lifecycle.is_live(),
+            Self::Value { text, .. } => text.is_some(),
+        }
+    }
+
     /// How concurrent writes of the document merge.
     pub const fn kind(&self) -> Kind {
         match self {
@@ -331,6 +341,7 @@ const PROBE_DELETES: u8 = 29;
 const DELETES_RESULT: u8 = 30;
 const DELETES: u8 = 31;
 const HUB_REPORT: u8 = 32;
+const COLLECTED_EARLY: u8 = 33;
 
 /// Frames with fewer bytes of documents are not compressed: one small document hardly shrinks.
 const MIN_COMPRESSED: usize = 4 << 10;
@@ -398,8 +409,8 @@ impl Frame {
                 out.put_u8(ACK);
                 put_list(&mut out, acks, |out, (key, number)| put_numbered(out, key, *number));
             }
-            Self::Collected(rows) => {
-                out.put_u8(COLLECTED);
+            Self::Collected(rows) | Self::CollectedEarly(rows) => {
+                out.put_u8(if matches!(self, Self::Collected(_)) { COLLECTED } else { COLLECTED_EARLY });
                 put_list(&mut out, rows, put_version);
             }
             Self::SetPushMode(push) => out.extend([PUSH, u8::from(*push == PushMode::Eager)]),
@@ -526,6 +537,7 @@ impl Frame {
             })?),
             ACK => Self::Ack(take_list(input, 12, |input| Ok((take_key(input)?, take_u64(input)?)))?),
             COLLECTED => Self::Collected(take_list(input, 20, take_version)?),
+            COLLECTED_EARLY => Self::CollectedEarly(take_list(input, 20, take_version)?),
             PUSH => Self::SetPushMode(match take_u8(input)? {
                 0 => PushMode::Lazy,
                 1 => PushMode::Eager,

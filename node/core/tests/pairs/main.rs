@@ -13,6 +13,7 @@ mod defaults;
 mod encryption;
 mod expiry;
 mod first_sync;
+mod full_disk;
 mod invalid_changes;
 mod merge_rules;
 mod merges;

@@ -151,8 +151,11 @@ impl Storage {
                 self.commit_failed(&failure, engine);
             }
             // Nothing is stored that could be written again, so the next document of a peer is the probe. `drops_frame`
-            // accepts it as long as there was only one failure.
-            None => self.outage = Some(Outage::new(failures.min(1))),
+            // accepts it as long as there was only one failure, and peers send it unless they pause.
+            None => {
+                engine.set_disk_fault(None);
+                self.outage = Some(Outage::new(failures.min(1)));
+            }
         }
         // A commit to a closed store opens it, and then fails. So only another probe shows whether it can write.
         if was_closed && self.closed.is_none() {

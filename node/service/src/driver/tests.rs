@@ -61,6 +61,7 @@ impl Fixture {
         let setup = Setup {
             config,
             quotas: QuotaLimits::default(),
+            budget: Arc::default(),
             store: Arc::clone(&store) as Arc<dyn Store>,
             network,
             messages: receiver,
@@ -121,6 +122,7 @@ impl Fixture {
     fn handle(&self) -> NodeHandle {
         let handle = NodeHandle::starting(ME, Arc::new(NoTraffic));
         handle.attach(Backend {
+            budget: Arc::default(),
             hold: Arc::default(),
             epoch: 0,
             contents: None,

@@ -232,7 +232,9 @@ pub(super) fn named_keys(frame: &Frame) -> (Vec<&Key>, Vec<&Key>) {
         Frame::Keys { after, upto, rows, .. } => {
             (rows.iter().map(|(key, _)| key).chain(after).chain(upto).collect(), Vec::new())
         }
-        Frame::Announce(rows) | Frame::Collected(rows) => (rows.iter().map(|(key, _)| key).collect(), Vec::new()),
+        Frame::Announce(rows) | Frame::Collected(rows) | Frame::CollectedEarly(rows) => {
+            (rows.iter().map(|(key, _)| key).collect(), Vec::new())
+        }
         Frame::AckRequest(questions) => (questions.iter().map(|(key, _, _)| key).collect(), Vec::new()),
         Frame::Want(keys) => (Vec::new(), keys.iter().map(|(key, _)| key).collect()),
         Frame::Ack(answers) => (Vec::new(), answers.iter().map(|(key, _)| key).collect()),

@@ -114,15 +114,20 @@ impl World {
         self.drive(node);
     }
 
-    /// Names all tombstones and expiring documents to each node, which collects or expires those that are due.
+    /// Names all tombstones and expiring documents to each node, which collects or expires those that are due. One
+    /// that is over its disk budget collects all.
     pub(super) fn sweep(&mut self) {
         for node in 0..self.nodes.len() {
             let deleted = |row: &[u8]| RowView::parse(row).is_ok_and(|view| view.state == State::Deleted);
             let rows =
                 self.nodes[node].disk.rows.iter().filter(|(key, row)| key.collection() == EXPIRING || deleted(row));
             let keys: Vec<Key> = rows.map(|(key, _)| key.clone()).collect();
-            if !keys.is_empty() && self.nodes[node].core.is_some() {
-                self.nodes[node].inbox.push_back(Input::Expire { keys });
+            let is_full = self.uptime < self.nodes[node].commits.over_budget_until;
+            if self.nodes[node].core.is_some() {
+                let early = is_full.then(|| Input::CollectEarly { keys: keys.clone() });
+                self.nodes[node]
+                    .inbox
+                    .extend(early.into_iter().chain([Input::DiskFull(is_full), Input::Expire { keys }]));
                 self.drive(node);
             }
         }

@@ -48,6 +48,8 @@ pub(super) struct Commits {
     /// Keys of all failed batches.
     pub(super) failed: BTreeSet<Key>,
     full_until: Duration,
+    /// Until then, the disk budget is used up. Commits succeed, unless the disk is full too.
+    pub(super) over_budget_until: Duration,
 }
 
 impl Commits {
@@ -59,6 +61,7 @@ impl Commits {
             doubtful: BTreeSet::new(),
             failed: BTreeSet::new(),
             full_until: Duration::ZERO,
+            over_budget_until: Duration::ZERO,
         }
     }
 
@@ -145,6 +148,7 @@ impl World {
         self.scenario.failing = 0.0;
         for node in 0..self.nodes.len() {
             self.nodes[node].commits.full_until = Duration::ZERO;
+            self.nodes[node].commits.over_budget_until = Duration::ZERO;
             // A batch in progress was built on a state without those rows, and fails.
             if !self.nodes[node].writing {
                 self.reopen_store(node);

@@ -25,7 +25,10 @@ impl World {
                 (Input::Revoke { peers: peers.clone() }, vec![Input::Reinstate { peers }, candidate])
             }
             2 => (Input::Sync { request, active: false }, vec![Input::Sync { request, active: true }]),
-            3 => return self.nodes[node].commits.fill_until(self.uptime + length),
+            3 => {
+                self.nodes[node].commits.over_budget_until = self.uptime + length * 3;
+                return self.nodes[node].commits.fill_until(self.uptime + length);
+            }
             4 => return self.change_link(conn),
             _ => return self.lose_connection(conn, length),
         };

@@ -15,7 +15,6 @@
 //! applications recover from fsync failures?", USENIX ATC 2020.
 
 use super::lock;
-use crate::disk_space::BLOCK_BYTES;
 use crate::fail_point::{FailPoint, reach};
 use crate::sync;
 use std::fs::{self, File, OpenOptions};
@@ -23,6 +22,9 @@ use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use tracing::warn;
+
+/// Unit of [`MetadataExt::blocks`](std::os::unix::fs::MetadataExt::blocks) on every file system.
+pub(crate) const BLOCK_BYTES: u64 = 512;
 
 /// Extension of the journals; their names are numbers.
 const EXTENSION: &str = "jnl";

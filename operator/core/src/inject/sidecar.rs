@@ -77,6 +77,8 @@ impl<'a> SidecarTemplate<'a> {
         template.overrides.first_sync_timeout = 0;
         let ids = UserIds { user: Some(user), group: Some(user) };
         let mut container = template.container(&PodSettings { ids, keeps_data: true, ..PodSettings::default() });
+        // Its file system shows the size of its volume.
+        container.env.iter_mut().for_each(|vars| vars.retain(|var| var.name != env::DISK_LIMIT));
         if let Some(vars) = container.env.as_mut().filter(|vars| has_files(vars)) {
             vars.retain(|var| ![env::FILES, env::FILES_MAX_BYTES].contains(&var.name.as_str()));
             vars.push(value(env::FILES, "all"));
@@ -205,14 +207,28 @@ impl<'a> SidecarTemplate<'a> {
             vars.push(value(env::HOLD, &overrides.hold.join(",")));
         }
         vars.extend(mesh.sidecar.env.iter().chain(&overrides.env).cloned());
-        if has_files(&vars) && self.store_volume().is_none() && vars.iter().all(|var| var.name != env::FILES_MAX_BYTES)
-        {
-            // The node cannot see the limit of its volume, beyond which the kubelet evicts the pod.
-            let half =
-                Amount::parse(&mesh.sidecar.storage).map(|size| size.times(Amount::milli(500), Amount::mebibytes(1)));
-            vars.extend(half.map(|half| value(env::FILES_MAX_BYTES, &Quantity::from(half).0)));
+        if self.store_volume().is_none() {
+            self.limit_disk(&mut vars);
         }
         vars
+    }
+
+    /// Tells the node the limit beyond which the kubelet evicts its pod. No file system shows it.
+    fn limit_disk(&self, vars: &mut Vec<EnvVar>) {
+        let own = self.overrides.resources.limits.as_ref().and_then(|limits| limits.get(DISK));
+        let Some(limit) = own.into_iter().chain([&self.mesh.sidecar.storage]).filter_map(Amount::parse).min() else {
+            return;
+        };
+        // An image of an earlier release has no budget, and can only limit its files.
+        let may_be_earlier = self.image != self.config.image && has_files(vars);
+        for (name, share) in
+            [(env::DISK_LIMIT, 1000)].into_iter().chain(may_be_earlier.then_some((env::FILES_MAX_BYTES, 500)))
+        {
+            let bytes = limit.times(Amount::milli(share), Amount::mebibytes(1)).max(Amount::EIGHT_MEBIBYTES);
+            if vars.iter().all(|var| var.name != name) {
+                vars.push(value(name, &Quantity::from(bytes).0));
+            }
+        }
     }
 
     pub(super) fn volumes(&self) -> Vec<Volume> {

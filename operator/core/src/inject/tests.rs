@@ -328,8 +328,8 @@ fn environment_has_every_reserved_variable_once() {
     let others: Vec<&str> = names.into_iter().filter(|n| !env::INJECTED.contains(n)).collect();
     assert_eq!(
         others,
-        [env::EPHEMERAL, env::SOCKET_MODE, env::API, "PEAT_NODE_X"],
-        "spec.sidecar.env comes last, so that it can override the others"
+        [env::EPHEMERAL, env::SOCKET_MODE, env::API, "PEAT_NODE_X", env::DISK_LIMIT],
+        "spec.sidecar.env can override those before it, and the last is added only if it is missing"
     );
 }
 
@@ -720,19 +720,29 @@ fn store_does_not_count_against_the_disk_limit_of_the_application() {
 }
 
 #[test]
-fn pods_get_half_of_their_volume_for_files_and_stores_keep_all() {
+fn pods_learn_the_limit_of_their_volume_and_stores_keep_all_files() {
     let of_files = |container: &Container| {
-        let vars = container.env.iter().flatten().filter(|var| var.name.starts_with(env::FILES));
+        let vars = container
+            .env
+            .iter()
+            .flatten()
+            .filter(|var| var.name.starts_with(env::FILES) || var.name == env::DISK_LIMIT);
         vars.map(|var| var.value.clone().unwrap()).collect::<Vec<_>>().join(" ")
     };
-    for (vars, pod, store) in [
-        ("", "", ""),
-        ("{name: PEAT_NODE_FILES, value: none}", "none", "none"),
-        ("{name: PEAT_NODE_FILES, value: wanted}", "wanted 512Mi", "all"),
-        ("{name: PEAT_NODE_FILES, value: all}, {name: PEAT_NODE_FILES_MAX_BYTES, value: 1M}", "all 1M", "all"),
+    for (sidecar, pod, store) in [
+        ("", "1024Mi", ""),
+        ("storage: {sizeLimit: 1.5Gi}, env: [{name: PEAT_NODE_FILES, value: none}]", "none 1536Mi", "none"),
+        ("resources: {limits: {ephemeral-storage: 200Mi}}", "200Mi", ""),
+        ("env: [{name: PEAT_NODE_FILES, value: wanted}]", "wanted 1024Mi", "all"),
+        ("image: earlier, env: [{name: PEAT_NODE_FILES, value: wanted}]", "wanted 1024Mi 512Mi", "all"),
+        (
+            "env: [{name: PEAT_NODE_FILES, value: all}, {name: PEAT_NODE_FILES_MAX_BYTES, value: 1M}]",
+            "all 1M 1024Mi",
+            "all",
+        ),
     ] {
         let text =
-            format!("{{metadata: {{name: a, namespace: b, uid: a-0000-uid}}, spec: {{sidecar: {{env: [{vars}]}}}}}}");
+            format!("{{metadata: {{name: a, namespace: b, uid: a-0000-uid}}, spec: {{sidecar: {{{sidecar}}}}}}}");
         let (mesh, config) = (validate(&serde_yaml::from_str(&text).unwrap()).unwrap(), config());
         let sidecar = SidecarTemplate::new(&mesh, &BTreeMap::new(), &config).unwrap().container(&Default::default());
         assert_eq!(

@@ -20,8 +20,15 @@ pub(super) fn durable(stores: &Stores, has_pod_volumes: bool) -> NewCondition {
     let wanted = stores.wanted();
     let mut ordinals = (0..wanted).chain(stores.pods.keys().copied());
     let problem = stores.written.error.clone().or_else(|| ordinals.find_map(|ordinal| stores.problem(ordinal)));
-    let syncing = stores.pods.iter().find(|(_, pod)| pod.is_running() && !pod.is_synced);
-    let (staying, surplus): (Vec<i32>, Vec<i32>) = stores.healthy().partition(|ordinal| *ordinal < wanted);
+    let is_full = |ordinal: &i32| stores.pods.get(ordinal).is_some_and(|pod| pod.is_full && pod.is_running());
+    let full = stores.pods.keys().copied().find(is_full).map(|ordinal| {
+        let advice = "its volume is full, so it takes no new documents: delete some, or raise spec.persistence.size";
+        ("StoreFull", format!("{}: {advice}", stores.pod_name(ordinal)))
+    });
+    let problem = problem.or(full);
+    let syncing = stores.pods.iter().find(|(_, pod)| pod.is_running() && !pod.is_synced && !pod.is_full);
+    let taking = stores.healthy().filter(|ordinal| !is_full(ordinal));
+    let (staying, surplus): (Vec<i32>, Vec<i32>) = taking.partition(|ordinal| *ordinal < wanted);
     let count = match surplus.len() {
         0 => format!("{} of {wanted} stores run", staying.len()),
         surplus => format!("{} of {wanted} stores run, and {surplus} that will be removed", staying.len()),
@@ -92,6 +99,15 @@ mod tests {
         assert_eq!(describe(&stores), "True Stored: 1 of 2 stores run");
         stores.pod(1).is_synced = false;
         assert!(describe(&stores).starts_with("False InitialSync: store-0"));
+    }
+
+    #[test]
+    fn full_store_does_not_count() {
+        let mut stores = stores("{}", 2);
+        stores.pod(0).is_full = true;
+        assert!(describe(&stores).starts_with("True Degraded: 1 of 2 stores run; store-0: its volume is full"));
+        stores.pod(1).is_full = true;
+        assert!(describe(&stores).starts_with("False StoreFull"));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use super::durability::{NOT_CONFIGURED, durable};
 use super::{JoiningPod, Stores, ValidateError, ValidatedMesh, progress::progress};
 use crate::{
     conditions::{self, ConditionStatus, NewCondition},
+    disk::DiskPressure,
     resources::{Applied, Resources},
 };
 
@@ -32,6 +33,8 @@ pub mod condition {
     pub const COVERED: &str = "Covered";
     /// Every namespace with pods of the mesh has its ConfigMap. Present only while it is false.
     pub const CONFIG_MAPS_APPLIED: &str = "ConfigMapsApplied";
+    /// No pod or store has used 80 % of its disk budget. Present only while it is false.
+    pub const DISK_AVAILABLE: &str = crate::disk::DISK_AVAILABLE;
     /// The documents would outlast all pods.
     pub const DURABLE: &str = crate::mesh::durability::DURABLE;
     /// The stores differ from the spec, and the operator works on that. Present only while it is true.
@@ -92,6 +95,8 @@ pub struct Observed {
     pub unlinked: Vec<String>,
     /// The same of those that hold a part, and reach no node that holds all of it.
     pub uncovered: Vec<String>,
+    /// The same of those that are short of disk space, with how short.
+    pub short_of_disk: Vec<(DiskPressure, String)>,
     /// Why ConfigMaps could not be written, one message for each.
     pub refused_config_maps: Vec<String>,
     /// The stores.
@@ -120,6 +125,7 @@ pub fn status(
         joining,
         unlinked,
         uncovered,
+        short_of_disk,
         refused_config_maps,
         stores,
         has_pod_volumes,
@@ -134,6 +140,7 @@ pub fn status(
     ];
     conditions.extend(pods_linked(&unlinked));
     conditions.extend(covered(&uncovered));
+    conditions.extend(disk_available(&short_of_disk));
     conditions.extend(config_maps_applied(&refused_config_maps));
     conditions.push(durable(&stores, has_pod_volumes));
     let mut old = old.to_vec();
@@ -324,6 +331,21 @@ fn covered(uncovered: &[String]) -> Option<NewCondition> {
     (!uncovered.is_empty()).then(|| NewCondition::unmet(condition::COVERED, "NoCoveringPeer", message))
 }
 
+/// Names the pods that are shortest of space.
+fn disk_available(short: &[(DiskPressure, String)]) -> Option<NewCondition> {
+    let worst = short.iter().map(|(pressure, _)| *pressure).max()?;
+    let pods: Vec<String> =
+        short.iter().filter(|(pressure, _)| *pressure == worst).map(|(_, pod)| pod.clone()).collect();
+    let message = format!(
+        "{} in {} pod(s): {}. Delete documents or files, or raise spec.sidecar.storage.sizeLimit and restart the pods. \
+         For stores, raise spec.persistence.size",
+        worst.effect(),
+        pods.len(),
+        first_few(&pods),
+    );
+    Some(NewCondition::unmet(condition::DISK_AVAILABLE, worst.reason(), message))
+}
+
 fn config_maps_applied(refused: &[String]) -> Option<NewCondition> {
     let message = format!("pods there do not learn of a new certificate of the operator: {}", first_few(refused));
     (!refused.is_empty()).then(|| NewCondition::unmet(condition::CONFIG_MAPS_APPLIED, "ConfigMapRefused", message))
@@ -337,10 +359,11 @@ fn first_few(items: &[String]) -> String {
 /// Adds `Ready`, which has the status of the first condition that is not met.
 ///
 /// A single pod without a sidecar does not keep new pods from joining, so `PodsInjected` does not count. Neither does
-/// `PodsJoined` if a pod or a store has joined, nor `Covered`, `ConfigMapsApplied` or `Durable`.
+/// `PodsJoined` if a pod or a store has joined, nor `Covered`, `ConfigMapsApplied`, `DiskAvailable` or `Durable`.
 fn with_ready(mut conditions: Vec<NewCondition>, has_members: bool) -> Vec<NewCondition> {
     let blocks = |c: &&NewCondition| match c.kind {
         condition::PODS_INJECTED | condition::COVERED | condition::CONFIG_MAPS_APPLIED | condition::DURABLE => false,
+        condition::DISK_AVAILABLE => false,
         condition::PODS_JOINED => !has_members && c.status != ConditionStatus::True,
         _ => c.status != ConditionStatus::True,
     };
@@ -393,6 +416,7 @@ mod tests {
             joining: vec![],
             unlinked: vec![],
             uncovered: vec![],
+            short_of_disk: vec![],
             refused_config_maps: vec![],
             stores: Stores::default(),
             has_pod_volumes: true,

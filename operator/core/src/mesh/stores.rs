@@ -82,6 +82,8 @@ pub struct StorePod {
     pub has_joined: bool,
     /// Whether it has had the documents of the mesh. A node of an earlier release does not say, and is taken to.
     pub is_synced: bool,
+    /// Whether its volume is so full that it takes no more documents.
+    pub is_full: bool,
     /// Whether other volumes have all that it has.
     pub handover: Handover,
     /// The revision of the StatefulSet that it was made from.

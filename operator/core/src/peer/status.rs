@@ -7,6 +7,7 @@ use super::ExternalError;
 use crate::{
     conditions::{self, NewCondition},
     discovery::Peer,
+    disk::DiskPressure,
     mesh::{Handover, StorePod},
 };
 
@@ -27,7 +28,7 @@ pub mod condition {
     /// Other volumes have all data of a store. Present only while the operator waits for that.
     pub const DRAINED: &str = "Drained";
     /// Those that follow from the reports of the node.
-    pub const REPORTED: [&str; 4] = [LINKED, COVERED, SYNCED, DRAINED];
+    pub const REPORTED: [&str; 5] = [LINKED, COVERED, SYNCED, DRAINED, crate::disk::DISK_AVAILABLE];
 }
 
 /// Maximum number of characters of a node's words that a condition quotes.
@@ -103,7 +104,8 @@ pub fn joined_store(pod: StorePod, conditions: &[Condition]) -> StorePod {
         Some(drained) => Handover::Waiting(drained.message.clone()),
         None => Handover::Unknown,
     };
-    StorePod { has_joined: true, is_synced: synced.is_some_and(|status| status != "False"), handover, ..pod }
+    let is_full = DiskPressure::of(conditions) == Some(DiskPressure::Exhausted);
+    StorePod { has_joined: true, is_synced: synced.is_some_and(|status| status != "False"), is_full, handover, ..pod }
 }
 
 /// The status of an external node that the operator announces. Nobody has proved possession of its key.

@@ -83,6 +83,10 @@ tests:
       - { series: 'peat_node_quota_near{pod="quota", quota="documents"}', values: 1x180 }
       - { series: 'peat_node_store_disk_bytes{pod="full-disk"}', values: 1000000x180 }
       - { series: 'peat_node_disk_free_bytes{pod="full-disk"}', values: 1000000x180 }
+      - { series: 'peat_node_disk_pressure{pod="nearly-full"}', values: 1x180 }
+      - { series: 'peat_node_disk_pressure{pod="full"}', values: 2x180 }
+      - { series: 'peat_node_disk_pressure{pod="large-volume"}', values: 0x180 }
+      - { series: 'peat_node_store_disk_bytes{pod="large-volume"}', values: 600000000x180 }
       - { series: 'peat_node_rows_set_aside{pod="a"}', values: 0x170 1x9 }
       - { series: 'peat_node_stores_set_aside{pod="b"}', values: 0x170 1x9 }
       - { series: 'peat_node_merges_failed_total{pod="a"}', values: 0x170 1x9 }
@@ -97,7 +101,8 @@ tests:
           - { labels: '{alertname="PeatNodeWithoutPeers"}', value: 1 }
           - { labels: '{alertname="PeatCertificateNotRenewed"}', value: 1 }
           - { labels: '{alertname="PeatNodeWritesFailing"}', value: 1 }
-          - { labels: '{alertname="PeatStoreFillingUp"}', value: 3 }
+          - { labels: '{alertname="PeatStoreFillingUp"}', value: 5 }
+          - { labels: '{alertname="PeatDiskFull"}', value: 1 }
           - { labels: '{alertname="PeatStoreDamaged"}', value: 2 }
           - { labels: '{alertname="PeatDocumentsRefused"}', value: 2 }
           - { labels: '{alertname="PeatClockWrong"}', value: 1 }

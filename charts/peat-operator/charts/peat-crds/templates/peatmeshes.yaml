@@ -594,7 +594,7 @@ spec:
                     properties:
                       sizeLimit:
                         default: 1Gi
-                        description: Size limit of the disk volume. The kubelet evicts a pod that exceeds it.
+                        description: Size limit of the disk volume. The sidecar refuses writes before it is reached.
                         maxLength: 32
                         pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                         x-kubernetes-int-or-string: true

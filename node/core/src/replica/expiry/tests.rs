@@ -201,7 +201,12 @@ fn only_policies_set_by_a_document_are_cached() {
     for n in 0..1000 {
         let key = key(&format!("c{n}"));
         a.replica
-            .collect_with_peer(&key, [0; 16], &mut PendingRows { rows: &a.store, outputs: &mut Outputs::default() })
+            .collect_with_peer(
+                &key,
+                [0; 16],
+                false,
+                &mut PendingRows { rows: &a.store, outputs: &mut Outputs::default() },
+            )
             .unwrap();
         b.put(&key, r#"{"x":1}"#);
         b.send(&key, &mut a);

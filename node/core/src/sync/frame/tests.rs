@@ -30,6 +30,7 @@ fn samples() -> Vec<Frame> {
         Frame::Keys { bucket: Bucket::ROOT, after: None, upto: Some(key.clone()), rows: vec![(key.clone(), 1)] },
         Frame::Announce(vec![(key.clone(), [9; 16])]),
         Frame::Collected(vec![(key.clone(), [8; 16])]),
+        Frame::CollectedEarly(vec![(key.clone(), [8; 16])]),
         Frame::SetPushMode(PushMode::Eager),
         Frame::SetPushMode(PushMode::Lazy),
         Frame::Permissions(Permissions::ALL),

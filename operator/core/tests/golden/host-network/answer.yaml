@@ -4,7 +4,7 @@ pod:
     annotations:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
       peat.mesh/inject: lake
-      peat.mesh/injected: e26683fa761cb217
+      peat.mesh/injected: 9d03a4e406f93018
       peat.mesh/status: 'with hostNetwork, containers reach the Peat API only at unix:///run/peat/peat.sock, and the sidecar serves no metrics; the Peat sidecar cannot resolve the operator''s Service and does not join its mesh: set dnsPolicy: ClusterFirstWithHostNet'
     labels:
       peat.mesh/mesh-uid: c0ffee00-1111-4222-8333-444455556666
@@ -80,6 +80,8 @@ pod:
         value: '0666'
       - name: PEAT_NODE_API
         value: unix:///run/peat/peat.sock
+      - name: PEAT_NODE_DISK_LIMIT_BYTES
+        value: 1024Mi
       image: example.test/peat-node:0.1.0
       name: peat-node
       resources:

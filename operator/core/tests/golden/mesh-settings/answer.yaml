@@ -4,7 +4,7 @@ pod:
     annotations:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
       peat.mesh/inject: lagoon
-      peat.mesh/injected: bff8387be330c64e
+      peat.mesh/injected: 84f3fb44b44939ff
     labels:
       peat.mesh/mesh-uid: 7b1e2d3c-1111-4222-8333-444455556666
     name: ferry
@@ -74,6 +74,8 @@ pod:
         value: 0.0.0.0:11205
       - name: PEAT_NODE_TOMBSTONE_TTL_HOURS
         value: '24'
+      - name: PEAT_NODE_DISK_LIMIT_BYTES
+        value: 5120Mi
       image: example.test/peat-node:lagoon
       imagePullPolicy: Never
       name: peat-node

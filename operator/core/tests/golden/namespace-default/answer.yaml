@@ -3,7 +3,7 @@ pod:
   metadata:
     annotations:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
-      peat.mesh/injected: e26683fa761cb217
+      peat.mesh/injected: 9d03a4e406f93018
     labels:
       peat.mesh/mesh-uid: c0ffee00-1111-4222-8333-444455556666
     name: ferry
@@ -71,6 +71,8 @@ pod:
         value: unix:///run/peat/peat.sock
       - name: PEAT_NODE_ADMIN_LISTEN
         value: 0.0.0.0:11205
+      - name: PEAT_NODE_DISK_LIMIT_BYTES
+        value: 1024Mi
       image: example.test/peat-node:0.1.0
       name: peat-node
       ports:

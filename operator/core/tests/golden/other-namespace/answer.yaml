@@ -4,7 +4,7 @@ pod:
     annotations:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
       peat.mesh/inject: coast/harbour
-      peat.mesh/injected: 80e2287663719b28
+      peat.mesh/injected: a139ed7de879e84b
     labels:
       peat.mesh/mesh-uid: 0f9a3c5d-1111-4222-8333-444455556666
     name: ferry
@@ -72,6 +72,8 @@ pod:
         value: unix:///run/peat/peat.sock
       - name: PEAT_NODE_ADMIN_LISTEN
         value: 0.0.0.0:11205
+      - name: PEAT_NODE_DISK_LIMIT_BYTES
+        value: 1024Mi
       image: example.test/peat-node:0.1.0
       name: peat-node
       ports:

@@ -5,7 +5,7 @@ pod:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
       peat.mesh/image: example.test/own:1
       peat.mesh/inject: lagoon
-      peat.mesh/injected: 80e8322b164d9bb8
+      peat.mesh/injected: fda9c2b4fcd8cfdf
       peat.mesh/log-level: info,iroh=debug
     labels:
       peat.mesh/mesh-uid: 7b1e2d3c-1111-4222-8333-444455556666
@@ -76,6 +76,8 @@ pod:
         value: 0.0.0.0:11205
       - name: PEAT_NODE_TOMBSTONE_TTL_HOURS
         value: '24'
+      - name: PEAT_NODE_DISK_LIMIT_BYTES
+        value: 5120Mi
       image: example.test/own:1
       imagePullPolicy: Never
       name: peat-node

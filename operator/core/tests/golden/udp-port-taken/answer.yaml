@@ -4,7 +4,7 @@ pod:
     annotations:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
       peat.mesh/inject: lake
-      peat.mesh/injected: e26683fa761cb217
+      peat.mesh/injected: 9d03a4e406f93018
       peat.mesh/status: 'container app declares 11204/UDP, so the Peat sidecar uses an ephemeral port: allow it in NetworkPolicies, or change the port of the container'
     labels:
       peat.mesh/mesh-uid: c0ffee00-1111-4222-8333-444455556666
@@ -76,6 +76,8 @@ pod:
         value: unix:///run/peat/peat.sock
       - name: PEAT_NODE_ADMIN_LISTEN
         value: 0.0.0.0:11205
+      - name: PEAT_NODE_DISK_LIMIT_BYTES
+        value: 1024Mi
       image: example.test/peat-node:0.1.0
       name: peat-node
       ports:

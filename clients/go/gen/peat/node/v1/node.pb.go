@@ -2117,9 +2117,13 @@ type PeersResponse struct {
 	// the site does not count.
 	NotAtHub *NotAtHub `protobuf:"bytes,10,opt,name=not_at_hub,json=notAtHub,proto3" json:"not_at_hub,omitempty"`
 	// Files whose content may be only on this node. Their descriptions count as documents.
-	UnsentFiles   uint64 `protobuf:"varint,11,opt,name=unsent_files,json=unsentFiles,proto3" json:"unsent_files,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	UnsentFiles uint64 `protobuf:"varint,11,opt,name=unsent_files,json=unsentFiles,proto3" json:"unsent_files,omitempty"`
+	// The disk space at which the node refuses puts, and how much of it is used. That counts documents, histories, files,
+	// journals, and the space that the store needs to compact its tables.
+	DiskBudgetBytes uint64 `protobuf:"varint,12,opt,name=disk_budget_bytes,json=diskBudgetBytes,proto3" json:"disk_budget_bytes,omitempty"`
+	DiskUsedBytes   uint64 `protobuf:"varint,13,opt,name=disk_used_bytes,json=diskUsedBytes,proto3" json:"disk_used_bytes,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *PeersResponse) Reset() {
@@ -2225,6 +2229,20 @@ func (x *PeersResponse) GetNotAtHub() *NotAtHub {
 func (x *PeersResponse) GetUnsentFiles() uint64 {
 	if x != nil {
 		return x.UnsentFiles
+	}
+	return 0
+}
+
+func (x *PeersResponse) GetDiskBudgetBytes() uint64 {
+	if x != nil {
+		return x.DiskBudgetBytes
+	}
+	return 0
+}
+
+func (x *PeersResponse) GetDiskUsedBytes() uint64 {
+	if x != nil {
+		return x.DiskUsedBytes
 	}
 	return 0
 }
@@ -3168,7 +3186,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12&\n" +
 	"\x04kind\x18\x04 \x01(\x0e2\x12.peat.node.v1.KindR\x04kind\x12\x18\n" +
 	"\apartial\x18\x05 \x01(\bR\apartial\"\x0e\n" +
-	"\fPeersRequest\"\x8b\x04\n" +
+	"\fPeersRequest\"\xdf\x04\n" +
 	"\rPeersResponse\x12(\n" +
 	"\x05peers\x18\x01 \x03(\v2\x12.peat.node.v1.PeerR\x05peers\x125\n" +
 	"\fabsent_peers\x18\x02 \x03(\v2\x12.peat.node.v1.PeerR\vabsentPeers\x126\n" +
@@ -3183,7 +3201,9 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"not_at_hub\x18\n" +
 	" \x01(\v2\x16.peat.node.v1.NotAtHubR\bnotAtHub\x12!\n" +
-	"\funsent_files\x18\v \x01(\x04R\vunsentFiles\"\x90\x01\n" +
+	"\funsent_files\x18\v \x01(\x04R\vunsentFiles\x12*\n" +
+	"\x11disk_budget_bytes\x18\f \x01(\x04R\x0fdiskBudgetBytes\x12&\n" +
+	"\x0fdisk_used_bytes\x18\r \x01(\x04R\rdiskUsedBytes\"\x90\x01\n" +
 	"\bNotAtHub\x12\x1c\n" +
 	"\tdocuments\x18\x01 \x01(\x04R\tdocuments\x122\n" +
 	"\x06oldest\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x122\n" +

@@ -1,0 +1,143 @@
+//! The disk budget: one limit for documents, histories and files, derived from the size of the volume.
+//!
+//! A store needs more than its tables: journals, and a copy of the tables that it compacts. All of that counts, so the
+//! volume does not fill up, and deletes can always be written. This module only calculates; [`reclaim`](crate::reclaim)
+//! measures the disk and frees it.
+
+use peat_store::Footprint;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+const MIB: u64 = 1 << 20;
+
+/// The journals of a store grow to 64 MB, and a little more until tables have their rows.
+const JOURNAL_BYTES: u64 = 80 * MIB;
+
+/// Most bytes of one compaction that the store begins by itself, beside one that was requested.
+const BACKGROUND_COMPACTION_BYTES: u64 = 256 * MIB;
+
+/// How much of the budget is used.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    /// Less than 80 %.
+    #[default]
+    Normal = 0,
+    /// At least that.
+    NearlyFull = 1,
+    /// All of it: puts are refused. Documents of peers are still stored, so that all copies of what was acknowledged
+    /// become equal.
+    Full = 2,
+    /// Also the reserve for those: peers pause.
+    Exhausted = 3,
+}
+
+/// What was measured on the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Volume {
+    /// Bytes that the node may take in all.
+    pub(crate) size: u64,
+    /// Bytes of the folder of the store.
+    pub(crate) store: u64,
+    /// Bytes of files that do not give way.
+    pub(crate) files: u64,
+}
+
+impl Volume {
+    /// Half of it is for documents of peers, and half for deletes.
+    fn reserve(self) -> u64 {
+        (self.size / 16).min(1024 * MIB)
+    }
+
+    /// On a small volume, journals are emptied before they outgrow this.
+    pub(crate) fn journals(self) -> u64 {
+        JOURNAL_BYTES.min(self.size / 8)
+    }
+
+    /// Whether the journals would outgrow their share by themselves.
+    pub(crate) fn has_small_journals(self) -> bool {
+        self.journals() < JOURNAL_BYTES
+    }
+
+    fn store_needs(self, Footprint { tables, largest, .. }: Footprint) -> u64 {
+        self.store.max(self.journals() + tables + tables.min(largest + BACKGROUND_COMPACTION_BYTES))
+    }
+
+    /// Bytes that files may take. They leave some room, so that documents go on when files are refused.
+    pub(crate) fn for_files(self, footprint: Footprint) -> u64 {
+        self.size.saturating_sub(2 * self.reserve() + self.store_needs(footprint))
+    }
+
+    fn assess(self, footprint: Footprint) -> DiskUse {
+        let (used, budget) = (self.files + self.store_needs(footprint), self.size - self.reserve());
+        let level = match used {
+            _ if used >= budget + self.reserve() / 2 => Level::Exhausted,
+            _ if used >= budget => Level::Full,
+            _ if used >= budget / 5 * 4 => Level::NearlyFull,
+            _ => Level::Normal,
+        };
+        DiskUse { level, used, budget }
+    }
+}
+
+/// The use of the disk budget.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct DiskUse {
+    /// What follows from the figures.
+    pub level: Level,
+    /// Bytes of documents, histories and files, with the space that the store needs to work.
+    pub used: u64,
+    /// Bytes at which puts are refused. 0 until the disk is measured.
+    pub budget: u64,
+}
+
+/// The budget of a node, shared by the driver and the task that measures.
+#[derive(Debug, Default)]
+pub struct Budget(Mutex<(Option<Volume>, Footprint)>);
+
+impl Budget {
+    /// The present use.
+    pub fn disk_use(&self) -> DiskUse {
+        let (volume, footprint) = *self.lock();
+        volume.map(|volume| volume.assess(footprint)).unwrap_or_default()
+    }
+
+    pub(crate) fn set_volume(&self, volume: Volume) {
+        self.lock().0 = Some(volume);
+    }
+
+    pub(crate) fn set_footprint(&self, footprint: Footprint) {
+        self.lock().1 = footprint;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, (Option<Volume>, Footprint)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const POD: Volume = Volume { size: 1024 * MIB, store: 0, files: 0 };
+
+    fn tables(mebibytes: u64) -> Footprint {
+        Footprint { tables: mebibytes * MIB, largest: mebibytes * MIB / 2, garbage: 0 }
+    }
+
+    #[test]
+    fn puts_are_refused_before_peers_pause_and_both_before_a_compaction_would_not_fit() {
+        let levels = [300, 400, 450, 470].map(|size| POD.assess(tables(size)).level);
+        assert_eq!(levels, [Level::Normal, Level::NearlyFull, Level::Full, Level::Exhausted]);
+    }
+
+    #[test]
+    fn files_and_documents_share_the_budget() {
+        assert_eq!([0, 200, 450].map(|size| POD.for_files(tables(size)) / MIB), [816, 416, 0]);
+        let with_files = Volume { files: 816 * MIB, ..POD };
+        assert_eq!([0, 40].map(|size| with_files.assess(tables(size)).level), [Level::NearlyFull, Level::Full]);
+    }
+
+    #[test]
+    fn large_store_may_take_more_than_half_of_its_volume() {
+        assert_eq!(Volume { size: 100_000 * MIB, ..POD }.assess(tables(60_000)).level, Level::NearlyFull);
+    }
+}

@@ -1,0 +1,194 @@
+//! Measures the disk for the [budget](crate::budget), and frees it when it runs short.
+//!
+//! A delete frees little by itself. The history of the document stays until its tombstone is collected, and the old rows
+//! stay until their tables are compacted. Near the budget, this task brings both forward.
+
+use crate::budget::{Budget, DiskUse, Level, Volume};
+use crate::changes::blocking;
+use crate::expiry;
+use peat_cli::output::ErrorChain;
+use peat_content::Contents;
+use peat_node_core::Input;
+use peat_node_messages::Message;
+use peat_store::disk_space::{allocated_bytes, free_bytes, journal_bytes};
+use peat_store::{Footprint, Store, StoreError, Usage};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::{mpsc, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::{debug, info, warn};
+
+const TICK: Duration = Duration::from_millis(500);
+
+/// A node whose store and files do not change measures after this many ticks. Other programs may fill its disk.
+const IDLE_TICKS: u32 = 20;
+
+/// After freeing space, the task pauses this many times as long as that took.
+const PAUSE_FACTOR: u32 = 2;
+
+/// The task and what it needs.
+#[derive(Debug)]
+pub struct Reclaimer {
+    /// The store.
+    pub store: Arc<dyn Store>,
+    /// Its folder.
+    pub folder: PathBuf,
+    /// The content of files, if the node has any.
+    pub contents: Option<Contents>,
+    /// `--disk-limit-bytes`. None: the file system decides.
+    pub limit: Option<u64>,
+    /// `--quota-bytes`.
+    pub quota: Option<u64>,
+    /// Receives the measurements.
+    pub budget: Arc<Budget>,
+    /// The driver's queue.
+    pub messages: mpsc::Sender<Message>,
+}
+
+/// One measurement, with the bytes of the journals.
+type Measured = (Volume, u64);
+
+impl Reclaimer {
+    /// Measures once, so that the budget holds from the first write on. Returns the task, which never ends.
+    pub async fn start(self) -> impl Future<Output = ()> {
+        let first = self.measure().await;
+        async move {
+            let (measured, last) = watch::channel(first.ok());
+            tokio::join!(self.keep_measuring(&measured), self.keep_freeing(&last));
+        }
+    }
+
+    async fn measure(&self) -> io::Result<Measured> {
+        let (store, folder) = (Arc::clone(&self.store), self.folder.clone());
+        let read = move || {
+            let sizes = [free_bytes(&folder)?, journal_bytes(&folder)?, allocated_bytes(folder)?];
+            io::Result::Ok((sizes, store.footprint()))
+        };
+        let ([free, journals, store], footprint) = spawn_blocking(read).await.map_err(io::Error::other)??;
+        let (all_files, files) = self.contents.as_ref().map(Contents::usage).unwrap_or_default();
+        let volume =
+            Volume { size: self.limit.unwrap_or_else(|| free.saturating_add(store + all_files)), store, files };
+        self.budget.set_volume(volume);
+        self.budget.set_footprint(footprint);
+        self.contents.iter().for_each(|contents| contents.set_allowance(volume.for_files(footprint)));
+        Ok((volume, journals))
+    }
+
+    async fn keep_measuring(&self, measured: &watch::Sender<Option<Measured>>) {
+        let (mut seen, mut idle, mut level) = (None, 0, Level::Normal);
+        loop {
+            let DiskUse { level: now, used, budget } = self.budget.disk_use();
+            if now != level {
+                // The driver reads the level in each turn.
+                let _ = self.messages.send(Message::Event(Input::Tick)).await;
+                match (level >= Level::Full, now >= Level::Full) {
+                    (false, true) => warn!(used, budget, "the disk is full: puts are refused"),
+                    (true, false) => info!(used, budget, "the disk has space for puts again"),
+                    (false, false) if now > level => warn!(used, budget, "the disk is nearly full"),
+                    (false, false) | (true, true) => {}
+                }
+                level = now;
+            }
+            sleep(TICK).await;
+            let state = Some((self.store.usage(), self.contents.as_ref().map(Contents::used_bytes)));
+            let is_idle = std::mem::replace(&mut seen, state) == state && level == Level::Normal;
+            idle = if is_idle { (idle + 1) % IDLE_TICKS } else { 0 };
+            if idle == 0 {
+                // The last figures stay. A disk that cannot be measured fails writes too, which are logged.
+                let _ = self.measure().await.map(|volume| measured.send_replace(Some(volume)));
+            }
+        }
+    }
+
+    async fn keep_freeing(&self, measured: &watch::Receiver<Option<Measured>>) {
+        let (mut measured, mut has_compacted) = (measured.clone(), false);
+        while measured.changed().await.is_ok() {
+            let Some((volume, journals)) = *measured.borrow_and_update() else { continue };
+            let started = Instant::now();
+            if let Err(error) = self.free(volume, journals, &mut has_compacted).await {
+                warn!(error = %ErrorChain(&error), "cannot free the disk space of deleted documents");
+                sleep(TICK * IDLE_TICKS).await;
+            }
+            sleep(started.elapsed() * PAUSE_FACTOR).await;
+        }
+    }
+
+    async fn free(&self, volume: Volume, journals: u64, has_compacted: &mut bool) -> Result<(), StoreError> {
+        if is_worth_collecting(self.store.usage(), self.budget.disk_use(), self.quota) {
+            expiry::collect_early(&self.store, &self.messages).await;
+        }
+        let (store, disk) = (Arc::clone(&self.store), self.budget.disk_use());
+        let is_first = !*has_compacted;
+        let work = move || {
+            let mut footprint = store.footprint();
+            // The rows of the journals go to tables first.
+            let fits = volume.files + journals + footprint.tables <= volume.size;
+            if fits && volume.has_small_journals() && journals > volume.journals() / 4 * 3 {
+                store.empty_journals()?;
+            }
+            // The garbage of earlier processes is not known.
+            footprint.garbage += if is_first && disk.level >= Level::Full { footprint.tables } else { 0 };
+            let compacts = is_worth_compacting(footprint, disk) && has_room(volume, journals, footprint, store.usage());
+            if compacts {
+                debug!(footprint.tables, footprint.garbage, "compacting the store, because its disk runs short");
+                store.compact()?;
+            }
+            Ok(compacts)
+        };
+        *has_compacted |= blocking(work).await?;
+        Ok(())
+    }
+}
+
+/// Space is freed from 60 % of the budget on, so that garbage alone raises no alert.
+const fn is_short(disk: DiskUse) -> bool {
+    disk.used >= disk.budget / 5 * 3
+}
+
+/// Collecting reads all rows. Under a quota, which counts only live documents, it keeps the disk bounded.
+fn is_worth_collecting(Usage { bytes, deleted_bytes, .. }: Usage, disk: DiskUse, quota: Option<u64>) -> bool {
+    disk.level >= Level::Full && deleted_bytes > 0
+        || is_short(disk) && deleted_bytes > disk.budget / 32
+        || quota.is_some_and(|quota| bytes + deleted_bytes > quota && deleted_bytes > quota / 16)
+}
+
+/// Compacting rewrites all rows. A full node does it whenever that may end the refusals.
+fn is_worth_compacting(Footprint { tables, garbage, .. }: Footprint, disk: DiskUse) -> bool {
+    disk.level >= Level::Full && garbage > (disk.used - disk.budget) / 8
+        || is_short(disk) && garbage > (tables / 4).max(disk.budget / 32)
+}
+
+/// Whether the copy of what is left of the tables fits. Other programs may have taken its space.
+fn has_room(volume: Volume, journals: u64, footprint: Footprint, usage: Usage) -> bool {
+    let copy = footprint.largest.min(usage.bytes + usage.deleted_bytes);
+    volume.files + journals + footprint.tables + copy <= volume.size
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn disk(used: u64) -> DiskUse {
+        DiskUse { level: if used < 3200 { Level::Normal } else { Level::Full }, used, budget: 3200 }
+    }
+
+    #[test]
+    fn tombstones_keep_their_time_unless_space_is_short() {
+        let collects = |deleted_bytes, used, quota| {
+            is_worth_collecting(Usage { documents: 1, bytes: 100, deleted_bytes }, disk(used), quota)
+        };
+        assert!(!collects(1000, 1900, None) && !collects(50, 3000, None) && !collects(0, 4000, Some(1)));
+        assert!(collects(1000, 2000, None) && collects(1, 3200, None) && collects(1000, 0, Some(1000)));
+    }
+
+    #[test]
+    fn full_store_is_not_rewritten_in_vain() {
+        let compacts =
+            |garbage, used| is_worth_compacting(Footprint { tables: 1000, largest: 500, garbage }, disk(used));
+        assert!(!compacts(0, 3200) && !compacts(10, 4000) && !compacts(100, 3000) && !compacts(900, 1000));
+        assert!(compacts(10, 3210) && compacts(300, 2000));
+    }
+}
