@@ -12,13 +12,13 @@ COPY . .
 # The mounts keep crates and objects between builds; what is wanted is copied out of them.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --release --locked --package peat-operator --package peat-node --package peat-agent \
-    && install -D -t /out/operator/usr/bin target/release/peat-operator \
+    cargo build --release --locked --package peat-operator --package peat-node --package peat-agent --package kubectl-peat \
+    && install -D -t /out/operator/usr/bin target/release/peat-operator target/release/kubectl-peat \
     && install -D -t /out/node/usr/bin target/release/peat-node \
     && install -D -t /out target/release/peat-agent
 # The shared libraries and the loader, and nothing else that runs: no shell, no package manager.
 RUN for root in /out/operator /out/node; do \
-      ldd "$root"/usr/bin/* | grep -o '/[^ ]*' | xargs -I{} cp --parents -L {} "$root"; \
+      for program in "$root"/usr/bin/*; do ldd "$program"; done | grep -o '/[^ ]*' | sort -u | xargs -I{} cp --parents -L {} "$root"; \
       mkdir -p "$root/tmp" "$root/etc" && chmod 1777 "$root/tmp" \
       && echo 'peat:x:65532:65532::/:/none' > "$root/etc/passwd"; \
     done && mkdir -p /out/data/peat-node

@@ -1,5 +1,6 @@
 //! The command line of `kubectl peat`.
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -21,12 +22,15 @@ Examples:
     kubectl peat invite aurora --type cluster -n harbour > aurora.invite
     kubectl peat join aurora.invite --context aurora -n ship
     kubectl peat sites -n harbour
+  Back up a mesh, and rebuild it in another cluster:
+    kubectl peat backup coast.peat --key-file backup.key -n harbour
+    kubectl peat restore coast.peat --key-file backup.key --context standby
 
 Exit codes: 0 success, 1 findings, or the answer is no (no such document, not ready in time), 2 other failures,
 64 unusable arguments, 69 no answer from the API server or a node.";
 
-/// Looks after Peat in a cluster: finds faults, shows meshes and peers, reads and writes documents, and joins
-/// clusters and machines.
+/// Looks after Peat in a cluster: finds faults, shows meshes and peers, reads and writes documents, joins
+/// clusters and machines, and makes backups.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl-peat", bin_name = "kubectl peat", version, after_long_help = EXAMPLES, max_term_width = 120)]
 pub struct Cli {
@@ -189,6 +193,26 @@ pub enum Command {
         /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
         mesh: Option<String>,
     },
+    /// Write one encrypted archive with all that rebuilds a mesh: documents, settings, files, its CA and its sites
+    ///
+    /// You need the rights to run commands in the pods of the mesh, and to read its Secret in the operator's namespace.
+    #[command(
+        after_help = "Examples:\n  head -c 32 /dev/urandom | base64 > backup.key    # once; keep it outside the cluster\n  \
+                            kubectl peat backup coast.peat --key-file backup.key -n harbour\n  \
+                            kubectl peat backup /backups --keep 14 --key-file backup.key --mesh harbour/coast"
+    )]
+    Backup(BackupArgs),
+    /// Check a whole archive, and show what it has. Needs no cluster
+    #[command(after_help = "Example:\n  kubectl peat verify-backup coast.peat --key-file backup.key")]
+    VerifyBackup(ArchiveArgs),
+    /// Rebuild a mesh from an archive, or with --documents put its documents back into the running mesh
+    ///
+    /// The whole archive is checked before anything changes. To rebuild a mesh, the operator must be installed, and the
+    /// PeatMesh must not exist. A restore that has failed can be repeated.
+    #[command(after_help = "Examples:\n  kubectl peat restore coast.peat --key-file backup.key\n  \
+                            kubectl peat restore coast.peat --key-file backup.key --documents --collection ferries\n  \
+                            kubectl peat restore coast.peat --key-file backup.key --documents --collection ferries --apply")]
+    Restore(RestoreArgs),
     /// Write a support bundle: custom resources, Events, logs, metrics and findings, without secrets
     ///
     /// It has no Secrets, no tokens, and of your containers only names and images. Look through it before you share it.
@@ -204,6 +228,64 @@ pub enum Command {
         /// Folder for the pages. It is created if it does not exist
         folder: PathBuf,
     },
+}
+
+/// `kubectl peat backup`.
+#[derive(Debug, Clone, Args)]
+pub struct BackupArgs {
+    /// The archive to write. In a directory it is named by mesh and time, and `-` is standard output
+    pub file: PathBuf,
+    /// File with the key: 32 bytes in base64. Of several lines, the first encrypts
+    #[arg(long, value_name = "FILE")]
+    pub key_file: PathBuf,
+    /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
+    #[arg(long, value_name = "MESH")]
+    pub mesh: Option<String>,
+    /// In a directory: afterwards, delete all but so many archives of the mesh [default: delete none]
+    #[arg(long, value_name = "COUNT")]
+    pub keep: Option<NonZeroUsize>,
+}
+
+/// An archive to read.
+#[derive(Debug, Clone, Args)]
+pub struct ArchiveArgs {
+    /// The archive of `kubectl peat backup`
+    pub file: PathBuf,
+    /// File with its key. Each line is tried
+    #[arg(long, value_name = "FILE")]
+    pub key_file: PathBuf,
+}
+
+/// `kubectl peat restore`.
+#[derive(Debug, Clone, Args)]
+pub struct RestoreArgs {
+    /// The archive.
+    #[command(flatten)]
+    pub archive: ArchiveArgs,
+    /// StorageClass of the stores [default: as in the archive]
+    #[arg(long, value_name = "NAME", conflicts_with = "documents")]
+    pub storage_class: Option<String>,
+    /// Size of their volumes. A mesh that had no stores needs it, and gets one [default: as in the archive]
+    #[arg(long, value_name = "SIZE", conflicts_with = "documents")]
+    pub size: Option<String>,
+    /// How long to wait for each pod to start
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = peat_cli::value::duration)]
+    pub timeout: Duration,
+    /// List the documents that the running mesh lacks, or has with other content. Later documents are left alone
+    #[arg(long)]
+    pub documents: bool,
+    /// Write those documents, as new edits that reach all pods and sites
+    #[arg(long, requires = "documents")]
+    pub apply: bool,
+    /// Only this collection. Can be repeated [default: all but `commands` and `desired`]
+    #[arg(long, value_name = "NAME", requires = "documents")]
+    pub collection: Vec<String>,
+    /// Only documents that are missing
+    #[arg(long, requires = "documents")]
+    pub keep_existing: bool,
+    /// The mesh for those documents, as MESH or NAMESPACE/MESH [default: that of the archive]
+    #[arg(long, value_name = "MESH", requires = "documents")]
+    pub mesh: Option<String>,
 }
 
 /// `kubectl peat invite`.

@@ -17,6 +17,9 @@ use crate::connection;
 use crate::error::Error;
 use crate::objects::{Objects, api_port, is_sidecar_ready, mesh_key};
 
+/// That of the manual, for an operator that runs outside the cluster.
+const DEFAULT_OPERATOR_NAMESPACE: &str = "peat-system";
+
 /// A cluster, and the namespaces that the user looks at.
 #[derive(Clone)]
 pub struct Cluster {
@@ -110,6 +113,23 @@ impl Cluster {
             None => list(self.within(namespace), params).await,
             found => Ok(found),
         }
+    }
+
+    /// The namespace of the operator, from the webhook configuration, which only administrators can write.
+    ///
+    /// # Errors
+    /// Also if there is no operator, or the user may not look for it.
+    pub async fn operator_namespace(&self) -> Result<String, Error> {
+        let forbidden = "cannot find the operator: you may not list MutatingWebhookConfigurations";
+        let webhooks = list(Api::all(self.client.clone()), &ListParams::default()).await?;
+        let mut objects =
+            Objects { webhooks: webhooks.ok_or_else(|| Error::No(forbidden.into()))?, ..Objects::default() };
+        // The first installation manages the cluster.
+        objects.webhooks.sort_by_key(|found| found.metadata.creation_timestamp.clone());
+        let webhook = objects.inject_webhooks().next();
+        let webhook =
+            webhook.ok_or_else(|| Error::No("the operator is not installed: see kubectl peat check".into()))?;
+        Ok(webhook.client_config.service.as_ref().map_or(DEFAULT_OPERATOR_NAMESPACE, |it| &it.namespace).to_owned())
     }
 
     /// Everything that findings depend on.

@@ -1,5 +1,6 @@
 //! The subcommands of `kubectl peat`.
 
+mod backup;
 mod check;
 mod doc;
 mod explain;
@@ -8,6 +9,7 @@ mod inject;
 mod invite;
 mod join;
 mod peers;
+mod restore;
 mod rotate;
 mod sites;
 mod status;
@@ -30,6 +32,9 @@ pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
         let written = std::fs::create_dir_all(&folder).and_then(|()| clap_mangen::generate_to(Cli::command(), &folder));
         return written.map(|()| 0).map_err(|source| Error::Write { path: folder, source });
     }
+    if let Command::VerifyBackup(archive) = command {
+        return backup::verify(args.output, archive).await.map(|()| 0);
+    }
     let looks_everywhere = matches!(command, Command::Check | Command::Gather { .. });
     let (format, cluster) = (args.output, Cluster::connect(&args, looks_everywhere).await?);
     match command {
@@ -44,8 +49,10 @@ pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
         Command::Join(args) => join::run(&cluster, args).await,
         Command::Sites { mesh } => sites::run(&cluster, format, mesh.as_deref()).await,
         Command::RotateAuthority { mesh } => rotate::run(&cluster, mesh.as_deref()).await,
+        Command::Backup(args) => backup::run(&cluster, format, args).await,
+        Command::Restore(restore) => restore::run(&cluster, &args, restore).await,
         Command::Gather { file } => gather::run(&cluster, &file).await,
-        Command::Inject { .. } | Command::Man { .. } => Ok(()),
+        Command::Inject { .. } | Command::Man { .. } | Command::VerifyBackup(_) => Ok(()),
     }
     .map(|()| 0)
 }

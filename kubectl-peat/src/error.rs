@@ -25,6 +25,9 @@ pub enum Error {
     /// The answer is no.
     #[error("{0}")]
     No(String),
+    /// The command could not do its work.
+    #[error("{0}")]
+    Failed(String),
     /// The user may not read what is needed.
     #[error("you may not list {kinds} {}", forbidden_place(namespace.as_deref()))]
     Forbidden {

@@ -7,6 +7,7 @@
 //! | [`findings`] | finds faults in these objects, as a pure function |
 //! | [`commands`] | one module for each subcommand |
 
+mod backup;
 pub mod cli;
 pub mod cluster;
 pub mod commands;

@@ -112,6 +112,9 @@ for arch in $ARCHES; do
   for package in "$WORK/$arch"/debs/base/*.deb; do rm -f "$WORK/$arch/debs/agent/$(basename "$package")"; done
   unpack "$WORK/$arch/debs/agent" "$WORK/$arch/peat-agent"
   mkdir -p "$WORK/$arch/peat-node/data/peat-node"
+  # For CronJobs that make backups.
+  install -D "$WORK/$arch/bin/kubectl-peat" "$WORK/$arch/peat-operator/usr/bin/kubectl-peat"
+  install -D -m 644 -t "$WORK/$arch/peat-operator/usr/share/doc/kubectl-peat" "$WORK/share/kubectl-peat/doc/kubectl-peat"/*
 
   image peat-node peat-node 65532:65532 "A node of a Peat mesh, with a copy of its JSON documents"
   image peat-operator peat-operator 65532:65532 "Injects Peat nodes into pods"

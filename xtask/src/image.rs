@@ -44,7 +44,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
 pub(crate) async fn build() -> Result<Vec<PathBuf>> {
     if image::of_release("peat-node").is_none() {
         // Without `--package`, so that dependencies have the features of the whole workspace and are compiled once.
-        crate::cargo::build(&["--bin", "peat-operator", "--bin", "peat-node"]).await?;
+        crate::cargo::build(&["--bin", "peat-operator", "--bin", "peat-node", "--bin", "kubectl-peat"]).await?;
     }
     write().await
 }
@@ -62,9 +62,12 @@ pub(crate) async fn write() -> Result<Vec<PathBuf>> {
             image::copy_as(&released, name, &archive).context("read the image of PEAT_RELEASE")?;
             continue;
         }
-        let binary = strip(&target_dir(&root).join("debug").join(program), &folder.join(program)).await;
-        let path = format!("/usr/bin/{program}");
-        let image = Image::new(name).file(&path, &binary).entrypoint([&path]);
+        let mut image = Image::new(name).entrypoint([format!("/usr/bin/{program}")]);
+        // The operator's image has the plugin, for CronJobs that make backups.
+        for program in [program].into_iter().chain((name == OPERATOR).then_some("kubectl-peat")) {
+            let binary = strip(&target_dir(&root).join("debug").join(program), &folder.join(program)).await;
+            image = image.file(&format!("/usr/bin/{program}"), &binary);
+        }
         let written = image.env("PATH", "/usr/bin").env("RUST_BACKTRACE", "0").write(&archive).await;
         written.with_context(|| format!("write the image {name}"))?;
     }

@@ -21,9 +21,6 @@ use crate::federation::{wait, write_manifests};
 use crate::objects::mesh_key;
 use crate::output::{self, note};
 
-/// That of the manual, for an operator that runs outside the cluster.
-const DEFAULT_NAMESPACE: &str = "peat-system";
-
 pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> {
     let invitation = read(&args.file)?;
     let mesh = cluster.mesh(args.mesh.as_deref()).await?;
@@ -47,7 +44,7 @@ pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> 
     }
     // Another text is another Secret, so that the operator notices it in the PeatMesh.
     let name = format!("peat-invitation-{}", hex::encode(&Sha256::digest(format!("{key} {text}"))[..5]));
-    let namespace = operator_namespace(cluster).await?;
+    let namespace = cluster.operator_namespace().await?;
     let metadata = json!({"name": name, "namespace": namespace, "annotations": {annotation::MESH: key.to_string()}});
     let secret =
         json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": {secret::INVITATION: text}});
@@ -108,20 +105,6 @@ fn read(file: &str) -> Result<Invitation, Error> {
         ))),
         Err(error) => Err(Error::Usage(format!("{from} {error}"))),
     }
-}
-
-/// From the webhook configuration, which only administrators of the cluster can write.
-async fn operator_namespace(cluster: &Cluster) -> Result<String, Error> {
-    let mut objects = cluster.injection_objects().await?;
-    if !objects.is_known("webhooks") {
-        return Err(Error::No("cannot find the operator: you may not list MutatingWebhookConfigurations".to_owned()));
-    }
-    // The first installation manages the cluster.
-    objects.webhooks.sort_by_key(|found| found.metadata.creation_timestamp.clone());
-    let webhook = objects.inject_webhooks().next();
-    let webhook =
-        webhook.ok_or_else(|| Error::No("the operator is not installed: see kubectl peat check".to_owned()))?;
-    Ok(webhook.client_config.service.as_ref().map_or(DEFAULT_NAMESPACE, |service| &service.namespace).to_owned())
 }
 
 /// Waits until the mesh is connected. With a certificate in the invitation it need not be.

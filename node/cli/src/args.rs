@@ -96,14 +96,11 @@ pub enum Command {
         #[arg(long, value_name = "NAME", env = "PEAT_NODE_NODE_ID", hide_env_values = true)]
         node_id: String,
     },
-    /// Write the store of a running node to a file: documents, deletes and histories, but not the node's key
-    #[command(after_help = "Example:\n  peat-node backup before.peat")]
-    Backup {
-        /// File to write. An existing one is replaced when the backup is complete
-        file: PathBuf,
-        #[command(flatten)]
-        api: ClientArgs,
-    },
+    /// Write the documents, deletes and histories of a running node to a file; with --complete also its files and its key
+    #[command(
+        after_help = "Examples:\n  peat-node backup before.peat\n  peat-node backup all.peat --complete --key-file backup.key"
+    )]
+    Backup(BackupArgs),
     /// Print the documents in parts of a store that were moved aside because of damage, as lines for `peat-node
     /// import`. Changes nothing
     #[command(after_help = "Example:\n  peat-node salvage --data-dir ./data > found")]
@@ -130,8 +127,9 @@ pub enum Command {
         /// Folder for the pages. It is created if it does not exist
         folder: PathBuf,
     },
-    /// Create a store from a backup, before a node starts on it
-    #[command(after_help = "Example:\n  peat-node restore before.peat --data-dir ./new")]
+    /// Create a data folder from a backup, or with --documents put its documents back into a running node
+    #[command(after_help = "Examples:\n  peat-node restore before.peat --data-dir ./new\n  \
+                            peat-node restore before.peat --documents --collection ferries")]
     Restore(RestoreArgs),
 }
 
@@ -216,17 +214,71 @@ fn delimiter(text: &str) -> Result<u8, &'static str> {
     }
 }
 
+/// Arguments of `peat-node backup`.
+#[derive(Debug, Clone, Args)]
+pub struct BackupArgs {
+    /// File to write. An existing one is replaced when the backup is complete. With --complete, `-` is standard output
+    pub file: PathBuf,
+    /// Also include the content of files, and the node's key. Run it where the node runs, with its --data-dir
+    #[arg(long)]
+    pub complete: bool,
+    /// Encrypt a complete backup with the first key in this file: 32 bytes in base64
+    #[arg(long, value_name = "FILE", requires = "complete")]
+    pub key_file: Option<PathBuf>,
+    /// The folders and the key of the node.
+    #[command(flatten)]
+    pub node: DataArgs,
+    /// The node.
+    #[command(flatten)]
+    pub api: ClientArgs,
+}
+
+/// Where a node has its data, and what that is encrypted with.
+#[derive(Debug, Clone, Args)]
+pub struct DataArgs {
+    /// Data folder of the node [default: /data/peat-node]
+    #[arg(long, value_name = "DIR", env = "PEAT_NODE_DATA_DIR", hide_env_values = true)]
+    pub data_dir: Option<String>,
+    /// Folder of the node's key [default: the data folder]
+    #[arg(long, value_name = "DIR", env = "PEAT_NODE_KEY_DIR", hide_env_values = true)]
+    pub key_dir: Option<String>,
+    /// The node's `--store-key-file`, if its store is encrypted
+    #[arg(long, value_name = "FILE", env = "PEAT_NODE_STORE_KEY_FILE", hide_env_values = true)]
+    pub store_key_file: Option<String>,
+}
+
 /// Arguments of `peat-node restore`.
 #[derive(Debug, Clone, Args)]
 pub struct RestoreArgs {
-    /// File that `peat-node backup` wrote
+    /// File of `peat-node backup` or `kubectl peat backup`; `-` reads standard input
     pub file: PathBuf,
-    /// Folder for the new store, which may not have one yet [default: /data/peat-node]
-    #[arg(long, value_name = "DIR", env = "PEAT_NODE_DATA_DIR", hide_env_values = true)]
-    pub data_dir: Option<String>,
-    /// Format of results: `text` for people, `json` for scripts
-    #[arg(short, long, value_name = "FORMAT", default_value = "text")]
-    pub output: Format,
+    /// The key with which the backup is encrypted
+    #[arg(long, value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
+    /// List the documents that a running node lacks, or has with other content. Later documents are left alone
+    #[arg(long)]
+    pub documents: bool,
+    /// Write those documents, as new edits that reach all nodes
+    #[arg(long, requires = "documents")]
+    pub apply: bool,
+    /// Only this collection. Can be repeated [default: all but `commands` and `desired`]
+    #[arg(long, value_name = "NAME", requires = "documents")]
+    pub collection: Vec<String>,
+    /// Only documents that are missing
+    #[arg(long, requires = "documents")]
+    pub keep_existing: bool,
+    /// For --documents: the node's `--encryption-key`
+    #[arg(long, value_name = "BASE64", env = "PEAT_NODE_ENCRYPTION_KEY", hide_env_values = true)]
+    pub encryption_key: Option<Secret>,
+    /// For --documents: the node's `--encryption-key-file`
+    #[arg(long, value_name = "FILE", env = "PEAT_NODE_ENCRYPTION_KEY_FILE", hide_env_values = true)]
+    pub encryption_key_file: Option<String>,
+    /// The folders to fill, which must be empty.
+    #[command(flatten)]
+    pub node: DataArgs,
+    /// The running node.
+    #[command(flatten)]
+    pub api: ClientArgs,
 }
 
 /// Arguments of `peat-node salvage`.

@@ -82,7 +82,7 @@ async fn run(command: Command, migrate_check: MigrateCheck) -> Result<(), Comman
         Command::Peers(args) => peers::list(&args).await,
         Command::Connect { peer, api } => peers::connect(&api, &peer).await,
         Command::Disconnect { peer, api } => peers::disconnect(&api, &peer).await,
-        Command::Backup { file, api } => backup::backup(&file, &api).await,
+        Command::Backup(args) => backup::backup(args).await,
         Command::Restore(args) => blocking(move || backup::restore(&args)).await,
         Command::Salvage(args) => blocking(move || salvage::salvage(&args)).await,
         Command::Completions { shell } => help::print_completions(shell),
@@ -95,7 +95,9 @@ async fn run(command: Command, migrate_check: MigrateCheck) -> Result<(), Comman
 }
 
 /// Runs work on files on a thread of its own, so that signals are handled meanwhile.
-async fn blocking(work: impl FnOnce() -> Result<(), CommandError> + Send + 'static) -> Result<(), CommandError> {
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, CommandError> + Send + 'static,
+) -> Result<T, CommandError> {
     tokio::task::spawn_blocking(work).await.map_err(std::io::Error::other)?
 }
 

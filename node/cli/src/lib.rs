@@ -18,8 +18,8 @@ mod unsupported;
 pub mod value;
 
 pub use args::{
-    ClientArgs, CollectionArgs, Command, DocCommand, DocumentArgs, Format, ImportArgs, KeyArgs, ListArgs, PutArgs,
-    RestoreArgs, SalvageArgs,
+    BackupArgs, ClientArgs, CollectionArgs, Command, DataArgs, DocCommand, DocumentArgs, Format, ImportArgs, KeyArgs,
+    ListArgs, PutArgs, RestoreArgs, SalvageArgs,
 };
 pub use attachments::AttachmentFlags;
 pub use file::{FileCommand, FilePutArgs, ImageCommand, SendArgs};

@@ -20,8 +20,8 @@
 mod read;
 mod restore;
 
-pub use read::{BackupError, check_stream, verify};
-pub use restore::{RestoreError, restore};
+pub use read::{BackupError, check_stream, read_rows, verify};
+pub use restore::{RestoreError, restore, restore_stream};
 
 use crate::codec::BackupEntry;
 use crate::fail_point::{FailPoint, reach};

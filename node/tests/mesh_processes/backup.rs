@@ -115,3 +115,37 @@ async fn backup_follows_symbolic_links_and_replaces_only_regular_files() {
     }
     assert!(!Path::new("-").exists() && disk.is_dir());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn documents_of_a_backup_undo_a_bad_script_on_all_nodes() {
+    let node = Node::started(&["--shared-key", KEY]).await;
+    let peer = Node::started(&["--shared-key", KEY, "--peer", &node.address()]).await;
+    for id in ["deleted", "edited", "same"] {
+        node.put("ferries", id, r#"{"n":1}"#).await;
+    }
+    node.put("other", "deleted", "{}").await;
+    let (file, api) = (node.dir().join("backup"), node.api_url());
+    let call = |args: &[&str]| peat_test_kit::run(peat_node(args).args([text(&file), "--api", &api]));
+    call(&["backup"]);
+    wait_until("the documents", async || peer.list("other").await.len() + peer.list("ferries").await.len() == 4).await;
+    peer.delete("ferries", "deleted").await;
+    peer.delete("other", "deleted").await;
+    peer.put("ferries", "edited", r#"{"bad":true}"#).await;
+    peer.put("ferries", "later", "{}").await;
+    let damaged = read_all(&peer, "ferries").await;
+    let has_damage = async || read_all(&node, "ferries").await == damaged && node.list("other").await.is_empty();
+    wait_until("the damage", &has_damage).await;
+
+    let preview = call(&["restore", "--documents"]);
+    let lines = "create ferries/deleted\nreplace ferries/edited\ncreate other/deleted\n\
+                 nothing is changed: --apply would create 2 documents, replace 1, and leave 1 as they are";
+    let sorted = |text: &str| text.lines().map(str::to_owned).collect::<std::collections::BTreeSet<_>>();
+    assert_eq!(sorted(&preview), sorted(lines));
+    assert!(has_damage().await);
+    let applied = call(&["restore", "--documents", "--apply", "--collection=ferries"]);
+    assert!(applied.contains("created 1 document, replaced 1, left 1"), "{applied}");
+    let wanted = [("deleted", r#"{"n":1}"#), ("edited", r#"{"n":1}"#), ("later", "{}"), ("same", r#"{"n":1}"#)];
+    let wanted = wanted.map(|(id, json)| (id.to_owned(), Some(json.to_owned())));
+    wait_until("the old documents at the peer", async || read_all(&peer, "ferries").await == wanted).await;
+    assert!(node.list("other").await.is_empty());
+}

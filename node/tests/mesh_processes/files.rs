@@ -1,6 +1,7 @@
 //! Files between processes, through `peat-node file` and plain HTTP.
 
 mod attachments;
+mod backup;
 mod encryption;
 mod faults;
 mod http;

@@ -1,55 +1,173 @@
 //! `peat-node backup` and `peat-node restore`.
 //!
-//! A backup is written under a temporary name, verified, and then renamed. It has no node key, which would let others
-//! impersonate the node.
+//! A backup is written under a temporary name, verified, and then renamed. Only a complete one has the key of the node,
+//! with which others could impersonate it.
 
-use super::output::{Printer, note_partial};
-use super::{CommandError, data_dir};
-use crate::{ClientArgs, Format, RestoreArgs};
-use peat_cli::output::printable;
-use peat_store::backup::{self, Counts};
+mod complete;
+mod documents;
+
+use super::output::{Printer, note_partial, plural};
+use super::{CommandError, blocking, data_dir};
+use crate::value::{ConfigError, store_keys};
+use crate::{BackupArgs, ClientArgs, DataArgs, Format, RestoreArgs};
+use peat_archive::{Key, MAGIC, Reader, Summary};
+use peat_cli::output::{ErrorChain, printable};
+use peat_files::text::given;
+use peat_node_core::ids::FILE_COLLECTION;
+use peat_proto::sidecar::peat::node::v1 as node;
+use peat_store::backup::{self, BackupError, Counts};
+use peat_store::encryption::at_rest::StoreKeys;
 use peat_store::sync;
 use serde_json::json;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufWriter, Write as _};
+use std::io::{self, BufReader, BufWriter, Read, Write as _};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// Suffix of a backup without the damaged documents, if an earlier backup exists.
 const PARTIAL: &str = ".partial";
 
-pub(super) async fn backup(file: &Path, api: &ClientArgs) -> Result<(), CommandError> {
-    let failed = |source| CommandError::Write { path: file.to_owned(), source };
-    let file = &resolve(file).map_err(failed)?;
-    let temporary = TemporaryFile::beside(file).map_err(failed)?;
-    download(&temporary, api, failed).await?;
-    let counts = backup::verify(&temporary.0)?;
-    // An earlier backup stays, since it may have the documents that this one lacks.
-    let path = if counts.left_out > 0 && file.exists() { with_suffix(file, PARTIAL) } else { file.to_owned() };
-    let renamed = fs::rename(&temporary.0, &path);
-    renamed.and_then(|()| sync::parent(&std::path::absolute(file)?)).map_err(failed)?;
-    print(api.output, counts)?;
-    if counts.is_partial {
-        note_partial();
+pub(super) async fn backup(args: BackupArgs) -> Result<(), CommandError> {
+    let BackupArgs { file, complete, key_file, node, api } = args;
+    let (keys, failed) = (read_keys(key_file.as_deref())?, |source| CommandError::Write { path: file.clone(), source });
+    let source = complete.then(|| complete::Source::new(&node, &api)).transpose()?;
+    if let Some(source) = source.clone().filter(|_| is_standard(&file)) {
+        // Not through the buffer of `stdout`, which looks for lines.
+        let out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        return check_left_out(file, blocking(move || source.write(out, keys.first())).await?.left_out);
     }
-    match counts.left_out {
-        0 => Ok(()),
-        left_out => Err(CommandError::DamagedEntries { path, left_out }),
+    let target = resolve(&file).map_err(failed)?;
+    let temporary = TemporaryFile::beside(&target).map_err(failed)?;
+    let keep = |left_out: u64| {
+        // An earlier backup stays, since it may have the documents that this one lacks.
+        let path = if left_out > 0 && target.exists() { with_suffix(&target, PARTIAL) } else { target.clone() };
+        fs::rename(&temporary.0, &path).and_then(|()| sync::parent(&std::path::absolute(&target)?)).map(|()| path)
+    };
+    let Some(source) = source else {
+        download(&temporary, &api, failed).await?;
+        let counts = backup::verify(&temporary.0)?;
+        let path = keep(counts.left_out).map_err(failed)?;
+        print(api.output, counts)?;
+        if counts.is_partial {
+            note_partial();
+        }
+        note_files(&api).await?;
+        return check_left_out(path, counts.left_out);
+    };
+    let (out, written) = (temporary.create().map_err(failed)?, temporary.0.clone());
+    let write = move || {
+        source.write(&out, keys.first())?;
+        let verified = out.sync_all().and_then(|()| Reader::new(File::open(&written)?, &keys)?.finish());
+        verified.map_err(|source| CommandError::Write { path: written, source })
+    };
+    let summary = blocking(write).await?;
+    let path = keep(summary.left_out).map_err(failed)?;
+    print_summary(api.output, summary)?;
+    check_left_out(path, summary.left_out)
+}
+
+fn check_left_out(path: PathBuf, left_out: u64) -> Result<(), CommandError> {
+    if left_out == 0 { Ok(()) } else { Err(CommandError::DamagedEntries { path, left_out }) }
+}
+
+/// Says that the content of files is left out, if there are any.
+async fn note_files(api: &ClientArgs) -> Result<(), CommandError> {
+    let client = super::connect(api)?;
+    let request = node::ListRequest { collection: FILE_COLLECTION.to_owned(), page_size: 1, ..Default::default() };
+    let listed = client.call(client.node.list_with_options(request, client.deadline())).await;
+    if listed.is_ok_and(|page| !page.view().documents.is_empty()) {
+        writeln!(
+            io::stderr(),
+            "note: the backup has the names of files, but not their content: add --complete for that"
+        )?;
     }
+    Ok(())
 }
 
 pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
-    let data_dir = data_dir(args.data_dir.as_deref());
-    let restored = backup::restore(&args.file, &data_dir);
-    let counts = restored.map_err(|source| CommandError::Restore { file: args.file.clone(), source })?;
-    if let Some((part, _)) = peat_node_identity::hold::read(&data_dir).filter(|_| counts.is_partial) {
+    if args.documents {
+        return documents::restore(args);
+    }
+    let data_dir = data_dir(args.node.data_dir.as_deref());
+    let failed = |source| CommandError::Restore { file: args.file.clone(), source };
+    let is_partial = match Input::open(args)? {
+        Input::Store(source) => {
+            let counts = backup::restore_stream(source, &data_dir).map_err(failed)?;
+            print(args.api.output, counts).map(|()| counts.is_partial)
+        }
+        Input::Archive(reader) => {
+            let summary = complete::restore(*reader, &data_dir, &key_dir(&args.node)).map_err(failed)?;
+            print_summary(args.api.output, summary).map(|()| summary.partial)
+        }
+    }?;
+    if let Some((part, _)) = peat_node_identity::hold::read(&data_dir).filter(|_| is_partial) {
         let entries = printable(&part.hold.entries().join(","));
         writeln!(
             io::stderr(),
             "note: the backup is of a node with --hold '{entries}'. With more, a first sync follows"
         )?;
     }
-    print(args.output, counts)
+    Ok(())
+}
+
+/// A backup to restore.
+enum Input {
+    Store(Box<dyn Read>),
+    Archive(Box<Reader<Box<dyn Read>>>),
+}
+
+impl Input {
+    fn open(args: &RestoreArgs) -> Result<Self, CommandError> {
+        let keys = read_keys(args.key_file.as_deref())?;
+        let open = || {
+            let file = &args.file;
+            let mut source: Box<dyn Read> =
+                if is_standard(file) { Box::new(io::stdin()) } else { Box::new(BufReader::new(File::open(file)?)) };
+            let mut start = Vec::new();
+            source.by_ref().take(MAGIC.len() as u64).read_to_end(&mut start)?;
+            let is_archive = start == MAGIC || !keys.is_empty();
+            let source: Box<dyn Read> = Box::new(io::Cursor::new(start).chain(source));
+            Ok(if is_archive { Self::Archive(Box::new(Reader::new(source, &keys)?)) } else { Self::Store(source) })
+        };
+        open().map_err(|source| CommandError::Restore {
+            file: args.file.clone(),
+            source: BackupError::Read(source).into(),
+        })
+    }
+}
+
+fn is_standard(file: &Path) -> bool {
+    file == Path::new("-")
+}
+
+fn read_keys(file: Option<&Path>) -> Result<Vec<Key>, CommandError> {
+    let Some(file) = file else { return Ok(Vec::new()) };
+    peat_archive::read_keys(file)
+        .map_err(|error| CommandError::Usage(format!("--key-file {}: {error}", file.display())))
+}
+
+fn key_dir(node: &DataArgs) -> PathBuf {
+    node.key_dir.as_deref().and_then(given).map_or_else(|| data_dir(node.data_dir.as_deref()), PathBuf::from)
+}
+
+fn keys_of_store(node: &DataArgs) -> Result<StoreKeys, CommandError> {
+    store_keys(&node.store_key_file).map_err(usage)
+}
+
+fn usage(error: ConfigError) -> CommandError {
+    CommandError::Usage(ErrorChain(&error).to_string())
+}
+
+fn print_summary(output: Format, summary: Summary) -> Result<(), CommandError> {
+    let Summary { documents, files, files_missing, left_out, .. } = summary;
+    let fields = [("documents", documents), ("files", files), ("filesMissing", files_missing), ("leftOut", left_out)];
+    Printer::new(output).fields(&fields.map(|(name, count)| (name, json!(count))))?;
+    if files_missing > 0 {
+        let files = plural(files_missing, "file", "files");
+        writeln!(io::stderr(), "note: the backup lacks the content of {files}, which its node did not have")?;
+    }
+    Ok(())
 }
 
 fn print(output: Format, Counts { rows, history, left_out, .. }: Counts) -> Result<(), CommandError> {
@@ -76,7 +194,7 @@ async fn download(
 /// The file to write or replace, behind a symbolic link if `file` is one. Only regular files are replaced.
 fn resolve(file: &Path) -> io::Result<PathBuf> {
     let refuse = |reason| Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
-    if file == Path::new("-") {
+    if is_standard(file) {
         return refuse("a backup is verified after writing, so it needs a file; write ./- for a file of this name");
     }
     match fs::metadata(file) {

@@ -6,8 +6,11 @@ use super::{
     Counts, DATA_KEY, END, ENTRIES, FIRST_FORMAT, FORMAT, HISTORY, MAGIC, MAX_SECTION_BYTES, PART, PART_FORMAT, ROW,
     SECTION_HEADER, checksum,
 };
-use crate::codec::BackupEntry;
+use crate::codec::{BackupEntry, Codec};
+use crate::encryption::at_rest::{Cipher, StoreKeyError, StoreKeys, WrappedKey};
 use crate::format;
+use peat_node_core::docs::row::RowView;
+use peat_node_core::ids::Key;
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read};
 use std::path::Path;
@@ -34,6 +37,12 @@ pub enum BackupError {
         /// Format that this release reads.
         known: u32,
     },
+    /// The store was encrypted, and its key is missing.
+    #[error("cannot decrypt the store")]
+    Key(#[from] StoreKeyError),
+    /// The caller could not use a row.
+    #[error(transparent)]
+    Row(io::Error),
     /// The last section is missing.
     #[error("the backup is cut short")]
     Short,
@@ -62,6 +71,33 @@ pub fn verify(file: &Path) -> Result<Counts, BackupError> {
 pub fn check_stream(source: impl Read) -> Result<Counts, BackupError> {
     let mut decoder = Decoder::new(source)?;
     while decoder.entry()?.is_some() {}
+    Ok(decoder.counts)
+}
+
+/// As [`check_stream`], and passes each row to `visit`. `keys`: those of the store, if it was encrypted.
+///
+/// # Errors
+/// As [`verify`]. An error of `visit` is returned as [`BackupError::Row`].
+pub fn read_rows(
+    source: impl Read,
+    keys: &StoreKeys,
+    mut visit: impl FnMut(&Key, &RowView<'_>) -> io::Result<()>,
+) -> Result<Counts, BackupError> {
+    let (mut decoder, mut codec) = (Decoder::new(source)?, Codec::default());
+    while let Some(entry) = decoder.entry()? {
+        match entry {
+            BackupEntry::DataKey(wrapped) => {
+                codec = Codec::encrypted(Cipher::open(keys, WrappedKey::parse(&wrapped).as_slice())?.0);
+            }
+            BackupEntry::Row(key, value) => {
+                let row = codec.decode(&key, &value).map(|(_, row)| row).unwrap_or_default();
+                let parsed = Key::decode(&key).ok().zip(RowView::parse(&row).ok());
+                let (key, view) = parsed.ok_or_else(|| decoder.damaged("a row cannot be read"))?;
+                visit(&key, &view).map_err(BackupError::Row)?;
+            }
+            BackupEntry::History(..) => {}
+        }
+    }
     Ok(decoder.counts)
 }
 

@@ -53,7 +53,14 @@ pub enum RestoreError {
 /// # Errors
 /// [`RestoreError`]; `data_dir` is then unchanged.
 pub fn restore(file: &Path, data_dir: &Path) -> Result<Counts, RestoreError> {
-    let source = open(file)?;
+    restore_stream(open(file)?, data_dir)
+}
+
+/// As [`restore`], from any source.
+///
+/// # Errors
+/// As [`restore`].
+pub fn restore_stream(source: impl io::Read, data_dir: &Path) -> Result<Counts, RestoreError> {
     let unfinished = data_dir.join(FOLDER).with_extension(UNFINISHED);
     let is_new = !exists_and_is_empty(data_dir, &unfinished)?;
     if unfinished.exists() {

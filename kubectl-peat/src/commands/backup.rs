@@ -1,0 +1,191 @@
+//! `kubectl peat backup` and `verify-backup`.
+//!
+//! A pod of the mesh writes the archive of its node. This command adds the objects of the mesh, and encrypts all of it.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufReader, Read, Write};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use jiff::civil::DateTime;
+use kube::ResourceExt as _;
+use peat_archive::{Key, Reader, Summary, Writer, part};
+use serde_json::json;
+
+use crate::backup::objects::MeshObjects;
+use crate::backup::progress::Progress;
+use crate::backup::remote::Remote;
+use crate::backup::{Archive, blocking, complete_pod, read_keys};
+use crate::cli::{ArchiveArgs, BackupArgs, Format};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::objects::mesh_key;
+use crate::output::{self, note, plural};
+
+/// The end of the name of an archive in a directory.
+const NAME_END: &str = "%Y%m%dT%H%M%SZ.peat";
+
+pub(super) async fn run(cluster: &Cluster, format: Format, args: BackupArgs) -> Result<(), Error> {
+    let keys = read_keys(&args.key_file)?;
+    if args.keep.is_some() && !args.file.is_dir() {
+        return Err(Error::Usage(format!("--keep needs a directory, and {} is none", args.file.display())));
+    }
+    let mesh = cluster.mesh(args.mesh.as_deref()).await?;
+    let pod = complete_pod(cluster, &mesh).await?;
+    let objects = MeshObjects::read(cluster, mesh, &pod).await?;
+    let prefix = format!("{}_{}_", objects.mesh.namespace().unwrap_or_default(), objects.mesh.name_any());
+    let destination = Destination::new(&args.file, &prefix, &objects)?;
+    let (out, json) = (destination.open()?, serde_json::to_vec(&objects).map_err(io::Error::from)?);
+
+    let mut remote = Remote::exec(cluster, &pod, &["backup", "-", "--complete"], false).await?;
+    let (from_pod, name) = (remote.output(), pod.name_any());
+    let copied = blocking(move || Ok(copy(from_pod, out, &json, keys.first()))).await?;
+    let summary = match copied {
+        Ok(summary) => summary,
+        // The pod has said why it has stopped.
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            remote.finish().await?;
+            return Err(Error::Read { from: format!("the backup of pod {name}"), source: error });
+        }
+        Err(source) => return Err(Error::Write { path: args.file, source }),
+    };
+    let Some(written) = &destination.unfinished else { return check(summary) };
+    let archive = Archive::new(ArchiveArgs { file: written.clone(), key_file: args.key_file })?;
+    blocking(move || archive.verify()).await?;
+    let path = destination.finish(summary)?;
+    print(format, &path, &objects, summary)?;
+    check(summary)?;
+    let pruned = args.keep.map_or(Ok(()), |keep| prune(&args.file, &prefix, keep.get()));
+    pruned.map_err(|source| Error::Write { path: args.file, source })
+}
+
+pub(super) async fn verify(format: Format, args: ArchiveArgs) -> Result<(), Error> {
+    let (path, archive) = (args.file.clone(), Archive::new(args)?);
+    let (objects, summary) = blocking(move || archive.verify()).await?;
+    print(format, &path, &objects, summary)?;
+    check(summary)
+}
+
+/// Writes the objects, and then the parts of the node's archive.
+fn copy(from_pod: impl Read, out: File, objects: &[u8], key: Option<&Key>) -> io::Result<Summary> {
+    let mut reader = Reader::new(BufReader::new(Progress::new(from_pod, "received", None)), &[])?;
+    let mut writer = Writer::new(out, key)?;
+    writer.append(part::KUBERNETES, objects)?;
+    while let Some(name) = reader.next_part()?.filter(|name| name != part::SUMMARY) {
+        writer.append(&name, &mut reader)?;
+    }
+    let summary = reader.finish()?;
+    writer.append(part::SUMMARY, &serde_json::to_vec(&summary)?[..])?;
+    writer.finish()?.flush().map(|()| summary)
+}
+
+/// Says what the archive lacks. Fails if that is due to damage.
+fn check(summary: Summary) -> Result<(), Error> {
+    if summary.files_missing > 0 {
+        let files = plural(summary.files_missing as usize, "file");
+        note(&format!("the archive lacks the content of {files}, which the pod did not have: see peat-node file list"));
+    }
+    match summary.left_out {
+        0 => Ok(()),
+        count => {
+            Err(Error::No(format!("the archive lacks {count} damaged entries of the store: make another one soon")))
+        }
+    }
+}
+
+fn print(format: Format, path: &Path, objects: &MeshObjects, summary: Summary) -> Result<(), Error> {
+    let (mesh, created, sites) = (mesh_key(&objects.mesh).to_string(), &objects.created, objects.sites());
+    let mut value = json!(summary);
+    for (name, field) in
+        [("file", json!(path)), ("mesh", json!(mesh)), ("created", json!(created)), ("sites", json!(sites))]
+    {
+        value[name] = field;
+    }
+    output::print(format, &value, || {
+        let (documents, files) =
+            (plural(summary.documents as usize, "document"), plural(summary.files as usize, "file"));
+        let (time, sites) = (created.0.strftime("%Y-%m-%d %H:%M:%S UTC"), plural(sites, "site"));
+        format!("{} is intact: PeatMesh {mesh} at {time}, with {documents}, {files} and {sites}", path.display())
+    })
+}
+
+/// Where the archive goes. A file gets its name when it is complete and verified.
+struct Destination {
+    path: PathBuf,
+    /// None for standard output.
+    unfinished: Option<PathBuf>,
+}
+
+impl Destination {
+    fn new(file: &Path, prefix: &str, objects: &MeshObjects) -> Result<Self, Error> {
+        let (path, unfinished) = if file == Path::new("-") {
+            (file.to_owned(), None)
+        } else if file.is_dir() {
+            // One name, so that a backup that was killed leaves no more than one such file.
+            let name = format!("{prefix}{}", objects.created.0.strftime(NAME_END));
+            (file.join(name), Some(file.join(format!("{prefix}unfinished"))))
+        } else if file.exists() && !file.is_file() {
+            return Err(Error::Usage(format!("{} is no regular file: use `-` for a pipe", file.display())));
+        } else {
+            let path = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
+            (path.clone(), Some(path.with_added_extension("unfinished")))
+        };
+        Ok(Self { path, unfinished })
+    }
+
+    fn open(&self) -> Result<File, Error> {
+        let Some(path) = &self.unfinished else { return Ok(io::stdout().as_fd().try_clone_to_owned()?.into()) };
+        // Another backup may be writing it, and then fails instead of mixing its bytes with ours.
+        let _ = fs::remove_file(path);
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+        file.map_err(|source| Error::Write { path: self.path.clone(), source })
+    }
+
+    /// Gives the file its name. An earlier archive stays if this one lacks damaged documents.
+    fn finish(&self, summary: Summary) -> Result<PathBuf, Error> {
+        let is_worse = summary.left_out > 0 && self.path.exists();
+        let path = if is_worse { self.path.with_added_extension("partial") } else { self.path.clone() };
+        let rename = |unfinished: &PathBuf| {
+            File::open(unfinished)?.sync_all()?;
+            fs::rename(unfinished, &path)?;
+            std::path::absolute(&path)?.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+        };
+        self.unfinished.iter().try_for_each(rename).map_err(|source| Error::Write { path: path.clone(), source })?;
+        Ok(path)
+    }
+}
+
+impl Drop for Destination {
+    fn drop(&mut self) {
+        let _ = self.unfinished.as_ref().map(fs::remove_file);
+    }
+}
+
+/// Deletes all but the newest `keep` archives that this command has named with `prefix`.
+fn prune(folder: &Path, prefix: &str, keep: usize) -> io::Result<()> {
+    let is_own = |name: &String| name.strip_prefix(prefix).is_some_and(|end| DateTime::strptime(NAME_END, end).is_ok());
+    let names = fs::read_dir(folder)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    let mut names: Vec<String> = names.filter(is_own).collect();
+    names.sort();
+    names.iter().rev().skip(keep).try_for_each(|name| fs::remove_file(folder.join(name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_old_archives_of_the_same_mesh_are_deleted() {
+        let folder = tempfile::tempdir().unwrap();
+        let stay =
+            ["a_m_20260102T000000Z.peat", "a_m_20260103T000000Z.peat", "a_m_old.peat", "a_n_20250101T000000Z.peat"];
+        stay.iter()
+            .chain(&["a_m_20260101T235959Z.peat"])
+            .for_each(|name| fs::write(folder.path().join(name), "").unwrap());
+        prune(folder.path(), "a_m_", 2).unwrap();
+        let mut left: Vec<_> = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        left.sort();
+        assert_eq!(left, stay);
+    }
+}

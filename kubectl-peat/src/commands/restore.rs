@@ -1,0 +1,185 @@
+//! `kubectl peat restore`.
+//!
+//! The PeatMesh is created last, so no pod or site ever sees the mesh without its documents, its CA or its sites. Each
+//! step leaves alone what exists, so a restore that has failed can be repeated.
+
+mod volume;
+
+use std::io;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Namespace, Secret};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt as _;
+use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
+use peat_archive::{Summary, part};
+use peat_crds::PeatMesh;
+use peat_crds::mesh::PersistenceSpec;
+use peat_crds::names::{annotation, label};
+use peat_operator_core::mesh::status::condition::DURABLE;
+use serde_json::json;
+
+use crate::backup::objects::{MeshObjects, Object, create, get};
+use crate::backup::remote::Remote;
+use crate::backup::{Archive, blocking, complete_pod};
+use crate::cli::{ClusterArgs, Format, RestoreArgs};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::federation::wait;
+use crate::objects::mesh_key;
+use crate::output::{self, note, plural};
+
+pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArgs) -> Result<(), Error> {
+    let archive = Archive::new(args.archive.clone())?;
+    let checked = archive.clone();
+    let (mut objects, summary) = blocking(move || checked.verify()).await?;
+    let key = mesh_key(&objects.mesh);
+    if args.mesh.is_none() && flags.namespace.as_ref().is_some_and(|namespace| *namespace != key.namespace) {
+        return Err(Error::Usage(format!("the archive is of PeatMesh {key}, which cannot move to another namespace")));
+    }
+    if args.documents {
+        let mesh = cluster.mesh(Some(args.mesh.as_deref().unwrap_or(&key.to_string()))).await?;
+        return restore_documents(cluster, &mesh, archive, flags.output, &args).await;
+    }
+    let persistence = persistence(&objects.mesh, &args)?;
+    (objects.mesh.spec.persistence, objects.mesh.status) = (Some(persistence.clone()), None);
+    let operator = cluster.operator_namespace().await?;
+    check_is_absent(cluster, &objects, &operator).await?;
+
+    create_namespace(cluster, &key.namespace).await?;
+    create(cluster, &key.namespace, &objects.mesh, &PostParams { dry_run: true, ..PostParams::default() }).await?;
+    let store = volume::Store::new(cluster, &objects, &persistence, &operator).await?;
+    create_all(cluster, &key.namespace, &objects.secrets).await?;
+    create_all(cluster, &key.namespace, &objects.config_maps).await?;
+    create_all(cluster, &operator, objects.invitation.as_slice()).await?;
+    // The operator deletes an authority that has no mesh, unless it has this annotation.
+    let is_federated =
+        objects.authority.annotations_mut().insert(annotation::FEDERATED.into(), "true".into()).is_some();
+    let authority = create(cluster, &operator, &objects.authority, &PostParams::default()).await?;
+    if authority.is_none() {
+        note("the CA of the mesh is still in the cluster, and is kept");
+    }
+    store.fill(archive, args.timeout).await?;
+    for peer in &objects.peers {
+        create(cluster, &peer.namespace().unwrap_or_default(), peer, &PostParams::default()).await?;
+    }
+    let mesh = create(cluster, &key.namespace, &objects.mesh, &PostParams::default()).await?;
+    let mesh =
+        mesh.ok_or_else(|| Error::No(format!("PeatMesh {key} was created meanwhile: see kubectl peat check")))?;
+    await_store(cluster, &mesh, args.timeout).await?;
+    if let Some(name) = authority.filter(|_| !is_federated).map(|secret| secret.name_any()) {
+        let patch = Patch::Merge(json!({"metadata": {"annotations": {annotation::FEDERATED: null}}}));
+        let patched = cluster.within::<Secret>(&operator).patch(&name, &PatchParams::default(), &patch).await;
+        patched.map_err(Error::api(format!("change Secret {operator}/{name}")))?;
+    }
+    print(flags.output, &objects, summary)
+}
+
+/// The stores of the archive, as the flags change them.
+fn persistence(mesh: &PeatMesh, args: &RestoreArgs) -> Result<PersistenceSpec, Error> {
+    let one = || serde_json::from_value(json!({"replicas": 1})).ok().filter(|_| args.size.is_some());
+    let mut spec: PersistenceSpec = mesh.spec.persistence.clone().or_else(one).ok_or_else(|| {
+        Error::Usage("the mesh had no stores, and its documents need one: give that a volume with --size".to_owned())
+    })?;
+    spec.storage_class_name = args.storage_class.clone().or(spec.storage_class_name);
+    spec.size.0 = args.size.clone().unwrap_or(spec.size.0);
+    Ok(spec)
+}
+
+/// Fails if the cluster has the mesh, or another CA for its name.
+async fn check_is_absent(cluster: &Cluster, objects: &MeshObjects, operator: &str) -> Result<(), Error> {
+    let key = mesh_key(&objects.mesh);
+    if get::<PeatMesh>(cluster, &key.namespace, &key.name).await?.is_some() {
+        let advice = "add --documents to put documents back into it. To rebuild it, delete it and its claims first";
+        return Err(Error::No(format!("PeatMesh {key} exists: {advice}")));
+    }
+    let authorities = ListParams::default().labels(&format!("{}=authority", label::COMPONENT));
+    let found = cluster.within::<Secret>(operator).list_metadata(&authorities).await;
+    let mut found = found.map_err(Error::api(format!("list the Secrets of {operator}")))?.into_iter();
+    let is_other = |secret: &ObjectMeta| {
+        secret.name != objects.authority.metadata.name
+            && secret.annotations.as_ref().and_then(|all| all.get(annotation::MESH)) == Some(&key.to_string())
+    };
+    found.find(|secret| is_other(&secret.metadata)).map_or(Ok(()), |secret| {
+        let name = secret.name_any();
+        Err(Error::No(format!(
+            "Secret {operator}/{name} is another CA of PeatMesh {key}: delete it, unless sites need it"
+        )))
+    })
+}
+
+async fn create_namespace(cluster: &Cluster, name: &str) -> Result<(), Error> {
+    let api = Api::<Namespace>::all(cluster.client.clone());
+    if api.get_opt(name).await.map_err(Error::api(format!("read namespace {name}")))?.is_none() {
+        let metadata = ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() };
+        let created = api.create(&PostParams::default(), &Namespace { metadata, ..Namespace::default() }).await;
+        created.map_err(Error::api(format!("create namespace {name}")))?;
+    }
+    Ok(())
+}
+
+async fn create_all<K: Object>(cluster: &Cluster, namespace: &str, objects: &[K]) -> Result<(), Error> {
+    for object in objects {
+        if create(cluster, namespace, object, &PostParams::default()).await?.is_none() {
+            note(&format!("{} {namespace}/{} exists, and is kept", K::kind(&()), object.name_any()));
+        }
+    }
+    Ok(())
+}
+
+async fn await_store(cluster: &Cluster, mesh: &PeatMesh, limit: Duration) -> Result<(), Error> {
+    let (key, is_durable) =
+        (mesh_key(mesh), |mesh: &PeatMesh| mesh.condition(DURABLE).is_some_and(|it| it.status == "True"));
+    note(&format!("waiting for the stores of PeatMesh {key}"));
+    let mesh = wait(cluster, mesh, limit, is_durable).await?;
+    let problem = mesh.condition(DURABLE).map_or("the operator has not looked at it", |found| &found.message);
+    is_durable(&mesh).then_some(()).ok_or_else(|| {
+        Error::No(format!("PeatMesh {key} and its volume are restored, but no store runs yet: {problem}"))
+    })
+}
+
+fn print(format: Format, objects: &MeshObjects, summary: Summary) -> Result<(), Error> {
+    let (key, sites) = (mesh_key(&objects.mesh).to_string(), objects.sites());
+    let value = json!({"mesh": key, "documents": summary.documents, "files": summary.files, "sites": sites});
+    output::print(format, &value, || {
+        let (documents, files) =
+            (plural(summary.documents as usize, "document"), plural(summary.files as usize, "file"));
+        format!("PeatMesh {key} is restored, with {documents}, {files} and {}", plural(sites, "site"))
+    })?;
+    if sites > 0 {
+        note("Sites return by themselves if the hub has the addresses that they know: see kubectl peat sites");
+    }
+    Ok(())
+}
+
+/// A pod of the mesh compares and writes the documents, because it has the keys of an encrypted store.
+async fn restore_documents(
+    cluster: &Cluster,
+    mesh: &PeatMesh,
+    archive: Archive,
+    format: Format,
+    args: &RestoreArgs,
+) -> Result<(), Error> {
+    let collections: Vec<String> = args.collection.iter().map(|name| format!("--collection={name}")).collect();
+    let flags = [("--apply", args.apply), ("--keep-existing", args.keep_existing), ("-ojson", format == Format::Json)];
+    let mut command = vec!["restore", "-", "--documents"];
+    command.extend(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag));
+    command.extend(collections.iter().map(String::as_str));
+    let mut remote = Remote::exec(cluster, &complete_pod(cluster, mesh).await?, &command, true).await?;
+    let (input, mut output) = (remote.input(), remote.output());
+    let send = blocking(move || Ok(archive.send(input, |name| [part::STORE, part::SUMMARY].contains(&name))));
+    let print = std::thread::spawn(move || {
+        // If nobody reads our output, the pod must still be able to write its own.
+        io::copy(&mut output, &mut io::stdout()).or_else(|_| io::copy(&mut output, &mut io::sink()))
+    });
+    match send.await? {
+        Err(source) if source.kind() != io::ErrorKind::BrokenPipe => {
+            Err(Error::Read { from: args.archive.file.display().to_string(), source })
+        }
+        Ok(()) | Err(_) => {
+            let ended = remote.finish().await;
+            let _ = print.join();
+            ended
+        }
+    }
+}
