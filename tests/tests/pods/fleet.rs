@@ -2,7 +2,7 @@
 //! site. `fleet/agent.go` stands in for the agents.
 
 mod site_faults;
-mod sites;
+pub(crate) mod sites;
 
 use std::{io::Write as _, path::Path};
 

@@ -1,8 +1,10 @@
 //! Real pods on a real kubelet.
 
+mod backup;
 mod chaos;
 mod examples;
 mod fleet;
+mod full_disk;
 mod mesh;
 mod node_chart;
 mod operator_outage;

@@ -137,7 +137,7 @@ async fn run_agent(cluster: &Cluster, namespace: &str, mut spec: Value, name: &s
     cluster.kubectl(["wait", "-n", namespace, "pod/agent", "--for=condition=Ready", "--timeout=180s"]).await.map(drop)
 }
 
-pub(super) async fn plugin(cluster: &Cluster, namespace: &str, args: &[&str]) -> Result<Vec<u8>> {
+pub(crate) async fn plugin(cluster: &Cluster, namespace: &str, args: &[&str]) -> Result<Vec<u8>> {
     let mut command = Command::new(program("kubectl-peat"));
     let output = command.env("KUBECONFIG", cluster.kubeconfig()).args(["-n", namespace]).args(args).output().await?;
     ensure!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
