@@ -464,7 +464,7 @@ impl MeshEngine {
         } else {
             None
         };
-        let expiry = self.local.replica.next_expiry().map(|after| self.local.uptime.saturating_add(after));
+        let expiry = self.local.replica.next_expiry();
         let drops = self.local.custody.handoff.has_released().then_some(self.local.uptime);
         [self.peers.deadline(), sync, self.local.custody.concerns.deadline(), expiry, drops].into_iter().flatten().min()
     }

@@ -74,9 +74,10 @@ impl Replica {
         self.expiry.expired = 0;
     }
 
-    /// Time until [`Replica::expire_due`] has something to do.
+    /// The uptime at which [`Replica::expire_due`] has something to do.
     pub(crate) fn next_expiry(&self) -> Option<Duration> {
-        self.expiry.deadlines.next().map(|deadline| deadline.saturating_sub(self.expiry.now))
+        let after = self.expiry.deadlines.next()?.saturating_sub(self.expiry.now);
+        Some(self.uptime.saturating_add(after))
     }
 
     /// Collects the tombstone of `key` whatever its age. Returns its version, if there was one.

@@ -34,6 +34,14 @@ fn document_expires_on_every_node_without_a_message() {
 }
 
 #[test]
+fn idle_turns_do_not_postpone_an_expiry() {
+    let mut node = TestNode::new(1);
+    put(&mut node, "a", r#"{"n":1}"#, 20);
+    node.wake_after(Duration::from_secs(30));
+    assert_eq!(node.deadline(), Some(Duration::ZERO));
+}
+
+#[test]
 fn failed_expiry_is_retried_after_a_pause() {
     let mut node = TestNode::new(1);
     put(&mut node, "a", r#"{"n":1}"#, 60);

@@ -207,6 +207,12 @@ impl TestNode {
         self.handle(vec![Input::Tick]);
     }
 
+    /// A turn of the driver without any input.
+    pub(crate) fn wake_after(&mut self, time: Duration) {
+        self.uptime += time;
+        self.handle(Vec::new());
+    }
+
     /// Handles these frames, but the commit fails.
     pub(crate) fn fail_to_store(&mut self, frames: Vec<Frame>, peer: PeerId) {
         let mut written = self.lose_batch(frames, peer);
