@@ -195,9 +195,13 @@ pub mod env {
     /// Whether the node's data ends with its pod. Images of earlier releases ignore it.
     pub const EPHEMERAL: &str = "PEAT_NODE_EPHEMERAL";
 
-    /// The size limit of the node's volume. `spec.sidecar.env` may override it, except in stores. Images of earlier
+    /// The size limit of the node's volume. `spec.sidecar.env` may override it, and set it for stores. Images of earlier
     /// releases ignore it.
     pub const DISK_LIMIT: &str = "PEAT_NODE_DISK_LIMIT_BYTES";
+    /// Collections whose documents are replaced whole.
+    pub const LATEST_COLLECTIONS: &str = "PEAT_NODE_LATEST_COLLECTIONS";
+    /// Set by the profile Production. Images of earlier releases ignore it.
+    pub const FIRST_SYNC_WITHOUT_HUB: &str = "PEAT_NODE_FIRST_SYNC_WITHOUT_HUB";
     /// Which files a node keeps. `spec.sidecar.env` sets it, and stores then keep all.
     pub const FILES: &str = "PEAT_NODE_FILES";
     /// Disk space for files. `spec.sidecar.env` may override it, except in stores.

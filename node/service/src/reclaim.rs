@@ -48,16 +48,26 @@ pub struct Reclaimer {
     pub messages: mpsc::Sender<Message>,
 }
 
-/// One measurement, with the bytes of the journals.
-type Measured = (Volume, u64);
+/// One measurement.
+#[derive(Debug, Clone, Copy)]
+struct Measured {
+    volume: Volume,
+    /// Bytes of the journals.
+    journals: u64,
+    /// Free bytes of the file system.
+    free: u64,
+}
 
 impl Reclaimer {
     /// Measures once, so that the budget holds from the first write on. Returns the task, which never ends.
     pub async fn start(self) -> impl Future<Output = ()> {
         let first = self.measure().await;
+        // A limit that was lowered below what the store needs is exceeded for a compaction, or it would stay exceeded.
+        let DiskUse { used, .. } = self.budget.disk_use();
+        let may_exceed = first.as_ref().is_ok_and(|first| used > first.volume.size);
         async move {
             let (measured, last) = watch::channel(first.ok());
-            tokio::join!(self.keep_measuring(&measured), self.keep_freeing(&last));
+            tokio::join!(self.keep_measuring(&measured), self.keep_freeing(&last, may_exceed));
         }
     }
 
@@ -74,7 +84,7 @@ impl Reclaimer {
         self.budget.set_volume(volume);
         self.budget.set_footprint(footprint);
         self.contents.iter().for_each(|contents| contents.set_allowance(volume.for_files(footprint)));
-        Ok((volume, journals))
+        Ok(Measured { volume, journals, free })
     }
 
     async fn keep_measuring(&self, measured: &watch::Sender<Option<Measured>>) {
@@ -103,12 +113,13 @@ impl Reclaimer {
         }
     }
 
-    async fn keep_freeing(&self, measured: &watch::Receiver<Option<Measured>>) {
+    async fn keep_freeing(&self, measured: &watch::Receiver<Option<Measured>>, may_exceed: bool) {
         let (mut measured, mut has_compacted) = (measured.clone(), false);
         while measured.changed().await.is_ok() {
-            let Some((volume, journals)) = *measured.borrow_and_update() else { continue };
+            let Some(Measured { volume, journals, free }) = *measured.borrow_and_update() else { continue };
+            let room = if may_exceed { volume.files + volume.store + free } else { volume.size };
             let started = Instant::now();
-            if let Err(error) = self.free(volume, journals, &mut has_compacted).await {
+            if let Err(error) = self.free(volume, journals, room, &mut has_compacted).await {
                 warn!(error = %ErrorChain(&error), "cannot free the disk space of deleted documents");
                 sleep(TICK * IDLE_TICKS).await;
             }
@@ -116,7 +127,8 @@ impl Reclaimer {
         }
     }
 
-    async fn free(&self, volume: Volume, journals: u64, has_compacted: &mut bool) -> Result<(), StoreError> {
+    /// `room`: bytes that the node may take meanwhile.
+    async fn free(&self, volume: Volume, journals: u64, room: u64, has_compacted: &mut bool) -> Result<(), StoreError> {
         if is_worth_collecting(self.store.usage(), self.budget.disk_use(), self.quota) {
             expiry::collect_early(&self.store, &self.messages).await;
         }
@@ -125,13 +137,14 @@ impl Reclaimer {
         let work = move || {
             let mut footprint = store.footprint();
             // The rows of the journals go to tables first.
-            let fits = volume.files + journals + footprint.tables <= volume.size;
+            let fits = volume.files + journals + footprint.tables <= room;
             if fits && volume.has_small_journals() && journals > volume.journals() / 4 * 3 {
                 store.empty_journals()?;
             }
             // The garbage of earlier processes is not known.
             footprint.garbage += if is_first && disk.level >= Level::Full { footprint.tables } else { 0 };
-            let compacts = is_worth_compacting(footprint, disk) && has_room(volume, journals, footprint, store.usage());
+            let compacts = is_worth_compacting(footprint, disk)
+                && has_room(Volume { size: room, ..volume }, journals, footprint, store.usage());
             if compacts {
                 debug!(footprint.tables, footprint.garbage, "compacting the store, because its disk runs short");
                 store.compact()?;

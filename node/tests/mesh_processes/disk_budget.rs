@@ -114,3 +114,15 @@ async fn deletes_free_the_quota_and_the_disk() {
     }
     assert!(counts.iter().all(|count| (7..16).contains(count)), "{counts:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletes_bring_a_node_below_a_limit_that_was_lowered() {
+    let mut node = Node::started(&[]).await;
+    write(&node, "kept", 30).await;
+    write(&node, "old", 300).await;
+    node.shut_down().await;
+    node.start(&["--disk-limit-bytes", &(LIMIT / 2).to_string()]).await;
+    assert_eq!(write_until_refused(&node, "new").await.0, 0);
+    delete_all(&node, "old").await;
+    write(&node, "new", 10).await;
+}

@@ -77,8 +77,6 @@ impl<'a> SidecarTemplate<'a> {
         template.overrides.first_sync_timeout = 0;
         let ids = UserIds { user: Some(user), group: Some(user) };
         let mut container = template.container(&PodSettings { ids, keeps_data: true, ..PodSettings::default() });
-        // Its file system shows the size of its volume.
-        container.env.iter_mut().for_each(|vars| vars.retain(|var| var.name != env::DISK_LIMIT));
         if let Some(vars) = container.env.as_mut().filter(|vars| has_files(vars)) {
             vars.retain(|var| ![env::FILES, env::FILES_MAX_BYTES].contains(&var.name.as_str()));
             vars.push(value(env::FILES, "all"));
@@ -207,7 +205,8 @@ impl<'a> SidecarTemplate<'a> {
             vars.push(value(env::HOLD, &overrides.hold.join(",")));
         }
         vars.extend(mesh.sidecar.env.iter().chain(&overrides.env).cloned());
-        if self.store_volume().is_none() {
+        // The file system of a claim shows its size.
+        if self.store_volume().is_none() && !settings.keeps_data {
             self.limit_disk(&mut vars);
         }
         vars

@@ -731,6 +731,7 @@ fn pods_learn_the_limit_of_their_volume_and_stores_keep_all_files() {
     };
     for (sidecar, pod, store) in [
         ("", "1024Mi", ""),
+        ("env: [{name: PEAT_NODE_DISK_LIMIT_BYTES, value: 128Mi}]", "128Mi", "128Mi"),
         ("storage: {sizeLimit: 1.5Gi}, env: [{name: PEAT_NODE_FILES, value: none}]", "none 1536Mi", "none"),
         ("resources: {limits: {ephemeral-storage: 200Mi}}", "200Mi", ""),
         ("env: [{name: PEAT_NODE_FILES, value: wanted}]", "wanted 1024Mi", "all"),
