@@ -36,7 +36,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: BackupArgs) -> 
     let objects = MeshObjects::read(cluster, mesh, &pod).await?;
     let prefix = format!("{}_{}_", objects.mesh.namespace().unwrap_or_default(), objects.mesh.name_any());
     let destination = Destination::new(&args.file, &prefix, &objects)?;
-    let (out, json) = (destination.open()?, serde_json::to_vec(&objects).map_err(io::Error::from)?);
+    let (out, json) = (destination.file.try_clone()?, serde_json::to_vec(&objects).map_err(io::Error::from)?);
 
     let mut remote = Remote::exec(cluster, &pod, &["backup", "-", "--complete"], false).await?;
     let (from_pod, name) = (remote.output(), pod.name_any());
@@ -115,6 +115,8 @@ struct Destination {
     path: PathBuf,
     /// None for standard output.
     unfinished: Option<PathBuf>,
+    /// Locked, unless it is standard output.
+    file: File,
 }
 
 impl Destination {
@@ -131,15 +133,11 @@ impl Destination {
             let path = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
             (path.clone(), Some(path.with_added_extension("unfinished")))
         };
-        Ok(Self { path, unfinished })
-    }
-
-    fn open(&self) -> Result<File, Error> {
-        let Some(path) = &self.unfinished else { return Ok(io::stdout().as_fd().try_clone_to_owned()?.into()) };
-        // Another backup may be writing it, and then fails instead of mixing its bytes with ours.
-        let _ = fs::remove_file(path);
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-        file.map_err(|source| Error::Write { path: self.path.clone(), source })
+        let file = match &unfinished {
+            Some(unfinished) => lock(unfinished).map_err(|source| Error::Write { path: path.clone(), source })?,
+            None => io::stdout().as_fd().try_clone_to_owned()?.into(),
+        };
+        Ok(Self { path, unfinished, file })
     }
 
     /// Gives the file its name. An earlier archive stays if this one lacks damaged documents.
@@ -162,6 +160,16 @@ impl Drop for Destination {
     }
 }
 
+/// Opens an empty file that no other backup writes.
+fn lock(path: &Path) -> io::Result<File> {
+    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+    // Some network file systems have no locks.
+    if matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)) {
+        return Err(io::Error::other("another backup is writing there"));
+    }
+    file.set_len(0).map(|()| file)
+}
+
 /// Deletes all but the newest `keep` archives that this command has named with `prefix`.
 fn prune(folder: &Path, prefix: &str, keep: usize) -> io::Result<()> {
     let is_own = |name: &String| name.strip_prefix(prefix).is_some_and(|end| DateTime::strptime(NAME_END, end).is_ok());
@@ -174,6 +182,17 @@ fn prune(folder: &Path, prefix: &str, keep: usize) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn second_backup_leaves_the_file_of_the_first_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("unfinished");
+        let mut first = lock(&path).unwrap();
+        first.write_all(b"first").unwrap();
+        assert!(lock(&path).is_err() && fs::read(&path).unwrap() == b"first");
+        drop(first);
+        assert_eq!(lock(&path).unwrap().metadata().unwrap().len(), 0);
+    }
 
     #[test]
     fn only_old_archives_of_the_same_mesh_are_deleted() {

@@ -286,6 +286,8 @@ pub mod command {
 
 /// Secrets, all in the operator's namespace.
 pub mod secret {
+    /// In the Secret of an authority: all keys that it has had, once it was rotated.
+    pub const LINEAGE: &str = "lineage";
     /// Certificate authority for TLS of webhook and membership server.
     pub const OPERATOR_CA: &str = "peat-operator-ca";
     /// Name prefix of a mesh's certificate authority; the UID of the mesh follows.

@@ -221,7 +221,9 @@ impl CertificateAuthority {
         let is_requested = mesh.rotate_authority == Some(hex::encode(newest.key()));
         let is_due = duration_between(now, newest.not_after) < self.kind.lifetime() / 3;
         let has_room = self.generations.len() < MAX_GENERATIONS && self.federation.lineage.links.len() < MAX_LINKS;
-        if (is_requested || is_due) && has_room {
+        // Sites would accept no successor but the one that they know.
+        let is_outdated = self.federation.ledger.as_ref().is_some_and(peat_federation::Ledger::lacks_newest_key);
+        if (is_requested || is_due) && has_room && !is_outdated {
             let next = Generation::create(self.kind, &format!("mesh {}", mesh.uid), now)?;
             let sites = self.federation.ledger.iter().flat_map(|ledger| ledger.sites.values());
             let retired = sites.map(|site| site.not_after).fold(unix(now) + (OVERLAP + pods).as_secs(), u64::max);

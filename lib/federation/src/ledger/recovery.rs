@@ -110,8 +110,10 @@ impl Ledger {
     }
 
     fn note_rotations(&mut self, shown: &Lineage, issuer: Issuer<'_>) {
-        if shown != issuer.lineage && shown.extends(issuer.lineage) {
-            self.rotations_seen = self.rotations_seen.max(shown.links.len() as u64);
+        let ours = issuer.lineage;
+        // It may also have been rotated again since, to a key that the sites do not follow.
+        if shown.first == ours.first && !ours.links.starts_with(&shown.links) && shown.is_valid() {
+            self.rotations_seen = self.rotations_seen.max(shown.links.len().max(ours.links.len() + 1) as u64);
         }
     }
 

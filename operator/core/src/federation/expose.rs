@@ -117,8 +117,8 @@ pub fn second_authority(used: &str, unused: &str) -> NewCondition {
 /// The condition `Exposed` of a mesh whose authority is from a backup that is older than its last rotation.
 pub fn outdated_authority(secret: &str) -> NewCondition {
     let message = format!(
-        "the sites know a newer key than Secret {secret} has, so they learn of no new gateway or revocation: replace \
-         the data of the Secret from a backup made after the last rotation. Without one, create a new mesh and invite \
+        "the sites know a newer key than Secret {secret} has, so they learn of no new gateway or revocation: restore \
+         the mesh from a backup made after the last rotation. Without one, create a new mesh and invite \
          the sites again"
     );
     NewCondition::unmet(EXPOSED, "AuthorityOutdated", message)

@@ -11,6 +11,7 @@ use peat_cli::output::printable;
 use peat_cli::value::collections;
 use peat_client::Client;
 use peat_names::command::{COMMANDS, DESIRED};
+use peat_node_core::docs::encrypted;
 use peat_node_core::docs::row::RowView;
 use peat_node_core::ids::{Key, is_reserved};
 use peat_proto::sidecar::peat::node::v1 as node;
@@ -45,6 +46,12 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
         let is_wanted = !is_reserved(collection) && (is_usual || named.iter().any(|name| name == collection));
         match (cipher.text(key, view).filter(|_| is_wanted), seconds_left(view)) {
             (None, _) | (_, Some(0)) => Ok(()),
+            (Some(json), _) if json.starts_with(encrypted::PREFIX) => {
+                Err(io::Error::other(CommandError::Usage(format!(
+                    "the documents of `{}` are encrypted: give their key by --encryption-key-file",
+                    printable(collection)
+                ))))
+            }
             (Some(json), ttl) => restorer.add(key, json.into_owned(), ttl.unwrap_or(0)).map_err(io::Error::other),
         }
     })?;
