@@ -2,6 +2,7 @@
 
 pub mod federation;
 mod persistence;
+mod profile;
 mod resources;
 pub mod sidecar;
 pub mod status;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::{names, schema};
 use federation::{ExchangeSpec, ExposeSpec, JoinSpec};
 pub use persistence::PersistenceSpec;
+pub use profile::{Profile, SitesSpec};
 pub use resources::Resources;
 use sidecar::{ObjectName, PodOverrides, SidecarVolume, ValueSource};
 pub use status::PeatMeshStatus;
@@ -74,13 +76,18 @@ pub use status::PeatMeshStatus;
     "has(self.meshID) == has(oldSelf.meshID) && (!has(self.meshID) || self.meshID == oldSelf.meshID)"
 ).message("meshID is part of every node certificate and cannot be added, changed or removed; create another PeatMesh with the meshID you want"))]
 #[x_kube(
-    validation = Rule::new("!has(self.expose) || has(self.persistence)")
+    validation = Rule::new("!has(self.expose) || has(self.persistence) || has(self.profile)")
         .message("expose needs persistence, because the stores are the gateways; write persistence: {}"),
-    validation = Rule::new("!has(self.join) || !has(self.join.relay) || has(self.persistence)")
+    validation = Rule::new("!has(self.join) || !has(self.join.relay) || has(self.persistence) || has(self.profile)")
         .message("join.relay needs persistence, because only stores use the relay; write persistence: {}")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct PeatMeshSpec {
+    /// Production: the mesh has stores, applications of a new pod wait for them, files are on, and all sites are
+    /// restricted. Other fields override it. In a hub, removing it needs the verb `federate`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub profile: Option<Profile>,
+
     /// Identity of the mesh: the trust domain in the SPIFFE ID of every node. Immutable. Defaults to the UID of this
     /// object, or of an earlier one of the same name whose pods still run. Set it only if something outside the mesh
     /// relies on the SPIFFE IDs.
@@ -109,6 +116,10 @@ pub struct PeatMeshSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exchange: Option<ExchangeSpec>,
 
+    /// What applies to all sites of this hub. Changing it needs the verb `federate`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sites: Option<SitesSpec>,
+
     /// Which pods may join.
     #[serde(default)]
     pub injection: InjectionSpec,
@@ -125,6 +136,18 @@ pub struct PeatMeshSpec {
     /// pod that restarts meanwhile keeps its sidecar.
     #[serde(default)]
     pub paused: bool,
+}
+
+impl PeatMeshSpec {
+    /// Whether it has the profile Production.
+    pub fn is_production(&self) -> bool {
+        self.profile == Some(Profile::Production)
+    }
+
+    /// The stores, as `persistence` or the profile has them.
+    pub fn stores(&self) -> Option<PersistenceSpec> {
+        self.persistence.clone().or_else(|| self.is_production().then(PersistenceSpec::default))
+    }
 }
 
 impl PeatMesh {
@@ -166,7 +189,7 @@ pub struct SidecarSpec {
     pub api_port: i32,
 
     /// How long the applications of a new pod wait until it has the documents of the mesh, such as `2m`. By default
-    /// they do not wait.
+    /// they do not wait, and with the profile Production up to 24h.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), regex(pattern = r"^([0-9]+(h|m|s))+$"))]
     #[x_kube(validation = schema::duration_between("0s", "24h", "2m"))]

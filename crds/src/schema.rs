@@ -43,6 +43,9 @@ pub(crate) fn either(one: &str, other: &str) -> Rule {
     rule.message(format!("write either {one} or {other}, not both").as_str())
 }
 
+/// A collection, a partition of it, a partition of all collections, or everything.
+pub(crate) const RIGHT: &str = r"^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$";
+
 fn not_reserved(name: &str) -> Rule {
     let reserved = names::env::INJECTED.map(|name| format!("'{name}'")).join(", ");
     Rule::new(format!("self.all(e, !({name} in [{reserved}]))")).message(

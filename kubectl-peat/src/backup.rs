@@ -82,18 +82,18 @@ pub(crate) async fn complete_pod(cluster: &Cluster, mesh: &PeatMesh) -> Result<P
     let has_all = |pod: &Pod| {
         let peer = peers.iter().find(|peer| peer.spec.pod_ref.as_ref().map(|it| &it.uid) == pod.metadata.uid.as_ref());
         let conditions = peer.and_then(|peer| peer.status.as_ref()).map_or(&[][..], |status| &status.conditions);
-        match mesh.spec.persistence {
+        match mesh.spec.stores() {
             Some(_) => conditions.iter().any(|it| it.type_ == SYNCED && it.status != "False"),
             None => !conditions.is_empty() && !pod.annotations().contains_key(annotation::HOLD),
         }
         .then(|| DiskPressure::of(conditions) == Some(DiskPressure::Exhausted))
     };
     let pods = cluster.pods_of(mesh, &peers).await?.into_iter().filter(is_sidecar_ready);
-    let pods = pods.filter(|pod| pod.labels().contains_key(label::STORE) == mesh.spec.persistence.is_some());
+    let pods = pods.filter(|pod| pod.labels().contains_key(label::STORE) == mesh.spec.stores().is_some());
     let best =
         pods.filter_map(|pod| Some((has_all(&pod)?, pod))).min_by_key(|(is_full, pod)| (*is_full, pod.name_any()));
     let (is_full, pod) = best.ok_or_else(|| {
-        let kind = if mesh.spec.persistence.is_some() { "store" } else { "pod" };
+        let kind = if mesh.spec.stores().is_some() { "store" } else { "pod" };
         Error::No(format!("PeatMesh {} has no {kind} with all its documents: see kubectl peat check", mesh_key(mesh)))
     })?;
     if is_full {

@@ -123,8 +123,14 @@ pub enum Format {
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Find what is wrong in the installation, its meshes and pods. Exit code 1 if there is something, 2 if it cannot read them
-    #[command(after_help = "Examples:\n  kubectl peat check\n  kubectl peat check -n fleet -o json")]
-    Check,
+    #[command(
+        after_help = "Examples:\n  kubectl peat check\n  kubectl peat check -n fleet -o json\n  kubectl peat check --production"
+    )]
+    Check {
+        /// Also list what works but is not safe, and what sites would lose by the profile Production
+        #[arg(long)]
+        production: bool,
+    },
     /// Show meshes: whether they are ready, their pods, and peers that have not joined
     #[command(after_help = "Examples:\n  kubectl peat status -A\n  kubectl peat status coast --wait --timeout 2m")]
     Status {
@@ -306,7 +312,14 @@ pub struct InviteArgs {
     /// and no secret, so the site need never reach the hub. Repeat the command for a new certificate
     #[arg(long, value_name = "KEY", conflicts_with = "valid_for")]
     pub key: Option<String>,
-    /// What the site holds, as in `peat-node --hold`: for example 'charts,*:aurora' [default: everything]
+    /// What a restricted site may read besides its own partition and `all`, such as 'charts,*:fleet'. With this flag or
+    /// --write, the site is restricted also without the profile Production
+    #[arg(long, value_name = "PART", value_delimiter = ',')]
+    pub read: Vec<String>,
+    /// What it may read and write besides its own partition
+    #[arg(long, value_name = "PART", value_delimiter = ',')]
+    pub write: Vec<String>,
+    /// What the site holds, as in `peat-node --hold`. A restricted site may also read that [default: all that it may read]
     #[arg(long, value_name = "PART", value_delimiter = ',')]
     pub hold: Vec<String>,
     /// Let the site write orders and collection policies. It is then root on every machine with a workload agent

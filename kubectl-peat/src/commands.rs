@@ -35,10 +35,10 @@ pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
     if let Command::VerifyBackup(archive) = command {
         return backup::verify(args.output, archive).await.map(|()| 0);
     }
-    let looks_everywhere = matches!(command, Command::Check | Command::Gather { .. });
+    let looks_everywhere = matches!(command, Command::Check { .. } | Command::Gather { .. });
     let (format, cluster) = (args.output, Cluster::connect(&args, looks_everywhere).await?);
     match command {
-        Command::Check => return check::run(&cluster, format).await,
+        Command::Check { production } => return check::run(&cluster, format, production).await,
         Command::Status { mesh, wait, timeout } => {
             status::run(&cluster, format, mesh.as_deref(), wait.then_some(timeout)).await
         }

@@ -7,6 +7,7 @@ mod meshes;
 mod network;
 mod pods;
 mod policies;
+mod production;
 mod sites;
 #[cfg(test)]
 mod tests;
@@ -95,6 +96,15 @@ pub fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
     if all.iter().all(|finding| finding.reason == meshes::NOT_DURABLE) {
         all.extend(meshes::not_ready(objects, now));
     }
+    grouped(all)
+}
+
+/// What is no fault, but stands between the meshes and safe ones.
+pub fn find_for_production(objects: &Objects) -> Vec<Finding> {
+    grouped(production::find(objects))
+}
+
+fn grouped(all: Vec<Finding>) -> Vec<Finding> {
     let mut findings: Vec<Finding> = Vec::new();
     for finding in all {
         let is_same = |other: &&mut Finding| {

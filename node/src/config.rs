@@ -84,6 +84,8 @@ pub struct Config {
     pub grace_period: Duration,
     /// How long calls wait for the first sync. Zero: they do not.
     pub first_sync_timeout: Duration,
+    /// Whether that wait ends without the hub.
+    pub first_sync_without_hub: bool,
     /// The API.
     pub api: ApiConfig,
     /// Sync with a UDS Remote Agent.
@@ -128,13 +130,14 @@ impl Config {
         let data_dir = path(&node.data_dir).unwrap_or_else(|| DEFAULT_DATA_DIR.into());
         let key_dir = path(&node.key_dir).unwrap_or_else(|| data_dir.clone());
         let mut mesh = MeshConfig::parse(mesh)?;
-        let mode = Mode::parse(managed, unmanaged, &mut mesh.relay, &key_dir)?;
-        let join = if let Mode::Unmanaged(UnmanagedMesh { key: MeshKey::Site(join), .. }) = &mode {
-            Some(&**join)
+        let mut mode = Mode::parse(managed, unmanaged, &mut mesh.relay, &key_dir)?;
+        let mut join = if let Mode::Unmanaged(UnmanagedMesh { key: MeshKey::Site(join), .. }) = &mut mode {
+            Some(&mut **join)
         } else {
             None
         };
-        mesh.part = hold::parse(&flags.mesh.hold, join, &data_dir)?;
+        Join::keep_local(join.as_deref_mut(), &unmanaged.local_collections)?;
+        mesh.part = hold::parse(&flags.mesh.hold, join.as_deref(), &data_dir)?;
         let (pod_name, discovery) = match &mode {
             Mode::Unmanaged(mode) => (None, Some(&mode.discovery)),
             Mode::Managed(mode) => (Some(mode.pod_name.clone()), None),
@@ -151,6 +154,10 @@ impl Config {
             warnings.push(text.to_owned());
         }
 
+        let document_cipher = document_encryption(&documents.encryption_key, &documents.encryption_key_file)?;
+        if document_cipher.is_enabled() {
+            warnings.push("encrypted documents do not merge by field: of concurrent writes, one wins whole".to_owned());
+        }
         warnings.extend(hold::warnings(&mesh.part.hold));
         let attachments = attachments::parse(attachments, &mut warnings);
         if attachments.is_on() {
@@ -172,10 +179,11 @@ impl Config {
             attachments,
             quotas: quotas(documents)?,
             disk_limit: limit(flags::DISK_LIMIT, &documents.disk_limit_bytes)?,
-            document_cipher: document_encryption(&documents.encryption_key, &documents.encryption_key_file)?,
+            document_cipher,
             gc: gc(documents, &mut warnings)?,
             grace_period: seconds(flags::GRACE_PERIOD, &node.grace_period_secs)?,
             first_sync_timeout: seconds(flags::FIRST_SYNC_TIMEOUT, &node.first_sync_timeout_secs)?,
+            first_sync_without_hub: boolean("first-sync-without-hub", &node.first_sync_without_hub, false)?,
             api,
             log: log(node)?,
             otlp_endpoint: otlp_endpoint(&node.otlp_endpoint)?,

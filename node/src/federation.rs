@@ -41,14 +41,16 @@ impl Federation {
         if state.is_none() && self.sites.current().is_none() {
             return;
         }
+        let merged = |current: Option<&SiteState>| {
+            let mut state = state.clone()?;
+            // An error: they are those of another hub or key.
+            let _ = current.map(|current| state.standing.learn(&current.standing.news()));
+            Some(state)
+        };
         // First, so that no document crosses under the earlier border.
-        self.set_border(state.as_ref()).await;
+        self.set_border(merged(self.sites.current().as_deref()).as_ref()).await;
         self.sites.state.send_if_modified(|current| {
-            let mut state = state;
-            if let (Some(state), Some(current)) = (&mut state, &current) {
-                // An error: they are those of another hub or key.
-                let _ = state.standing.learn(&current.standing.news());
-            }
+            let state = merged(current.as_deref());
             let is_changed = state.as_ref() != current.as_deref();
             *current = state.map(Arc::new);
             is_changed
@@ -57,7 +59,7 @@ impl Federation {
 
     async fn set_border(&self, state: Option<&SiteState>) {
         // Connections to other places may last for another moment.
-        let closed = || Border { place: None, send: Some(BTreeSet::new()), receive: Some(BTreeSet::new()) };
+        let closed = || Border { send: Some(BTreeSet::new()), receive: Some(BTreeSet::new()), ..Border::default() };
         self.send(Input::Border(state.map_or_else(closed, SiteState::border))).await;
     }
 
@@ -69,9 +71,14 @@ impl Federation {
     /// Runs until it is dropped.
     pub(crate) async fn run(self, setup: Setup) {
         let save = async {
-            let (mut states, mut saved) = (self.sites.state.subscribe(), None);
+            let (mut states, mut saved) = (self.sites.state.subscribe(), None::<Arc<SiteState>>);
             loop {
                 let state = states.borrow_and_update().clone();
+                // A notice or a certificate may have other rights.
+                if saved.is_some() && state.as_deref().map(SiteState::border) != saved.as_deref().map(SiteState::border)
+                {
+                    self.set_border(state.as_deref()).await;
+                }
                 if state != saved
                     && let Err(error) = SiteState::save(state.as_deref(), &setup.key_dir)
                 {

@@ -146,7 +146,11 @@ impl Node {
         };
         let mesh = Mesh::start(setup).await?;
         if waits_for_first_sync {
-            let release = handle.clone().release_after_first_sync(config.first_sync_timeout, mesh.is_managed());
+            let release = handle.clone().release_after_first_sync(
+                config.first_sync_timeout,
+                mesh.is_managed(),
+                config.first_sync_without_hub,
+            );
             tokio::spawn(stop.clone().run_until_cancelled_owned(release));
         }
         let stop_writers = stop.child_token();

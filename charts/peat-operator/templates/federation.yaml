@@ -30,8 +30,10 @@ spec:
   matchConditions:
     - name: changes-a-protected-field
       expression: >-
-        ['site', 'expose', 'join', 'exchange'].exists(field,
+        ['site', 'sites', 'expose', 'join', 'exchange'].exists(field,
         object.?spec[?field] != (oldObject == null ? optional.none() : oldObject.?spec[?field]))
+        || oldObject != null && oldObject.?spec[?'profile'].hasValue() && !object.?spec[?'profile'].hasValue()
+        && (oldObject.?status[?'hub'].hasValue() || oldObject.?spec[?'expose'].hasValue())
   variables:
     - name: mesh
       expression: "request.resource.resource == 'peatpeers' ? dyn(object).spec.meshRef.name : object.metadata.name"
@@ -41,8 +43,8 @@ spec:
         .check('federate').allowed()
       reason: Forbidden
       message: >-
-        sites, spec.expose, spec.join and spec.exchange need the verb federate for the PeatMesh: ask for the
-        ClusterRole {{ $name }} in its namespace
+        sites, spec.sites, spec.expose, spec.join, spec.exchange and the removal of a hub's profile
+        need the verb federate for the PeatMesh: ask for the ClusterRole {{ $name }} in its namespace
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

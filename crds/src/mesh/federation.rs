@@ -91,6 +91,10 @@ pub struct ExchangeSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(min = 1, max = 63), regex(pattern = r"^[^:*\x00-\x1f\x7f-\x9f]+$")))]
     pub receive: Option<Vec<String>>,
+    /// Those that never leave, at most 32. A restricted site may write any document in them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(min = 1, max = 63), regex(pattern = r"^[^:*\x00-\x1f\x7f-\x9f]+$")))]
+    pub local: Vec<String>,
 }
 
 /// A mesh that admits sites.

@@ -54,6 +54,21 @@ pub struct PersistenceSpec {
     pub priority_class_name: Option<String>,
 }
 
+impl Default for PersistenceSpec {
+    fn default() -> Self {
+        Self {
+            replicas: default_replicas(),
+            size: default_size(),
+            storage_class_name: None,
+            resources: None,
+            run_as_user: default_user(),
+            node_selector: BTreeMap::new(),
+            tolerations: Vec::new(),
+            priority_class_name: None,
+        }
+    }
+}
+
 fn default_replicas() -> i32 {
     2
 }

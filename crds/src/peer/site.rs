@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::schema;
 
-/// A site. Another type, key, invitation or `mayOrder` withdraws its certificates.
+/// A site. Another type, key, invitation or right withdraws its certificates.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[x_kube(validation = schema::either("key", "invitation"))]
 #[serde(rename_all = "camelCase")]
@@ -34,6 +34,18 @@ pub struct SiteSpec {
     /// Whether the site may write orders (`commands`, `desired`) and collection policies, and pass those of the hub on.
     #[serde(default)]
     pub may_order: bool,
+
+    /// What a restricted site may read besides its own partition and the partition `all`: collections (`charts`), one
+    /// partition of one (`logs:fleet`), one partition of all (`*:fleet`), or `*`. With this field or `write`, the site is
+    /// restricted also without the profile Production.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16), inner(length(max = 127), regex(pattern = schema::RIGHT)))]
+    pub read: Option<Vec<String>>,
+
+    /// What it may read and write besides its own partition, in the same form.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16), inner(length(max = 127), regex(pattern = schema::RIGHT)))]
+    pub write: Option<Vec<String>>,
 }
 
 /// What a site is.

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use crate::cli::Format;
 use crate::cluster::Cluster;
 use crate::error::{EXIT_NO, Error};
-use crate::findings::{Finding, find, unconfirmed_writes};
+use crate::findings::{Finding, find, find_for_production, unconfirmed_writes};
 use crate::objects::{Objects, has_sidecar, is_live};
 use crate::output::{self, plural};
 
@@ -13,7 +13,7 @@ use crate::output::{self, plural};
 const MAX_NAMED: usize = 3;
 
 /// Returns the exit code.
-pub(super) async fn run(cluster: &Cluster, format: Format) -> Result<u8, Error> {
+pub(super) async fn run(cluster: &Cluster, format: Format, is_production: bool) -> Result<u8, Error> {
     let objects = cluster.objects().await?;
     if let Some(namespace) = &objects.scope
         && objects.is_known("namespaces")
@@ -21,7 +21,10 @@ pub(super) async fn run(cluster: &Cluster, format: Format) -> Result<u8, Error> 
     {
         return Err(Error::NoNamespace(namespace.clone()));
     }
-    let findings = find(&objects, Timestamp::now());
+    let mut findings = find(&objects, Timestamp::now());
+    if is_production {
+        findings.extend(find_for_production(&objects));
+    }
     let missing = objects.unreadable_in_scope();
     if findings.is_empty() && !missing.is_empty() {
         return Err(Error::Forbidden { kinds: kinds(missing), namespace: objects.scope });

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, PostParams};
+use peat_crds::mesh::SitesSpec;
 use peat_crds::mesh::federation::{ExposeSpec, ServiceType};
 use peat_crds::names::hold;
 use peat_crds::peer::site::{InvitationSpec, SiteSpec, SiteType};
@@ -32,12 +33,18 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     }
     let hold: Vec<String> = peat_cli::value::list(&args.hold).map(str::to_owned).collect();
     hold::entries(hold.iter().map(String::as_str)).map_err(|error| Error::Usage(format!("--hold: {error}")))?;
-    let (site, secret) = site_spec(&args)?;
+    let (mut site, secret) = site_spec(&args)?;
     let mut mesh = cluster.mesh(args.mesh.as_deref()).await?;
     let key = mesh_key(&mesh);
     if mesh.spec.join.is_some() {
         return Err(Error::No(format!("PeatMesh {key} is a site itself: invite others at its hub")));
     }
+    let is_restricted = mesh.spec.is_production() || !args.read.is_empty() || !args.write.is_empty();
+    let entries = |lists: &[&[String]]| {
+        let all: Vec<String> = peat_cli::value::list(&lists.concat()).map(str::to_owned).collect();
+        Some(all).filter(|all| is_restricted && !all.is_empty())
+    };
+    (site.read, site.write) = (entries(&[&args.read, &hold]), entries(&[&args.write]));
     if args.key.is_none() {
         mesh = with_gateways(cluster, mesh).await?;
     }
@@ -57,16 +64,24 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     };
     let hub = hub(&mesh).ok_or_else(|| Error::No(format!("PeatMesh {key} is not ready: see kubectl peat check")))?;
     let is_cluster = args.kind == SiteKind::Cluster;
-    let text = Invitation { hub, name: name.clone(), is_cluster, secret, certificate, hold }.to_text();
+    let SitesSpec { shared, issuers } = mesh.spec.sites.clone().unwrap_or_default();
+    let text = Invitation { hub, name: name.clone(), is_cluster, secret, certificate, hold, issuers }.to_text();
     let not_after = site.invitation.as_ref().map(|invitation| &invitation.not_after);
     output::print(format, &json!({ "site": name, "invitation": text, "notAfter": not_after }), || text)?;
-    let command = if is_cluster { "kubectl peat join FILE" } else { "peat-node --join-file FILE" };
+    let command = if is_cluster { "kubectl peat join FILE" } else { "peat-node init FILE" };
     note(&match site.invitation {
         Some(invitation) => format!(
             "{name} is invited until {}. Keep the text secret, and run there: {command}",
             invitation.not_after.0
         ),
         None => format!("The text for {name} has no secret. Run there: {command}"),
+    });
+    let more = |entries: Vec<String>| entries.iter().map(|entry| format!(", {entry}")).collect::<String>();
+    let (written, read) =
+        (more([shared, site.write.unwrap_or_default()].concat()), more(site.read.unwrap_or_default()));
+    note(&match is_restricted {
+        true => format!("It may write *:{name}{written}, and also read *:all{read}. Its PeatPeer has these rights."),
+        false => "It may change and delete the documents of all sites: see kubectl peat check --production".to_owned(),
     });
     args.manifest.iter().for_each(|path| note(&format!("The hub admits it once {} is applied.", path.display())));
     if args.manifest.is_some() && args.key.is_some() {
@@ -102,7 +117,7 @@ fn site_spec(args: &InviteArgs) -> Result<(SiteSpec, Vec<u8>), Error> {
 async fn with_gateways(cluster: &Cluster, mesh: PeatMesh) -> Result<PeatMesh, Error> {
     let key = mesh_key(&mesh);
     if mesh.spec.expose.is_none() {
-        let patch = r#"{"spec":{"persistence":{},"expose":{}}}"#;
+        let patch = r#"{"spec":{"profile":"Production","expose":{}}}"#;
         let command = format!("kubectl patch peatmesh {} -n {} --type merge -p '{patch}'", key.name, key.namespace);
         return Err(Error::No(format!("sites cannot reach PeatMesh {key}: set spec.expose, as by {command}")));
     }
@@ -144,7 +159,10 @@ async fn earlier(cluster: &Cluster, peer: &mut PeatPeer, args: &InviteArgs) -> R
         new.renewal = Some(before.renewal.unwrap_or(0) + 1);
     } else if new.key.is_some() && new.key == before.key && !args.replace {
         let orders = if before.may_order { "with" } else { "without" };
-        let flags = format!("--type {:?}, {orders} --may-order", before.kind).to_lowercase();
+        let rights = [("read", &before.read), ("write", &before.write)].into_iter();
+        let rights = rights.filter_map(|(flag, entries)| Some(format!(", --{flag} '{}'", entries.as_ref()?.join(","))));
+        let flags =
+            format!("--type {:?}, {orders} --may-order", before.kind).to_lowercase() + &String::from_iter(rights);
         return Err(Error::No(format!("site {name} was invited with {flags}: repeat that, or add --replace")));
     } else if has_joined && !args.replace {
         let advice =

@@ -50,7 +50,7 @@ pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> 
         json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": {secret::INVITATION: text}});
     let ca = Some(hub.relay_ca.clone()).filter(|ca| !ca.is_empty());
     let mut relay = Some(RelaySpec { url: hub.relay.clone(), ca }).filter(|relay| !relay.url.is_empty());
-    if relay.take_if(|_| mesh.spec.persistence.is_none()).is_some() {
+    if relay.take_if(|_| mesh.spec.stores().is_none()).is_some() {
         note("the mesh has no spec.persistence, so it reaches the hub by UDP only, and not through its relay");
     }
     let join = JoinSpec { invitation_secret_name: name.clone(), relay };

@@ -15,7 +15,8 @@ use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use peat_archive::{Summary, part};
 use peat_crds::PeatMesh;
 use peat_crds::mesh::PersistenceSpec;
-use peat_crds::names::{annotation, label};
+use peat_crds::names::{annotation, label, secret};
+use peat_federation::{Lineage, Message as _};
 use peat_operator_core::mesh::status::condition::DURABLE;
 use serde_json::json;
 
@@ -45,6 +46,7 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
     (objects.mesh.spec.persistence, objects.mesh.status) = (Some(persistence.clone()), None);
     let operator = cluster.operator_namespace().await?;
     check_is_absent(cluster, &objects, &operator).await?;
+    let outdated = outdated_authority(cluster, &objects.authority, &operator).await?;
 
     create_namespace(cluster, &key.namespace).await?;
     create(cluster, &key.namespace, &objects.mesh, &PostParams { dry_run: true, ..PostParams::default() }).await?;
@@ -56,7 +58,12 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
     let is_federated =
         objects.authority.annotations_mut().insert(annotation::FEDERATED.into(), "true".into()).is_some();
     let authority = create(cluster, &operator, &objects.authority, &PostParams::default()).await?;
-    if authority.is_none() {
+    if let Some(old) = outdated {
+        let (name, new) = (old.name_any(), Secret { data: objects.authority.data.clone(), ..old });
+        let replaced = cluster.within::<Secret>(&operator).replace(&name, &PostParams::default(), &new).await;
+        replaced.map_err(Error::api(format!("replace Secret {operator}/{name}")))?;
+        note("the cluster had the CA of the mesh from before a rotation, and now has that of the archive");
+    } else if authority.is_none() {
         note("the CA of the mesh is still in the cluster, and is kept");
     }
     store.fill(archive, args.timeout).await?;
@@ -77,8 +84,8 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
 
 /// The stores of the archive, as the flags change them.
 fn persistence(mesh: &PeatMesh, args: &RestoreArgs) -> Result<PersistenceSpec, Error> {
-    let one = || serde_json::from_value(json!({"replicas": 1})).ok().filter(|_| args.size.is_some());
-    let mut spec: PersistenceSpec = mesh.spec.persistence.clone().or_else(one).ok_or_else(|| {
+    let one = || args.size.is_some().then(|| PersistenceSpec { replicas: 1, ..PersistenceSpec::default() });
+    let mut spec = mesh.spec.stores().or_else(one).ok_or_else(|| {
         Error::Usage("the mesh had no stores, and its documents need one: give that a volume with --size".to_owned())
     })?;
     spec.storage_class_name = args.storage_class.clone().or(spec.storage_class_name);
@@ -106,6 +113,26 @@ async fn check_is_absent(cluster: &Cluster, objects: &MeshObjects, operator: &st
             "Secret {operator}/{name} is another CA of PeatMesh {key}: delete it, unless sites need it"
         )))
     })
+}
+
+/// The CA in the cluster, if the archive has a later key. Fails if both have keys that the other lacks.
+async fn outdated_authority(cluster: &Cluster, archived: &Secret, operator: &str) -> Result<Option<Secret>, Error> {
+    let name = archived.name_any();
+    let Some(present) = get::<Secret>(cluster, operator, &name).await? else { return Ok(None) };
+    let is_outdated = is_outdated(&present, archived).ok_or_else(|| {
+        let advice = "delete it if the sites know the key of the archive";
+        Error::No(format!("Secret {operator}/{name} was rotated to another key than the archive has: {advice}"))
+    })?;
+    Ok(is_outdated.then_some(present))
+}
+
+/// None if they were rotated apart.
+fn is_outdated(present: &Secret, archived: &Secret) -> Option<bool> {
+    let [present, archived] = [present, archived].map(|secret| {
+        let bytes = secret.data.as_ref().and_then(|data| data.get(secret::LINEAGE)).map_or(&[][..], |bytes| &bytes.0);
+        Lineage::decode(bytes).unwrap_or_default().links
+    });
+    if present.starts_with(&archived) { Some(false) } else { archived.starts_with(&present).then_some(true) }
 }
 
 async fn create_namespace(cluster: &Cluster, name: &str) -> Result<(), Error> {
@@ -148,6 +175,9 @@ fn print(format: Format, objects: &MeshObjects, summary: Summary) -> Result<(), 
     })?;
     if sites > 0 {
         note("Sites return by themselves if the hub has the addresses that they know: see kubectl peat sites");
+        note(
+            "They bring later changes only of documents that they may write: see docs/kubernetes/sites.md#restore-a-hub",
+        );
     }
     Ok(())
 }
@@ -181,5 +211,28 @@ async fn restore_documents(
             let _ = print.join();
             ended
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use peat_federation::{SecretKey, Signer as _};
+
+    #[test]
+    fn authority_with_the_later_key_wins() {
+        let first = SecretKey::from_seed(&[0; 32]).unwrap();
+        let rotated_to = |key: u8| {
+            let mut lineage = Lineage::new(first.key());
+            lineage.push(&first, vec![key; 32], 0);
+            let data = [(secret::LINEAGE.to_owned(), k8s_openapi::ByteString(lineage.encode_to_vec()))];
+            Secret { data: Some(data.into()), ..Secret::default() }
+        };
+        let (never, one, other) = (Secret::default(), rotated_to(1), rotated_to(2));
+        let pairs = [(&never, &one), (&one, &never), (&one, &one), (&one, &other)];
+        assert_eq!(
+            pairs.map(|(present, archived)| is_outdated(present, archived)),
+            [Some(true), Some(false), Some(false), None]
+        );
     }
 }

@@ -78,7 +78,7 @@ fn mesh_faults(objects: &Objects, mesh: &PeatMesh, now: Timestamp) -> Vec<Findin
     }
     let docs = "docs/kubernetes/persistence.md#the-condition-durable";
     if let Some(durable) = unmet(DURABLE) {
-        findings.push(match mesh.spec.persistence {
+        findings.push(match mesh.spec.stores() {
             Some(_) => Finding::new(NOT_DURABLE, object(), durable.message.clone(), "do what it says", docs),
             None => not_durable(mesh, &durable.message),
         });

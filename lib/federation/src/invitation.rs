@@ -54,6 +54,9 @@ pub struct Invitation {
     /// The entries of `--hold` for the site. Empty: it holds everything.
     #[prost(string, repeated, tag = "6")]
     pub hold: Vec<String>,
+    /// Who may sign orders, as lines of a file of issuers.
+    #[prost(string, repeated, tag = "7")]
+    pub issuers: Vec<String>,
 }
 
 impl std::fmt::Debug for Invitation {

@@ -6,13 +6,16 @@ use crate::lineage::Lineage;
 use crate::request::{Answer, Application, Request};
 use crate::signed::{Key, Signed, Signer};
 use crate::standing::Standing;
-use crate::statements::{Certificate, Gateway, Hub, Notice, name_hash};
+use crate::statements::{Certificate, Gateway, Grants, Hub, Notice, name_hash};
 use prost::Message;
 use recovery::Witness;
 use std::collections::BTreeMap;
 
 /// Most sites of a hub, counting those that were shut out and whose certificates have not expired.
 pub const MAX_SITES: usize = 3000;
+
+/// Most bytes of the [`Grants`] of all sites.
+const MAX_GRANT_BYTES: usize = 256 * 1024;
 
 /// Why a site is not admitted. The site receives the text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -47,6 +50,9 @@ pub enum SiteError {
     /// There are [`MAX_SITES`].
     #[error("the hub has {MAX_SITES} sites, counting those that were shut out and whose certificates have not expired")]
     Full,
+    /// The Secret of the ledger would be too large.
+    #[error("the rights of all sites take more than 256 KiB: move common entries to spec.sites.shared of the PeatMesh")]
+    TooManyGrants,
 }
 
 /// What the hub's administrator says about a site.
@@ -67,6 +73,9 @@ pub struct Terms {
     /// A new certificate is issued whenever this number changes.
     #[prost(int64, tag = "5")]
     pub renewal: i64,
+    /// As in its certificate.
+    #[prost(message, optional, tag = "6")]
+    pub grants: Option<Grants>,
 }
 
 /// The record of a site. It outlasts the site's removal, so that its invitation stays used.
@@ -237,6 +246,11 @@ impl Ledger {
         if self.sites.len() >= MAX_SITES && !self.sites.contains_key(name) {
             return Err(SiteError::Full);
         }
+        let others = self.sites.iter().filter(|(other, _)| *other != name).map(|(_, site)| &site.terms.grants);
+        let bytes: usize = others.chain([&terms.grants]).flatten().map(Grants::encoded_len).sum();
+        if terms.grants.is_some() && bytes > MAX_GRANT_BYTES {
+            return Err(SiteError::TooManyGrants);
+        }
         let mut site = Site { terms: terms.clone(), key, not_after: earlier.not_after, ..Site::default() };
         if is_returning {
             // A tool that restores the PeatPeers after the PeatMesh removes every site for a moment.
@@ -346,9 +360,11 @@ impl Ledger {
     /// The last certificate of a site, signed by the newest key. None if it has none, or is shut out.
     pub fn certificate(&self, name: &str, issuer: Issuer<'_>) -> Option<Signed> {
         let site = self.sites.get(name).filter(|site| site.is_admitted() && site.issued != 0)?;
-        let Site { terms: Terms { is_cluster, may_order, .. }, key, serial, issued, not_after, .. } = site.clone();
+        let Site { terms: Terms { is_cluster, may_order, grants, .. }, key, serial, issued, not_after, .. } =
+            site.clone();
         let not_after = not_after.min(issued + issuer.lifetime);
-        let certificate = Certificate { name: name.to_owned(), key, is_cluster, may_order, serial, issued, not_after };
+        let certificate =
+            Certificate { name: name.to_owned(), key, is_cluster, may_order, serial, issued, not_after, grants };
         Some(Signed::new(&certificate, issuer.signer))
     }
 }

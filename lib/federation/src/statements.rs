@@ -38,6 +38,29 @@ pub struct Hub {
     /// Certificate authorities of the relay as PEM. Empty: those that browsers trust.
     #[prost(string, tag = "5")]
     pub relay_ca: String,
+    /// Whether all sites are restricted, and not only those with [`Grants`].
+    #[prost(bool, tag = "6")]
+    pub restricts_sites: bool,
+    /// What restricted sites may all read and write, as entries of [`Grants`].
+    #[prost(string, repeated, tag = "7")]
+    pub shared: Vec<String>,
+}
+
+/// What a restricted site may do besides writing its own partition: `COLLECTION`, `COLLECTION:PARTITION`, `*:PARTITION`
+/// or `*`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Grants {
+    /// What it may read.
+    #[prost(string, repeated, tag = "1")]
+    pub read: Vec<String>,
+    /// What it may read and write.
+    #[prost(string, repeated, tag = "2")]
+    pub write: Vec<String>,
+}
+
+impl Grants {
+    /// Most bytes of its encoding. A handshake has room for no more.
+    pub const MAX_BYTES: usize = 1024;
 }
 
 /// What all sites must know. They pass it on to each other.
@@ -79,6 +102,9 @@ pub struct Certificate {
     /// The end of its validity.
     #[prost(uint64, tag = "7")]
     pub not_after: u64,
+    /// With these, the site is restricted whatever the [`Hub`] says.
+    #[prost(message, optional, tag = "8")]
+    pub grants: Option<Grants>,
 }
 
 impl Statement for Certificate {

@@ -125,6 +125,9 @@ pub mod sidecar {
 /// Name prefix of the stores of `spec.persistence`.
 pub const STORE_PREFIX: &str = "peat-store-";
 
+/// The only collection whose documents are replaced whole, with the profile Production or after `peat-node init`.
+pub const REPLACED_WHOLE: &str = "platforms";
+
 /// Audience of the projected service account token.
 pub const TOKEN_AUDIENCE: &str = "peat-operator";
 

@@ -74,7 +74,9 @@ fn request_error(error: &RequestError) -> ConnectError {
         }
         RequestError::Unreachable { .. } => ConnectError::unavailable(text),
         RequestError::Storage { fault, .. } => storage_error(*fault, text),
-        RequestError::Revoked(_) | RequestError::Refused { .. } => ConnectError::permission_denied(text),
+        RequestError::Revoked(_) | RequestError::Refused { .. } | RequestError::NotPermitted(_) => {
+            ConnectError::permission_denied(text)
+        }
         RequestError::Conflict { .. } | RequestError::Deleted => ConnectError::aborted(text),
         RequestError::Immutable(_) | RequestError::NotHeld(_) | RequestError::Encrypted | RequestError::Rule(_) => {
             ConnectError::failed_precondition(text)

@@ -58,6 +58,9 @@ pub struct NodeFlags {
     /// that is alone in its mesh does not wait [default: 0]
     #[arg(long, value_name = "SECONDS")]
     pub first_sync_timeout_secs: Option<String>,
+    /// In a cluster that is a site: end that wait once the node has the documents of its own cluster [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub first_sync_without_hub: Option<String>,
     /// Log level (`error`, `warn`, `info`, `debug` or `trace`), or a filter such as `info,peat=debug`. `peat-node
     /// log-level` changes it while the node runs [default: info]
     #[arg(long, value_name = "FILTER")]
@@ -167,10 +170,11 @@ pub struct DocumentFlags {
     #[arg(long, value_name = "COUNT")]
     pub quota_put_rate: Option<String>,
     /// Key that encrypts documents before they are stored and sent, 32 bytes in base64. Peers without it see
-    /// ciphertext. Prefer --encryption-key-file
+    /// ciphertext. Of concurrent writes of a document, one then wins whole. Prefer --encryption-key-file
     #[arg(long, value_name = "BASE64")]
     pub encryption_key: Option<Secret>,
-    /// File of keys for documents, as for --encryption-key, one on each line. The first encrypts, all decrypt
+    /// File of keys for documents, as for --encryption-key, one on each line. The first encrypts, all decrypt. Fields
+    /// are then not merged
     #[arg(long, value_name = "FILE")]
     pub encryption_key_file: Option<String>,
     /// File of keys that encrypt the store on this node's disk, 32 bytes in base64 on each line. The first encrypts,
@@ -259,6 +263,10 @@ pub struct UnmanagedFlags {
     /// has joined, it needs neither file nor flag: its certificate is in the key folder
     #[arg(long, value_name = "FILE")]
     pub join_file: Option<String>,
+    /// With --join-file: collections that never leave this machine, and in which it may write any document. Separate them
+    /// by commas [default: none]
+    #[arg(long, value_name = "COLLECTION", value_delimiter = ',')]
+    pub local_collections: Vec<String>,
     /// Name of the mesh. Only nodes with the same name connect [default: peat-default]
     #[arg(long, value_name = "NAME")]
     pub app_id: Option<String>,

@@ -13,12 +13,15 @@
 
 mod border;
 mod parse;
+mod rights;
 
 use crate::ids::{OTHER, POLICY_COLLECTION, PeerId};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use border::{Border, MAX_LISTED, ORDER_COLLECTIONS, Origin, Place};
+pub use border::{Border, MAX_LISTED, NotPermitted, ORDER_COLLECTIONS, Origin, Place};
 pub use parse::{AccessPolicyError, AccessPolicyWarning, MAX_COLLECTIONS, MAX_LINES, MAX_PARTITIONS};
+use rights::Restriction;
+pub use rights::{Rights, SiteRules};
 
 /// Access to one collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -123,6 +126,10 @@ impl AccessPolicy {
         let site = site.filter(|name| *name != peat_names::command::EVERYBODY);
         let names = [Some(PeerName::Id(*peer)), place.clone().map(PeerName::Place), any_site, own_site];
         let names: Vec<PeerName> = names.into_iter().flatten().collect();
+        let restriction = match origin {
+            Origin::Other { place: Place::Site(name), rights } => Restriction::new(&border.rules, name, rights),
+            Origin::Other { place: Place::Hub, .. } | Origin::OwnSite => None,
+        };
         let table = |partitions: &[&str]| {
             let of = |collection: &str| Permission {
                 read: collection == POLICY_COLLECTION || self.read.grant(&names, collection, partitions),
@@ -135,12 +142,20 @@ impl AccessPolicy {
             };
             let named = self.read.named.keys().chain(self.write.named.keys()).map(|name| &**name);
             let named = named.chain([POLICY_COLLECTION]).map(|name| (name, of(name)));
-            border.restrict(Permissions::new(of(OTHER), named), origin)
+            let granted = border.restrict(Permissions::new(of(OTHER), named), origin);
+            restriction.as_ref().map(|it| it.apply(&granted, partitions.first().copied())).unwrap_or(granted)
         };
         let partitions = self.read.partitions.keys().chain(self.write.partitions.keys());
         let partitions = partitions.filter_map(|name| if &**name == SITE { site } else { Some(&**name) });
         let rules_for = |name| if Some(name) == site { [name, SITE] } else { [name; 2] };
-        table(&[]).with_partitions(partitions.map(|name| (name, table(&rules_for(name)))))
+        let partitions = partitions.chain(restriction.iter().flat_map(Restriction::partitions));
+        let all = table(&[]).with_partitions(partitions.map(|name| (name, table(&rules_for(name)))));
+        // The peer would refuse their frame. That takes a policy file, lists and rights that are all near their limits.
+        let is_too_long = |table: &Permissions| table.named.len() > MAX_NAMED;
+        if all.partitions.len() > MAX_PARTITIONS || all.partitions.values().chain([&all]).any(is_too_long) {
+            return Permissions::NONE;
+        }
+        all
     }
 
     /// Number of collections that the rules name.

@@ -296,8 +296,12 @@ impl MeshEngine {
                 if options.condition == Condition::Initial && self.local.stage == Stage::Done {
                     options.condition = Condition::Absent;
                 }
-                let result = self.local.replica.write(&key, &edit, options, batch);
-                self.finish_write(request, &key, result, batch);
+                if let Err(refusal) = self.local.border.check_write(&key) {
+                    batch.outputs.answers.push((request, Err(RequestError::NotPermitted(refusal))));
+                } else {
+                    let result = self.local.replica.write(&key, &edit, options, batch);
+                    self.finish_write(request, &key, result, batch);
+                }
             }
             Input::AwaitConcern { request, key, concern, limit } => {
                 self.on_await(request, key, concern, uptime.saturating_add(limit), uptime, batch.outputs);

@@ -386,6 +386,9 @@ pub enum RequestError {
     /// The document is outside the part that this node holds, so it cannot say whether there is one.
     #[error("this node does not hold `{}`: add that to --hold, or ask a node that holds it", .0.escape_debug())]
     NotHeld(String),
+    /// The hub would never accept the write.
+    #[error(transparent)]
+    NotPermitted(crate::access::NotPermitted),
     /// The peer is this node.
     #[error("endpoint_id is this node's own")]
     OwnEndpoint,

@@ -27,6 +27,9 @@ pub const KEY_FILE: &str = "endpoint.key";
 /// File in the data folder with the generated id of a node that has no `--node-id`.
 pub const NODE_ID_FILE: &str = "node-id";
 
+/// File in the data folder that is there until the first sync is done.
+pub const FIRST_SYNC_FILE: &str = "first-sync-pending";
+
 /// Why a key could not be loaded or generated.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {

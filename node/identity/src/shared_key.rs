@@ -40,6 +40,11 @@ impl SharedKeys {
 pub struct SharedKey([u8; 32]);
 
 impl SharedKey {
+    /// A new key, as a line of a key file.
+    pub fn random_line() -> String {
+        base64::Engine::encode(&base64::engine::general_purpose::STANDARD, rand::random::<[u8; 32]>()) + "\n"
+    }
+
     /// The bytes.
     pub const fn expose(&self) -> &[u8; 32] {
         &self.0

@@ -1,8 +1,8 @@
 //! What a node knows of its hub or its sites, and the file beside its key that keeps it.
 
 use crate::{Identity, write_private_file};
-use peat_federation::{Message as _, Signer, Standing};
-use peat_node_core::access::{Border, Place};
+use peat_federation::{Certificate, Grants, Message as _, Signer, Standing};
+use peat_node_core::access::{Border, Place, Rights, SiteRules};
 use peat_proto::membership::{Collections, Federation};
 use std::io;
 use std::path::Path;
@@ -20,13 +20,21 @@ pub struct SiteState {
     pub send: Option<Collections>,
     /// The collections that enter. None: all.
     pub receive: Option<Collections>,
+    /// The collections that never leave.
+    pub local: Vec<String>,
+}
+
+/// The rights of a site in the form of the engine.
+pub fn rights_of(site: &Certificate) -> Rights {
+    let Grants { read, write } = site.grants.clone().unwrap_or_default();
+    Rights { may_order: site.may_order, is_restricted: site.grants.is_some(), read, write }
 }
 
 impl SiteState {
     /// None if the mesh is neither hub nor site.
-    pub fn from_wire(Federation { standing, send, receive }: Federation) -> Option<Self> {
+    pub fn from_wire(Federation { standing, send, receive, local }: Federation) -> Option<Self> {
         let standing = Standing::decode(&standing[..]).ok().filter(|standing| standing.hub.lineage.is_valid())?;
-        Some(Self { standing, send, receive })
+        Some(Self { standing, send, receive, local })
     }
 
     /// The same facts in the form of the engine.
@@ -36,7 +44,17 @@ impl SiteState {
             None => self.standing.is_hub().then_some(Place::Hub),
         };
         let names = |list: &Option<Collections>| list.as_ref().map(|list| list.names.iter().cloned().collect());
-        Border { place, send: names(&self.send), receive: names(&self.receive) }
+        // An operator of an earlier release drops fields of `hub`, but not of the signed notice.
+        let (noticed, hub) = (self.standing.notice().hub, &self.standing.hub);
+        let hub = if noticed.number >= hub.number { noticed } else { hub.clone() };
+        Border {
+            place,
+            send: names(&self.send),
+            receive: names(&self.receive),
+            local: self.local.iter().cloned().collect(),
+            rules: SiteRules { restricts_all: hub.restricts_sites, shared: hub.shared },
+            rights: self.standing.site().as_ref().map(rights_of).unwrap_or_default(),
+        }
     }
 
     /// None if `folder` has no such file.
@@ -54,8 +72,8 @@ impl SiteState {
     /// Replaces or removes the file in `folder`.
     pub fn save(state: Option<&Self>, folder: &Path) -> io::Result<()> {
         let path = folder.join(FILE);
-        let Some(Self { standing, send, receive }) = state.cloned() else { return std::fs::remove_file(path) };
-        let wire = Federation { standing: standing.encode_to_vec(), send, receive };
+        let Some(Self { standing, send, receive, local }) = state.cloned() else { return std::fs::remove_file(path) };
+        let wire = Federation { standing: standing.encode_to_vec(), send, receive, local };
         write_private_file(&path, &[MAGIC, &wire.encode_to_vec()].concat())
     }
 }

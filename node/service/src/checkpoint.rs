@@ -18,6 +18,7 @@ pub mod last_seen;
 
 use crate::handle::NodeHandle;
 use peat_node_core::{FirstSync, Replication};
+use peat_node_identity::FIRST_SYNC_FILE;
 use peat_node_identity::write_private_file;
 use peat_node_messages::NodeView;
 use std::fs;
@@ -30,8 +31,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 const FILE: &str = "clock";
-
-const FIRST_SYNC_PENDING: &str = "first-sync-pending";
 
 const BEGUN: &[u8] = b"begun\n";
 
@@ -75,7 +74,7 @@ impl Checkpoint {
 }
 
 fn marked_first_sync(data_dir: &Path) -> FirstSync {
-    match fs::metadata(data_dir.join(FIRST_SYNC_PENDING)) {
+    match fs::metadata(data_dir.join(FIRST_SYNC_FILE)) {
         Ok(mark) if mark.len() == 0 => FirstSync::Waiting,
         Ok(_) => FirstSync::Running,
         Err(_) => FirstSync::Done,
@@ -86,14 +85,14 @@ fn marked_first_sync(data_dir: &Path) -> FirstSync {
 /// without their results.
 pub fn repeat_first_sync(data_dir: &Path) -> io::Result<()> {
     if marked_first_sync(data_dir) == FirstSync::Done {
-        write_private_file(&data_dir.join(FIRST_SYNC_PENDING), BEGUN)?;
+        write_private_file(&data_dir.join(FIRST_SYNC_FILE), BEGUN)?;
     }
     Ok(())
 }
 
 /// Creates, changes or removes the mark of a node that has not had its first sync.
 pub fn mark_first_sync(data_dir: &Path, view: &NodeView) -> io::Result<()> {
-    let path = data_dir.join(FIRST_SYNC_PENDING);
+    let path = data_dir.join(FIRST_SYNC_FILE);
     match (view.stats.first_sync, marked_first_sync(data_dir)) {
         (now, marked) if now == marked => Ok(()),
         (FirstSync::Done, _) => fs::remove_file(path).and_then(|()| fs::File::open(data_dir)?.sync_all()),

@@ -1,9 +1,12 @@
 //! `--join-file`: a machine that is a site of a hub.
 
 use super::relay::{self, PEM};
+use peat_cli::value::collections;
 use peat_federation::{Invitation, Standing};
 use peat_files::text;
 use peat_node_cli::value::{ConfigError, given, invalid};
+use peat_node_core::access::MAX_LISTED;
+use peat_node_core::ids::Collection;
 use peat_node_identity::site_state::{self, SiteState};
 use peat_node_transport::Relay;
 use std::fs::File;
@@ -19,6 +22,8 @@ pub struct Join {
     pub invitation: Option<Invitation>,
     /// From an earlier run.
     pub saved: Option<Standing>,
+    /// `--local-collections`.
+    pub local: Vec<String>,
 }
 
 impl Join {
@@ -36,7 +41,7 @@ impl Join {
         let saved = saved.map(|state| state.standing).filter(|saved| saved.site().is_none_or(|site| !site.is_cluster));
         let saved = saved.filter(|saved| !saved.is_hub());
         let Some(path) = given(file) else {
-            return Ok(saved.map(|saved| Self { invitation: None, saved: Some(saved) }));
+            return Ok(saved.map(|saved| Self { invitation: None, saved: Some(saved), local: Vec::new() }));
         };
         let invitation = match File::open(path).and_then(text::read_start) {
             Err(error) if error.kind() == ErrorKind::NotFound && saved.is_some() => None,
@@ -52,13 +57,26 @@ impl Join {
                 Err(invalid(FLAG, format!("{path} invites a cluster: use `kubectl peat join`, or invite a machine")))
             }
             (Some(invitation), Some((name, hub))) if invitation.hub.lineage.first != hub => {
-                let file = key_dir.join(site_state::FILE);
-                let advice =
-                    format!("To move it, and give all its documents to the new hub, delete {}", file.display());
+                let advice = "To move it, and give all its documents to the new hub, run `peat-node reset site`";
                 Err(invalid(FLAG, format!("{path} is not of the hub whose site {name} this node is. {advice}")))
             }
-            (invitation, _) => Ok(Some(Self { invitation, saved })),
+            (invitation, _) => Ok(Some(Self { invitation, saved, local: Vec::new() })),
         }
+    }
+
+    /// Parses `--local-collections`. `join`: None unless the node is a machine that is a site.
+    pub(super) fn keep_local(join: Option<&mut Self>, names: &[String]) -> Result<(), ConfigError> {
+        let (names, refusal) = (collections(names), |reason: String| invalid("local-collections", reason));
+        for name in &names {
+            Collection::parse(name).map_err(|error| refusal(format!("`{name}`: {error}")))?;
+        }
+        match join {
+            _ if names.len() > MAX_LISTED => return Err(refusal(format!("name at most {MAX_LISTED} collections"))),
+            Some(join) => join.local = names,
+            None if names.is_empty() => {}
+            None => return Err(refusal("needs --join-file. In a cluster, set spec.exchange.local".to_owned())),
+        }
+        Ok(())
     }
 
     /// The relay of the hub, if it has one.

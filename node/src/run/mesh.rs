@@ -418,7 +418,7 @@ impl Setup<'_> {
             }
             Authentication::Machine(_, join, sites) => {
                 let standing = standing_of(join, self.identity).map_err(RunError::Join)?;
-                (sites, None, Some(SiteState { standing, send: None, receive: None }))
+                (sites, None, Some(SiteState { standing, send: None, receive: None, local: join.local.clone() }))
             }
         };
         let federation = Federation { sites: Arc::clone(sites), messages: messages.clone() };
@@ -473,7 +473,7 @@ impl Setup<'_> {
     }
 }
 
-fn standing_of(Join { invitation, saved }: &Join, identity: &Identity) -> Result<Standing, TrustError> {
+fn standing_of(Join { invitation, saved, .. }: &Join, identity: &Identity) -> Result<Standing, TrustError> {
     let own = Lineage::new(identity.id().0.to_vec());
     let Some(invitation) = invitation else {
         let name = saved.as_ref().and_then(Standing::site).map(|site| site.name).unwrap_or_default();

@@ -4,9 +4,9 @@ use super::certificate::verify_signed_by;
 use super::close::Refusal;
 use super::evidence::Evidence;
 use peat_federation::{Answer, Certificate, Claim, Message as _, Passport, Request, Standing, TrustError};
-use peat_node_core::access::{Origin, Place};
+use peat_node_core::access::{Origin, Place, Rights};
 use peat_node_core::ids::PeerId;
-use peat_node_identity::site_state::SiteState;
+use peat_node_identity::site_state::{SiteState, rights_of};
 use peat_node_messages::Svid;
 use peat_proto::membership::HubLink;
 use std::sync::Arc;
@@ -152,8 +152,10 @@ impl Sites {
             self.evidence.add_passport(&site.name, passport);
         }
         let origin = match &site {
-            Some(site) => Origin::Other { place: Place::Site(site.name.as_str().into()), may_order: site.may_order },
-            None => Origin::Other { place: Place::Hub, may_order: true },
+            Some(site) => {
+                Origin::Other { place: Place::Site(site.name.as_str().into()), rights: rights_of(site).into() }
+            }
+            None => Origin::Other { place: Place::Hub, rights: Rights::ORDERING.into() },
         };
         Ok(Some(Visitor { svid: Svid { origin, ..svid }, site, hub: standing.hub.lineage.first.clone() }))
     }

@@ -318,6 +318,7 @@ fn apply_sites(
             }
             None => (ledger.hub.relay.clone(), ledger.hub.relay_ca.clone()),
         };
+        (ledger.hub.restricts_sites, ledger.hub.shared) = (mesh.restricts_sites, mesh.sites.shared.clone());
         let mut refused = ledger.set_sites(wanted, issuer);
         ledger.set_gateways(expose::gateways(stores, &ledger.hub.gateways), relay, ca, issuer);
         let record = |(name, terms): (&String, &Terms)| {

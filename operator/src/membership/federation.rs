@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use peat_crds::PeatMeshStatus;
+use peat_crds::mesh::federation::ExchangeSpec;
 use peat_federation::{Answer, Message as _, Passport, Request, Signed};
 use peat_operator_core::conditions;
 use peat_operator_core::federation::{join, not_at_hub, site};
@@ -20,7 +21,8 @@ use crate::status::{CONNECTION_MANAGER, apply_status, link_conditions, now};
 pub(super) fn state(mesh: &ValidatedMesh, authority: &CertificateAuthority) -> Option<wire::Federation> {
     let list = |names: &Option<Vec<String>>| names.clone().map(|names| wire::Collections { names });
     let standing = authority.federation.standing()?.encode_to_vec();
-    Some(wire::Federation { standing, send: list(&mesh.exchange.send), receive: list(&mesh.exchange.receive) })
+    let ExchangeSpec { send, receive, local } = &mesh.exchange;
+    Some(wire::Federation { standing, send: list(send), receive: list(receive), local: local.clone() })
 }
 
 async fn update<T>(

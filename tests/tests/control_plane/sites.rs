@@ -7,6 +7,7 @@ mod joining;
 mod old_backup;
 mod parts;
 mod place;
+mod profile;
 mod released;
 mod returning;
 mod rights;

@@ -104,7 +104,7 @@ async fn example_unit_starts_a_node(site: &mut Site) {
     let unit = shell::read("examples/peat-node.service");
     site.user.run("mkdir -p examples target/release && cp ~/.local/bin/peat-node target/release");
     site.user.run(&format!("cp {}/../examples/peat-node.service examples", env!("CARGO_MANIFEST_DIR")));
-    site.root.run("rm -r /var/lib/private/peat-node && head -c 32 /dev/urandom | base64 > key");
+    site.root.run("rm -r /var/lib/private/peat-node /etc/peat-node");
     let output = vec!["merged".to_owned()];
     let merge = Step { command: "peat-node doc merge a b '{}'".to_owned(), output, is_root: true };
     // bash remembers where the package had the program.

@@ -159,10 +159,11 @@ fn take_over(site: &mut Site, shown: Certificate, now: u64) -> Option<u64> {
         return (shown.serial < first_own).then_some(first_own);
     }
     let (terms, is_first) = (&site.terms, site.serial == 0);
-    let has_same_terms = (terms.is_cluster, terms.may_order) == (shown.is_cluster, shown.may_order);
+    let has_same_terms =
+        (terms.is_cluster, terms.may_order, &terms.grants) == (shown.is_cluster, shown.may_order, &shown.grants);
+    let may_grant_more = terms.may_order && !shown.may_order || terms.grants != shown.grants;
     // The terms are those of the backup, and must not give back a right that was withdrawn since.
-    site.is_revoked =
-        terms.is_cluster != shown.is_cluster || is_newer_than_terms && terms.may_order && !shown.may_order;
+    site.is_revoked = terms.is_cluster != shown.is_cluster || is_newer_than_terms && may_grant_more;
     site.known_until = if is_first { shown.serial } else { site.known_until.max(shown.serial) };
     (site.key, site.serial, site.issued) = (shown.key, shown.serial, if has_same_terms { shown.issued } else { 0 });
     site.not_after = site.not_after.max(shown.not_after);

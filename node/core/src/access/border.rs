@@ -1,9 +1,11 @@
 //! Where peers are in a mesh of a hub and its sites, and which collections pass between these.
 
+use super::rights::{Restriction, Rights, SiteRules};
 use super::{Permission, Permissions};
-use crate::ids::POLICY_COLLECTION;
+use crate::ids::{Key, POLICY_COLLECTION};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Collections that only the hub writes, and sites that may order. Agents execute the first two.
 pub const ORDER_COLLECTIONS: [&str; 3] = ["commands", "desired", POLICY_COLLECTION];
@@ -30,8 +32,8 @@ pub enum Origin {
     Other {
         /// Where.
         place: Place,
-        /// Whether it may write the [`ORDER_COLLECTIONS`].
-        may_order: bool,
+        /// What its certificate grants.
+        rights: Arc<Rights>,
     },
 }
 
@@ -44,37 +46,78 @@ pub struct Border {
     pub send: Option<BTreeSet<String>>,
     /// The collections that enter. None: all.
     pub receive: Option<BTreeSet<String>>,
+    /// The collections that never leave.
+    pub local: BTreeSet<String>,
+    /// What the hub says about all sites.
+    pub rules: SiteRules,
+    /// What the certificate of this site grants.
+    pub rights: Rights,
+}
+
+/// A write that the hub would never accept from this site.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the hub does not let site {site} write this document of `{}`: {advice}. If the collection is only for this site, \
+     name it in spec.exchange.local or --local-collections",
+    collection.escape_debug()
+)]
+pub struct NotPermitted {
+    site: Box<str>,
+    collection: Box<str>,
+    advice: String,
 }
 
 impl Border {
     /// Whether `collection` leaves for other places.
     pub(crate) fn sends(&self, collection: &str) -> bool {
-        collection == POLICY_COLLECTION || self.send.as_ref().is_none_or(|list| list.contains(collection))
+        collection == POLICY_COLLECTION
+            || !self.local.contains(collection) && self.send.as_ref().is_none_or(|list| list.contains(collection))
+    }
+
+    /// Whether all collections leave.
+    pub(crate) fn sends_all(&self) -> bool {
+        self.send.is_none() && self.local.is_empty()
     }
 
     /// A hash of the collections that leave; 0 if all do.
     pub(crate) fn sent_hash(&self) -> u64 {
-        let hash = |list: &BTreeSet<String>| Sha256::digest(Vec::from_iter(list.iter().map(String::as_str)).join(","));
-        self.send.as_ref().and_then(|list| hash(list).first_chunk().copied()).map_or(0, u64::from_be_bytes)
+        let join = |list: &BTreeSet<String>| Vec::from_iter(list.iter().map(String::as_str)).join(",");
+        let local = if self.local.is_empty() { String::new() } else { format!(":{}", join(&self.local)) };
+        let hash = Sha256::digest(self.send.as_ref().map_or_else(|| "*".to_owned(), join) + &local);
+        hash.first_chunk().copied().filter(|_| !self.sends_all()).map_or(0, u64::from_be_bytes)
+    }
+
+    /// Refuses a write of this site that would leave it, and that the hub would not accept.
+    pub(crate) fn check_write(&self, key: &Key) -> Result<(), NotPermitted> {
+        let (Some(Place::Site(site)), collection) = (&self.place, key.collection()) else { return Ok(()) };
+        let restriction = Restriction::new(&self.rules, site, &self.rights).filter(|_| self.sends(collection));
+        let advice = match restriction {
+            Some(_) if ORDER_COLLECTIONS.contains(&collection) && !self.rights.may_order => {
+                "write it at the hub, or set spec.site.mayOrder in the site's PeatPeer".to_owned()
+            }
+            Some(restriction) if !restriction.at(collection, Some(key.partition())).write => {
+                format!("begin its id with `{site}:`, or add it to spec.site.write in the site's PeatPeer")
+            }
+            Some(_) | None => return Ok(()),
+        };
+        Err(NotPermitted { site: site.clone(), collection: collection.into(), advice })
     }
 
     /// Takes from `granted` what may not pass between this node and a peer of `origin`.
     ///
     /// Collection policies decide about deletes, so all places need the same: the lists do not apply to them.
     pub(super) fn restrict(&self, granted: Permissions, origin: &Origin) -> Permissions {
-        let Origin::Other { may_order, .. } = origin else { return granted };
+        let Origin::Other { rights, .. } = origin else { return granted };
         let passes = |list: &Option<BTreeSet<String>>, name: &str| {
             name == POLICY_COLLECTION || list.as_ref().is_none_or(|list| list.contains(name))
         };
         let of = |name: &str| {
             let Permission { read, write } = granted.of(name);
-            let is_trusted = *may_order || !ORDER_COLLECTIONS.contains(&name);
-            Permission {
-                read: read && passes(&self.send, name),
-                write: write && is_trusted && passes(&self.receive, name),
-            }
+            let is_trusted = rights.may_order || !ORDER_COLLECTIONS.contains(&name);
+            Permission { read: read && self.sends(name), write: write && is_trusted && passes(&self.receive, name) }
         };
         let listed = [&self.send, &self.receive].into_iter().flatten().flat_map(|list| list.iter().take(MAX_LISTED));
+        let listed = listed.chain(&self.local);
         let names = granted.named().map(|(name, _)| name).chain(ORDER_COLLECTIONS).chain(listed.map(String::as_str));
         let Permission { read, write } = granted.rest();
         let rest = Permission { read: read && self.send.is_none(), write: write && self.receive.is_none() };
@@ -92,7 +135,7 @@ mod tests {
     const WRITE: Permission = Permission { read: false, write: true };
 
     fn site(name: &str, may_order: bool) -> Origin {
-        Origin::Other { place: Place::Site(name.into()), may_order }
+        Origin::Other { place: Place::Site(name.into()), rights: Rights { may_order, ..Rights::default() }.into() }
     }
 
     fn of(policy: &str, border: &Border, origin: &Origin, collection: &str) -> Permission {
@@ -113,7 +156,8 @@ mod tests {
     #[test]
     fn lists_restrict_other_places_only() {
         let list = |name: &str| Some(BTreeSet::from([name.to_owned()]));
-        let border = Border { place: Some(Place::Hub), send: list("charts"), receive: list("reports") };
+        let border =
+            Border { place: Some(Place::Hub), send: list("charts"), receive: list("reports"), ..Border::default() };
         let ship = site("aurora", true);
         let rights = ["charts", "reports", "wages", POLICY_COLLECTION].map(|name| of("* both *", &border, &ship, name));
         assert_eq!(rights, [READ, WRITE, Permission::NONE, Permission::ALL]);
@@ -151,7 +195,7 @@ mod tests {
             ["a", "b", "c", "d"].into_iter().filter(|name| of(policy, &border, &origin, name).read).collect::<String>()
         };
         let aurora = || Some(Place::Site("aurora".into()));
-        assert_eq!(readable(aurora(), Origin::Other { place: Place::Hub, may_order: true }), "a");
+        assert_eq!(readable(aurora(), Origin::Other { place: Place::Hub, rights: Rights::ORDERING.into() }), "a");
         assert_eq!(readable(aurora(), site("borealis", false)), "c");
         assert_eq!(readable(aurora(), Origin::OwnSite), "bcd");
         assert_eq!(readable(Some(Place::Hub), site("aurora", false)), "bc");

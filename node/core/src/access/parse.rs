@@ -2,7 +2,7 @@
 
 use super::{AccessPolicy, PeerName, Peers, Place, Rules, SITE};
 use crate::ids::{Collection, NameError, PeerId};
-use peat_names::command::{COMMANDS, EVERYBODY};
+use peat_names::command::{COMMANDS, DESIRED, EVERYBODY};
 use peat_names::hold::{self, HoldError};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -238,6 +238,16 @@ impl AccessPolicy {
             let reason =
                 "lets sites read their own commands, but not those for all: let them read the partition `all` too";
             warnings.push(AccessPolicyWarning { line, names: SITE.to_owned(), reason });
+        }
+        let is_open = |collection| policy.write.grant(&[], collection, &[]);
+        if let Some((line, _)) =
+            (1..).zip(text.lines()).find(|(_, text)| !text.starts_with('#') && text.contains(COMMANDS))
+            && !is_open(COMMANDS)
+            && is_open(DESIRED)
+        {
+            let reason =
+                "is restricted, but everybody may write `desired`, which agents obey too: write `commands,desired`";
+            warnings.push(AccessPolicyWarning { line, names: COMMANDS.to_owned(), reason });
         }
         if collections.is_empty() { Err(AccessPolicyError::Empty) } else { Ok((policy, warnings)) }
     }

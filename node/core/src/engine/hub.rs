@@ -67,7 +67,7 @@ impl MeshEngine {
             return;
         }
         // Of the list of the previous process, only the hash is known.
-        let was_counted = |key: &Key| has_counted && before.send.is_some() && before.sends(key.collection());
+        let was_counted = |key: &Key| has_counted && !before.sends_all() && before.sends(key.collection());
         let is_new = |key: &Key| self.local.border.sends(key.collection()) && !was_counted(key);
         ledger.add_undated(self.local.replica.keys().filter(is_new), self.local.replica.wall_and_newest(), mark);
     }

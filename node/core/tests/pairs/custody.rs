@@ -99,7 +99,7 @@ fn expiry_by_a_policy_outlasts_the_replacement_of_its_last_holder() {
 #[test]
 fn receipts_of_a_peer_that_returns_empty_are_void() {
     let (mut hub, mut ship) = (TestNode::new(1), TestNode::new(2));
-    hub.origin = Origin::Other { place: Place::Hub, may_order: true };
+    hub.origin = Origin::Other { place: Place::Hub, rights: peat_node_core::access::Rights::ORDERING.into() };
     ship.tell(Input::Border(Border { place: Some(Place::Site("aurora".into())), ..Border::default() }));
     charts(0..5).for_each(|id| ship.put(&id, "{}"));
     talk(&mut hub, &mut ship);
@@ -246,7 +246,7 @@ fn node_with_a_volume_hands_nothing_over_to_a_pod_without_one() {
 #[test]
 fn site_counts_what_the_hub_lacks_although_a_sibling_has_it() {
     let [mut hub, mut gateway, mut pod] = [1, 2, 3].map(TestNode::new);
-    hub.origin = Origin::Other { place: Place::Hub, may_order: true };
+    hub.origin = Origin::Other { place: Place::Hub, rights: peat_node_core::access::Rights::ORDERING.into() };
     hub.set_policy(read_only_charts());
     for node in [&mut gateway, &mut pod] {
         node.tell(Input::Border(Border { place: Some(Place::Site("aurora".into())), ..Border::default() }));
@@ -268,7 +268,7 @@ fn site_counts_what_the_hub_lacks_although_a_sibling_has_it() {
 
 fn aurora(send: &[&str]) -> Input {
     let send = Some(send.iter().map(|name| (*name).to_owned()).collect());
-    Input::Border(Border { place: Some(Place::Site("aurora".into())), send, receive: None })
+    Input::Border(Border { place: Some(Place::Site("aurora".into())), send, ..Border::default() })
 }
 
 #[test]

@@ -198,6 +198,14 @@ impl NodeHandle {
         })
     }
 
+    /// How the documents merge that this node creates in `collection`. Encrypted ones have no fields.
+    ///
+    /// # Errors
+    /// `Starting`.
+    pub fn kind_of(&self, collection: &str) -> Result<Kind, HandleError> {
+        Ok(if self.backend()?.document_cipher.is_enabled() { Kind::Latest } else { self.kinds()?.of(collection) })
+    }
+
     /// Checks that new documents of `collection` merge field by field here, as merge rules need it.
     ///
     /// # Errors

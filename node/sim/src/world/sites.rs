@@ -48,7 +48,7 @@ impl World {
     /// Where `peer` is, as `node` sees it.
     pub(super) fn origin(&self, node: Node, peer: Node) -> Origin {
         match self.nodes[peer].border.place.clone().filter(|_| !self.is_same_place(node, peer)) {
-            Some(place) => Origin::Other { place, may_order: true },
+            Some(place) => Origin::Other { place, rights: peat_node_core::access::Rights::ORDERING.into() },
             None => Origin::OwnSite,
         }
     }
@@ -62,7 +62,7 @@ impl World {
             is_listed.then_some(names)
         };
         let (send, receive) = (list(), list());
-        self.set_border(Border { place: self.nodes[node].border.place.clone(), send, receive });
+        self.set_border(Border { place: self.nodes[node].border.place.clone(), send, receive, ..Border::default() });
     }
 
     /// Lets every collection pass.

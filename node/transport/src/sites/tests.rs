@@ -64,7 +64,12 @@ impl Fleet {
             Standing::invited(None, &text, Lineage::new(keys[name].key()), &keys[name]).unwrap()
         };
         let judge = Sites::default();
-        judge.state.send_replace(Some(Arc::new(SiteState { standing: standing("judge"), send: None, receive: None })));
+        judge.state.send_replace(Some(Arc::new(SiteState {
+            standing: standing("judge"),
+            send: None,
+            receive: None,
+            local: Vec::new(),
+        })));
         let passports = names.map(|name| (name, standing(name).passport().unwrap()));
         Self { passports: passports.into_iter().chain([("hub", Passport::default())]).collect(), keys, judge }
     }
@@ -81,7 +86,7 @@ impl Fleet {
 }
 
 fn site(name: &str, may_order: bool) -> Result<Origin, String> {
-    Ok(Origin::Other { place: Place::Site(name.into()), may_order })
+    Ok(Origin::Other { place: Place::Site(name.into()), rights: Rights { may_order, ..Rights::default() }.into() })
 }
 
 #[test]

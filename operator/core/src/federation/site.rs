@@ -5,7 +5,7 @@ use peat_crds::names::annotation;
 use peat_crds::peer::site::{SiteConnection, SiteSpec, SiteStatus, SiteType};
 use peat_crds::peer::{MeshRef, PeatPeerStatus, PeerPhase, PeerSummary, PeerType};
 use peat_crds::{PeatPeer, PeatPeerSpec};
-use peat_federation::{Certificate, Message as _, Signed, Site, SiteError, Terms};
+use peat_federation::{Certificate, Grants, Message as _, Signed, Site, SiteError, Terms};
 
 use super::condition::CONNECTED;
 use super::{seconds, time};
@@ -37,6 +37,9 @@ pub enum Rejection {
     /// An older CustomResourceDefinition has accepted it.
     #[error("spec.site needs either key or invitation")]
     Incomplete,
+    /// A certificate has no room for them.
+    #[error("spec.site.read and spec.site.write have more than {} bytes together: shorten them", Grants::MAX_BYTES)]
+    Grants,
     /// A key is invalid.
     #[error(transparent)]
     Key(#[from] EndpointIdError),
@@ -53,7 +56,7 @@ impl Rejection {
         match self {
             Self::NoMesh(_) => "NoMesh",
             Self::Namespace(_) => "NamespaceNotAdmitted",
-            Self::Name | Self::Incomplete | Self::Key(_) => "InvalidSite",
+            Self::Name | Self::Incomplete | Self::Grants | Self::Key(_) => "InvalidSite",
             Self::NoHub => "NoHub",
             Self::Ledger(SiteError::RevokedSinceBackup(_)) => "RevokedSinceBackup",
             Self::Ledger(_) => "SiteConflict",
@@ -79,14 +82,27 @@ pub fn terms(peer: &PeatPeer, mesh: &ValidatedMesh) -> Result<Terms, Rejection> 
         (Some(_), Some(_)) | (None, None) => return Err(Rejection::Incomplete),
     };
     let (admits, is_cluster) = (key.parse::<EndpointId>()?.0.to_vec(), site.kind == SiteType::Cluster);
-    Ok(Terms { admits, invited_until, is_cluster, may_order: site.may_order, renewal: site.renewal.unwrap_or(0) })
+    let grants = (site.read.is_some() || site.write.is_some())
+        .then(|| Grants { read: site.read.clone().unwrap_or_default(), write: site.write.clone().unwrap_or_default() });
+    if grants.as_ref().is_some_and(|grants| grants.encoded_len() > Grants::MAX_BYTES) {
+        return Err(Rejection::Grants);
+    }
+    Ok(Terms {
+        admits,
+        invited_until,
+        is_cluster,
+        may_order: site.may_order,
+        renewal: site.renewal.unwrap_or(0),
+        grants,
+    })
 }
 
 /// The PeatPeer of a site that has shown a valid `certificate` of `mesh`, and has none.
 pub fn adopted(certificate: &Certificate, mesh: &NamespacedName) -> PeatPeer {
     let kind = if certificate.is_cluster { SiteType::Cluster } else { SiteType::Machine };
     let (key, may_order) = (Some(hex::encode(&certificate.key)), certificate.may_order);
-    let site = Some(SiteSpec { kind, key, may_order, ..SiteSpec::default() });
+    let (read, write) = certificate.grants.clone().map(|grants| (grants.read, grants.write)).unzip();
+    let site = Some(SiteSpec { kind, key, may_order, read, write, ..SiteSpec::default() });
     let mesh_ref = MeshRef { namespace: mesh.namespace.clone(), name: mesh.name.clone(), uid: None };
     let spec = PeatPeerSpec { kind: PeerType::Site, mesh_ref, pod_ref: None, external: None, site };
     let mut peer = PeatPeer::new(&certificate.name, spec);

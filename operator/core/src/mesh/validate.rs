@@ -18,11 +18,11 @@ use peat_crds::{
     PeatMesh,
     mesh::{
         self, AllowedNamespaces, IdentitySpec, ImagePullPolicy, NamespacesFrom, PeatMeshSpec, PersistenceSpec,
-        Resources, SidecarSpec,
+        Resources, SidecarSpec, SitesSpec,
         federation::{ExchangeSpec, ExposeSpec, JoinSpec},
         sidecar::{KeyRef, PodOverrides, SidecarVolume, ValueSource},
     },
-    names::{annotation, port, sidecar},
+    names::{annotation, env, port, sidecar},
 };
 
 use crate::{
@@ -137,6 +137,10 @@ pub struct ValidatedMesh {
     pub join: Option<JoinSpec>,
     /// The collections that leave and enter the cluster.
     pub exchange: ExchangeSpec,
+    /// What applies to all its sites.
+    pub sites: SitesSpec,
+    /// Whether all of them are restricted.
+    pub restricts_sites: bool,
     /// Lifetime of the certificates of sites.
     pub site_certificate_ttl: Duration,
     /// The key of the authority that is to get a successor.
@@ -237,9 +241,11 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
     let uid = metadata.uid.clone().ok_or(ValidateError::Metadata("uid"))?;
     // Destructured without `..`, so that a new field cannot be forgotten.
     let PeatMeshSpec {
+        profile: _,
         mesh_id,
         sidecar: sidecar_spec,
-        persistence,
+        persistence: _,
+        sites,
         expose,
         join,
         exchange,
@@ -254,6 +260,7 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
         .ok()
         .filter(|k| (1..=16).contains(k))
         .ok_or(ValidateError::PeersPerNode(discovery.peers_per_node))?;
+    let sidecar_spec = &if mesh.spec.is_production() { for_production(sidecar_spec) } else { sidecar_spec.clone() };
     let sidecar = parse_sidecar(sidecar_spec)?;
     Ok(ValidatedMesh {
         key: NamespacedName { namespace, name },
@@ -262,7 +269,9 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
         generation: metadata.generation,
         sidecar_error: check_sidecar(sidecar_spec, &sidecar).err(),
         sidecar,
-        persistence: persistence.clone(),
+        persistence: mesh.spec.stores(),
+        sites: sites.clone().unwrap_or_default(),
+        restricts_sites: mesh.spec.is_production(),
         expose: expose.clone(),
         join: join.clone(),
         exchange: exchange.clone().unwrap_or_default(),
@@ -274,6 +283,19 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
         expiry_grace: duration("spec.identity.expiryGrace", expiry_grace, Duration::ZERO, "0s")?,
         paused: *paused,
     })
+}
+
+/// Adds what the profile sets, where `spec` does not.
+fn for_production(spec: &SidecarSpec) -> SidecarSpec {
+    let mut spec = spec.clone();
+    spec.first_sync_timeout.get_or_insert_with(|| "24h".to_owned());
+    let merging = (env::LATEST_COLLECTIONS, peat_crds::names::REPLACED_WHOLE);
+    for (name, value) in [(env::FILES, "wanted"), (env::FIRST_SYNC_WITHOUT_HUB, "true"), merging] {
+        if spec.env.iter().all(|var| var.name != name) {
+            spec.env.push(mesh::EnvVar { name: name.to_owned(), value: value.to_owned(), value_from: None });
+        }
+    }
+    spec
 }
 
 fn parse_sidecar(spec: &SidecarSpec) -> Result<SidecarSettings, ValidateError> {

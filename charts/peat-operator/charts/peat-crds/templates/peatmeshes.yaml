@@ -79,6 +79,15 @@ spec:
               exchange:
                 description: Restricts which collections leave and enter the cluster. Changing it needs the verb `federate`.
                 properties:
+                  local:
+                    description: Those that never leave, at most 32. A restricted site may write any document in them.
+                    items:
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[^:*\x00-\x1f\x7f-\x9f]+$
+                      type: string
+                    maxItems: 32
+                    type: array
                   receive:
                     description: 'Those that enter, at most 32. Without the field: all.'
                     items:
@@ -378,6 +387,11 @@ spec:
                     maxItems: 32
                     type: array
                 type: object
+              profile:
+                description: A set of defaults.
+                enum:
+                - Production
+                type: string
               sidecar:
                 default:
                   apiPort: 50051
@@ -479,7 +493,7 @@ spec:
                   firstSyncTimeout:
                     description: |-
                       How long the applications of a new pod wait until it has the documents of the mesh, such as `2m`. By default
-                      they do not wait.
+                      they do not wait, and with the profile Production up to 24h.
                     maxLength: 32
                     pattern: ^([0-9]+(h|m|s))+$
                     type: string
@@ -649,14 +663,36 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                 type: object
+              sites:
+                description: What applies to all sites of this hub. Changing it needs the verb `federate`.
+                properties:
+                  issuers:
+                    description: 'Who may sign orders: lines as `peat-agent issuer-key` prints them. Invitations take them to `peat-agent init`.'
+                    items:
+                      maxLength: 255
+                      pattern: ^[^\s#]+ ([A-Za-z0-9+/]{43}=|[0-9a-f]{64})( [a-z._]+)*$
+                      type: string
+                    maxItems: 16
+                    type: array
+                  shared:
+                    description: |-
+                      What restricted sites may all read and write: collections (`chat`), one partition of one (`notes:board`), or one
+                      partition of all (`*:fleet`).
+                    items:
+                      maxLength: 127
+                      pattern: ^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$
+                      type: string
+                    maxItems: 16
+                    type: array
+                type: object
             type: object
             x-kubernetes-validations:
             - message: meshID is part of every node certificate and cannot be added, changed or removed; create another PeatMesh with the meshID you want
               rule: has(self.meshID) == has(oldSelf.meshID) && (!has(self.meshID) || self.meshID == oldSelf.meshID)
             - message: 'expose needs persistence, because the stores are the gateways; write persistence: {}'
-              rule: '!has(self.expose) || has(self.persistence)'
+              rule: '!has(self.expose) || has(self.persistence) || has(self.profile)'
             - message: 'join.relay needs persistence, because only stores use the relay; write persistence: {}'
-              rule: '!has(self.join) || !has(self.join.relay) || has(self.persistence)'
+              rule: '!has(self.join) || !has(self.join.relay) || has(self.persistence) || has(self.profile)'
           status:
             default:
               observedGeneration: -1

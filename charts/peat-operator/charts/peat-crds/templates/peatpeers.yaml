@@ -169,6 +169,17 @@ spec:
                     default: false
                     description: Whether the site may write orders (`commands`, `desired`) and collection policies, and pass those of the hub on.
                     type: boolean
+                  read:
+                    description: |-
+                      What a restricted site may read besides its own partition and the partition `all`: collections (`charts`), one
+                      partition of one (`logs:fleet`), one partition of all (`*:fleet`), or `*`. With this field or `write`, the site is
+                      restricted also without the profile Production.
+                    items:
+                      maxLength: 127
+                      pattern: ^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$
+                      type: string
+                    maxItems: 16
+                    type: array
                   renewal:
                     description: |-
                       The operator issues a new certificate whenever this number changes: for a site without a link, or to admit one
@@ -182,6 +193,14 @@ spec:
                     - Machine
                     - Cluster
                     type: string
+                  write:
+                    description: What it may read and write besides its own partition, in the same form.
+                    items:
+                      maxLength: 127
+                      pattern: ^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$
+                      type: string
+                    maxItems: 16
+                    type: array
                 type: object
                 x-kubernetes-validations:
                 - message: write either key or invitation, not both

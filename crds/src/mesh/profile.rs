@@ -1,0 +1,32 @@
+//! `spec.profile`, and the fields about sites that go with it.
+
+use kube::KubeSchema;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::schema;
+
+/// A set of defaults.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Profile {
+    /// The mesh has stores, applications wait for them, files are on, and all sites are restricted.
+    Production,
+}
+
+/// What applies to all sites of a hub.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct SitesSpec {
+    /// What restricted sites may all read and write: collections (`chat`), one partition of one (`notes:board`), or one
+    /// partition of all (`*:fleet`).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(max = 127), regex(pattern = schema::RIGHT)))]
+    pub shared: Vec<String>,
+
+    /// Who may sign orders: lines as `peat-agent issuer-key` prints them. Invitations take them to `peat-agent init`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 16),
+        inner(length(max = 255), regex(pattern = r"^[^\s#]+ ([A-Za-z0-9+/]{43}=|[0-9a-f]{64})( [a-z._]+)*$"))
+    )]
+    pub issuers: Vec<String>,
+}
