@@ -64,6 +64,9 @@ pub enum ApiError {
          --grpc-port 50052"
     )]
     PortInUse(SocketAddr),
+    /// A scheduler could not call the agent.
+    #[error("--register-with needs the port that --grpc-enabled=false closes")]
+    NoPort,
     /// The port cannot be opened.
     #[error("--grpc-addr: listen on {address}")]
     Listen {
@@ -92,7 +95,8 @@ pub enum ApiError {
 #[derive(Debug)]
 pub struct Listeners {
     config: ApiConfig,
-    port: TcpListener,
+    /// None: `--grpc-enabled false`.
+    port: Option<TcpListener>,
     address: SocketAddr,
     socket: Option<(UnixListener, SocketFile)>,
     tls: Option<(Arc<Tls>, TlsFiles)>,
@@ -105,6 +109,11 @@ impl Listeners {
     /// # Errors
     /// [`ApiError`]; then none is open.
     pub async fn open(config: ApiConfig) -> Result<Self, ApiError> {
+        if !config.grpc_enabled {
+            let (address, socket) = (config.address(), open_socket(config.socket.as_deref())?);
+            let none = config.register_with.is_none().then_some(()).ok_or(ApiError::NoPort);
+            return none.map(|()| Self { config, port: None, address, socket, tls: None, registration: None });
+        }
         let tls = config.tls_enabled.then(|| Credentials::open(&config)).transpose()?;
         let tls = tls.map(|(files, credentials)| (Arc::new(Tls::new(credentials)), files));
         let address = config.address();
@@ -115,7 +124,7 @@ impl Listeners {
         let port = TcpListener::bind(address).await.map_err(failed)?;
         let address = port.local_addr().map_err(failed)?;
         let socket = open_socket(config.socket.as_deref())?;
-        Ok(Self { config, port, address, socket, tls, registration: None })
+        Ok(Self { config, port: Some(port), address, socket, tls, registration: None })
     }
 
     /// The address for schedulers, with the port that the system chose for port 0.
@@ -156,15 +165,16 @@ impl Listeners {
             tasks.spawn(serve(UnixListenerStream::new(socket), move |_| service.clone(), stop.clone()));
         }
         let service = TowerToHyperService::new(service.with_interceptor(access));
-        match tls {
-            Some(tls) => {
+        match (port, tls) {
+            (None, _) => {}
+            (Some(port), Some(tls)) => {
                 let service = move |stream: &TlsStream<TcpStream>| {
                     let (stream, session) = stream.get_ref();
                     WithPeer::new(service.clone(), stream, session.peer_certificates())
                 };
                 tasks.spawn(serve(accept_tls(port, move || tls.current().config), service, stop.clone()));
             }
-            None => {
+            (Some(port), None) => {
                 let service = move |stream: &TcpStream| WithPeer::new(service.clone(), stream, None);
                 tasks.spawn(serve(accept(port), service, stop.clone()));
             }

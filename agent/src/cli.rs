@@ -2,12 +2,14 @@
 //!
 //! Each makes its calls once and reports by its exit code. The agent itself is started by `main.rs`.
 
+mod agent_keys;
 mod args;
 mod certs;
 mod client;
 mod docker_run;
 mod files;
 mod fleet;
+mod init;
 mod logs;
 mod machine;
 pub mod manifest;
@@ -20,8 +22,8 @@ mod with_images;
 mod workloads;
 
 pub use args::{
-    ApiArgs, Command, FleetArgs, Format, HELP, LogsArgs, MeshArgs, OrderAction, OrderArgs, StageSize, SwitchArgs,
-    Targets, WaitArgs,
+    ApiArgs, Command, FleetArgs, Format, HELP, InitArgs, LogsArgs, MeshArgs, OrderAction, OrderArgs, StageSize,
+    SwitchArgs, Targets, WaitArgs,
 };
 
 use crate::mesh::issue::IssueError;
@@ -111,6 +113,7 @@ pub fn main(command: Command, program: clap::Command) -> ExitCode {
 
 async fn run(command: Command, program: clap::Command) -> Result<(), CommandError> {
     match command {
+        Command::Init(args) => init::run(args),
         Command::Ps { api } => workloads::list(&api).await,
         Command::Status { id, api } => workloads::status(id, &api).await,
         Command::Logs(args) => logs::print(args).await,

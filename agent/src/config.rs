@@ -83,6 +83,9 @@ pub struct AgentConfig {
 /// Listeners and authentication.
 #[derive(Debug, Clone, Args)]
 pub struct ApiConfig {
+    /// Whether to open the port for schedulers and other machines. Without it, the agent needs no certificates
+    #[arg(long, value_name = "BOOL", default_value = "true", action = ArgAction::Set, value_parser = value::boolean)]
+    pub grpc_enabled: bool,
     /// Address of the API for schedulers [default: 0.0.0.0, or 127.0.0.1 with --tls-enabled=false]
     #[arg(long, value_name = "IP")]
     pub grpc_addr: Option<IpAddr>,
@@ -197,6 +200,12 @@ pub struct MeshConfig {
     /// documents of the mesh]
     #[arg(long, value_name = "FILE")]
     pub mesh_issuers: Option<PathBuf>,
+    /// For `peat-agent order` on this machine: the default of its --key
+    #[arg(long, value_name = "FILE")]
+    pub order_key: Option<PathBuf>,
+    /// For `peat-agent order` on this machine: the default of its --known-agents
+    #[arg(long, value_name = "FILE")]
+    pub order_agent_keys: Option<PathBuf>,
     /// Time between two reports without a change. Each is sent to every node of the mesh
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = interval)]
     pub mesh_heartbeat: Duration,
@@ -234,7 +243,7 @@ impl Config {
     /// Without TLS the API is on loopback unless an address is set. Callers of the older agent are on other machines,
     /// so that its variable leaves the port open to them.
     pub fn choose_address(&mut self, settings: &Settings) -> Option<String> {
-        let origin = settings.origin("tls-enabled").filter(|_| !self.api.tls_enabled)?;
+        let origin = settings.origin("tls-enabled").filter(|_| self.api.grpc_enabled && !self.api.tls_enabled)?;
         if matches!(origin, Origin::Variable(name) if name.starts_with("PERSYS_")) {
             self.api.grpc_addr.get_or_insert_with(|| Ipv4Addr::UNSPECIFIED.into());
         }

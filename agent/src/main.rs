@@ -33,7 +33,8 @@ struct Program {
 }
 
 fn main() -> ExitCode {
-    let loaded = load(&LAYERS, Program::command(), std::env::args_os().collect(), |name| std::env::var_os(name));
+    let program = || LAYERS.subcommands.add_flag(Program::command());
+    let loaded = load(&LAYERS, program(), std::env::args_os().collect(), |name| std::env::var_os(name));
     let Loaded { cli: Program { command, mut config }, settings, mut warnings } = match loaded {
         Ok(loaded) => loaded,
         Err(peat_cli::config::UsageError::Help(help)) => {
@@ -42,10 +43,14 @@ fn main() -> ExitCode {
         Err(error) => return fail(&error.into(), EXIT_USAGE.into()),
     };
     if let Some(command) = command {
-        return cli::main(command, Program::command());
+        return cli::main(command, program());
     }
     warnings.extend(config::ignored_variables(&Program::command(), std::env::vars_os().map(|(name, _)| name)));
     warnings.extend(config.choose_address(&settings));
+    if config.mesh.node_api.is_some() && config.mesh.mesh_issuers.is_none() {
+        let danger = "everybody who can write documents of the mesh can run programs as root on this machine";
+        warnings.push(format!("ORDERS NEED NO SIGNATURE: {danger}. Set --mesh-issuers, or run `peat-agent init`"));
+    }
     if config.agent.print_config {
         // The reader of the pipe, such as `head`, may have closed it.
         let _ = write!(io::stdout(), "{settings}");

@@ -48,6 +48,7 @@ impl UsageError {
 /// Runs the agent until SIGTERM or SIGINT. The workloads go on.
 pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     let shutdown = shutdown::on_signals(AbortOn::AnySignal).context("listen for signals")?;
+    let has_port = config.api.grpc_enabled;
     let listeners = Listeners::open(config.api).await.map_err(|error| match error {
         ApiError::File(error) => UsageError::new(error).into(),
         error => anyhow::Error::from(error),
@@ -72,7 +73,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     };
     let runtimes = runtimes(config.runtimes, &node_id, &folder, source.into(), &metrics)?;
     let manager = Manager::start(store, runtimes, resync)?;
-    let address = listeners.address();
+    let address = has_port.then(|| tracing::field::display(listeners.address()));
     let api = listeners.serve(Arc::clone(&manager), Arc::clone(&metrics))?;
     let stop = CancellationToken::new();
     if let Some(listener) = metrics_listener {
@@ -83,7 +84,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
         let started = mesh::start(config, Arc::clone(&manager), &stop);
         started.map_err(|error| UsageError(UsageError::new(error).0.replace("--api", "--node-api")))?;
     }
-    info!(%address, "the agent is ready");
+    info!(address, "the agent is ready");
     systemd::notify("READY=1");
 
     tokio::select! {

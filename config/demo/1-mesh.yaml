@@ -21,12 +21,17 @@ metadata:
   name: coast
   namespace: harbour
 spec:
+  profile: Production
+  # All sites may read and write this collection. In others, each has only its own documents.
+  sites:
+    shared: [logbook]
   # One store keeps the documents when all pods end. The default is two.
   persistence:
     replicas: 1
   # Sites reach the store at a port of the Kubernetes node. The default is a LoadBalancer.
   expose:
     type: NodePort
+    port: 31104
   injection:
     allowedNamespaces:
       from: Selector

@@ -1,11 +1,12 @@
 # A mesh for the pods of its own namespace and of all namespaces with the label `harbour: "yes"`.
-# All fields of spec are optional. Except for allowedNamespaces, this sample shows the defaults.
-# Without `persistence`, the documents end with the last pod.
+# All fields of spec are optional. Except for profile and allowedNamespaces, this sample shows the defaults.
+# Without `profile` and `persistence`, the documents end with the last pod.
 apiVersion: peat.mesh/v1alpha1
 kind: PeatMesh
 metadata:
   name: harbour
 spec:
+  profile: Production
   persistence:
     replicas: 2
     size: 1Gi

@@ -2,4 +2,5 @@
 # Starts the node with those of its credentials that exist. Only root may read the originals, so systemd copies them.
 [ ! -e /etc/peat-node/key ] || export PEAT_NODE_SHARED_KEY_FILE="$CREDENTIALS_DIRECTORY/key"
 [ ! -e /etc/peat-node/invite ] || export PEAT_NODE_JOIN_FILE="$CREDENTIALS_DIRECTORY/invite"
+[ ! -e /etc/peat-node/config.yaml ] || export PEAT_NODE_CONFIG="${PEAT_NODE_CONFIG:-/etc/peat-node/config.yaml}"
 exec /usr/bin/peat-node --data-dir "$STATE_DIRECTORY"

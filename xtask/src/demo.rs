@@ -162,8 +162,10 @@ async fn apply(cluster: &Cluster, flavor: Flavor) -> Result<()> {
 
 async fn apply_to_ship(ship: &Cluster) -> Result<()> {
     headline("kubectl apply -f config/demo/ship: a PeatMesh and a Deployment")?;
-    apply_file(ship, "ship/1-mesh.yaml").await?;
-    ship.kubectl(["wait", "--for=condition=Ready", "peatmesh/aurora", "-n", "ship", READY_TIMEOUT_FLAG]).await?;
+    for file in ["0-folder.yaml", "ship/0-volume.yaml", "ship/1-mesh.yaml"] {
+        apply_file(ship, file).await?;
+    }
+    ship.kubectl(["wait", "--for=condition=Durable", "peatmesh/aurora", "-n", "ship", READY_TIMEOUT_FLAG]).await?;
     let is_upgrade = exists(ship, "ship", "bridge").await;
     apply_file(ship, "ship/2-bridge.yaml").await?;
     if is_upgrade {

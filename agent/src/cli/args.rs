@@ -27,6 +27,14 @@ Exit codes: 0 success, 1 failure, 64 unusable arguments or manifests.";
 /// A command for people.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Write a safe configuration for this machine, and start the service if one is installed. Run `peat-node init` first
+    ///
+    /// The agent then opens no port for callers, and follows only signed orders. It learns their issuers from the
+    /// invitation of its node. Without an invitation or --issuer, it creates a key with which this machine gives orders.
+    #[command(
+        after_help = "Examples:\n  peat-agent init\n  peat-agent init --issuer \"$(peat-agent issuer-key hub.key)\""
+    )]
+    Init(InitArgs),
     /// List the workloads of the machine
     #[command(after_help = "Example:\n  peat-agent ps -o json | jq -r '.workloads[].id'")]
     Ps {
@@ -223,6 +231,22 @@ pub struct SwitchArgs {
     pub api: ApiArgs,
 }
 
+/// Arguments of `init`.
+#[derive(Debug, Clone, Args)]
+pub struct InitArgs {
+    /// File with the text of `kubectl peat invite` [default: that of the node]
+    pub invitation: Option<PathBuf>,
+    /// Somebody whose orders the agent follows: the line that `peat-agent issuer-key` prints. Can be repeated
+    #[arg(long, value_name = "LINE")]
+    pub issuer: Vec<String>,
+    /// Configuration file of the node [default: that of `peat-node init`]
+    #[arg(long, value_name = "FILE", env = "PEAT_NODE_CONFIG", hide_env_values = true)]
+    pub node_config: Option<PathBuf>,
+    /// Put configuration, state and socket into this folder. Other commands then need --config
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+}
+
 /// Arguments of `peat-agent order`.
 #[derive(Debug, Clone, Args)]
 pub struct OrderArgs {
@@ -259,15 +283,19 @@ pub struct OrderArgs {
     #[arg(long, value_name = "LINES", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub tail: Option<u32>,
     /// Key that signs the order, from `peat-agent issuer-key`
-    #[arg(long, value_name = "FILE")]
+    #[arg(id = "order_key", long = "key", value_name = "FILE")]
     pub key: Option<PathBuf>,
+    /// Seal every spec to its agents. Their keys are added to this file when they are first reported, and a changed one
+    /// is refused
+    #[arg(long, value_name = "FILE", conflicts_with = "agent_keys")]
+    pub known_agents: Option<PathBuf>,
     /// Public keys of agents: the line of each one's `seal.pub`. The spec of a workload with files is sealed to them
     #[arg(long, value_name = "FILE")]
     pub agent_keys: Option<PathBuf>,
     /// Also seal specs without files, so that other nodes cannot read their `env`
     #[arg(long, requires = "agent_keys")]
     pub seal: bool,
-    /// If the files of a workload cannot be sealed, send them although every node of the mesh can then read them
+    /// If a spec cannot be sealed, send it although every node of the mesh can then read its files and `env`
     #[arg(long, conflicts_with = "seal")]
     pub allow_unsealed_files: bool,
     /// Agents ignore the order after this time, such as 30m or 2d, and five minutes more for their clocks [default: no limit]

@@ -6,7 +6,7 @@ use super::manifest::Sources;
 use super::output::{print, warn};
 use super::results::{self, Awaited};
 use super::rollout::{self, Target};
-use super::{CommandError, manifest, node, with_images};
+use super::{CommandError, agent_keys, manifest, node, with_images};
 use crate::mesh::fleet;
 use crate::mesh::issue::{Issuer, command};
 use crate::mesh::seal::{AgentKeys, ReplyKey};
@@ -20,7 +20,6 @@ use peat_proto::agent::persys::agent::v1::ApplyWorkloadRequest;
 use peat_proto::sidecar::peat::sidecar::v1::{DeleteDocumentRequest, PutDocumentRequest};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
 
@@ -28,7 +27,9 @@ use std::path::Path;
 pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
     let mut sources = args.with_images.then(Sources::default);
     let (command_type, mut workloads) = parse(&args, sources.as_mut())?;
-    let pinned = args.agent_keys.as_deref().map(read_agent_keys).transpose()?.unwrap_or_default();
+    let file = args.agent_keys.as_deref().or(args.known_agents.as_deref());
+    let mut pinned =
+        file.map(|path| agent_keys::read(path, args.agent_keys.is_none())).transpose()?.unwrap_or_default();
     let issuer = args.key.as_deref().map(|path| Ok::<_, CommandError>(Issuer::read(issuer_name(path)?, path)?));
     let issuer = issuer.transpose()?;
     let reply_key = (args.action == Some(OrderAction::Logs)).then(ReplyKey::generate).transpose();
@@ -46,9 +47,18 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
     if stages.is_empty() || waits && stages.iter().flatten().all(|target| target.agents.is_empty()) {
         return Err(CommandError::Failed("nothing was sent: the node knows no agent for --to".to_owned()));
     }
+    if let Some(path) = args.known_agents.as_deref().filter(|_| args.filename.is_some()) {
+        agent_keys::learn(path, &mut pinned, &survey, &targets)?;
+    }
     // Nothing is sent if one workload cannot be.
+    let mut exposed = BTreeSet::new();
     for (target, workload) in stages.iter().flatten().flat_map(|target| workloads.iter().map(move |it| (target, it))) {
-        keys_for(workload, target, &args, &pinned)?;
+        if keys_for(workload, target, &args, &pinned)?.is_none() && has_variables(workload) {
+            exposed.insert(&workload.id);
+        }
+    }
+    for id in exposed {
+        warn(format_args!("{id}: every node that gets the order can read its `env`; --known-agents FILE seals it"));
     }
     if let Some(sources) = &sources {
         with_images::put(&client, &mut workloads, sources).await?;
@@ -58,7 +68,7 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
     let template = |workload: &ApplyWorkloadRequest| {
         let mut order = command("", command_type, workload, valid_for, survey.generation(&workload.id));
         if let (Some(key), Ok(mut payload)) = (&reply_key, serde_json::from_str::<Value>(&order.payload)) {
-            (payload["tail"], payload["reply_key"]) = (args.tail.unwrap_or(100).into(), key.public.as_str().into());
+            (payload["tail"], payload["reply_key"]) = (args.tail.unwrap_or(100).into(), key.public().into());
             order.payload = payload.to_string();
         }
         order
@@ -134,10 +144,12 @@ fn check(failed: &BTreeSet<String>, later: &[Vec<Target>]) -> Result<(), Command
     Err(CommandError::Failed(message))
 }
 
-fn read_agent_keys(path: &Path) -> Result<AgentKeys, CommandError> {
-    let usage = |reason: String| CommandError::Usage(format!("--agent-keys: {}: {reason}", path.display()));
-    let text = File::open(path).and_then(peat_files::text::read).map_err(|error| usage(error.to_string()))?;
-    AgentKeys::parse(&text).map_err(|error| usage(error.to_string()))
+fn has_variables(workload: &ApplyWorkloadRequest) -> bool {
+    match &workload.spec.spec {
+        Some(OneSpec::Compose(compose)) => !compose.env.is_empty(),
+        Some(OneSpec::Container(container)) => !container.env.is_empty(),
+        _ => false,
+    }
 }
 
 /// The keys to seal the spec of a workload to. None if it travels unsealed.
@@ -156,7 +168,7 @@ fn keys_for(
     };
     let secret = match file {
         Some(path) => format!("its files, such as {path}"),
-        None if args.seal && workload.spec.is_set() => "its spec".to_owned(),
+        None if (args.seal || args.known_agents.is_some()) && workload.spec.is_set() => "its spec".to_owned(),
         None => return Ok(None),
     };
     // The mesh only chooses among the pinned keys, so a forged report reveals nothing to a stranger.
@@ -166,6 +178,11 @@ fn keys_for(
     match unpinned.or_else(|| keys.0.is_empty().then_some(&target.name)) {
         None => Ok(Some(keys)),
         Some(_) if args.allow_unsealed_files => Ok(None),
+        Some(agent) if args.known_agents.is_some() => Err(CommandError::Failed(format!(
+            "{}: {agent:?} has reported no key to seal {secret} to: wait until `peat-agent fleet` lists it, upgrade it, \
+             or give --allow-unsealed-files",
+            workload.id
+        ))),
         Some(agent) => Err(CommandError::Usage(format!(
             "{}: every node of the mesh could read {secret}: --agent-keys has no key for {agent:?}. Add the agent's seal.pub{}",
             workload.id,

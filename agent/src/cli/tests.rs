@@ -332,6 +332,7 @@ async fn logs_end_with_the_stream() {
 #[test]
 fn order_names_a_workload_or_the_machine() {
     let args = |action, id: Option<&str>| OrderArgs {
+        known_agents: None,
         prefetch: false,
         agent_keys: None,
         seal: false,

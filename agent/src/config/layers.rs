@@ -9,7 +9,7 @@
 
 use super::older;
 use clap::{Arg, Command};
-use peat_cli::config::{Layers, variable_part};
+use peat_cli::config::{Inheritance, Layers, ServerSettings, variable_part};
 use serde_yaml::Value;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -23,7 +23,16 @@ pub const LAYERS: Layers = Layers {
     refuses_doubtful_lines: false,
     show: |_, values| scalar(&values.join(",")),
     show_default: |arg| Some(arg.get_default_values().first()?.to_string_lossy().into_owned()),
+    subcommands: Inheritance { selectors: &["api", "node"], values: inherited },
 };
+
+/// What commands take from the configuration of the agent.
+fn inherited(agent: &ServerSettings<'_>, is_set: &dyn Fn(&str) -> bool) -> Vec<(&'static str, String)> {
+    let mut flags = vec![("node", "node-api"), ("order_key", "order-key")];
+    flags.extend((!is_set("agent_keys")).then_some(("known_agents", "order-agent-keys")));
+    let same = flags.into_iter().filter_map(|(id, flag)| Some((id, agent.get(flag)?.clone())));
+    same.chain(agent.get("socket").map(|path| ("api", format!("unix://{path}")))).collect()
+}
 
 fn variables(arg: &Arg) -> Vec<String> {
     let Some(flag) = arg.get_long().filter(|flag| *flag != "print-config" && !arg.is_hide_set()) else {

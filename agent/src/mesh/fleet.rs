@@ -17,6 +17,8 @@ pub(crate) struct Machine {
     pub(crate) agent_id: String,
     #[serde(skip_serializing)]
     platform_type: String,
+    #[serde(skip_serializing)]
+    pub(super) seal_key: String,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) last_seen: i64,
     heartbeat_s: i64,

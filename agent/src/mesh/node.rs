@@ -194,7 +194,7 @@ impl Node {
         let call = self.client.node.write_with_options(request, self.client.deadline());
         let results = self.client.call(call).await?.into_owned().results;
         let refusal = |error: Error| CallError {
-            code: if error.code == "ABORTED" { ErrorCode::Aborted } else { ErrorCode::Unknown },
+            code: error.code.to_ascii_lowercase().parse().unwrap_or(ErrorCode::Unknown),
             message: error.message,
         };
         Ok(results.into_iter().map(|result| result.error.into_option().map(refusal)).collect())

@@ -116,6 +116,10 @@ impl Outbox {
             Some(error) if error.code == ErrorCode::Aborted => {
                 self.pending.remove(key);
             }
+            // A restricted site may not write commands. The result has the same status.
+            Some(error) if error.code == ErrorCode::PermissionDenied && key.0 == COMMANDS => {
+                self.pending.remove(key);
+            }
             Some(error) => {
                 if self.refusal != error.message {
                     warn!(collection = key.0, document = key.1, %error, "the node refuses a document of this agent");

@@ -100,6 +100,7 @@ impl Heartbeat {
             "zarf_version": null,
             "run_mode": null,
             "labels": self.agent.labels,
+            "seal_key": self.agent.seal_key.as_ref().map_or("", |key| &key.public),
             LAST_SEEN: now().seconds(),
             "boot_id": self.boot_id,
             "seq": self.seq,

@@ -132,27 +132,32 @@ pub(super) fn seal_reply(reply_key: &str, command: &str, content: &[u8]) -> Resu
 
 /// The key for the answers to one request. It is never stored.
 #[derive(Debug)]
-pub(crate) struct ReplyKey {
-    private: SealKey,
-    /// In base64.
-    pub(crate) public: String,
-}
+pub(crate) struct ReplyKey(SealKey);
 
 impl ReplyKey {
     pub(crate) fn generate() -> Result<Self, SealError> {
         let (private, public) = DhKem::generate_keypair()?;
-        Ok(Self { private: SealKey(private), public: BASE64.encode(public.to_bytes()) })
+        Ok(Self(SealKey { private, public: BASE64.encode(public.to_bytes()) }))
+    }
+
+    /// In base64.
+    pub(crate) fn public(&self) -> &str {
+        &self.0.public
     }
 
     /// Opens the answer to a command.
     pub(crate) fn open(&self, command: &str, sealed: Value) -> Result<Vec<u8>, SealError> {
-        open_bytes(sealed, command, REPLY, Some(&self.private))
+        open_bytes(sealed, command, REPLY, Some(&self.0))
     }
 }
 
 /// The private key of an agent.
 #[derive(Debug)]
-pub(super) struct SealKey(PrivateKey);
+pub(super) struct SealKey {
+    private: PrivateKey,
+    /// In base64.
+    pub(super) public: String,
+}
 
 impl SealKey {
     /// Reads the key in a folder, or creates it. Writes the line for senders beside it.
@@ -172,11 +177,12 @@ impl SealKey {
                 .ok_or_else(|| io::Error::other(format!("{PRIVATE_FILE} has no key")))?,
         };
         let (private, public) = DhKem::derive_keypair(&seed).map_err(io::Error::other)?;
-        let (path, line) = (folder.join(PUBLIC_FILE), format!("{agent} {}\n", BASE64.encode(public.to_bytes())));
+        let public = BASE64.encode(public.to_bytes());
+        let (path, line) = (folder.join(PUBLIC_FILE), format!("{agent} {public}\n"));
         if std::fs::read_to_string(&path).ok().as_ref() != Some(&line) {
             std::fs::write(path, line)?;
         }
-        Ok(Self(private))
+        Ok(Self { private, public })
     }
 }
 
@@ -198,7 +204,7 @@ fn open_bytes(sealed: Value, command: &str, agent: &str, key: Option<&SealKey>) 
         .split_at_checked(KEY_BYTES)
         .filter(|(_, own)| own.len() == KEY_BYTES + TAG_BYTES)
         .ok_or(SealError::Format)?;
-    let (SealKey(private), mut content_key) = (key.ok_or(SealError::Crypto)?, [0; KEY_BYTES]);
+    let (SealKey { private, .. }, mut content_key) = (key.ok_or(SealError::Crypto)?, [0; KEY_BYTES]);
     Hpke::base_open(&PublicKey::from_slice(encapsulated)?, private, INFO, own, command.as_bytes(), &mut content_key)?;
     if sealed.content.is_empty() {
         return Ok(Vec::new());

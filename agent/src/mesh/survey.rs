@@ -66,6 +66,11 @@ impl Survey {
         selected.into_iter().map(|(id, _)| id.clone()).collect()
     }
 
+    /// The public key that an agent reports for sealed specs, or nothing.
+    pub(crate) fn seal_key(&self, agent: &str) -> &str {
+        self.machines.get(agent).map_or("", |machine| &machine.seal_key)
+    }
+
     /// The highest generation for a workload, or for the machine if `workload` is empty.
     pub(crate) fn generation(&self, workload: &str) -> u64 {
         self.generations.get(&WorkloadId::parse(workload).ok()).copied().unwrap_or_default()

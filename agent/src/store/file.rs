@@ -22,7 +22,7 @@ pub(super) fn open(path: &Path) -> Result<(Option<Database>, State), StoreError>
     fs::create_dir_all(folder).map_err(|error| failed(&error))?;
     if is_bbolt(path).map_err(|error| failed(&error))? {
         return Err(failed(
-            &"the Persys compute agent wrote this file: move it away once that agent has stopped, and apply its workloads again, which keeps their volumes",
+            &"the Persys compute agent wrote this file: stop that agent, set --state-path to another file of this folder, and apply its workloads again, which keeps their volumes",
         ));
     }
     let mut opened = load(path);

@@ -81,7 +81,7 @@ async fn files_of_other_programs_are_refused_and_stay() {
     fs::create_dir(path.parent().unwrap()).unwrap();
     fs::write(&path, &content).unwrap();
     let error = Store::open(&path).unwrap_err().to_string();
-    assert!(error.contains("Persys compute agent") && error.contains("move it away"), "{error}");
+    assert!(error.contains("Persys compute agent") && error.contains("--state-path"), "{error}");
     assert_eq!(fs::read(&path).unwrap(), content);
 
     fs::remove_file(&path).unwrap();

@@ -9,3 +9,7 @@ kind: PeatMesh
 metadata:
   name: aurora
   namespace: ship
+spec:
+  profile: Production
+  persistence:
+    replicas: 1

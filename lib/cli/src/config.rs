@@ -6,11 +6,13 @@
 mod file;
 mod layers;
 mod settings;
+mod subcommand;
 mod yaml;
 
 pub use file::FileError;
 pub use layers::{Layers, variable_part};
 pub use settings::{Origin, Settings};
+pub use subcommand::{Inheritance, ServerSettings};
 
 use crate::usage;
 use clap::error::ErrorKind;
@@ -46,8 +48,7 @@ pub enum UsageError {
     File(#[from] FileError),
 }
 
-/// Reads `args`, which begin with the name of the program. `env` looks up environment variables. The flags of a
-/// subcommand are not completed.
+/// Reads `args`, which begin with the name of the program. `env` looks up environment variables.
 ///
 /// # Errors
 /// [`UsageError`]
@@ -60,7 +61,10 @@ pub fn load<C: FromArgMatches>(
     let mut sources = Sources { args, origins: BTreeMap::new() };
     let mut matches = sources.parse(&command)?;
     let (mut settings, mut warnings) = (Settings::default(), Vec::new());
-    if matches.subcommand_name().is_none() {
+    if matches.subcommand_name().is_some() {
+        subcommand::complete(layers, &command, &mut sources, &matches, &env)?;
+        matches = sources.parse(&command)?;
+    } else {
         // Flags given twice were refused above. From here on a later value replaces an earlier, empty one.
         let command = command.args_override_self(true);
         for (flag, arg) in layers.flags(&command) {
@@ -91,6 +95,12 @@ pub fn load<C: FromArgMatches>(
     }
     let cli = C::from_arg_matches(&matches).map_err(|error| sources.explain(error))?;
     Ok(Loaded { cli, settings, warnings })
+}
+
+/// The value of `flag` in the text of a configuration file. Lists have commas.
+pub(crate) fn value_in(document: &str, flag: &str) -> Option<String> {
+    let key = yaml::keys(document).ok()?.into_iter().find(|key| crate::suggest::plain(key) == flag)?;
+    Some(yaml::value(document, &key).ok()?.text).filter(|text| given(text).is_some())
 }
 
 /// A value without blanks around it, unless it is empty.

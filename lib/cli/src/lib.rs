@@ -3,6 +3,7 @@
 pub mod config;
 pub mod log;
 pub mod output;
+pub mod setup;
 pub mod suggest;
 pub mod usage;
 pub mod value;

@@ -105,6 +105,11 @@ impl Walk<'_> {
     fn unknown(self, name: &str, json: &str) -> Option<String> {
         let name: String = name.chars().take(SHOWN_CHARS).flat_map(char::escape_debug).collect();
         let message = self.message.full_name();
+        // Without its time, a collection would expire after an hour, for good.
+        let is_time = ["ttl", "expir", "retention", "maxage"].iter().any(|word| name.to_lowercase().contains(word));
+        if is_time && json != "null" && message == "peat.sidecar.v1.CollectionConfig" {
+            return Some(format!(".{name} is unknown: the time after which documents expire is softDeleteTtlSecs"));
+        }
         if self.is_strict && json != "null" {
             let known: Vec<_> = self.message.fields().iter().map(FieldDescriptor::json_name).collect();
             let plain = name.to_lowercase().replace(['_', '$'], "");

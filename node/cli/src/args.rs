@@ -10,9 +10,21 @@ use std::path::PathBuf;
 /// Everything but running the node.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Write a safe configuration for this machine, and start the service if one is installed
+    ///
+    /// The API is a socket that other users cannot open, and secrets are in files of their own. For root the configuration
+    /// is in /etc/peat-node, for other users in ~/.config/peat-node; the other subcommands find it there. Settings that
+    /// it has already stay as they are.
+    #[command(after_help = "Examples:\n  peat-node init tablet.invite             # a site of a hub\n  \
+                            peat-node init                           # the first node of a mesh without a hub\n  \
+                            peat-node init --shared-key-file key     # a further one")]
+    Init(InitArgs),
     /// Read, write and watch documents of a running node
     #[command(subcommand)]
     Doc(DocCommand),
+    /// Show and change the settings of a collection: priority, expiry, deletes and merge rules
+    #[command(subcommand)]
+    Collection(super::collection::CollectionCommand),
     /// Put, get, list and delete files, such as photos or firmware, on a running node
     #[command(subcommand)]
     File(FileCommand<ClientArgs>),
@@ -86,6 +98,9 @@ pub enum Command {
     /// Print the node's endpoint id, which other nodes need for `--peer`. Creates the key if there is none
     #[command(after_help = "Example:\n  peat-node id --data-dir ./data")]
     Id(KeyArgs),
+    /// Make a stopped node forget its identity, its hub or its first sync, or delete quarantined stores. Documents stay
+    #[command(after_help = "Example:\n  peat-node reset identity --data-dir ./data")]
+    Reset(ResetArgs),
     /// Print the endpoint id of a node with `--identity derived`. Needs no running node and writes nothing
     #[command(after_help = "Example:\n  peat-node derive-id --shared-key \"$KEY\" --node-id aurora")]
     DeriveId {
@@ -212,6 +227,39 @@ fn delimiter(text: &str) -> Result<u8, &'static str> {
         [byte] if !b"\" \r\n".contains(byte) => Ok(*byte),
         _ => Err("write one character of ASCII other than a quote or a blank, or `tab`"),
     }
+}
+
+/// Arguments of `peat-node init`.
+#[derive(Debug, Clone, Args)]
+pub struct InitArgs {
+    /// File with the text of `kubectl peat invite`; `-` reads standard input
+    pub invitation: Option<String>,
+    /// The key of an existing mesh without a hub [default: a new one]
+    #[arg(long, value_name = "FILE", conflicts_with = "invitation")]
+    pub shared_key_file: Option<String>,
+    /// Put configuration, data and socket into this folder. Other subcommands then need --config
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+}
+
+/// Arguments of `peat-node reset`.
+#[derive(Debug, Clone, Args)]
+pub struct ResetArgs {
+    pub what: Resettable,
+    #[command(flatten)]
+    pub folders: KeyArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Resettable {
+    /// Its key and name, so that copies of its disk become nodes of their own
+    Identity,
+    /// Its hub, so that it can join another
+    Site,
+    /// Its wait for a peer that has all documents, if none will ever come
+    FirstSync,
+    /// Damaged stores that it has moved aside. Run `salvage` first. The node may run meanwhile
+    Quarantine,
 }
 
 /// Arguments of `peat-node backup`.

@@ -3,16 +3,19 @@
 //! A command makes its calls once and reports the result by its exit code; scripts decide about retries.
 
 mod backup;
+mod collection;
 mod doc;
 mod error;
 mod export;
 mod file;
 mod help;
 mod import;
+mod init;
 mod keys;
 mod link;
 mod output;
 mod peers;
+mod reset;
 mod salvage;
 mod status;
 mod sync_state;
@@ -71,6 +74,9 @@ async fn until_signal(command: Command, migrate_check: MigrateCheck) -> Result<(
 async fn run(command: Command, migrate_check: MigrateCheck) -> Result<(), CommandError> {
     match command {
         Command::Doc(command) => doc::run(command).await,
+        Command::Init(args) => blocking(move || init::run(args)).await,
+        Command::Reset(args) => reset::run(args),
+        Command::Collection(command) => collection::run(command).await,
         Command::File(command) => file::run(command).await,
         Command::Image(command) => file::image::run(command).await,
         Command::Export { collection, api } => export::export(&api, collections(&collection)).await,

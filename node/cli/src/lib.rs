@@ -11,15 +11,17 @@
 
 mod args;
 mod attachments;
+pub mod collection;
 pub mod commands;
 mod file;
 mod flags;
+mod inheritance;
 mod unsupported;
 pub mod value;
 
 pub use args::{
-    BackupArgs, ClientArgs, CollectionArgs, Command, DataArgs, DocCommand, DocumentArgs, Format, ImportArgs, KeyArgs,
-    ListArgs, PutArgs, RestoreArgs, SalvageArgs,
+    BackupArgs, ClientArgs, CollectionArgs, Command, DataArgs, DocCommand, DocumentArgs, Format, ImportArgs, InitArgs,
+    KeyArgs, ListArgs, PutArgs, ResetArgs, Resettable, RestoreArgs, SalvageArgs,
 };
 pub use attachments::AttachmentFlags;
 pub use file::{FileCommand, FilePutArgs, ImageCommand, SendArgs};
@@ -65,6 +67,9 @@ impl fmt::Debug for Secret {
 
 const EXAMPLES: &str = "\
 Examples:
+  Set up this machine, as a site of a hub or as the first node of a mesh:
+    peat-node init tablet.invite
+    peat-node init
   A single node, with its data in ./data and its API at http://127.0.0.1:50051:
     peat-node --data-dir ./data
   Nodes that find each other on the local network, with one key for all (head -c 32 /dev/urandom | base64 > key):
@@ -115,6 +120,7 @@ const LAYERS: Layers = Layers {
     refuses_doubtful_lines: true,
     show: yaml,
     show_default: default_in_help,
+    subcommands: inheritance::INHERITANCE,
 };
 
 /// Reads `args`, which begin with the name of the program. For flags of the node that are not given, `env` looks
@@ -128,7 +134,7 @@ pub fn parse(args: Vec<OsString>, env: impl Fn(&str) -> Option<OsString>) -> Res
 
 /// The command line, with the variables of flags in their help.
 pub(crate) fn command() -> clap::Command {
-    Cli::command().mut_args(|arg| match variable(&arg) {
+    LAYERS.subcommands.add_flag(Cli::command()).mut_args(|arg| match variable(&arg) {
         Some(name) => {
             let help = format!("{} [env: {name}]", arg.get_help().cloned().unwrap_or_default());
             arg.help(help)

@@ -39,6 +39,14 @@ use std::ops::ControlFlow;
 /// Folder of the store in a data folder.
 pub const FOLDER: &str = "store";
 
+/// Keeps nodes from opening the store in `data_dir` while the file is open. None if one has it open.
+///
+/// # Errors
+/// There is no store, or it cannot be written.
+pub fn lock(data_dir: &std::path::Path) -> std::io::Result<Option<std::fs::File>> {
+    fjall_files::lock(&data_dir.join(FOLDER))
+}
+
 /// Sequence number of a visible write: starts at 1, grows by one for each row, and is never reused by the same process.
 /// 0: the row was never visible.
 pub type Seq = u64;

@@ -19,6 +19,17 @@ use std::path::{Path, PathBuf};
 /// Folder of the temporary copy that is read, beside the place.
 const TEMPORARY: &str = "store.salvage";
 
+/// The stores in `data_dir` that were quarantined as a whole, and what a killed salvage has left.
+///
+/// # Errors
+/// The folder cannot be read.
+pub fn quarantined_folders(data_dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let prefix = format!("{}.{}", crate::FOLDER, crate::rebuild::QUARANTINED);
+    let is_one = |name: &str| name == TEMPORARY || name.starts_with(&prefix);
+    let entries = std::fs::read_dir(data_dir)?.flatten();
+    Ok(entries.filter(|entry| is_one(&entry.file_name().to_string_lossy())).map(|entry| entry.path()).collect())
+}
+
 /// What one place contained.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SalvageReport {

@@ -30,6 +30,7 @@ mod plain_http;
 mod queries;
 mod quota;
 mod salvage;
+mod setup;
 mod store_encryption;
 mod subscribe;
 mod support;

@@ -21,8 +21,6 @@ enum Place<'a> {
 
 pub(super) async fn run(harbour: &Cluster, ship: &Cluster) -> Result<()> {
     let folder = crate::image::target_dir(&crate::root()?).join("demo");
-    // An earlier run has left the key of its machine.
-    let _ = std::fs::remove_dir_all(&folder);
     std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
     let ashore = Place::pod("the harbour", harbour, "harbour", "lighthouse").await?;
     let aboard = Place::pod("the ship", ship, "ship", "bridge").await?;
@@ -38,14 +36,20 @@ pub(super) async fn run(harbour: &Cluster, ship: &Cluster) -> Result<()> {
     aboard.wait_for(&id).await?;
     print(&format!("   that was {:.1} s after the invitation", start.elapsed().as_secs_f64()))?;
     let file = invite(harbour, &folder, &["tablet"]).await?;
-    print("tablet$  peat-node --data-dir ./data --join-file tablet.invite")?;
+    print("tablet$  peat-node init tablet.invite")?;
+    // Not in the target folder, whose path may be too long for a socket.
+    let home = tempfile::tempdir().context("create a folder for the tablet")?;
+    output(Command::new(program("peat-node")?).arg("init").arg(file).arg("--dir").arg(home.path())).await?;
     let (api, log) =
-        (format!("unix://{}", folder.join("peat.sock").display()), std::fs::File::create(folder.join("log"))?);
+        (format!("unix://{}", home.path().join("api.sock").display()), std::fs::File::create(folder.join("log"))?);
     let mut node = Command::new(program("peat-node")?);
-    node.args(["--listen", &api, "--join-file"]).arg(file).arg("--data-dir").arg(folder.join("data"));
+    node.arg("--config").arg(home.path().join("config.yaml"));
     let _node = node.stdin(Stdio::null()).stderr(log).kill_on_drop(true).spawn().context("start peat-node")?;
     let tablet = Place::Machine(api);
     tablet.wait_for(&id).await?;
+    print("tablet$  peat-node doc delete cargo aurora:1")?;
+    let refusal = tablet.peat_node(&["doc", "delete", "cargo", "aurora:1"]).await.err();
+    print(&format!("   {}", refusal.context("the tablet may delete a document of the ship")?.to_string().trim()))?;
 
     headline("the ship's link is cut, and both sides go on writing")?;
     ship.set_site_link(false).await?;

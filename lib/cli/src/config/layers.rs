@@ -21,6 +21,8 @@ pub struct Layers {
     pub show: fn(&Arg, &[String]) -> String,
     /// The default of a flag as `--print-config` shows it.
     pub show_default: fn(&Arg) -> Option<String>,
+    /// What its subcommands take from all this.
+    pub subcommands: super::Inheritance,
 }
 
 /// Flags that are no keys of a configuration file.

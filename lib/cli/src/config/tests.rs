@@ -24,6 +24,7 @@ const STRICT: Layers = Layers {
     refuses_doubtful_lines: true,
     show: |_, values| values.join(","),
     show_default: |_| None,
+    subcommands: Inheritance { selectors: &[], values: |_, _| Vec::new() },
 };
 
 #[expect(clippy::unwrap_in_result, reason = "the result is that of the file")]

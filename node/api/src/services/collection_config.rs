@@ -33,7 +33,27 @@ pub(super) async fn set(documents: &Documents, config: Option<CollectionConfig>)
         documents.handle.check_merges_fields(&collection).or_status()?;
     }
     let key = parse_key(POLICY_COLLECTION, collection.as_str())?;
-    documents.handle.put(key, rules.add_to(policy.to_document())).await.or_status()
+    let earlier = documents.handle.get(key.clone()).await.ok().flatten().and_then(to_policy);
+    let dropped = earlier.map(|earlier| dropped(&earlier, &policy, &rules)).unwrap_or_default();
+    documents.handle.put(key, rules.add_to(policy.to_document())).await.or_status()?;
+    if !dropped.is_empty() {
+        let (collection, dropped) = (collection.as_str(), dropped.join(", "));
+        tracing::warn!(
+            collection,
+            dropped,
+            "SetCollectionConfig replaces all settings; `peat-node collection set` keeps them"
+        );
+    }
+    Ok(())
+}
+
+/// The earlier settings that the new ones leave out.
+fn dropped((old, old_rules): &(Policy, Rules), new: &Policy, rules: &Rules) -> Vec<String> {
+    let has_default = old.deletion != Deletion::Soft && new.deletion == Deletion::Soft;
+    let deletion = has_default.then(|| format!("{:?}", to_deletion_policy(old.deletion)));
+    let priority = old.priority.filter(|_| new.priority.is_none()).map(|class| format!("{:?}", to_priority(class)));
+    let paths = old_rules.iter().map(|(path, _)| path).filter(|path| rules.iter().all(|(other, _)| other != *path));
+    deletion.into_iter().chain(priority).chain(paths.map(|path| format!("the merge rule of {path}"))).collect()
 }
 
 /// Returns the policy that was set, and what is in force.
@@ -95,7 +115,7 @@ fn to_config(collection: &str, (policy, rules): &(Policy, Rules)) -> CollectionC
 /// What is in force in `collection`. `policy`: the one that was set, if any.
 fn effective(documents: &Documents, collection: &str, policy: Option<Policy>) -> Result<EffectiveConfig, ConnectError> {
     let policy = policy.unwrap_or_else(|| Policy::built_in(collection));
-    let merge_kind = match documents.handle.kinds().or_status()?.of(collection) {
+    let merge_kind = match documents.handle.kind_of(collection).or_status()? {
         Kind::Full => MergeKind::MERGE_KIND_FULL,
         Kind::Latest => MergeKind::MERGE_KIND_LATEST,
     };

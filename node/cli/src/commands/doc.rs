@@ -3,13 +3,13 @@
 mod condition;
 mod list;
 
-use super::CommandError;
-use super::output::{Printer, document_value, enum_name, note_partial};
-use crate::{ClientArgs, CollectionArgs, DocCommand, DocumentArgs, PutArgs};
+use super::output::{Printer, document_value, enum_name, note, note_partial};
+use super::{CommandError, sync_state};
+use crate::{ClientArgs, CollectionArgs, DocCommand, DocumentArgs, Format, PutArgs};
 use connectrpc::ErrorCode;
 use peat_cli::output::printable;
 use peat_cli::value;
-use peat_client::CallError;
+use peat_client::{CallError, Client};
 use peat_files::text;
 use peat_node_core::docs::Document;
 use peat_node_core::ids::PeerId;
@@ -45,22 +45,36 @@ async fn write(args: PutArgs, edit: fn(String) -> edit::Edit, action: &str) -> R
     let edit = Some(edit(read_json(json)?));
     let client = super::connect(&api)?;
     let (text, value) = document_name(action, &collection, &id);
-    let edits = vec![node::Edit { collection, doc_id: id, edit, ttl_secs: ttl, ..Default::default() }];
+    let is_merge = matches!(edit, Some(edit::Edit::MergeJson(_)));
+    let edits =
+        vec![node::Edit { collection: collection.clone(), doc_id: id, edit, ttl_secs: ttl, ..Default::default() }];
     let waits = concern.is_some();
     let (wait, waiting_options) = client.wait_options(client.timeout());
     let options = if waits { waiting_options } else { client.deadline() };
     let concern = concern.map(|concern| node::Concern { wait: Some(wait).into(), ..concern });
     let request = node::WriteRequest { edits, concern: concern.into(), ..Default::default() };
     let response = client.call(client.node.write_with_options(request, options)).await?.into_owned();
-    let result = response.results.into_iter().next().unwrap_or_default();
-    if let Some(error) = result.error.into_option() {
-        let code = error.code.to_ascii_lowercase().parse().unwrap_or(ErrorCode::Unknown);
-        return Err(CallError { code, message: error.message }.into());
-    }
+    let result = first_result(response)?;
     if waits && !result.concern_met {
         return Err(CommandError::WriteConcern { stored_by: result.stored_by });
     }
-    Printer::new(api.output).line(&text, || value)
+    Printer::new(api.output).line(&text, || value)?;
+    note_surprises(&client, &collection, is_merge).await;
+    Ok(())
+}
+
+/// Says what a write does beyond what was asked. It is done, so a call that fails here changes nothing.
+async fn note_surprises(client: &Client, collection: &str, is_merge: bool) {
+    let Ok(settings) = super::collection::read(client, collection).await else { return };
+    if is_merge && settings.effective.merge_kind == proto::MergeKind::MERGE_KIND_LATEST {
+        note(&format!("documents of `{collection}` do not merge by field here: of concurrent writes, one wins whole"));
+    }
+    if let Some(seconds) = settings.effective.expires_after_secs.filter(|_| !settings.config.is_set()) {
+        note(&format!("documents of `{collection}` expire after {seconds} s: `peat-node collection set` changes that"));
+    }
+    if !is_merge && sync_state::lacks_documents(client).await.unwrap_or_default() {
+        note("this node has not had its first sync, so this may replace a document that it has not seen");
+    }
 }
 
 /// The write concern of `--stored-by`: peers by endpoint id, and how many peers (the largest number counts).
@@ -106,7 +120,12 @@ async fn get(args: DocumentArgs) -> Result<(), CommandError> {
         proto::GetDocumentRequest { collection: collection.clone(), doc_id: id.clone(), ..Default::default() };
     let call = client.sidecar.get_document_with_options(request, client.deadline());
     let response = client.call(call).await?.into_owned();
-    let Some(json_data) = response.json_data else { return Err(CommandError::NotFound { collection, id }) };
+    let Some(json_data) = response.json_data else {
+        if sync_state::lacks_documents(&client).await.unwrap_or_default() {
+            note("this node has not had its first sync, so the document may yet arrive");
+        }
+        return Err(CommandError::NotFound { collection, id });
+    };
     Printer::new(api.output).line(&json_data, || document_value(&json_data))
 }
 
@@ -115,9 +134,7 @@ async fn digest(args: CollectionArgs) -> Result<(), CommandError> {
     let client = super::connect(&args.api)?;
     let request = node::DigestRequest { collection: args.collection.clone(), ..Default::default() };
     let response = client.call(client.node.digest_with_options(request, client.deadline())).await?.into_owned();
-    let request = proto::GetCollectionConfigRequest { collection: args.collection, ..Default::default() };
-    let config = client.sidecar.get_collection_config_with_options(request, client.deadline());
-    let config = client.call(config).await?.into_owned();
+    let config = super::collection::read(&client, &args.collection).await?;
     let mut fields = vec![
         ("documents", json!(response.document_count)),
         ("jsonBytes", json!(response.json_bytes)),
@@ -141,9 +158,35 @@ async fn delete(args: DocumentArgs) -> Result<(), CommandError> {
     super::check_collection(&collection)?;
     let client = super::connect(&api)?;
     let (text, value) = document_name("deleted", &collection, &id);
-    let request = proto::DeleteDocumentRequest { collection, doc_id: id, ..Default::default() };
-    client.call(client.sidecar.delete_document_with_options(request, client.deadline())).await?;
+    // Before the delete, after which the first sync may end.
+    let is_new = sync_state::lacks_documents(&client).await.unwrap_or_default();
+    let edit = Some(edit::Edit::Delete(Box::default()));
+    let edits = vec![node::Edit { collection, doc_id: id, edit, ..Default::default() }];
+    let request = node::WriteRequest { edits, ..Default::default() };
+    let response = client.call(client.node.write_with_options(request, client.deadline())).await?.into_owned();
+    if first_result(response)?.version.is_empty() {
+        note(match is_new {
+            true => {
+                "nothing was deleted: this node has not had its first sync. Repeat this after `peat-node first-sync`"
+            }
+            false => "nothing was deleted: this node has no such document",
+        });
+        if api.output == Format::Text {
+            return Ok(());
+        }
+    }
     Printer::new(api.output).line(&text, || value)
+}
+
+/// The result of the only edit of a call.
+fn first_result(response: node::WriteResponse) -> Result<node::WriteResult, CallError> {
+    let mut result = response.results.into_iter().next().unwrap_or_default();
+    match std::mem::take(&mut result.error).into_option() {
+        Some(node::Error { code, message, .. }) => {
+            Err(CallError { code: code.to_ascii_lowercase().parse().unwrap_or(ErrorCode::Unknown), message })
+        }
+        None => Ok(result),
+    }
 }
 
 async fn watch(api: &ClientArgs, collections: Vec<String>, query_eq: &[String]) -> Result<(), CommandError> {

@@ -1,11 +1,11 @@
 //! `peat-node keygen`, `id` and `derive-id`.
 
-use super::output::Printer;
+use super::output::{Printer, note};
 use super::{CommandError, data_dir};
 use crate::value::check_name;
 use crate::{Format, KeyArgs, Secret};
 use peat_files::text::given;
-use peat_node_identity::{Identity, IdentityError, SharedKey};
+use peat_node_identity::{Identity, IdentityError, KEY_FILE, SharedKey};
 use serde_json::json;
 use std::path::Path;
 
@@ -32,9 +32,14 @@ fn print(identity: &Identity) -> Result<(), CommandError> {
 
 /// Prints the id of the key that `get` finds or makes in the folder of the key.
 fn use_key(args: KeyArgs, get: fn(&Path) -> Result<Identity, IdentityError>) -> Result<(), CommandError> {
-    let (flag, folder) = match args.key_dir.as_deref().and_then(given) {
+    let (flag, folder): (_, std::path::PathBuf) = match args.key_dir.as_deref().and_then(given) {
         Some(key_dir) => ("key-dir", key_dir.into()),
         None => ("data-dir", data_dir(args.data_dir.as_deref())),
     };
-    print(&get(&folder).map_err(|source| CommandError::Key { flag, source })?)
+    let is_new = !folder.join(KEY_FILE).exists();
+    print(&get(&folder).map_err(|source| CommandError::Key { flag, source })?)?;
+    if is_new {
+        note(&format!("created a new key in {}", folder.display()));
+    }
+    Ok(())
 }

@@ -13,9 +13,24 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// `waiting` for `PEER_STATE_WAITING`. A value that only newer releases know is its number.
 pub(super) fn enum_name(value: &EnumValue<impl Enumeration>) -> String {
     let name = value.to_string();
-    let prefixes =
-        ["CHANGE_TYPE_", "DELETION_POLICY_", "DIRECTION_", "FIRST_SYNC_", "MERGE_KIND_", "NODE_PHASE_", "PEER_STATE_"];
+    let prefixes = [
+        "CHANGE_TYPE_",
+        "COLLECTION_PRIORITY_",
+        "MERGE_RULE_KIND_",
+        "DELETION_POLICY_",
+        "DIRECTION_",
+        "FIRST_SYNC_",
+        "MERGE_KIND_",
+        "NODE_PHASE_",
+        "PEER_STATE_",
+    ];
     prefixes.iter().find_map(|prefix| name.strip_prefix(prefix)).unwrap_or(&name).to_lowercase()
+}
+
+/// Says on standard error what the result does not show.
+pub(super) fn note(text: &str) {
+    // The command has succeeded, even if nobody reads this.
+    let _ = writeln!(io::stderr(), "note: {}", peat_cli::output::printable(text));
 }
 
 /// A number with its noun: `1 document`, `2 documents`.

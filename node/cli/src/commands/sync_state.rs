@@ -4,7 +4,9 @@ use super::CommandError;
 use super::output::{Printer, plural};
 use crate::ClientArgs;
 use buffa_types::google::protobuf::Timestamp;
-use peat_proto::sidecar::peat::node::v1::{AwaitFirstSyncRequest, FirstSync, Peer, PeersResponse, UnsentReason};
+use peat_proto::sidecar::peat::node::v1::{
+    AwaitFirstSyncRequest, FirstSync, Peer, PeersRequest, PeersResponse, UnsentReason,
+};
 use serde_json::json;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -106,4 +108,11 @@ fn ago(time: &Timestamp, now: SystemTime) -> String {
         seconds @ ..172_800 => format!("{} h ago", seconds / 3600),
         seconds => format!("{} days ago", seconds / 86_400),
     }
+}
+
+/// Whether the node has peers, and has not had its first sync. Earlier releases do not say.
+pub(super) async fn lacks_documents(client: &peat_client::Client) -> Result<bool, CommandError> {
+    let call = client.node.peers_with_options(PeersRequest::default(), client.deadline());
+    let state = client.call(call).await?.into_owned().first_sync;
+    Ok(state == FirstSync::FIRST_SYNC_WAITING || state == FirstSync::FIRST_SYNC_RUNNING)
 }

@@ -1,0 +1,95 @@
+//! `peat-agent init`.
+
+use super::CommandError;
+use super::args::InitArgs;
+use super::output::warn;
+use crate::config::DEFAULT_SOCKET;
+use crate::mesh::issue::Issuer;
+use peat_cli::setup::{self, Folders};
+use peat_federation::Invitation;
+use peat_files::text;
+use peat_issuers::Issuers;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+const ISSUERS: &str = "issuers";
+const AGENT_KEYS: &str = "agents.keys";
+
+pub(super) fn run(InitArgs { invitation, issuer: mut lines, node_config, dir }: InitArgs) -> Result<(), CommandError> {
+    let failed = |error: io::Error| CommandError::Failed(error.to_string());
+    let folders = Folders::new("peat-agent", DEFAULT_SOCKET, dir.as_deref()).map_err(failed)?;
+    let node_config = node_config.or_else(|| setup::existing_file("peat-node", &|name| std::env::var_os(name)));
+    let of_node = |key| setup::setting(node_config.as_ref()?, key);
+    let node_api = of_node("listen").and_then(|listen| peat_cli::value::api_of(&listen, false));
+    let node_api = node_api.ok_or_else(|| {
+        CommandError::Failed(
+            "the agent needs a node: run `peat-node init` first, or name its file by --node-config".into(),
+        )
+    })?;
+    let invitation = invitation.or_else(|| of_node("join-file").map(PathBuf::from));
+    let invitation = invitation.as_deref().map(read_invitation).transpose()?;
+    let state = folders.setting("state-path").map_or_else(|| folders.state.join("state.db"), PathBuf::from);
+    // Workloads are found by the name of their agent.
+    let earlier = fs::read_to_string(state.with_file_name("node-id")).ok().map(|name| name.trim().to_owned());
+    let name = match (folders.setting("node-id").or(earlier), &invitation) {
+        (Some(name), _) => name,
+        (None, Some(invitation)) => invitation.name.clone(),
+        (None, None) => fs::read_to_string("/proc/sys/kernel/hostname").map_err(failed)?.trim().to_owned(),
+    };
+    if let Some(site) = invitation.as_ref().map(|invitation| &invitation.name).filter(|site| **site != name) {
+        warn(format_args!("the agent keeps its name {name}: add '*:{name}' to spec.site.write of the PeatPeer {site}"));
+    }
+    let path = |name: &str| folders.config.join(name).display().to_string();
+    let mut settings = vec![
+        ("node-id", name.clone(), "The name by which orders address this machine."),
+        ("state-path", state.display().to_string(), "The orders that it has stored."),
+        ("socket", folders.socket.display().to_string(), "For commands on this machine."),
+        ("grpc-enabled", "false".to_owned(), "No port for schedulers, and so no certificates."),
+        ("metrics-addr", "127.0.0.1".to_owned(), "Metrics are for this machine only."),
+        ("node-api", node_api, "The node that connects it to the mesh."),
+        ("mesh-issuers", path(ISSUERS), "It follows only orders that one of these has signed."),
+    ];
+    let mut next = format!("It follows signed orders to {name}.");
+    let is_first = invitation.is_none() && lines.is_empty() && !folders.config.join(ISSUERS).exists();
+    lines.extend(invitation.into_iter().flat_map(|invitation| invitation.issuers));
+    if is_first {
+        let (issuer, file) = (Issuer::generate(&name)?, format!("{name}.key"));
+        folders.write(&file, 0o600, &issuer.private_key()).map_err(failed)?;
+        lines.push(issuer.line());
+        settings.push(("order-key", path(&file), "`peat-agent order` signs with this key."));
+        settings.push((
+            "order-agent-keys",
+            path(AGENT_KEYS),
+            "It seals each spec to the keys that agents have first reported.",
+        ));
+        next +=
+            &format!("\nTo order other machines from here, run there: peat-agent init --issuer '{}'", issuer.line());
+    }
+    add_issuers(&folders, &lines)?;
+    for key in folders.configure(&settings).map_err(failed)? {
+        warn(format_args!("{} has its own value for `{key}`, which stays", folders.file().display()));
+    }
+    let started = folders.start("peat-agent").map_err(failed)?;
+    Ok(writeln!(io::stdout(), "Wrote {}. {started}\n{next}", folders.file().display())?)
+}
+
+fn read_invitation(path: &Path) -> Result<Invitation, CommandError> {
+    let text = File::open(path).and_then(text::read_start);
+    let text = text.map_err(|error| CommandError::Usage(format!("read {}: {error}", path.display())))?;
+    Invitation::parse(&text).map_err(|error| CommandError::Usage(format!("{} {error}", path.display())))
+}
+
+/// Adds `lines` to the file of issuers. Each replaces that of the same name.
+fn add_issuers(folders: &Folders, lines: &[String]) -> Result<(), CommandError> {
+    let (path, name) = (folders.config.join(ISSUERS), |line: &str| line.split_whitespace().next().map(str::to_owned));
+    let old = fs::read_to_string(&path).unwrap_or_default();
+    let kept = old.lines().filter(|old| lines.iter().all(|new| name(new) != name(old)));
+    let text: String = kept.chain(lines.iter().map(String::as_str)).map(|line| format!("{line}\n")).collect();
+    Issuers::parse(&text).map_err(|reason| CommandError::Usage(format!("--issuer: the list of issuers {reason}")))?;
+    if text.is_empty() {
+        let advice = "add the line of `peat-agent issuer-key` by --issuer, and to spec.sites.issuers of the hub";
+        warn(format_args!("the invitation names no issuer, so the agent refuses all orders: {advice}"));
+    }
+    folders.write(ISSUERS, 0o644, &text).map(drop).map_err(|error| CommandError::Failed(error.to_string()))
+}

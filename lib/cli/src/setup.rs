@@ -1,0 +1,165 @@
+//! What the `init` commands share: where a program has its files, how settings get into its configuration file, and
+//! how its service starts.
+
+use std::ffi::OsString;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const FILE: &str = "config.yaml";
+
+/// Longest path of a Unix socket.
+const MAX_SOCKET_BYTES: usize = 107;
+
+/// The folders of one program.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Folders {
+    /// For its configuration and keys.
+    pub config: PathBuf,
+    /// For its data.
+    pub state: PathBuf,
+    /// Its socket.
+    pub socket: PathBuf,
+    /// Whether they are those of the system, which its service uses.
+    pub is_system: bool,
+}
+
+impl Folders {
+    /// All below `dir` if that is given. Otherwise those of the system for root, and of the home folder for other users.
+    /// `socket`: that of the service.
+    ///
+    /// # Errors
+    /// There is no home folder, or the path is too long for a socket.
+    pub fn new(program: &str, socket: &str, dir: Option<&Path>) -> io::Result<Self> {
+        let (config, state) = match dir {
+            Some(dir) => std::path::absolute(dir).map(|dir| (dir.clone(), dir.join("data")))?,
+            None if fs::metadata("/proc/self")?.uid() == 0 => {
+                let [config, state] = ["/etc", "/var/lib"].map(|folder| Path::new(folder).join(program));
+                return Ok(Self { config, state, socket: socket.into(), is_system: true });
+            }
+            None => {
+                let home =
+                    std::env::home_dir().ok_or_else(|| io::Error::other("there is no home folder: use --dir"))?;
+                (home.join(".config").join(program), home.join(".local/state").join(program))
+            }
+        };
+        let socket = config.join("api.sock");
+        if socket.as_os_str().len() > MAX_SOCKET_BYTES {
+            return Err(io::Error::other(format!(
+                "{} is too long for a socket: use a shorter --dir",
+                socket.display()
+            )));
+        }
+        Ok(Self { config, state, socket, is_system: false })
+    }
+
+    /// The configuration file.
+    pub fn file(&self) -> PathBuf {
+        self.config.join(FILE)
+    }
+
+    /// The value of `key` in that file.
+    pub fn setting(&self, key: &str) -> Option<String> {
+        setting(&self.file(), key)
+    }
+
+    /// Creates or replaces a file in the folder of the configuration. Returns its path.
+    ///
+    /// # Errors
+    /// Of the file system, with the path.
+    pub fn write(&self, name: &str, mode: u32, text: &str) -> io::Result<PathBuf> {
+        let (path, new) = (self.config.join(name), self.config.join(format!("{name}.new")));
+        let write = || {
+            fs::create_dir_all(&self.config)?;
+            let _ = fs::remove_file(&new);
+            let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new)?;
+            // A service with a user of its own must be able to read the configuration, whatever the umask is.
+            file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(mode))?;
+            file.write_all(text.as_bytes()).and_then(|()| file.sync_all())?;
+            fs::rename(&new, &path).and_then(|()| File::open(&self.config)?.sync_all())
+        };
+        write().map_err(|error| io::Error::new(error.kind(), format!("write {}: {error}", path.display())))?;
+        Ok(path)
+    }
+
+    /// Adds settings, each with a comment, to the configuration file. Keys that the file has already stay as they are.
+    /// Returns those of them whose value differs.
+    ///
+    /// # Errors
+    /// Of the file system.
+    pub fn configure<'a>(&self, settings: &[(&'a str, String, &str)]) -> io::Result<Vec<&'a str>> {
+        let mut text = match File::open(self.file()).and_then(peat_files::text::read) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            text => text?,
+        };
+        let mut kept = Vec::new();
+        for (key, value, comment) in settings {
+            match self.setting(key) {
+                Some(old) => kept.extend((old != *value).then_some(*key)),
+                None => {
+                    let plain = serde_yaml::from_str::<bool>(value).is_ok();
+                    let value = if plain {
+                        format!("{value}\n")
+                    } else {
+                        serde_yaml::to_string(value).map_err(io::Error::other)?
+                    };
+                    text += &format!("\n# {comment}\n{key}: {value}");
+                }
+            }
+        }
+        let mode = fs::metadata(self.file()).map_or(0o644, |file| file.mode() & 0o777);
+        self.write(FILE, mode, text.trim_start()).map(|_| kept)
+    }
+
+    /// Enables and restarts the service of `program`, if these are its folders and systemd has it. Returns a sentence
+    /// about that, or about how to start the program.
+    ///
+    /// # Errors
+    /// systemd does not start it.
+    pub fn start(&self, program: &str) -> io::Result<String> {
+        let systemctl =
+            |verb| Command::new("systemctl").args([verb, program]).output().ok().filter(|it| it.status.success());
+        let has_systemd = self.is_system && Path::new("/run/systemd/system").exists();
+        let unit = has_systemd.then(|| systemctl("cat")).flatten();
+        // A unit that was copied from an earlier release does not read the file.
+        if !unit.is_some_and(|unit| String::from_utf8_lossy(&unit.stdout).contains(FILE)) {
+            return Ok(format!("Start it with: {program} --config {}", self.file().display()));
+        }
+        if systemctl("enable").and_then(|_| systemctl("restart")).is_some() {
+            return Ok(format!("The service {program} is enabled and started."));
+        }
+        Err(io::Error::other(format!("the service does not start: see journalctl -u {program}")))
+    }
+}
+
+/// The value of `key` in a configuration file. Lists have commas.
+pub fn setting(file: &Path, key: &str) -> Option<String> {
+    crate::config::value_in(&File::open(file).and_then(peat_files::text::read).ok()?, key)
+}
+
+/// The configuration file that `init` has written for this user, or else for the system.
+pub fn existing_file(program: &str, env: &dyn Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
+    let folders = env("HOME").map(|home| Path::new(&home).join(".config")).into_iter().chain(["/etc".into()]);
+    folders.map(|folder| folder.join(program).join(FILE)).find(|file| File::open(file).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_are_added_once_and_those_of_the_user_stay() {
+        let dir = tempfile::tempdir().unwrap();
+        let folders = Folders::new("ferry", "", Some(dir.path())).unwrap();
+        fs::write(folders.file(), "# mine\nDECK_SIZE: 3").unwrap();
+        let settings =
+            [("deck-size", "4"), ("name", "a: #b"), ("on", "true")].map(|(key, it)| (key, it.to_owned(), "Why."));
+        for _ in 0..2 {
+            assert_eq!(folders.configure(&settings).unwrap(), ["deck-size"]);
+            let text = "# mine\nDECK_SIZE: 3\n# Why.\nname: 'a: #b'\n\n# Why.\non: true\n";
+            assert_eq!(fs::read_to_string(folders.file()).unwrap(), text);
+        }
+    }
+}

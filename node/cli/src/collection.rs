@@ -1,0 +1,78 @@
+//! The arguments of `peat-node collection`.
+#![allow(missing_docs, reason = "the help texts say it")]
+
+use crate::{ClientArgs, CollectionArgs};
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
+
+/// `peat-node collection`.
+#[derive(Debug, Subcommand)]
+pub enum CollectionCommand {
+    /// Print the settings that are in force in a collection
+    #[command(after_help = "Example:\n  peat-node collection get ledger")]
+    Get(CollectionArgs),
+    /// Change settings of a collection for the whole mesh, and keep the others
+    #[command(after_help = "Examples:\n  peat-node collection set alarms --priority urgent\n  \
+                            peat-node collection set readings --expire-after 30d\n  \
+                            peat-node collection set stock --rule /count=counter")]
+    Set(SetArgs),
+}
+
+/// Arguments of `peat-node collection set`.
+#[derive(Debug, Clone, Args)]
+#[command(group(ArgGroup::new("setting").required(true).multiple(true)))]
+pub struct SetArgs {
+    /// Name of the collection
+    pub collection: String,
+    /// When its documents are sent while others wait too
+    #[arg(long, group = "setting")]
+    pub priority: Option<Priority>,
+    /// Delete each document this long after its last write, such as `30d`, or `never`. It applies to existing ones too
+    #[arg(long, value_name = "TIME", group = "setting", value_parser = lifetime)]
+    pub expire_after: Option<Lifetime>,
+    /// Whether documents can be deleted. They can always be changed
+    #[arg(long, value_name = "BOOL", group = "setting", value_parser = peat_cli::value::boolean)]
+    pub allow_delete: Option<bool>,
+    /// How concurrent writes of a field merge: a JSON Pointer, `=`, and `counter`, `set`, `whole` or `none`. Can be repeated
+    #[arg(long, value_name = "PATH=RULE", group = "setting", value_parser = rule)]
+    pub rule: Vec<(String, Rule)>,
+    /// Set a shorter time although existing documents may expire at once, which cannot be undone
+    #[arg(long, requires = "expire_after")]
+    pub yes: bool,
+    #[command(flatten)]
+    pub api: ClientArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Priority {
+    Urgent,
+    High,
+    Normal,
+    Bulk,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Rule {
+    Counter,
+    Set,
+    Whole,
+    None,
+}
+
+/// Seconds. None: for ever.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Lifetime(pub Option<u64>);
+
+fn lifetime(text: &str) -> Result<Lifetime, &'static str> {
+    let has_unit = text.ends_with(char::is_alphabetic);
+    match peat_cli::value::seconds(text) {
+        _ if text == "never" => Ok(Lifetime(None)),
+        Ok(seconds) if seconds > 0 && has_unit => Ok(Lifetime(Some(seconds))),
+        _ => Err("write a time with its unit, such as `90s`, `12h` or `30d`, or `never`"),
+    }
+}
+
+fn rule(text: &str) -> Result<(String, Rule), &'static str> {
+    let parsed =
+        text.rsplit_once('=').and_then(|(path, rule)| Some((path.to_owned(), Rule::from_str(rule, true).ok()?)));
+    parsed.ok_or("write a path, `=`, and `counter`, `set`, `whole` or `none`, as in /count=counter")
+}

@@ -1,0 +1,116 @@
+//! `peat-node collection`. The API replaces all settings of a collection, so `set` reads them first.
+
+use super::output::{Printer, enum_name};
+use super::{CommandError, check_collection, connect, sync_state};
+use crate::collection::{CollectionCommand, Lifetime, Priority, Rule, SetArgs};
+use crate::{CollectionArgs, Format};
+use peat_client::Client;
+use peat_proto::sidecar::peat::node::v1 as node;
+use peat_proto::sidecar::peat::sidecar::v1 as proto;
+use proto::{CollectionConfig, CollectionPriority, DeletionPolicy, EffectiveConfig, MergeRuleKind};
+use serde_json::json;
+
+pub(super) async fn run(command: CollectionCommand) -> Result<(), CommandError> {
+    match command {
+        CollectionCommand::Get(CollectionArgs { collection, api }) => {
+            print(&connect(&api)?, &collection, api.output).await
+        }
+        CollectionCommand::Set(args) => set(args).await,
+    }
+}
+
+/// What was set, and what is in force. Earlier releases do not say the latter.
+pub(super) async fn read(client: &Client, name: &str) -> Result<proto::GetCollectionConfigResponse, CommandError> {
+    check_collection(name)?;
+    let request = proto::GetCollectionConfigRequest { collection: name.to_owned(), ..Default::default() };
+    Ok(client.call(client.sidecar.get_collection_config_with_options(request, client.deadline())).await?.into_owned())
+}
+
+async fn print(client: &Client, name: &str, format: Format) -> Result<(), CommandError> {
+    let proto::GetCollectionConfigResponse { config, effective, .. } = read(client, name).await?;
+    let rules = config.merge_rules.iter().map(|rule| format!("{}={}", rule.path, enum_name(&rule.kind)));
+    Printer::new(format).fields(&[
+        ("mergeKind", json!(enum_name(&effective.merge_kind))),
+        ("priority", json!(enum_name(&effective.priority))),
+        ("allowDelete", json!(effective.deletion_policy != DeletionPolicy::DELETION_POLICY_IMMUTABLE)),
+        ("expiresAfterSecs", json!(effective.expires_after_secs)),
+        ("tombstoneTtlSecs", json!(effective.tombstone_ttl_secs)),
+        ("rules", json!(Vec::from_iter(rules))),
+    ])
+}
+
+async fn set(args: SetArgs) -> Result<(), CommandError> {
+    let (client, name) = (connect(&args.api)?, &args.collection);
+    if sync_state::lacks_documents(&client).await? {
+        let advice = "wait with `peat-node first-sync`";
+        return Err(CommandError::Failed(format!("this node may not have the present settings yet: {advice}")));
+    }
+    let proto::GetCollectionConfigResponse { config, effective, .. } = read(&client, name).await?;
+    let is_shorter = |seconds| effective.expires_after_secs.is_none_or(|old| seconds < old);
+    if !args.yes && args.expire_after.and_then(|Lifetime(seconds)| seconds).is_some_and(is_shorter) {
+        let request = node::ListRequest { collection: name.clone(), page_size: 1, ..Default::default() };
+        let page = client.call(client.node.list_with_options(request, client.deadline())).await?.into_owned();
+        if page.partial || !page.documents.is_empty() {
+            let effect = "Those that are older would be deleted on all nodes, for good: add --yes to allow that";
+            return Err(CommandError::Failed(format!("nothing was changed: `{name}` has documents. {effect}")));
+        }
+    }
+    let config = changed(config.into_option().unwrap_or_else(|| built_in(&effective)), &args)?;
+    let request = proto::SetCollectionConfigRequest { config: config.into(), ..Default::default() };
+    client.call(client.sidecar.set_collection_config_with_options(request, client.deadline())).await?;
+    print(&client, name, args.api.output).await
+}
+
+/// The settings that have the same effect as none.
+fn built_in(effective: &EffectiveConfig) -> CollectionConfig {
+    let has_own_time = effective.deletion_policy == DeletionPolicy::DELETION_POLICY_TOMBSTONE;
+    CollectionConfig {
+        deletion_policy: effective.deletion_policy,
+        soft_delete_ttl_secs: effective.expires_after_secs,
+        tombstone_ttl_secs: has_own_time.then_some(effective.tombstone_ttl_secs),
+        ..Default::default()
+    }
+}
+
+fn changed(mut config: CollectionConfig, args: &SetArgs) -> Result<CollectionConfig, CommandError> {
+    use DeletionPolicy::{DELETION_POLICY_IMMUTABLE, DELETION_POLICY_IMPLICIT_TTL, DELETION_POLICY_TOMBSTONE};
+    config.collection.clone_from(&args.collection);
+    if args.expire_after.is_some() || args.allow_delete.is_some() {
+        let expires = config.deletion_policy == DELETION_POLICY_IMPLICIT_TTL;
+        let old_lifetime = expires.then(|| config.soft_delete_ttl_secs.unwrap_or(0));
+        let lifetime = args.expire_after.map_or(old_lifetime, |Lifetime(seconds)| seconds);
+        // Under SOFT_DELETE, the other field has the time of tombstones.
+        if config.deletion_policy == DeletionPolicy::DELETION_POLICY_SOFT_DELETE {
+            config.tombstone_ttl_secs = config.soft_delete_ttl_secs;
+        }
+        let policy = match (args.allow_delete.unwrap_or(config.deletion_policy != DELETION_POLICY_IMMUTABLE), lifetime)
+        {
+            (false, Some(_)) => {
+                let advice = "add --allow-delete true, or --expire-after never";
+                return Err(CommandError::Usage(format!("documents that cannot be deleted cannot expire: {advice}")));
+            }
+            (false, None) => DELETION_POLICY_IMMUTABLE,
+            (true, Some(_)) => DELETION_POLICY_IMPLICIT_TTL,
+            (true, None) => DELETION_POLICY_TOMBSTONE,
+        };
+        (config.deletion_policy, config.soft_delete_ttl_secs) = (policy.into(), lifetime);
+    }
+    config.priority = match args.priority {
+        Some(Priority::Urgent) => CollectionPriority::COLLECTION_PRIORITY_URGENT.into(),
+        Some(Priority::High) => CollectionPriority::COLLECTION_PRIORITY_HIGH.into(),
+        Some(Priority::Normal) => CollectionPriority::COLLECTION_PRIORITY_NORMAL.into(),
+        Some(Priority::Bulk) => CollectionPriority::COLLECTION_PRIORITY_BULK.into(),
+        None => config.priority,
+    };
+    for (path, rule) in &args.rule {
+        config.merge_rules.retain(|old| old.path != *path);
+        let kind = match rule {
+            Rule::Counter => MergeRuleKind::MERGE_RULE_KIND_COUNTER,
+            Rule::Set => MergeRuleKind::MERGE_RULE_KIND_SET,
+            Rule::Whole => MergeRuleKind::MERGE_RULE_KIND_WHOLE,
+            Rule::None => continue,
+        };
+        config.merge_rules.push(proto::MergeRule { path: path.clone(), kind: kind.into(), ..Default::default() });
+    }
+    Ok(config)
+}

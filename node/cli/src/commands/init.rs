@@ -1,0 +1,105 @@
+//! `peat-node init`.
+
+use super::CommandError;
+use super::output::note;
+use crate::InitArgs;
+use peat_cli::setup::Folders;
+use peat_federation::Invitation;
+use peat_files::text;
+use peat_node_identity::site_state::SiteState;
+use peat_node_identity::{SharedKey, SharedKeys};
+use std::fs::File;
+use std::io::{self, Write as _};
+
+/// The socket of the service. Its unit has the folder.
+const SOCKET: &str = "/run/peat-node/api.sock";
+
+/// The names of the files, by which the service finds them too.
+const INVITATION: &str = "invite";
+const KEY: &str = "key";
+
+pub(super) fn run(InitArgs { invitation, shared_key_file, dir }: InitArgs) -> Result<(), CommandError> {
+    let failed = |error: io::Error| CommandError::Failed(error.to_string());
+    let folders = Folders::new("peat-node", SOCKET, dir.as_deref()).map_err(failed)?;
+    let has = |name: &str| folders.config.join(name).exists();
+    let mut settings = vec![
+        ("data-dir", folders.state.display().to_string(), "The documents, and the key of this node."),
+        (
+            "listen",
+            format!("unix://{}", folders.socket.display()),
+            "Only root and the node's user can open the socket.",
+        ),
+        ("files", "wanted".to_owned(), "It fetches the files that are read here, or sent to it."),
+        (
+            "latest-collections",
+            peat_names::REPLACED_WHOLE.to_owned(),
+            "Documents of all other collections merge by field.",
+        ),
+    ];
+    let joined = match (invitation, shared_key_file) {
+        (Some(_), _) if has(KEY) => {
+            let advice = "A node has either that or an invitation: see docs/kubernetes/sites.md";
+            return Err(CommandError::Failed(format!("{} has a shared key. {advice}", folders.config.display())));
+        }
+        (Some(file), _) => {
+            let invitation = read_invitation(&file, &folders)?;
+            let path = folders.write(INVITATION, 0o600, &(invitation.to_text() + "\n")).map_err(failed)?;
+            settings.push(("join-file", path.display().to_string(), "The invitation of the hub."));
+            format!("It joins its hub as site {}; `peat-node status` shows whether it has.", invitation.name)
+        }
+        (None, _) if has(INVITATION) => {
+            return Err(CommandError::Failed(format!("{} has an invitation: name it again", folders.config.display())));
+        }
+        (None, file) => {
+            let (path, given) = (folders.config.join(KEY), file.as_deref().map(read_key).transpose()?);
+            match given {
+                Some(key) if has(KEY) && read_key(&path.to_string_lossy())? != key => {
+                    let advice = "to change it, see docs/security.md#change-the-shared-key";
+                    return Err(CommandError::Failed(format!("{} has another key: {advice}", path.display())));
+                }
+                _ if has(KEY) => {}
+                key => drop(folders.write(KEY, 0o600, &key.unwrap_or_else(SharedKey::random_line)).map_err(failed)?),
+            }
+            settings.push(("shared-key-file", path.display().to_string(), "The key of the mesh."));
+            settings.push(("discovery-mode", "mdns".to_owned(), "Nodes of one network find each other."));
+            format!(
+                "To add a machine, copy {} to it, and run there: peat-node init --shared-key-file key",
+                path.display()
+            )
+        }
+    };
+    for key in folders.configure(&settings).map_err(failed)? {
+        note(&format!("{} has its own value for `{key}`, which stays", folders.file().display()));
+    }
+    let started = folders.start("peat-node").map_err(failed)?;
+    Ok(writeln!(io::stdout(), "Wrote {}. {started}\n{joined}", folders.file().display())?)
+}
+
+fn read(file: &str) -> Result<String, CommandError> {
+    let content = if file == "-" { text::read_start(io::stdin()) } else { File::open(file).and_then(text::read_start) };
+    content.map_err(|source| CommandError::Read { from: file.to_owned(), source })
+}
+
+fn read_key(file: &str) -> Result<String, CommandError> {
+    let text = read(file)?;
+    SharedKeys::parse(&text).map_err(|reason| CommandError::Usage(format!("--shared-key-file: {file} {reason}")))?;
+    Ok(format!("{}\n", text.trim()))
+}
+
+fn read_invitation(file: &str, folders: &Folders) -> Result<Invitation, CommandError> {
+    if file.starts_with("peat-invitation-1.") {
+        return Err(CommandError::Usage("name a file with the invitation, or `-` for standard input".to_owned()));
+    }
+    let invitation = Invitation::parse(&read(file)?).map_err(|error| CommandError::Usage(format!("{file} {error}")))?;
+    let key_dir = folders.setting("key-dir").or_else(|| folders.setting("data-dir")).map(Into::into);
+    let saved = SiteState::load(&key_dir.unwrap_or_else(|| folders.state.clone())).ok().flatten();
+    let saved = saved.map(|state| state.standing).filter(|saved| saved.site().is_some());
+    if invitation.is_cluster {
+        Err(CommandError::Usage(format!("{file} invites a cluster: use `kubectl peat join`, or invite a machine")))
+    } else if saved.is_some_and(|saved| saved.hub.lineage.first != invitation.hub.lineage.first) {
+        let advice = "To move it, and give all its documents to the new hub, stop it and run `peat-node reset site`";
+        Err(CommandError::Failed(format!("this node is a site of another hub. {advice}")))
+    } else {
+        Ok(invitation)
+    }
+}
