@@ -312,8 +312,7 @@ pub struct InviteArgs {
     /// and no secret, so the site need never reach the hub. Repeat the command for a new certificate
     #[arg(long, value_name = "KEY", conflicts_with = "valid_for")]
     pub key: Option<String>,
-    /// What a restricted site may read besides its own partition and `all`, such as 'charts,*:fleet'. With this flag or
-    /// --write, the site is restricted also without the profile Production
+    /// With the profile Production: what the site may read besides its own partition and `all`, such as 'charts,*:fleet'
     #[arg(long, value_name = "PART", value_delimiter = ',')]
     pub read: Vec<String>,
     /// What it may read and write besides its own partition

@@ -19,7 +19,9 @@ const AGENT_KEYS: &str = "agents.keys";
 pub(super) fn run(InitArgs { invitation, issuer: mut lines, node_config, dir }: InitArgs) -> Result<(), CommandError> {
     let failed = |error: io::Error| CommandError::Failed(error.to_string());
     let folders = Folders::new("peat-agent", DEFAULT_SOCKET, dir.as_deref()).map_err(failed)?;
-    let node_config = node_config.or_else(|| setup::existing_file("peat-node", &|name| std::env::var_os(name)));
+    folders.check_is_own("data-dir").map_err(failed)?;
+    let node_config =
+        node_config.or_else(|| peat_cli::config::existing_file("peat-node", &|name| std::env::var_os(name)));
     let of_node = |key| setup::setting(node_config.as_ref()?, key);
     let node_api = of_node("listen").and_then(|listen| peat_cli::value::api_of(&listen, false));
     let node_api = node_api.ok_or_else(|| {
@@ -27,6 +29,9 @@ pub(super) fn run(InitArgs { invitation, issuer: mut lines, node_config, dir }: 
             "the agent needs a node: run `peat-node init` first, or name its file by --node-config".into(),
         )
     })?;
+    // The invitation of the node may name an issuer that was removed since.
+    let is_new = !folders.config.join(ISSUERS).exists();
+    let learns_issuers = is_new || invitation.is_some();
     let invitation = invitation.or_else(|| of_node("join-file").map(PathBuf::from));
     let invitation = invitation.as_deref().map(read_invitation).transpose()?;
     let state = folders.setting("state-path").map_or_else(|| folders.state.join("state.db"), PathBuf::from);
@@ -50,9 +55,9 @@ pub(super) fn run(InitArgs { invitation, issuer: mut lines, node_config, dir }: 
         ("node-api", node_api, "The node that connects it to the mesh."),
         ("mesh-issuers", path(ISSUERS), "It follows only orders that one of these has signed."),
     ];
-    let mut next = format!("It follows signed orders to {name}.");
-    let is_first = invitation.is_none() && lines.is_empty() && !folders.config.join(ISSUERS).exists();
-    lines.extend(invitation.into_iter().flat_map(|invitation| invitation.issuers));
+    let mut next = String::new();
+    let is_first = invitation.is_none() && lines.is_empty() && is_new;
+    lines.extend(invitation.into_iter().filter(|_| learns_issuers).flat_map(|invitation| invitation.issuers));
     if is_first {
         let (issuer, file) = (Issuer::generate(&name)?, format!("{name}.key"));
         folders.write(&file, 0o600, &issuer.private_key()).map_err(failed)?;
@@ -66,12 +71,17 @@ pub(super) fn run(InitArgs { invitation, issuer: mut lines, node_config, dir }: 
         next +=
             &format!("\nTo order other machines from here, run there: peat-agent init --issuer '{}'", issuer.line());
     }
-    add_issuers(&folders, &lines)?;
+    let follows = match add_issuers(&folders, &lines)?.join(", ") {
+        nobody if nobody.is_empty() => {
+            "It refuses all orders until you add an issuer by `peat-agent init --issuer`.".into()
+        }
+        issuers => format!("It follows orders to {name} that one of these has signed: {issuers}."),
+    };
     for key in folders.configure(&settings).map_err(failed)? {
         warn(format_args!("{} has its own value for `{key}`, which stays", folders.file().display()));
     }
     let started = folders.start("peat-agent").map_err(failed)?;
-    Ok(writeln!(io::stdout(), "Wrote {}. {started}\n{next}", folders.file().display())?)
+    Ok(writeln!(io::stdout(), "Wrote {}. {started}\n{follows}{next}", folders.file().display())?)
 }
 
 fn read_invitation(path: &Path) -> Result<Invitation, CommandError> {
@@ -80,16 +90,13 @@ fn read_invitation(path: &Path) -> Result<Invitation, CommandError> {
     Invitation::parse(&text).map_err(|error| CommandError::Usage(format!("{} {error}", path.display())))
 }
 
-/// Adds `lines` to the file of issuers. Each replaces that of the same name.
-fn add_issuers(folders: &Folders, lines: &[String]) -> Result<(), CommandError> {
+/// Adds `lines` to the file of issuers. Each replaces that of the same name. Returns all names.
+fn add_issuers(folders: &Folders, lines: &[String]) -> Result<Vec<String>, CommandError> {
     let (path, name) = (folders.config.join(ISSUERS), |line: &str| line.split_whitespace().next().map(str::to_owned));
     let old = fs::read_to_string(&path).unwrap_or_default();
     let kept = old.lines().filter(|old| lines.iter().all(|new| name(new) != name(old)));
     let text: String = kept.chain(lines.iter().map(String::as_str)).map(|line| format!("{line}\n")).collect();
     Issuers::parse(&text).map_err(|reason| CommandError::Usage(format!("--issuer: the list of issuers {reason}")))?;
-    if text.is_empty() {
-        let advice = "add the line of `peat-agent issuer-key` by --issuer, and to spec.sites.issuers of the hub";
-        warn(format_args!("the invitation names no issuer, so the agent refuses all orders: {advice}"));
-    }
-    folders.write(ISSUERS, 0o644, &text).map(drop).map_err(|error| CommandError::Failed(error.to_string()))
+    folders.write(ISSUERS, 0o644, &text).map_err(|error| CommandError::Failed(error.to_string()))?;
+    Ok(text.lines().filter_map(name).filter(|name| !name.starts_with('#')).collect())
 }

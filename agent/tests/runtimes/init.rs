@@ -16,6 +16,7 @@ async fn machine_runs_signed_and_sealed_orders_and_no_others() {
     bash.run(&format!("PATH={}:$PATH && set -o pipefail", program("peat-node").with_file_name("").display()));
     assert!(bash.try_run("peat-agent init --dir .config/peat-agent").unwrap_err().contains("peat-node init"));
     bash.run("peat-node init --dir .config/peat-node && peat-agent init --dir .config/peat-agent");
+    assert!(bash.try_run("peat-agent init --dir .config/peat-node").unwrap_err().contains("of another program"));
     let start = |name: &str, flags: &[&str]| {
         let mut command = Command::new(program(name));
         command.arg("--config").arg(home.path().join(format!(".config/{name}/config.yaml"))).args(flags);

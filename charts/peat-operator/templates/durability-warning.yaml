@@ -1,6 +1,6 @@
 {{- $name := printf "%s-durability" (include "peat-operator.fullname" .) }}
 {{- $labels := include "peat-operator.labels" (dict "context" $ "component" "operator") }}
-# Makes `kubectl apply` warn of a mesh whose documents end with its pods. It refuses nothing.
+# Makes `kubectl apply` warn of a mesh whose documents end with its pods, and of a hub that loses its profile. It refuses nothing.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -21,7 +21,11 @@ spec:
   validations:
     - expression: "object.?spec.?profile.hasValue() || object.?spec.?persistence.hasValue()"
       message: >-
-        the documents of this mesh end with its last pod. To keep them, set spec.profile to Production
+        the PeatMesh is applied, but its documents end with its last pod. To keep them, set spec.profile to Production
+    - expression: >-
+        oldObject == null || !oldObject.?spec.?profile.hasValue() || object.?spec.?profile.hasValue()
+        || !oldObject.?status.?hub.hasValue()
+      message: the PeatMesh is applied, and without its profile each site may change and delete all documents
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -36,8 +36,8 @@ pub struct SiteSpec {
     pub may_order: bool,
 
     /// What a restricted site may read besides its own partition and the partition `all`: collections (`charts`), one
-    /// partition of one (`logs:fleet`), one partition of all (`*:fleet`), or `*`. With this field or `write`, the site is
-    /// restricted also without the profile Production.
+    /// partition of one (`logs:fleet`), one partition of all (`*:fleet`), or `*`. Sites are restricted if their hub has
+    /// the profile Production.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16), inner(length(max = 127), regex(pattern = schema::RIGHT)))]
     pub read: Option<Vec<String>>,

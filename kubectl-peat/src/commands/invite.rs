@@ -39,12 +39,17 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     if mesh.spec.join.is_some() {
         return Err(Error::No(format!("PeatMesh {key} is a site itself: invite others at its hub")));
     }
-    let is_restricted = mesh.spec.is_production() || !args.read.is_empty() || !args.write.is_empty();
+    let is_restricted = mesh.spec.is_production();
     let entries = |lists: &[&[String]]| {
         let all: Vec<String> = peat_cli::value::list(&lists.concat()).map(str::to_owned).collect();
-        Some(all).filter(|all| is_restricted && !all.is_empty())
+        Some(all).filter(|all| !all.is_empty())
     };
-    (site.read, site.write) = (entries(&[&args.read, &hold]), entries(&[&args.write]));
+    (site.read, site.write) =
+        (entries(&[&args.read, if is_restricted { &hold } else { &[] }]), entries(&[&args.write]));
+    let is_own = |entry: &String| entry == "*" || entry.ends_with(&format!(":{name}"));
+    if is_restricted && !hold.is_empty() && !hold.iter().any(is_own) {
+        note(&format!("The site can write only what it holds, and --hold lacks its own partition: add '*:{name}'"));
+    }
     if args.key.is_none() {
         mesh = with_gateways(cluster, mesh).await?;
     }
@@ -81,7 +86,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
         (more([shared, site.write.unwrap_or_default()].concat()), more(site.read.unwrap_or_default()));
     note(&match is_restricted {
         true => format!("It may write *:{name}{written}, and also read *:all{read}. Its PeatPeer has these rights."),
-        false => "It may change and delete the documents of all sites: see kubectl peat check --production".to_owned(),
+        false => "Without the profile Production, it may change and delete the documents of all sites: see kubectl peat check --production".to_owned(),
     });
     args.manifest.iter().for_each(|path| note(&format!("The hub admits it once {} is applied.", path.display())));
     if args.manifest.is_some() && args.key.is_some() {

@@ -36,7 +36,7 @@ fn of_mesh(mesh: &PeatMesh, has_machines: bool) -> Vec<Finding> {
         let object = ObjectName::of("PeatMesh", &mesh.metadata);
         findings.extend(is_found.then(|| Finding::new(reason, object, problem, hint, docs)));
     };
-    let problem = "it has no profile: nothing makes it durable, holds back new pods, or restricts its sites";
+    let problem = "it has no profile, which gives it stores, holds back new pods, and restricts its sites";
     add(!spec.is_production(), "NoProfile", problem, "set spec.profile to Production", PROFILE);
     let problem = "it has one store: the documents end with that volume and the pods";
     let is_single = spec.stores().is_some_and(|stores| stores.replicas == 1);
@@ -56,7 +56,8 @@ fn of_mesh(mesh: &PeatMesh, has_machines: bool) -> Vec<Finding> {
     add(spec.expose.as_ref().is_some_and(is_unset), "PortsNotFixed", problem, hint, CHECK);
     let has_issuers = spec.sites.as_ref().is_some_and(|sites| !sites.issuers.is_empty());
     let problem = "its invitations name nobody who may sign orders, so agents of `peat-agent init` accept none";
-    let hint = "if your machines run the workload agent, add the line of `peat-agent issuer-key` to spec.sites.issuers";
+    let hint = "if your machines run the workload agent, add the line of `peat-agent issuer-key` to spec.sites.issuers, \
+                and run `peat-agent init --issuer LINE` on those that have joined";
     add(has_machines && !has_issuers, "NoIssuers", problem, hint, CHECK);
     findings
 }
@@ -66,12 +67,15 @@ fn of_site(mesh: &PeatMesh, peer: &PeatPeer, site: &SiteSpec) -> Option<Finding>
         Some(Finding::new(reason, ObjectName::of("PeatPeer", &peer.metadata), problem, hint, RIGHTS))
     };
     let shared = mesh.spec.sites.as_ref().map_or(&[][..], |sites| &sites.shared);
-    if !mesh.spec.is_production() && site.read.is_none() && site.write.is_none() {
-        let kept = shared.iter().map(|entry| format!(", {entry}")).collect::<String>();
-        let orders = if site.may_order { ", commands, desired and collection settings" } else { "" };
+    if !mesh.spec.is_production() {
+        let list =
+            |entries: &[&[String]]| entries.concat().iter().map(|entry| format!(", {entry}")).collect::<String>();
+        let written = list(&[shared, site.write.as_deref().unwrap_or_default()]);
+        let (name, read) = (peer.name_any(), list(&[site.read.as_deref().unwrap_or_default()]));
+        let orders = if site.may_order { ", commands, desired, collection settings" } else { "" };
         let problem = format!(
-            "it may read, change and delete all documents. With the profile it will write only ids that begin with its \
-             name and a colon{kept}{orders}, and also read ids that begin with `all:`"
+            "it may read, change and delete all documents. With the profile it will write only *:{name}{written}{orders}, \
+             and also read *:all{read}"
         );
         let hint = "grant what else it needs in spec.site.read, spec.site.write or the mesh's spec.sites.shared, or name \
                     it in its spec.exchange.local. Then set the profile";

@@ -12,7 +12,8 @@ mod yaml;
 pub use file::FileError;
 pub use layers::{Layers, variable_part};
 pub use settings::{Origin, Settings};
-pub use subcommand::{Inheritance, ServerSettings};
+pub(crate) use subcommand::FILE;
+pub use subcommand::{Inheritance, ServerSettings, existing_file};
 
 use crate::usage;
 use clap::error::ErrorKind;

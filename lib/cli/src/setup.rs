@@ -1,14 +1,12 @@
 //! What the `init` commands share: where a program has its files, how settings get into its configuration file, and
 //! how its service starts.
 
-use std::ffi::OsString;
+use crate::config::FILE;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-const FILE: &str = "config.yaml";
 
 /// Longest path of a Unix socket.
 const MAX_SOCKET_BYTES: usize = 107;
@@ -65,6 +63,16 @@ impl Folders {
         setting(&self.file(), key)
     }
 
+    /// Checks that the configuration file is not that of another program, which would have the key `foreign`.
+    ///
+    /// # Errors
+    /// It is.
+    pub fn check_is_own(&self, foreign: &str) -> io::Result<()> {
+        let refusal =
+            |_| io::Error::other(format!("{} is of another program: use another --dir", self.file().display()));
+        self.setting(foreign).map(refusal).map_or(Ok(()), Err)
+    }
+
     /// Creates or replaces a file in the folder of the configuration. Returns its path.
     ///
     /// # Errors
@@ -72,7 +80,7 @@ impl Folders {
     pub fn write(&self, name: &str, mode: u32, text: &str) -> io::Result<PathBuf> {
         let (path, new) = (self.config.join(name), self.config.join(format!("{name}.new")));
         let write = || {
-            fs::create_dir_all(&self.config)?;
+            fs::DirBuilder::new().recursive(true).mode(0o755).create(&self.config)?;
             let _ = fs::remove_file(&new);
             let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new)?;
             // A service with a user of its own must be able to read the configuration, whatever the umask is.
@@ -137,12 +145,6 @@ impl Folders {
 /// The value of `key` in a configuration file. Lists have commas.
 pub fn setting(file: &Path, key: &str) -> Option<String> {
     crate::config::value_in(&File::open(file).and_then(peat_files::text::read).ok()?, key)
-}
-
-/// The configuration file that `init` has written for this user, or else for the system.
-pub fn existing_file(program: &str, env: &dyn Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
-    let folders = env("HOME").map(|home| Path::new(&home).join(".config")).into_iter().chain(["/etc".into()]);
-    folders.map(|folder| folder.join(program).join(FILE)).find(|file| File::open(file).is_ok())
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ pub struct Hub {
     /// Certificate authorities of the relay as PEM. Empty: those that browsers trust.
     #[prost(string, tag = "5")]
     pub relay_ca: String,
-    /// Whether all sites are restricted, and not only those with [`Grants`].
+    /// Whether its sites are restricted.
     #[prost(bool, tag = "6")]
     pub restricts_sites: bool,
     /// What restricted sites may all read and write, as entries of [`Grants`].
@@ -102,7 +102,7 @@ pub struct Certificate {
     /// The end of its validity.
     #[prost(uint64, tag = "7")]
     pub not_after: u64,
-    /// With these, the site is restricted whatever the [`Hub`] says.
+    /// What else it may do if the [`Hub`] restricts its sites.
     #[prost(message, optional, tag = "8")]
     pub grants: Option<Grants>,
 }

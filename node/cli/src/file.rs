@@ -12,8 +12,8 @@ use std::time::Duration;
 pub enum FileCommand<Api: Args> {
     /// Store a file, or all files of a folder. Other nodes fetch it when they want it
     #[command(
-        after_help = "Examples:\n  peat-node file put north.pdf charts/\n  peat-node file put ./photos aurora/photos \
-                            --ttl 30d\n  tar -c logs | peat-node file put - aurora/logs.tar --to harbour"
+        after_help = "Examples:\n  peat-node file put north.pdf charts/\n  peat-node file put ./photos aurora:photos \
+                            --ttl 30d\n  tar -c logs | peat-node file put - aurora:logs.tar --to harbour"
     )]
     Put {
         #[command(flatten)]
@@ -22,8 +22,8 @@ pub enum FileCommand<Api: Args> {
         api: Api,
     },
     /// Fetch a file from the mesh, and write it. If the command is stopped, the node goes on fetching
-    #[command(after_help = "Examples:\n  peat-node file get charts/north.pdf\n  peat-node file get aurora/photos/ \
-                            ./photos\n  peat-node file get aurora/logs.tar - --wait 10m | tar -x")]
+    #[command(after_help = "Examples:\n  peat-node file get charts/north.pdf\n  peat-node file get aurora:photos/ \
+                            ./photos\n  peat-node file get aurora:logs.tar - --wait 10m | tar -x")]
     Get {
         /// Name of the file. With `/` at its end: all files below that
         name: String,

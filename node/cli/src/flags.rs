@@ -58,7 +58,7 @@ pub struct NodeFlags {
     /// that is alone in its mesh does not wait [default: 0]
     #[arg(long, value_name = "SECONDS")]
     pub first_sync_timeout_secs: Option<String>,
-    /// In a cluster that is a site: end that wait once the node has the documents of its own cluster [default: false]
+    /// In a cluster: end that wait once the node has the documents of the pods and stores there [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub first_sync_without_hub: Option<String>,
     /// Log level (`error`, `warn`, `info`, `debug` or `trace`), or a filter such as `info,peat=debug`. `peat-node
@@ -264,7 +264,7 @@ pub struct UnmanagedFlags {
     #[arg(long, value_name = "FILE")]
     pub join_file: Option<String>,
     /// With --join-file: collections that never leave this machine, and in which it may write any document. Separate them
-    /// by commas [default: none]
+    /// by commas [default: no collection]
     #[arg(long, value_name = "COLLECTION", value_delimiter = ',')]
     pub local_collections: Vec<String>,
     /// Name of the mesh. Only nodes with the same name connect [default: peat-default]

@@ -27,7 +27,7 @@ pub struct SiteState {
 /// The rights of a site in the form of the engine.
 pub fn rights_of(site: &Certificate) -> Rights {
     let Grants { read, write } = site.grants.clone().unwrap_or_default();
-    Rights { may_order: site.may_order, is_restricted: site.grants.is_some(), read, write }
+    Rights { may_order: site.may_order, read, write }
 }
 
 impl SiteState {

@@ -395,7 +395,9 @@ fn example_files_configure_a_node() {
     let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/local/bin/peat-node ")).unwrap();
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("key"), KEY).unwrap();
+    std::fs::write(folder.path().join("config.yaml"), "files: wanted").unwrap();
     let folder = folder.path().to_str().unwrap();
+    let start = start.replace("/etc/peat-node", folder);
     let start = start.replace("${STATE_DIRECTORY}", folder).replace("${CREDENTIALS_DIRECTORY}", folder);
     let cases: [(Vec<(String, String)>, String); 2] = [(of_compose, String::new()), (of_unit, start)];
     for (variables, args) in cases {

@@ -33,6 +33,7 @@ fn sample_mesh_shows_the_defaults() {
     assert!(validate(&mesh).is_ok());
     let mut defaults = mesh.spec.clone();
     defaults.injection = peat_crds::PeatMeshSpec::default().injection;
+    assert!(defaults.profile.take().is_some());
     assert_eq!(defaults.persistence.take(), serde_yaml::from_str("{}").ok());
     assert_eq!(defaults, peat_crds::PeatMeshSpec::default());
 }

@@ -112,7 +112,14 @@ fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<String>) {
         let for_all_keys = rule.as_str().map(|rule| json!(rule.replace(keys, "self.requests.all(k, ")));
         old_rules.contains(rule) || for_all_keys.is_some_and(|rule| old_rules.contains(&rule))
     };
-    let is_harmless = |rule: &Value| is_old(rule) || is_about_new_field(rule) || is_about_new_value(rule);
+    // An old rule with one more alternative accepts all that it accepted.
+    let is_wider = |rule: &Value| {
+        let parts = rule.as_str().and_then(|rule| rule.strip_suffix(')')?.rsplit_once(" || has(self."));
+        parts
+            .is_some_and(|(first, field)| old_rules.contains(&json!(first)) && field.chars().all(char::is_alphanumeric))
+    };
+    let is_harmless =
+        |rule: &Value| is_old(rule) || is_wider(rule) || is_about_new_field(rule) || is_about_new_value(rule);
     let added = rules(new).into_iter().filter(|rule| !is_harmless(rule));
     changes.extend(added.map(|rule| format!("{path}: new validation rule {rule}")));
 

@@ -5,14 +5,23 @@
 //! names a data folder or an address, and so means another server.
 
 use super::{Layers, Origin, Sources, UsageError, file, trimmed};
-use crate::setup;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 
 const CONFIG: &str = "config";
+
+/// The name of the file that `init` writes.
+pub(crate) const FILE: &str = "config.yaml";
+
+/// The configuration file that `init` has written for this user, or else for the system.
+pub fn existing_file(program: &str, env: &dyn Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
+    let folders = env("HOME").map(|home| Path::new(&home).join(".config")).into_iter().chain(["/etc".into()]);
+    folders.map(|folder| folder.join(program).join(FILE)).find(|file| File::open(file).is_ok())
+}
 
 /// The settings of the server by flag. Lists have commas.
 pub type ServerSettings<'a> = BTreeMap<&'a str, String>;
@@ -70,7 +79,7 @@ pub(super) fn complete(
         layers.flags(program).filter_map(|(flag, arg)| Some((flag, variable(arg)?))).collect();
     let named = matches.get_one::<PathBuf>(CONFIG).cloned().or_else(|| settings.get(CONFIG).map(PathBuf::from));
     let is_other = layers.subcommands.selectors.iter().any(|id| is_set(id));
-    let path = named.or_else(|| setup::existing_file(program.get_name(), env).filter(|_| !is_other));
+    let path = named.or_else(|| existing_file(program.get_name(), env).filter(|_| !is_other));
     if let Some(path) = &path {
         for (flag, value) in file::read(path, layers, program, &mut Vec::new())? {
             settings.entry(flag).or_insert(value);

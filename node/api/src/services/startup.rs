@@ -55,6 +55,10 @@ impl StartupGate {
         match timeout(limit, started).await {
             Ok(Some(())) => Ok(()),
             Ok(None) => Err(HandleError::Stopped.into_status()),
+            Err(_) if self.handle.kinds().is_ok() => Err(ConnectError::unavailable(
+                "the node is starting: it waits for its first sync. `peat-node status` shows its peers, and in a cluster \
+                 `kubectl peat check` its stores",
+            )),
             Err(_) => Err(starting.into_status()),
         }
     }

@@ -21,6 +21,7 @@ const KEY: &str = "key";
 pub(super) fn run(InitArgs { invitation, shared_key_file, dir }: InitArgs) -> Result<(), CommandError> {
     let failed = |error: io::Error| CommandError::Failed(error.to_string());
     let folders = Folders::new("peat-node", SOCKET, dir.as_deref()).map_err(failed)?;
+    folders.check_is_own("state-path").map_err(failed)?;
     let has = |name: &str| folders.config.join(name).exists();
     let mut settings = vec![
         ("data-dir", folders.state.display().to_string(), "The documents, and the key of this node."),

@@ -28,7 +28,8 @@ pub(super) fn run(
         Resettable::Site => (
             vec![keys.join(site_state::FILE)],
             "the node is no site",
-            "The node has forgotten its hub. The hub of its next invitation gets its documents.",
+            "The node has forgotten its hub. With its old invitation it would join that again, so give it the new one before \
+             it starts, as by `peat-node init FILE`. The new hub gets its documents.",
         ),
         Resettable::FirstSync => (
             vec![data.join(FIRST_SYNC_FILE)],

@@ -56,7 +56,9 @@ pub(super) fn unsent(documents: u64, oldest: Option<&Timestamp>, reason: Option<
         Some(UnsentReason::UNSENT_REASON_IN_TRANSIT) => " (in transit)",
         Some(UnsentReason::UNSENT_REASON_OFFLINE) => " (offline)",
         Some(UnsentReason::UNSENT_REASON_SYNC_OFF) => " (sync is off)",
-        Some(UnsentReason::UNSENT_REASON_REFUSED_BY_POLICY) => " (refused by an access policy)",
+        Some(UnsentReason::UNSENT_REASON_REFUSED_BY_POLICY) => {
+            " (refused by an access policy, or by the rights of the site)"
+        }
         Some(UnsentReason::UNSENT_REASON_NOT_HELD) => " (no connected peer holds them)",
         Some(UnsentReason::UNSENT_REASON_PEER_DISK_FULL) => " (the peer's disk is full)",
         Some(UnsentReason::UNSENT_REASON_PEER_DISK_FAILED) => " (the peer's disk fails)",

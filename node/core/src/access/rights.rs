@@ -13,8 +13,6 @@ use peat_names::hold::ANY;
 pub struct Rights {
     /// Whether it may write the [`ORDER_COLLECTIONS`].
     pub may_order: bool,
-    /// Whether it is restricted even if the hub does not restrict all sites.
-    pub is_restricted: bool,
     /// What else it may read.
     pub read: Vec<String>,
     /// What else it may read and write.
@@ -23,13 +21,13 @@ pub struct Rights {
 
 impl Rights {
     /// Those of a place that may order, and has no entries.
-    pub const ORDERING: Self = Self { may_order: true, is_restricted: false, read: Vec::new(), write: Vec::new() };
+    pub const ORDERING: Self = Self { may_order: true, read: Vec::new(), write: Vec::new() };
 }
 
 /// What a hub says about all its sites.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SiteRules {
-    /// Whether all are restricted.
+    /// Whether they are restricted. Otherwise the entries of [`Rights`] have no effect.
     pub restricts_all: bool,
     /// What restricted sites may read and write, as entries of [`Rights`].
     pub shared: Vec<String>,
@@ -60,7 +58,7 @@ impl<'a> Restriction<'a> {
         let written = rules.shared.iter().chain(&rights.write).map(|text| parse(text, true));
         let entries =
             usual.into_iter().chain(orders).chain(written).chain(rights.read.iter().map(|it| parse(it, false)));
-        (rules.restricts_all || rights.is_restricted).then(|| Self(entries.collect()))
+        rules.restricts_all.then(|| Self(entries.collect()))
     }
 
     /// `partition`: None for those that no entry names.
@@ -113,7 +111,7 @@ mod tests {
             let (collection, id) = document.split_once('/').unwrap();
             let key = Key::new(&Collection::parse(collection).unwrap(), id).unwrap();
             let Permission { read, write } = granted.at(collection, key.partition());
-            if policy == "* both *" && (hub.rules.restricts_all || rights.is_restricted) {
+            if policy == "* both *" && hub.rules.restricts_all {
                 assert_eq!(site.check_write(&key).is_ok(), write, "{document}");
             }
             [['-', '?'], ['r', 'w']][usize::from(read)][usize::from(write)]
@@ -141,9 +139,9 @@ mod tests {
     }
 
     #[test]
-    fn without_the_profile_only_a_site_with_entries_is_restricted() {
-        let of = |rights| rights_for("* both *", SiteRules::default(), &rights, "logs/borealis:1 logs/aurora:1");
-        assert_eq!([of(Rights::default()), of(Rights { is_restricted: true, ..Rights::default() })], ["ww", "-w"]);
+    fn entries_restrict_nobody_without_the_profile() {
+        let rights = Rights { read: texts("charts"), ..Rights::default() };
+        assert_eq!(rights_for("* both *", SiteRules::default(), &rights, "logs/borealis:1 charts/1"), "ww");
     }
 
     #[test]

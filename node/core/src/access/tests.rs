@@ -56,10 +56,17 @@ fn everybody_reads_policies_and_named_peers_write_them() {
 }
 
 #[test]
+fn restricting_commands_and_not_desired_gives_a_warning() {
+    let warnings =
+        |names| AccessPolicy::parse_with_warnings(&format!("{names} write nobody\n* both *")).unwrap().1.len();
+    assert_eq!(["commands", "commands,desired"].map(warnings), [1, 0]);
+}
+
+#[test]
 fn commas_separate_collections_and_may_be_part_of_a_name() {
-    for names in ["commands,reports", "commands, reports", "reports,commands,"] {
+    for names in ["charts,reports", "charts, reports", "reports,charts,"] {
         let file = format!("{names} write nobody\n* both *");
-        assert_eq!(["commands", "reports", names].map(|name| of(&file, A, name)), [READ; 3], "{names}");
+        assert_eq!(["charts", "reports", names].map(|name| of(&file, A, name)), [READ; 3], "{names}");
         assert_eq!(of(&file, A, "other"), Permission::ALL);
         assert_eq!(AccessPolicy::parse_with_warnings(&file).unwrap().1, []);
     }

@@ -7,6 +7,7 @@
 //! Only neighbours that hold all that this node holds can complete its first sync.
 
 use super::MeshEngine;
+use crate::access::Origin;
 use crate::neighbour::Neighbour;
 use crate::peers::{PeerState, PeerView};
 use crate::sync::frame::Stage;
@@ -61,6 +62,17 @@ impl MeshEngine {
         } else {
             FirstSync::Waiting
         }
+    }
+
+    /// Whether this node, whose first sync is not done, has caught up with all nodes of its site that it expects and can
+    /// reach. Those may still wait for a hub, or for an external node.
+    pub(super) fn has_met_own_site(&self) -> bool {
+        let own = || self.neighbours.values().filter(|neighbour| *neighbour.origin() == Origin::OwnSite);
+        self.local.stage != Stage::Done
+            && !self.first_sync.expects_peers
+            && own().any(Neighbour::covers)
+            && own().all(Neighbour::had_caught_up)
+            && !self.peers.views().any(|peer| is_missed(&peer) && peer.failures == 0)
     }
 
     /// Decides on the stage, and asks neighbours what is left to know. Call once for each batch.

@@ -23,8 +23,8 @@ pub struct Stats {
     pub replication: Replication,
     /// How far the first sync is.
     pub first_sync: FirstSync,
-    /// Whether it has had the documents of all peers that it knows or expects, even if those still wait for theirs.
-    pub has_met_all: bool,
+    /// During the first sync: whether it has had the documents of all nodes of its own site that can be reached.
+    pub has_met_own_site: bool,
     /// Writes that no peer has confirmed.
     pub unsent: UnsentWrites,
     /// Files whose content has no receipt.
@@ -80,7 +80,7 @@ impl MeshEngine {
             sync_active: self.sync_active,
             replication: self.local.custody.replication(),
             first_sync: self.first_sync(),
-            has_met_all: self.local.stage >= crate::sync::frame::Stage::HasMetAll,
+            has_met_own_site: self.has_met_own_site(),
             unsent: self.local.custody.unsent.count(self.common_obstacle(self.neighbours.values())),
             unsent_files: self.local.custody.files_without_copy().0.unwrap_or_default(),
             unsent_since: self.local.custody.unsent.oldest(),

@@ -38,10 +38,10 @@ impl NodeHandle {
 
     /// Lets calls through once the first sync is done, at the latest after `limit`.
     ///
-    /// `is_managed`: an operator names all peers, so that a node without any has nothing to wait for. `without_hub`: in
-    /// a site, the documents of all those peers are enough.
+    /// `is_managed`: an operator names all peers, so that a node without any has nothing to wait for. `without_hub`:
+    /// the documents of its own cluster are enough.
     pub async fn release_after_first_sync(self, limit: Duration, is_managed: bool, without_hub: bool) {
-        let has_own_site = || self.view().is_some_and(|view| view.stats.has_met_all && view.stats.not_at_hub.is_some());
+        let has_own_site = || self.view().is_some_and(|view| view.stats.has_met_own_site);
         let wait = async {
             loop {
                 // Read first: the driver has the operator's peers by the time that this is true.
@@ -49,7 +49,7 @@ impl NodeHandle {
                 match self.first_sync_when(|_| true).await? {
                     FirstSync::Done => return Ok::<_, HandleError>("the first sync is done"),
                     FirstSync::Alone if knows_all_peers => return Ok("the node is alone in its mesh"),
-                    _ if without_hub && knows_all_peers && has_own_site() => {
+                    FirstSync::Waiting if without_hub && knows_all_peers && has_own_site() => {
                         return Ok("it has the documents of its site");
                     }
                     FirstSync::Alone | FirstSync::Waiting | FirstSync::Running => sleep(4 * POLL_INTERVAL).await,

@@ -22,7 +22,10 @@ async fn profile_is_added_to_a_running_mesh_and_rights_follow_the_peat_peer() ->
     let mut ship = hub.machine("ship", &["--local-collections=cache"]).await?;
     crosses(&gateway, &ship, "ferry:1").await?;
     let findings = refusal(hub.peat(&["check", "--production"]).await);
-    assert!(findings.contains("NoProfile") && findings.contains("name and a colon, chat, and also read"), "{findings}");
+    assert!(
+        findings.contains("NoProfile") && findings.contains("write only *:ship, chat, and also read"),
+        "{findings}"
+    );
 
     // It knows nothing of the profile, and so only the hub can refuse this.
     ship.kill();

@@ -172,8 +172,8 @@ spec:
                   read:
                     description: |-
                       What a restricted site may read besides its own partition and the partition `all`: collections (`charts`), one
-                      partition of one (`logs:fleet`), one partition of all (`*:fleet`), or `*`. With this field or `write`, the site is
-                      restricted also without the profile Production.
+                      partition of one (`logs:fleet`), one partition of all (`*:fleet`), or `*`. Sites are restricted if their hub has
+                      the profile Production.
                     items:
                       maxLength: 127
                       pattern: ^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$
