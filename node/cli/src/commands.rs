@@ -27,6 +27,7 @@ use peat_cli::value::collections;
 use peat_client::{Client, Options, OptionsError};
 use peat_files::text::given;
 use peat_node_core::ids::Collection;
+use peat_proto::sidecar::peat::node::v1::{ListRequest, ListResponse};
 use std::env;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -140,6 +141,12 @@ fn check_collection(name: &str) -> Result<(), CommandError> {
         let rule = "a name has 1 to 255 bytes, without `:` and control characters";
         CommandError::Failed(format!("`{name}`: {error}; {rule}"))
     })
+}
+
+/// A page with at most one document, which shows whether a collection has any.
+async fn first_page(client: &Client, collection: &str) -> Result<ListResponse, CommandError> {
+    let request = ListRequest { collection: collection.to_owned(), page_size: 1, ..Default::default() };
+    Ok(client.call(client.node.list_with_options(request, client.deadline())).await?.into_owned())
 }
 
 /// The data folder of `--data-dir`, or the default.

@@ -14,7 +14,6 @@ use peat_archive::{Key, MAGIC, Reader, Summary};
 use peat_cli::output::{ErrorChain, printable};
 use peat_files::text::given;
 use peat_node_core::ids::FILE_COLLECTION;
-use peat_proto::sidecar::peat::node::v1 as node;
 use peat_store::backup::{self, BackupError, Counts};
 use peat_store::encryption::at_rest::StoreKeys;
 use peat_store::sync;
@@ -74,9 +73,7 @@ fn check_left_out(path: PathBuf, left_out: u64) -> Result<(), CommandError> {
 /// Says that the content of files is left out, if there are any.
 async fn note_files(api: &ClientArgs) -> Result<(), CommandError> {
     let client = super::connect(api)?;
-    let request = node::ListRequest { collection: FILE_COLLECTION.to_owned(), page_size: 1, ..Default::default() };
-    let listed = client.call(client.node.list_with_options(request, client.deadline())).await;
-    if listed.is_ok_and(|page| !page.view().documents.is_empty()) {
+    if super::first_page(&client, FILE_COLLECTION).await.is_ok_and(|page| !page.documents.is_empty()) {
         writeln!(
             io::stderr(),
             "note: the backup has the names of files, but not their content: add --complete for that"

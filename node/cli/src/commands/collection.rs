@@ -1,11 +1,10 @@
 //! `peat-node collection`. The API replaces all settings of a collection, so `set` reads them first.
 
 use super::output::{Printer, enum_name};
-use super::{CommandError, check_collection, connect, sync_state};
+use super::{CommandError, check_collection, connect, first_page, sync_state};
 use crate::collection::{CollectionCommand, Lifetime, Priority, Rule, SetArgs};
 use crate::{CollectionArgs, Format};
 use peat_client::Client;
-use peat_proto::sidecar::peat::node::v1 as node;
 use peat_proto::sidecar::peat::sidecar::v1 as proto;
 use proto::{CollectionConfig, CollectionPriority, DeletionPolicy, EffectiveConfig, MergeRuleKind};
 use serde_json::json;
@@ -48,8 +47,7 @@ async fn set(args: SetArgs) -> Result<(), CommandError> {
     let proto::GetCollectionConfigResponse { config, effective, .. } = read(&client, name).await?;
     let is_shorter = |seconds| effective.expires_after_secs.is_none_or(|old| seconds < old);
     if !args.yes && args.expire_after.and_then(|Lifetime(seconds)| seconds).is_some_and(is_shorter) {
-        let request = node::ListRequest { collection: name.clone(), page_size: 1, ..Default::default() };
-        let page = client.call(client.node.list_with_options(request, client.deadline())).await?.into_owned();
+        let page = first_page(&client, name).await?;
         if page.partial || !page.documents.is_empty() {
             let effect = "Those that are older would be deleted on all nodes, for good: add --yes to allow that";
             return Err(CommandError::Failed(format!("nothing was changed: `{name}` has documents. {effect}")));

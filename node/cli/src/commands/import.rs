@@ -16,7 +16,6 @@ use super::output::{Printer, Progress, plural};
 use crate::ImportArgs;
 use peat_cli::output::printable;
 use peat_client::lines::{self, ImportError, Outcome};
-use peat_proto::sidecar::peat::node::v1::ListRequest;
 use plan::Plan;
 use serde_json::json;
 use std::fs::File;
@@ -35,12 +34,10 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
     let file = (args.file != "-").then(|| File::open(&args.file)).transpose();
     let file = file.map_err(|source| CommandError::Read { from: from.clone(), source })?;
     let mut counts = Counts::new(args.only_held);
-    if let Some(name) = args.collection.as_ref().filter(|_| !args.keep_existing) {
-        let request = ListRequest { collection: name.clone(), page_size: 1, ..Default::default() };
-        let listed = client.call(client.node.list_with_options(request, client.deadline())).await;
-        if listed.is_ok_and(|page| !page.view().documents.is_empty()) {
-            super::output::note(&format!("`{name}` has documents: those with an id of the file are replaced"));
-        }
+    if let Some(name) = args.collection.as_ref().filter(|_| !args.keep_existing)
+        && super::first_page(&client, name).await.is_ok_and(|page| !page.documents.is_empty())
+    {
+        super::output::note(&format!("`{name}` has documents: those with an id of the file are replaced"));
     }
     let result = if let Some(collection) = args.collection.clone() {
         let options = args.clone();
