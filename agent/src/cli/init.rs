@@ -93,7 +93,10 @@ fn read_invitation(path: &Path) -> Result<Invitation, CommandError> {
 /// Adds `lines` to the file of issuers. Each replaces that of the same name. Returns all names.
 fn add_issuers(folders: &Folders, lines: &[String]) -> Result<Vec<String>, CommandError> {
     let (path, name) = (folders.config.join(ISSUERS), |line: &str| line.split_whitespace().next().map(str::to_owned));
-    let old = fs::read_to_string(&path).unwrap_or_default();
+    let old = match File::open(&path).and_then(text::read) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        read => read.map_err(|error| CommandError::Failed(format!("read {}: {error}", path.display())))?,
+    };
     let kept = old.lines().filter(|old| lines.iter().all(|new| name(new) != name(old)));
     let text: String = kept.chain(lines.iter().map(String::as_str)).map(|line| format!("{line}\n")).collect();
     Issuers::parse(&text).map_err(|reason| CommandError::Usage(format!("--issuer: the list of issuers {reason}")))?;

@@ -17,6 +17,9 @@ async fn machine_runs_signed_and_sealed_orders_and_no_others() {
     assert!(bash.try_run("peat-agent init --dir .config/peat-agent").unwrap_err().contains("peat-node init"));
     bash.run("peat-node init --dir .config/peat-node && peat-agent init --dir .config/peat-agent");
     assert!(bash.try_run("peat-agent init --dir .config/peat-node").unwrap_err().contains("of another program"));
+    // The orders below need the issuer that this file has.
+    bash.run("(cd .config/peat-agent && iconv -t UTF-16 issuers > saved && mv saved issuers)");
+    bash.run("peat-agent init --dir .config/peat-agent");
     let start = |name: &str, flags: &[&str]| {
         let mut command = Command::new(program(name));
         command.arg("--config").arg(home.path().join(format!(".config/{name}/config.yaml"))).args(flags);
