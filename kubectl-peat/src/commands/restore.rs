@@ -176,7 +176,8 @@ fn print(format: Format, objects: &MeshObjects, summary: Summary) -> Result<(), 
     if sites > 0 {
         note("Sites return by themselves if the hub has the addresses that they know: see kubectl peat sites");
         note(
-            "They bring later changes only of documents that they may write: see docs/kubernetes/sites.md#restore-a-hub",
+            "They bring later changes only of documents that they may write. Run kubectl peat check in each: it reports \
+             the others as WritesNotAtHub",
         );
     }
     Ok(())

@@ -53,7 +53,7 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    /// What neighbours are told about the disk.
+    /// The state of the disk that this node reports to its neighbours.
     pub(crate) fn disk_state(&self) -> Option<StorageFault> {
         self.disk_fault.or_else(|| self.is_full.then_some(StorageFault::DiskFull))
     }

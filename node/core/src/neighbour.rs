@@ -19,6 +19,7 @@ use crate::sync::one_way::OneWay;
 use crate::sync::outbox::{Outbox, Since};
 use crate::sync::pieces::Assembly;
 use crate::sync::recent::Recent;
+use audit::Audit;
 use comparison::Comparisons;
 use delete_probes::DeleteProbes;
 use receipts::Receipts;
@@ -27,6 +28,7 @@ use std::time::Duration;
 
 mod ack_frames;
 mod acks;
+mod audit;
 mod collected;
 mod compare;
 mod comparison;
@@ -99,6 +101,7 @@ pub(crate) struct Neighbour {
     acks: [BTreeMap<Key, u64>; 2],
     receipts: Receipts,
     deletes: DeleteProbes,
+    audit: Audit,
     /// Whether a caller waits until the peer has everything.
     is_awaited: bool,
     /// Whether to tell the peer that this node shuts down.
@@ -172,6 +175,7 @@ impl Neighbour {
             acks: Default::default(),
             receipts: Receipts::default(),
             deletes: DeleteProbes::default(),
+            audit: Audit::Idle,
             is_awaited: false,
             must_send_shutdown: false,
             must_send_clock: true,

@@ -86,6 +86,7 @@ impl Neighbour {
                 } else if !local.is_leaving {
                     // A node that shuts down accepts no documents.
                     self.request(&key);
+                    self.postpone_audit();
                 }
             }
             Containment::Contains | Containment::Lacks => {
@@ -124,6 +125,7 @@ impl Neighbour {
             }
             if local.replica.index.version(&key) == before {
                 self.one_way.refuse(&key, number, obstacle);
+                self.count_refusal(local, &key);
                 events.push(Event::Refused(key));
             } else {
                 self.ask_about(&key);

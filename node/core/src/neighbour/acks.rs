@@ -46,7 +46,7 @@ impl Neighbour {
 
     /// What the peer is asked to acknowledge; none: everything.
     pub(super) fn ack_scope(&self) -> Option<&Scope> {
-        if self.must_ack_everything() { self.flow.confirmable_there() } else { Some(self.flow.probed_there()) }
+        if self.probes_all() { self.flow.confirmable_there() } else { Some(self.flow.probed_there()) }
     }
 
     /// Starts over, as if the peer had acknowledged nothing.

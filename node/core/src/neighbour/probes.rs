@@ -19,13 +19,13 @@ impl Neighbour {
             return Some(Frame::ProbeResult(answers));
         }
         // While content is on its way, the digests differ for a known reason.
-        if self.must_ack_everything() && !self.outbox.is_empty() {
+        if self.probes_all() && !self.outbox.is_empty() {
             return None;
         }
         let scope = self.ack_scope().cloned();
         let view = local.replica.index.view(scope.as_ref());
         let probes = self.one_way.take_probes(MAX_BUCKETS, |bucket| view.short_digest(bucket));
-        let is_of_all = self.must_ack_everything() && scope.is_some();
+        let is_of_all = self.probes_all() && scope.is_some();
         (!probes.is_empty()).then(|| if is_of_all { Frame::ProbeAll(probes) } else { Frame::Probe(probes) })
     }
 
@@ -50,7 +50,10 @@ impl Neighbour {
         let (view, mut has_equal_rows) = (local.replica.index.view(inbound.as_ref()), false);
         for (bucket, theirs) in buckets {
             let outcome = ProbeOutcome::of(view.short_digest(bucket), view.count(bucket), theirs);
-            has_equal_rows |= bucket == Bucket::ROOT && outcome == ProbeOutcome::Same;
+            if bucket == Bucket::ROOT {
+                has_equal_rows |= outcome == ProbeOutcome::Same;
+                self.plan_audit(outcome != ProbeOutcome::Differs);
+            }
             let sends_deletes = is_of_all || self.has_receipts();
             if outcome == ProbeOutcome::Differs && !sends_deletes && view.is_listable(bucket, MAX_LISTED) {
                 // The only way to learn of tombstones that an earlier release has collected is to request the
@@ -87,7 +90,7 @@ impl Neighbour {
                 ProbeOutcome::Same if local.custody.handoff.count == 0 => {}
                 ProbeOutcome::Same => stored.extend(view.below(bucket, None).map(|(key, _)| key.clone())),
                 ProbeOutcome::Empty if is_leaving => self.one_way.retry_bucket_later(bucket),
-                ProbeOutcome::Empty if !self.must_ack_everything() => {
+                ProbeOutcome::Empty if !self.probes_all() => {
                     view.below(bucket, None).for_each(|(key, _)| self.enqueue(key, Since::Start));
                 }
                 // One more probe after all documents costs less than an acknowledgement for each.

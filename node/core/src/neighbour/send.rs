@@ -77,6 +77,7 @@ impl Neighbour {
             self.report_disk(local.disk_state());
         }
         self.ask_about_overdue(local);
+        self.advance_audit();
     }
 
     fn urgent_frame(&mut self, local: &mut Local, batch: &PendingRows<'_>) -> Option<Frame> {

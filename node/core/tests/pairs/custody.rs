@@ -266,6 +266,48 @@ fn site_counts_what_the_hub_lacks_although_a_sibling_has_it() {
     assert_eq!(not_at_hub(&pod), Some((1, Obstacle::Offline)), "the hub has the first write");
 }
 
+#[test]
+fn site_counts_what_a_restored_hub_has_lost_of_documents_that_the_site_may_only_read() {
+    type Change = fn(&mut TestNode);
+    let changes: [(Change, usize); 5] = [
+        (|_| {}, 0),
+        (|hub| hub.merge("charts/1", r#"{"depth":7}"#), 1),
+        (|hub| charts(50..150).for_each(|id| hub.put(&id, "{}")), 100),
+        (|hub| drop(hub.write("charts/1", Edit::Delete, Condition::Always)), 1),
+        (|hub| delete_and_collect(hub, charts(0..2)), 2),
+    ];
+    let start = |hub: &mut TestNode| {
+        hub.origin = Origin::Other { place: Place::Hub, rights: peat_node_core::access::Rights::ORDERING.into() };
+        hub.set_policy(read_only_charts());
+    };
+    let talk_long = |hub: &mut TestNode, ship: &mut TestNode| (0..6).for_each(|_| talk(hub, ship));
+    let not_at_hub = |node: &TestNode| node.stats().not_at_hub.map(|unsent| (unsent.documents, unsent.obstacle));
+    for (number, (change, lost)) in changes.into_iter().enumerate() {
+        let (mut hub, mut ship) = (TestNode::new(1), TestNode::new(2));
+        ship.tell(Input::Border(Border { place: Some(Place::Site("aurora".into())), ..Border::default() }));
+        charts(0..50).for_each(|id| hub.put(&id, "{}"));
+        start(&mut hub);
+        talk(&mut hub, &mut ship);
+        part(&mut hub, &mut ship);
+        let mut restored = hub.backup(3);
+        change(&mut hub);
+        start(&mut hub);
+        talk_long(&mut hub, &mut ship);
+        assert_eq!(not_at_hub(&ship), Some((0, Obstacle::InTransit)), "case {number}");
+        part(&mut hub, &mut ship);
+
+        start(&mut restored);
+        restored.put("charts/new", "{}");
+        talk_long(&mut restored, &mut ship);
+        let obstacle = if lost == 0 { Obstacle::InTransit } else { Obstacle::Policy };
+        assert_eq!(not_at_hub(&ship), Some((lost, obstacle)), "case {number}");
+
+        restored.set_policy(AccessPolicy::default());
+        talk_long(&mut restored, &mut ship);
+        assert_eq!((not_at_hub(&ship), restored.digest()), (Some((0, Obstacle::InTransit)), ship.digest()));
+    }
+}
+
 fn aurora(send: &[&str]) -> Input {
     let send = Some(send.iter().map(|name| (*name).to_owned()).collect());
     Input::Border(Border { place: Some(Place::Site("aurora".into())), send, ..Border::default() })

@@ -97,7 +97,11 @@ pub fn condition(writes: Option<&NotAtHub>) -> NewCondition {
         Some(IN_TRANSIT) => (IN_TRANSIT, "in transit"),
         Some(OFFLINE) => (OFFLINE, "the hub is not connected"),
         Some(SYNC_OFF) => (SYNC_OFF, "sync is off, here or at the hub"),
-        Some(REFUSED_BY_POLICY) => (REFUSED_BY_POLICY, "refused by an access policy or by the hub's spec.exchange"),
+        Some(REFUSED_BY_POLICY) => (
+            REFUSED_BY_POLICY,
+            "refused by an access policy, the site's rights or the hub's spec.exchange. If the hub was restored from a \
+             backup, they may be its own later changes",
+        ),
         Some(NOT_HELD) => (NOT_HELD, "outside the part that the hub holds"),
         Some(PEER_DISK_FULL) => (PEER_DISK_FULL, "the disk of the hub's gateway is full"),
         Some(PEER_DISK_FAILED) => (PEER_DISK_FAILED, "the disk of the hub's gateway fails"),
