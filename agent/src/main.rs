@@ -17,6 +17,41 @@ use std::time::Duration;
 /// How long the process waits for background threads after the agent has stopped. Nobody needs their results.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_millis(500);
 
+const SUMMARY: &str = "\
+Commands for this machine:
+  init        Write a safe configuration, and start the service
+  ps          List the workloads
+  status      Show the details of a workload
+  logs        Print the output of a workload
+  apply       Create or update workloads from manifests
+  delete      Stop and remove workloads
+  start       Start a workload that was stopped
+  stop        Stop a workload and keep it
+  rollback    Run the previous revision of a workload again
+  drain       Stop all workloads for maintenance, until `undrain`
+  health      Show whether Docker and libvirt answer
+
+Commands for the machines of a mesh:
+  order       Send a signed order to machines, also to those that are offline
+  fleet       List the machines and their workloads
+  issuer-key  Create a key that signs orders
+
+Options:
+  --config <FILE>        YAML file with values for these options
+  --print-config         Print the value of every option and its origin
+  --node-id <NAME>       Name by which orders address this machine
+  --node-api <URL>       API of the Peat node that connects it to the mesh
+  --mesh-issuers <FILE>  Public keys of those who may sign orders
+  --node-labels <LABEL>  Labels by which orders select it: NAME=VALUE
+  --log-level <FILTER>   `error`, `warn`, `info`, `debug` or `trace`
+
+Example:
+  peat-agent manifest -- docker run --name web -p 8080:80 nginx > web.yaml
+  peat-agent apply -f web.yaml --wait
+  peat-agent ps
+
+`peat-agent --help` lists all commands and options.";
+
 /// Runs containers, compose projects and virtual machines of this machine, also without a control plane in reach.
 ///
 /// Without a command the agent runs until SIGTERM or Ctrl-C. The commands talk to a running agent.
@@ -24,7 +59,8 @@ const BACKGROUND_TIMEOUT: Duration = Duration::from_millis(500);
 /// Every flag of the agent is also an environment variable (--grpc-port is PEAT_AGENT_GRPC_PORT, or PERSYS_GRPC_PORT as
 /// for the Persys compute agent), and a key of the file that --config names. The first of them that has a value wins.
 #[derive(Debug, Parser)]
-#[command(name = "peat-agent", version, after_long_help = cli::HELP, args_conflicts_with_subcommands = true)]
+#[command(name = "peat-agent", version, args_conflicts_with_subcommands = true)]
+#[command(after_help = SUMMARY, after_long_help = cli::HELP)]
 struct Program {
     #[command(subcommand)]
     command: Option<cli::Command>,

@@ -6,6 +6,35 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 
+const SUMMARY: &str = "\
+Commands:
+  check             Find what is wrong in the installation, its meshes and pods
+  status            Show whether meshes are ready
+  peers             Show the peers of meshes and their connections
+  explain           Explain why a pod has a sidecar or none
+  inject            Print manifests with the sidecar that the operator would add
+  doc               Read and write documents
+  invite            Admit a cluster or a machine as a site of a hub
+  join              Make a mesh a site of a hub
+  sites             Show the sites of a hub, or the hub of a site
+  rotate-authority  Give the CA of a mesh a new key
+  backup            Write an encrypted archive of a mesh
+  verify-backup     Check an archive
+  restore           Rebuild a mesh from an archive, or put its documents back
+  gather            Write a support bundle without secrets
+
+Options:
+  -n, --namespace <NAMESPACE>  Namespace
+  -A, --all-namespaces         All namespaces
+      --context <CONTEXT>      Context of the kubeconfig
+  -o, --output <FORMAT>        `text` or `json`
+
+Example:
+  kubectl peat check
+  kubectl peat doc get ferries aurora -n harbour
+
+`kubectl peat --help` lists all commands and options.";
+
 const EXAMPLES: &str = "\
 Examples:
   Find out what is wrong in a cluster, and what to do about it:
@@ -32,7 +61,8 @@ Exit codes: 0 success, 1 findings, or the answer is no (no such document, not re
 /// Looks after Peat in a cluster: finds faults, shows meshes and peers, reads and writes documents, joins
 /// clusters and machines, and makes backups.
 #[derive(Debug, Parser)]
-#[command(name = "kubectl-peat", bin_name = "kubectl peat", version, after_long_help = EXAMPLES, max_term_width = 120)]
+#[command(name = "kubectl-peat", bin_name = "kubectl peat", version, max_term_width = 120)]
+#[command(after_help = SUMMARY, after_long_help = EXAMPLES)]
 pub struct Cli {
     /// What to do.
     #[command(subcommand)]
@@ -71,35 +101,35 @@ pub struct ClusterArgs {
 #[command(next_help_heading = "Access, as for kubectl")]
 pub struct AccessArgs {
     /// Act as this user, or as system:serviceaccount:NAMESPACE:NAME
-    #[arg(long = "as", value_name = "USER", global = true)]
+    #[arg(long = "as", value_name = "USER", global = true, hide_short_help = true)]
     pub as_user: Option<String>,
     /// Act as a member of this group. Can be repeated
-    #[arg(long, value_name = "GROUP", global = true)]
+    #[arg(long, value_name = "GROUP", global = true, hide_short_help = true)]
     pub as_group: Vec<String>,
     /// Act with this UID
-    #[arg(long, value_name = "UID", global = true)]
+    #[arg(long, value_name = "UID", global = true, hide_short_help = true)]
     pub as_uid: Option<String>,
     /// Cluster of the kubeconfig [default: that of the context]
-    #[arg(long, value_name = "NAME", global = true)]
+    #[arg(long, value_name = "NAME", global = true, hide_short_help = true)]
     pub cluster: Option<String>,
     /// User of the kubeconfig [default: that of the context]
-    #[arg(long, value_name = "NAME", global = true)]
+    #[arg(long, value_name = "NAME", global = true, hide_short_help = true)]
     pub user: Option<String>,
     /// Address of the API server
-    #[arg(short, long, value_name = "URL", global = true)]
+    #[arg(short, long, value_name = "URL", global = true, hide_short_help = true)]
     pub server: Option<http::Uri>,
     /// Bearer token for the API server
-    #[arg(long, value_name = "TOKEN", global = true)]
+    #[arg(long, value_name = "TOKEN", global = true, hide_short_help = true)]
     pub token: Option<String>,
     /// Certificates that may have signed that of the API server
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true, hide_short_help = true)]
     pub certificate_authority: Option<PathBuf>,
     /// Name in the certificate of the API server [default: its host]
-    #[arg(long, value_name = "NAME", global = true)]
+    #[arg(long, value_name = "NAME", global = true, hide_short_help = true)]
     pub tls_server_name: Option<String>,
     /// Accept any certificate of the API server
-    #[arg(long, global = true, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
-    #[arg(default_value_t = false, default_missing_value = "true")]
+    #[arg(long, global = true, hide_short_help = true, value_name = "BOOL", action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
     pub insecure_skip_tls_verify: bool,
 }
 

@@ -11,12 +11,28 @@ use peat_crds::names::port;
 /// Variable with the name of the operator's pod. Operators without it belong to a release without leader election.
 pub(crate) const POD_NAME_VARIABLE: &str = "PEAT_OPERATOR_POD_NAME";
 
+const SUMMARY: &str = "\
+The Helm chart runs this program and sets its options.
+
+Options:
+  --namespace <NAMESPACE>          Namespace of the operator
+  --sidecar-image <SIDECAR_IMAGE>  Image of the sidecar, unless a mesh or a pod sets another
+  --log-level <LOG_LEVEL>          `error`, `warn`, `info`, `debug` or `trace`
+  --log-format <LOG_FORMAT>        `json` or `text`
+
+Example:
+  peat-operator --namespace peat-system --sidecar-image peat-node:dev
+
+`peat-operator --help` lists all options.";
+
 /// Flags and `PEAT_OPERATOR_*` variables, not validated yet.
 #[derive(Debug, Clone, Parser)]
 #[command(
     name = "peat-operator",
     version,
     about = "Injects Peat sidecars into pods and manages the meshes that they form",
+    after_help = SUMMARY,
+    after_long_help = "",
     max_term_width = 120
 )]
 pub struct Args {

@@ -13,6 +13,9 @@ const SUGGESTIONS: [(ContextKind, ContextKind); 3] = [
     (ContextKind::InvalidArg, ContextKind::SuggestedArg),
 ];
 
+/// The short help of a program with an `after_help`, which then replaces the lists of all commands and flags.
+const SUMMARY: &str = "{about-with-newline}\n{usage-heading} {usage}{after-help}";
+
 /// Parses `args`, which begin with the name of the program. An empty variable counts as unset.
 ///
 /// # Errors
@@ -25,6 +28,9 @@ pub fn parse<C: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<C, E
 
 pub(crate) fn matches(command: &Command, args: &[OsString]) -> Result<ArgMatches, Error> {
     let mut root = command.clone();
+    if root.get_after_help().is_some() && args.iter().any(|arg| arg == "-h") {
+        root = root.help_template(SUMMARY);
+    }
     let mut error = match root.try_get_matches_from_mut(args) {
         Ok(matches) => return Ok(matches),
         Err(error) => error,

@@ -68,9 +68,9 @@ macro_rules! numbers {
 
 numbers! {
     // By default as much as etcd takes, so that every Kubernetes object fits.
-    MAX_DOCUMENT_BYTES: "max-document-bytes", Count, 1024..=2 << 20, 3 << 19;
+    MAX_DOCUMENT_BYTES: "max-document-bytes", Bytes, 1024..=2 << 20, 3 << 19;
     // 0 is refused, since it could mean "nothing" or "no limit".
-    QUOTA_BYTES: "quota-bytes", Count, 1..=UNLIMITED, 0;
+    QUOTA_BYTES: "quota-bytes", Bytes, 1..=UNLIMITED, 0;
     QUOTA_DOCUMENTS: "quota-documents", Count, 1..=UNLIMITED, 0;
     QUOTA_PUT_RATE: "quota-put-rate", Count, 1..=UNLIMITED, 0;
     DISK_LIMIT: "disk-limit-bytes", Bytes, 8_388_608..=UNLIMITED, 0;

@@ -159,8 +159,8 @@ pub struct DocumentFlags {
     /// that its file system does not show [default: the free space of the file system]
     #[arg(long, value_name = "BYTES")]
     pub disk_limit_bytes: Option<String>,
-    /// Bytes of live documents and their histories at which the node refuses puts. It does not limit documents from
-    /// peers [default: no limit]
+    /// Size of live documents and their histories at which the node refuses puts, such as `384Mi`. It does not limit
+    /// documents from peers [default: no limit]
     #[arg(long, value_name = "BYTES")]
     pub quota_bytes: Option<String>,
     /// Number of documents at which the node refuses puts of new ones [default: no limit]

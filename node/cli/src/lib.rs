@@ -65,6 +65,45 @@ impl fmt::Debug for Secret {
     }
 }
 
+const SUMMARY: &str = "\
+Commands:
+  init        Write a safe configuration for this machine, and start the service
+  status      Show the state of the node and its peers
+  doc         Read, write and watch documents
+  collection  Show and change the settings of a collection
+  file        Put, get, list and delete files
+  image       Put, list and delete container images
+  import      Write the documents of a JSON or CSV file
+  export      Print all documents
+  backup      Write a backup
+  restore     Restore a backup
+  drain       Wait until a peer has stored everything
+  id          Print the endpoint ID of the node
+
+Options:
+  --config <FILE>           YAML file with values for these options
+  --print-config            Print the value of every option and its origin
+  --data-dir <DIR>          Directory for documents and the node's key
+  --listen <ADDRESS>        Address of the API [default: tcp://127.0.0.1:50051]
+  --join-file <FILE>        Invitation of a hub
+  --shared-key-file <FILE>  Key of a mesh that has no hub
+  --peer <ID@HOST:PORT>     Node to connect to
+  --discovery-mode <WAY>    How to find other nodes, such as `mdns`
+  --iroh-udp-port <PORT>    UDP port for other nodes
+  --files <WHICH>           Files to keep: `none`, `wanted` or `all`
+  --hold <PART>             Keep only these documents, as a partial replica
+  --metered                 Send less over links that are paid by the byte
+  --quota-bytes <BYTES>     Most space for documents, such as 384Mi
+  --admin-listen <ADDRESS>  Address for health checks and metrics
+  --log-level <FILTER>      `error`, `warn`, `info`, `debug` or `trace`
+
+Example:
+  peat-node --data-dir ./data &
+  peat-node doc merge ferries one '{\"name\":\"Aurora\"}'
+  peat-node doc get ferries one
+
+`peat-node --help` lists all commands and options.";
+
 const EXAMPLES: &str = "\
 Examples:
   Set up this machine, as a site of a hub or as the first node of a mesh:
@@ -96,7 +135,8 @@ second Ctrl-C.";
 /// Without a subcommand the node runs until SIGTERM or SIGINT. The subcommands talk to a running node, or prepare and
 /// repair its files.
 #[derive(Debug, Parser)]
-#[command(name = "peat-node", version, after_long_help = EXAMPLES, args_conflicts_with_subcommands = true)]
+#[command(name = "peat-node", version, args_conflicts_with_subcommands = true)]
+#[command(after_help = SUMMARY, after_long_help = EXAMPLES)]
 pub struct Cli {
     /// The subcommand, if the node is not to run.
     #[command(subcommand)]

@@ -108,7 +108,7 @@ fn invalid_value_is_one_line_that_names_the_flag() {
         ("node-id", &long_name),
         ("app-id", "a\nb"),
         ("latest-collections", "tracks,a:b"),
-        ("quota-bytes", "1GiB"),
+        ("quota-bytes", "1GiBs"),
         ("quota-documents", "0"),
         ("quota-put-rate", "-5"),
     ] {

@@ -141,7 +141,7 @@ async fn documents_of_peers_ignore_the_quota() {
 
 #[test]
 fn invalid_quota_exits_with_one_line() {
-    for (flag, invalid) in [("--quota-bytes", "5GB"), ("--quota-documents", "0"), ("--quota-put-rate", "1.5")] {
+    for (flag, invalid) in [("--quota-bytes", "5 gigs"), ("--quota-documents", "0"), ("--quota-put-rate", "1.5")] {
         let output = peat_node(&[flag, invalid]).output().unwrap();
         assert_eq!(output.status.code(), Some(64));
         let line = format!("peat-node: {flag}: `{invalid}` is not a whole number from 1 on (no limit: leave it out)\n");

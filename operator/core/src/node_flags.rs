@@ -94,7 +94,7 @@ mod tests {
         for (name, valid, invalid) in [
             ("PEAT_NODE_MAX_DOCUMENT_BYTES", "1.048576e+06", "5MB"),
             ("PEAT_SIDECAR_GC_INTERVAL_SECS", " 1m ", "2d"),
-            ("PEAT_NODE_QUOTA_BYTES", "1073741824", "0"),
+            ("PEAT_NODE_QUOTA_BYTES", "384Mi", "0"),
             ("PEAT_NODE_AUTO_SYNC", "False", "never"),
             ("PEAT_NODE_LOG_FORMAT", "json", "yaml"),
             ("PEAT_NODE_API_AUTH", "open", "all"),

@@ -10,6 +10,7 @@ mod definitions;
 mod flags;
 mod links;
 mod metrics;
+mod short_help;
 mod version;
 
 use std::{fs, path::Path};
