@@ -10,6 +10,7 @@ use k8s_openapi::NamespaceResourceScope;
 use kube::{Resource, ResourceExt as _};
 use peat_crds::PeatMesh;
 use peat_crds::mesh::status::AuthorityCertificate;
+use peat_crds::peer::site::SiteSpec;
 use peat_federation::{Hub, Lineage, Message as _};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -70,4 +71,12 @@ pub(crate) fn write_manifests(path: &Path, objects: &[Value]) -> Result<(), Erro
         file.write_all(documents.map_err(std::io::Error::other)?.join("---\n").as_bytes())
     };
     write().map_err(|source| Error::Write { path: path.to_owned(), source })
+}
+
+/// What a site may write and read under the profile, as the rest of a sentence after "write".
+pub(crate) fn site_rights(name: &str, site: &SiteSpec, shared: &[String]) -> String {
+    let list = |entries: &[String]| entries.iter().map(|entry| format!(", {entry}")).collect::<String>();
+    let [written, read] = [&site.write, &site.read].map(|entries| list(entries.as_deref().unwrap_or_default()));
+    let orders = if site.may_order { ", commands, desired, collection settings" } else { "" };
+    format!("*:{name}{}{written}{orders}, and also read *:all{read}", list(shared))
 }

@@ -35,7 +35,7 @@ pub struct Finding {
     /// What to do.
     pub hint: String,
     /// The section of the documentation that explains it.
-    pub docs: &'static str,
+    pub docs: String,
 }
 
 /// Kind, namespace and name of an object.
@@ -71,13 +71,10 @@ impl std::fmt::Display for ObjectName {
 }
 
 impl Finding {
-    fn new(
-        reason: &'static str,
-        object: ObjectName,
-        problem: impl Into<String>,
-        hint: impl Into<String>,
-        docs: &'static str,
-    ) -> Self {
+    fn new(reason: &'static str, object: ObjectName, problem: impl Into<String>, hint: impl Into<String>) -> Self {
+        // A release is compiled with the address of its manual.
+        let manual = option_env!("PEAT_MANUAL").unwrap_or("docs");
+        let docs = format!("{manual}/reference/findings.md#{}", reason.to_lowercase());
         Self { reason, objects: vec![object], problem: problem.into(), hint: hint.into(), docs }
     }
 }

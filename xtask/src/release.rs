@@ -78,7 +78,8 @@ pub(crate) async fn run(args: Args) -> Result<()> {
     if work.exists() {
         fs::remove_dir_all(&work).with_context(|| format!("remove {}", work.display()))?;
     }
-    let architectures = programs::stage(&args.programs, &work).await?;
+    let manual = format!("{}/blob/v{}/docs", args.url.trim_end_matches('/'), env!("CARGO_PKG_VERSION"));
+    let architectures = programs::stage(&args.programs, &work, &manual).await?;
     fs::create_dir_all(&args.out).with_context(|| format!("create {}", args.out.display()))?;
     for step in STEPS {
         let mut script = tools.script(step, &args.out, args.key.as_deref())?;

@@ -20,7 +20,7 @@ use serde_json::json;
 use crate::cli::{Format, InviteArgs, SiteKind};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::federation::{OPERATOR_TIMEOUT, hub, wait, write_manifests};
+use crate::federation::{OPERATOR_TIMEOUT, hub, site_rights, wait, write_manifests};
 use crate::objects::mesh_key;
 use crate::output::{self, note};
 
@@ -74,18 +74,15 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     let not_after = site.invitation.as_ref().map(|invitation| &invitation.not_after);
     output::print(format, &json!({ "site": name, "invitation": text, "notAfter": not_after }), || text)?;
     let command = if is_cluster { "kubectl peat join FILE" } else { "peat-node init FILE" };
-    note(&match site.invitation {
+    note(&match &site.invitation {
         Some(invitation) => format!(
             "{name} is invited until {}. Keep the text secret, and run there: {command}",
             invitation.not_after.0
         ),
         None => format!("The text for {name} has no secret. Run there: {command}"),
     });
-    let more = |entries: Vec<String>| entries.iter().map(|entry| format!(", {entry}")).collect::<String>();
-    let (written, read) =
-        (more([shared, site.write.unwrap_or_default()].concat()), more(site.read.unwrap_or_default()));
     note(&match is_restricted {
-        true => format!("It may write *:{name}{written}, and also read *:all{read}. Its PeatPeer has these rights."),
+        true => format!("It may write {}. Its PeatPeer has these rights.", site_rights(name, &site, &shared)),
         false => "Without the profile Production, it may change and delete the documents of all sites: see kubectl peat check --production".to_owned(),
     });
     args.manifest.iter().for_each(|path| note(&format!("The hub admits it once {} is applied.", path.display())));
@@ -171,7 +168,7 @@ async fn earlier(cluster: &Cluster, peer: &mut PeatPeer, args: &InviteArgs) -> R
         return Err(Error::No(format!("site {name} was invited with {flags}: repeat that, or add --replace")));
     } else if has_joined && !args.replace {
         let advice =
-            "it renews its certificate by itself. To shut it out and admit another under its name, add --replace";
+            "it renews its certificate by itself. To revoke it and admit another under its name, add --replace";
         return Err(Error::No(format!("site {name} has joined already: {advice}")));
     } else {
         note(&format!("this replaces the earlier invitation or key of {name}"));

@@ -11,8 +11,6 @@ use peat_operator_core::inject::{MeshSelection, select_mesh};
 use super::{Finding, ObjectName};
 use crate::objects::{Objects, Workload};
 
-const REQUEST: &str = "docs/kubernetes/sidecars.md#request-a-sidecar";
-
 /// Age of Events that still count, in seconds. Controllers create a pod again after at most 1,000 seconds.
 const EVENT_SECONDS: i64 = 1_200;
 
@@ -34,7 +32,7 @@ fn misplaced_annotation(workload: Workload<'_>) -> Option<Finding> {
     }
     let problem = format!("the annotation peat.mesh/inject: {value} is on the {kind} itself, where it has no effect");
     let hint = "move it to spec.template.metadata.annotations";
-    Some(Finding::new("AnnotationMisplaced", ObjectName::of(kind, meta), problem, hint, REQUEST))
+    Some(Finding::new("AnnotationMisplaced", ObjectName::of(kind, meta), problem, hint))
 }
 
 fn wrong_label(namespace: &Namespace) -> Option<Finding> {
@@ -45,7 +43,7 @@ fn wrong_label(namespace: &Namespace) -> Option<Finding> {
     }
     let problem = format!("its label peat.mesh/inject is {value:?}, which has no effect");
     let hint = "write peat.mesh/inject: enabled, and name the mesh in the annotation peat.mesh/inject of the namespace";
-    Some(Finding::new("NamespaceLabel", ObjectName::of("Namespace", &namespace.metadata), problem, hint, REQUEST))
+    Some(Finding::new("NamespaceLabel", ObjectName::of("Namespace", &namespace.metadata), problem, hint))
 }
 
 /// Controllers that request a sidecar, and whose pods the API server refuses, for whatever cause.
@@ -75,8 +73,7 @@ pub fn pods_not_created(objects: &Objects, now: Timestamp) -> Vec<Finding> {
             }
         };
         let problem = format!("its pods request a sidecar and are not created: {message}");
-        let docs = "docs/kubernetes/sidecars.md#when-a-pod-gets-no-sidecar";
-        Some(Finding::new("PodsNotCreated", ObjectName::of(kind, meta), problem, hint, docs))
+        Some(Finding::new("PodsNotCreated", ObjectName::of(kind, meta), problem, hint))
     });
     findings.collect()
 }

@@ -10,9 +10,6 @@ use serde_json::Value;
 use super::{Finding, ObjectName, pods};
 use crate::objects::{Objects, is_inject_webhook};
 
-const INSTALL: &str = "docs/kubernetes/install.md#install";
-const FAILURES: &str = "docs/kubernetes/install.md#when-something-fails";
-
 pub(super) fn find(objects: &Objects) -> Vec<Finding> {
     let mut findings = definitions(objects);
     findings.extend(operators(objects));
@@ -32,12 +29,12 @@ fn definitions(objects: &Objects) -> Vec<Finding> {
         let Some(installed) = objects.definitions.iter().find(|installed| installed.name_any() == needed.name_any())
         else {
             let hint = "install the chart with crds.enabled=true, or apply the files in crds/yaml";
-            return Some(Finding::new("DefinitionMissing", object, "it is not installed", hint, INSTALL));
+            return Some(Finding::new("DefinitionMissing", object, "it is not installed", hint));
         };
         let field = missing_field(&schema(&needed), &schema(installed), "")?;
         let problem = format!("it is older than this command: it has no field {field}");
         let hint = "upgrade the chart, or apply the files in crds/yaml";
-        Some(Finding::new("DefinitionOutdated", object, problem, hint, "docs/upgrading.md#in-kubernetes"))
+        Some(Finding::new("DefinitionOutdated", object, problem, hint))
     };
     peat_crds::all().into_iter().filter_map(check).collect()
 }
@@ -70,7 +67,7 @@ fn operators(objects: &Objects) -> Vec<Finding> {
     if objects.operators.is_empty() && objects.is_known("operators") && !runs_outside {
         let object = ObjectName::new("Deployment", "", "peat-operator");
         let hint = "install the chart: helm install peat-operator charts/peat-operator --namespace peat-system";
-        return vec![Finding::new("OperatorMissing", object, "the operator is not installed", hint, INSTALL)];
+        return vec![Finding::new("OperatorMissing", object, "the operator is not installed", hint)];
     }
     objects.operators.iter().filter_map(|operator| operator_state(objects, operator)).collect()
 }
@@ -84,19 +81,19 @@ fn operator_state(objects: &Objects, operator: &Deployment) -> Option<Finding> {
         let problem = format!("it runs the image of the sidecar, {image}");
         let hint =
             "set image.repository of the chart to your peat-operator, and sidecar.image.repository to your peat-node";
-        return Some(Finding::new("OperatorImage", object, problem, hint, INSTALL));
+        return Some(Finding::new("OperatorImage", object, problem, hint));
     }
     let mut pods = objects.operator_pods.iter().filter(|pod| pod.namespace().as_deref() == Some(namespace.as_str()));
     let failure = pods.find_map(|pod| pods::container_failure(pod, &container.name));
     if let Some(failure) = failure.as_ref().filter(|failure| failure.is_image) {
         let problem = format!("its image {image} cannot be used: {}", failure.text);
         let hint = "set image.repository and image.tag of the chart to an image that the nodes can pull";
-        return Some(Finding::new("OperatorImage", object, problem, hint, INSTALL));
+        return Some(Finding::new("OperatorImage", object, problem, hint));
     }
     let desired = operator.spec.as_ref()?.replicas.unwrap_or(1);
     if desired == 0 {
         let hint = format!("start it: kubectl scale deployment {} -n {namespace} --replicas=1", operator.name_any());
-        return Some(Finding::new("OperatorNotReady", object, "it is scaled to 0", hint, FAILURES));
+        return Some(Finding::new("OperatorNotReady", object, "it is scaled to 0", hint));
     }
     let status = operator.status.clone().unwrap_or_default();
     let ready = status.ready_replicas.unwrap_or_default();
@@ -107,14 +104,14 @@ fn operator_state(objects: &Objects, operator: &Deployment) -> Option<Finding> {
     let cause = failure.map(|failure| format!(": {}", failure.text)).unwrap_or_default();
     let problem = format!("{ready} of {desired} pods are ready, {updated} have its current template{cause}");
     let hint = format!("read its log: kubectl logs deployment/{} -n {namespace}", operator.name_any());
-    Some(Finding::new("OperatorNotReady", object, problem, hint, FAILURES))
+    Some(Finding::new("OperatorNotReady", object, problem, hint))
 }
 
 fn webhooks(objects: &Objects) -> Vec<Finding> {
     if objects.inject_webhooks().next().is_none() && objects.is_known("webhooks") {
         let object = ObjectName::new("MutatingWebhookConfiguration", "", "peat-operator");
         let problem = "it does not exist, so no pod gets a sidecar";
-        return vec![Finding::new("WebhookMissing", object, problem, "install the chart again", INSTALL)];
+        return vec![Finding::new("WebhookMissing", object, problem, "install the chart again")];
     }
     objects.webhooks.iter().filter_map(|configuration| webhook(objects, configuration)).collect()
 }
@@ -126,13 +123,10 @@ fn several_installations(objects: &Objects) -> Option<Finding> {
     let registered = registered.map(|found| ObjectName::of("MutatingWebhookConfiguration", &found.metadata)).collect();
     let deployed = objects.operators.iter().map(|found| ObjectName::of("Deployment", &found.metadata)).collect();
     let objects = [deployed, registered].into_iter().find(|names: &Vec<ObjectName>| names.len() > 1)?;
-    Some(Finding {
-        reason: "SeveralOperators",
-        objects,
-        problem: "the operator is installed more than once, but a cluster has only one".to_owned(),
-        hint: "uninstall the later installation".to_owned(),
-        docs: "docs/kubernetes/install.md#one-operator-for-a-cluster",
-    })
+    let problem = "the operator is installed more than once, but a cluster has only one";
+    let finding =
+        Finding::new("SeveralOperators", objects.first()?.clone(), problem, "uninstall the later installation");
+    Some(Finding { objects, ..finding })
 }
 
 /// The API server calls configurations in the order of their names, and Zarf's webhook only once for a pod.
@@ -146,7 +140,7 @@ fn after_zarf(objects: &Objects) -> Option<Finding> {
     let problem = format!("it runs after Zarf's, {zarf}, so sidecars keep an image that is not in Zarf's registry");
     let hint =
         format!("install the chart with a name that sorts before {zarf}, such as fullnameOverride=peat-operator");
-    Some(Finding::new("WebhookAfterZarf", object, problem, hint, "docs/kubernetes/air-gap.md#the-order-of-webhooks"))
+    Some(Finding::new("WebhookAfterZarf", object, problem, hint))
 }
 
 fn webhook(objects: &Objects, configuration: &MutatingWebhookConfiguration) -> Option<Finding> {
@@ -155,7 +149,7 @@ fn webhook(objects: &Objects, configuration: &MutatingWebhookConfiguration) -> O
     if webhooks.iter().any(|webhook| webhook.client_config.ca_bundle.as_ref().is_none_or(|ca| ca.0.is_empty())) {
         let problem = "it has no caBundle, so the API server rejects pods that request a sidecar";
         let hint = "the running operator writes it: see whether it is ready, and what its log says";
-        return Some(Finding::new("WebhookWithoutCA", object(), problem, hint, FAILURES));
+        return Some(Finding::new("WebhookWithoutCA", object(), problem, hint));
     }
     let services = webhooks.iter().filter_map(|webhook| webhook.client_config.service.as_ref());
     let mut unanswered = services.filter(|service| !has_endpoints(objects, &service.namespace, &service.name));
@@ -165,7 +159,7 @@ fn webhook(objects: &Objects, configuration: &MutatingWebhookConfiguration) -> O
         service.namespace, service.name
     );
     let hint = "start the operator; if it is ready, install the chart again, which restores the Service";
-    Some(Finding::new("WebhookWithoutEndpoints", object(), problem, hint, FAILURES))
+    Some(Finding::new("WebhookWithoutEndpoints", object(), problem, hint))
 }
 
 fn membership(objects: &Objects, operator: &Deployment) -> Option<Finding> {
@@ -178,7 +172,7 @@ fn membership(objects: &Objects, operator: &Deployment) -> Option<Finding> {
     let object = ObjectName::new("Service", &namespace, &service);
     let problem = "it has no ready endpoints, so nodes cannot join their mesh or renew certificates";
     let hint = "start the operator; if it is ready, install the chart again, which restores the Service";
-    Some(Finding::new("MembershipWithoutEndpoints", object, problem, hint, FAILURES))
+    Some(Finding::new("MembershipWithoutEndpoints", object, problem, hint))
 }
 
 fn env(operator: &Deployment, name: &str) -> Option<String> {

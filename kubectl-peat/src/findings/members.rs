@@ -13,8 +13,6 @@ use super::meshes::{DURABLE, not_durable};
 use super::{Finding, ObjectName, is_overdue, network};
 use crate::objects::{Objects, is_live, mesh_key, mesh_uid, sidecar_of};
 
-const STORE: &str = "docs/kubernetes/sidecars.md";
-
 pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
     let mut members: BTreeMap<&str, Vec<&Pod>> = BTreeMap::new();
     for pod in objects.pods.iter().filter(|pod| is_live(pod)) {
@@ -54,7 +52,7 @@ fn abandoned_store(pod: &Pod) -> Option<Finding> {
                    replacement gets another name";
     let hint = "use a StatefulSet, or remove the annotation; then delete the old folders in the volume";
     let object = ObjectName::of("Pod", &pod.metadata);
-    (store(pod) == Store::Abandoned).then(|| Finding::new("StoreVolumeWithoutEffect", object, problem, hint, STORE))
+    (store(pod) == Store::Abandoned).then(|| Finding::new("StoreVolumeWithoutEffect", object, problem, hint))
 }
 
 /// What becomes of a sidecar's store when its pod is replaced.
@@ -100,7 +98,7 @@ fn missing_config_maps(objects: &Objects, mesh: &PeatMesh, uid: &str, pods: &[&P
         };
         let problem = "it does not exist, so the sidecars there would not learn of a new certificate of the operator";
         let object = ObjectName::new("ConfigMap", &namespace, &name);
-        Some(Finding::new("ConfigMapMissing", object, problem, hint, "docs/kubernetes/install.md#when-something-fails"))
+        Some(Finding::new("ConfigMapMissing", object, problem, hint))
     });
     missing.collect()
 }

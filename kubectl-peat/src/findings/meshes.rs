@@ -10,9 +10,6 @@ use peat_operator_core::mesh::status::condition;
 use super::{Finding, ObjectName, is_overdue, is_past_grace};
 use crate::objects::Objects;
 
-const MESH: &str = "docs/kubernetes/sidecars.md#peatmesh";
-const AUTHORITY: &str = "docs/kubernetes/install.md#the-authority-of-a-mesh-is-lost";
-
 /// The condition that says whether documents would outlast all pods.
 pub(super) const DURABLE: &str = "Durable";
 /// Reason of the finding that they would not.
@@ -42,17 +39,16 @@ fn mesh_faults(objects: &Objects, mesh: &PeatMesh, now: Timestamp) -> Vec<Findin
     let unmet = |kind: &str| mesh.condition(kind).filter(|condition| condition.status != "True");
     if let Some(ready) = unmet(condition::READY).filter(|ready| ready.reason == "NoOperator") {
         let hint = "install the operator again, or delete the mesh";
-        let docs = "docs/kubernetes/install.md#uninstall";
-        return vec![Finding::new("MeshWithoutOperator", object(), ready.message.clone(), hint, docs)];
+        return vec![Finding::new("MeshWithoutOperator", object(), ready.message.clone(), hint)];
     }
     if conditions.is_empty() && is_overdue(&mesh.metadata, now) {
         let hint = "see whether the operator is ready, and what its log says";
-        return vec![Finding::new("MeshIgnored", object(), "the operator has not looked at it", hint, MESH)];
+        return vec![Finding::new("MeshIgnored", object(), "the operator has not looked at it", hint)];
     }
     let mut findings = Vec::new();
     if let Some(accepted) = unmet(condition::ACCEPTED) {
         let hint = "correct the field that the message names";
-        findings.push(Finding::new("MeshNotAccepted", object(), accepted.message.clone(), hint, MESH));
+        findings.push(Finding::new("MeshNotAccepted", object(), accepted.message.clone(), hint));
     }
     if let Some(authority) = unmet(condition::AUTHORITY_READY) {
         let (reason, hint) = match authority.reason.as_str() {
@@ -60,36 +56,33 @@ fn mesh_faults(objects: &Objects, mesh: &PeatMesh, now: Timestamp) -> Vec<Findin
             "AuthorityPending" => ("AuthorityPending", "wait a moment; if it stays, read the log of the operator"),
             _ => ("AuthorityFailed", "read the log of the operator"),
         };
-        findings.push(Finding::new(reason, object(), authority.message.clone(), hint, AUTHORITY));
+        findings.push(Finding::new(reason, object(), authority.message.clone(), hint));
     }
     // With the configuration at hand, the finding about it says more.
     if let Some(webhook) = unmet(condition::INJECTION_READY).filter(|_| !objects.is_known("webhooks")) {
         let hint = "ask an administrator of the cluster to run kubectl peat check";
-        findings.push(Finding::new("InjectionNotReady", object(), webhook.message.clone(), hint, MESH));
+        findings.push(Finding::new("InjectionNotReady", object(), webhook.message.clone(), hint));
     }
     if mesh.spec.paused {
         let problem = "it is paused: the operator writes no ConfigMaps for it, and new pods do not join";
         let hint = "set spec.paused to false";
-        findings.push(Finding::new("MeshPaused", object(), problem, hint, MESH));
+        findings.push(Finding::new("MeshPaused", object(), problem, hint));
     }
     if let Some(disk) = unmet(condition::DISK_AVAILABLE) {
-        let docs = "docs/operate/storage.md#the-disk-is-full";
-        findings.push(Finding::new("DiskPressure", object(), disk.message.clone(), "do what it says", docs));
+        findings.push(Finding::new("DiskPressure", object(), disk.message.clone(), "do what it says"));
     }
-    let docs = "docs/kubernetes/persistence.md#the-condition-durable";
     if let Some(durable) = unmet(DURABLE) {
         findings.push(match mesh.spec.stores() {
-            Some(_) => Finding::new(NOT_DURABLE, object(), durable.message.clone(), "do what it says", docs),
+            Some(_) => Finding::new(NOT_DURABLE, object(), durable.message.clone(), "do what it says"),
             None => not_durable(mesh, &durable.message),
         });
     }
     if let Some(durable) = mesh.condition(DURABLE).filter(|durable| durable.reason == "Degraded") {
-        findings.push(Finding::new("StoreDegraded", object(), durable.message.clone(), "do what it says", docs));
+        findings.push(Finding::new("StoreDegraded", object(), durable.message.clone(), "do what it says"));
     }
     // The findings above name most causes of a stall.
     if let Some(stalled) = mesh.condition(condition::STALLED).filter(|_| findings.is_empty()) {
-        let docs = "docs/kubernetes/persistence.md#change-the-stores";
-        findings.push(Finding::new("MeshStalled", object(), stalled.message.clone(), "do what it says", docs));
+        findings.push(Finding::new("MeshStalled", object(), stalled.message.clone(), "do what it says"));
     }
     let others =
         conditions.iter().filter(|found| ![&EXPLAINED[..], &SUMMARIES].concat().contains(&found.type_.as_str()));
@@ -110,7 +103,7 @@ pub(super) fn not_ready(objects: &Objects, now: Timestamp) -> Vec<Finding> {
 
 pub(super) fn not_durable(mesh: &PeatMesh, problem: &str) -> Finding {
     let hint = "at least one node of the mesh must run with a volume, unless the documents may end with the pods";
-    Finding::new(NOT_DURABLE, ObjectName::of("PeatMesh", &mesh.metadata), problem, hint, MESH)
+    Finding::new(NOT_DURABLE, ObjectName::of("PeatMesh", &mesh.metadata), problem, hint)
 }
 
 fn is_long_unmet(condition: &Condition, now: Timestamp) -> bool {
@@ -120,7 +113,7 @@ fn is_long_unmet(condition: &Condition, now: Timestamp) -> bool {
 fn unmet_condition(mesh: &PeatMesh, Condition { type_, status, reason, message, .. }: &Condition) -> Finding {
     let problem = format!("its condition {type_} is {status} ({reason}): {message}");
     let hint = "do what the message says; kubectl describe peatmesh shows the Events of the mesh";
-    Finding::new("MeshCondition", ObjectName::of("PeatMesh", &mesh.metadata), problem, hint, MESH)
+    Finding::new("MeshCondition", ObjectName::of("PeatMesh", &mesh.metadata), problem, hint)
 }
 
 fn external_peer(peer: &PeatPeer, now: Timestamp) -> Option<Finding> {
@@ -138,13 +131,7 @@ fn external_peer(peer: &PeatPeer, now: Timestamp) -> Option<Finding> {
         }
         None => return None,
     };
-    Some(Finding::new(
-        "ExternalPeerNotReady",
-        object,
-        problem,
-        hint,
-        "docs/kubernetes/sidecars.md#nodes-outside-the-cluster",
-    ))
+    Some(Finding::new("ExternalPeerNotReady", object, problem, hint))
 }
 
 fn conditions(mesh: &PeatMesh) -> &[Condition] {

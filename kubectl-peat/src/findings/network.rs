@@ -10,8 +10,6 @@ use super::policies::{Direction, Port, blocking};
 use super::{Finding, ObjectName};
 use crate::objects::{Objects, sidecar_variable};
 
-const JOIN: &str = "docs/kubernetes/sidecars.md#how-a-pod-joins";
-const POLICIES: &str = "docs/kubernetes/network-policies.md";
 const MEMBERSHIP: Port = Port { protocol: "TCP", number: port::MEMBERSHIP, name: "membership" };
 const MESH: Port = Port { protocol: "UDP", number: port::MESH, name: "peat-mesh" };
 
@@ -27,13 +25,13 @@ pub(super) fn unreachable_operator(objects: &Objects, pod: &Pod) -> Option<Findi
             Some(true) => "set dnsPolicy: ClusterFirstWithHostNet",
             _ => "set dnsPolicy: ClusterFirst, or remove it",
         };
-        return Some(Finding::new("DnsPolicy", object, problem, hint, JOIN));
+        return Some(Finding::new("DnsPolicy", object, problem, hint));
     }
     // Without the operator's pods, no rule can be judged.
     let policy = blocking(objects, pod, Direction::Egress, objects.operator_pods.first()?, MEMBERSHIP)?;
     let problem = format!("NetworkPolicy {policy} does not allow its sidecar to reach the operator");
     let hint = format!("allow egress to the pods of the operator at TCP port {}", port::MEMBERSHIP);
-    Some(Finding::new("NetworkPolicy", object, problem, hint, POLICIES))
+    Some(Finding::new("NetworkPolicy", object, problem, hint))
 }
 
 /// The pods of a mesh that NetworkPolicies cut off from the others. A link needs only one side that can dial.
@@ -64,7 +62,7 @@ pub(super) fn unlinked(objects: &Objects, pods: &[&Pod]) -> Vec<Finding> {
         let problem =
             format!("NetworkPolicy {namespace}/{policy} keeps its sidecar from linking with others of its mesh");
         let hint = format!("allow {direction} at {}/UDP between the pods of the mesh", port::MESH);
-        Some(Finding::new("NetworkPolicy", ObjectName::of("Pod", &pod.metadata), problem, hint, POLICIES))
+        Some(Finding::new("NetworkPolicy", ObjectName::of("Pod", &pod.metadata), problem, hint))
     });
     findings.collect()
 }

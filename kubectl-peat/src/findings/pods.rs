@@ -14,9 +14,6 @@ use peat_operator_core::names::NamespacedName;
 use super::{Finding, ObjectName, is_overdue, is_past_grace, network};
 use crate::objects::{Objects, concerns_peat, has_sidecar, is_live, mesh_key};
 
-const NO_SIDECAR: &str = "docs/kubernetes/sidecars.md#when-a-pod-gets-no-sidecar";
-const JOIN: &str = "docs/kubernetes/sidecars.md#how-a-pod-joins";
-
 pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
     let (meshes, config) = (objects.mesh_index(), objects.inject_config());
     let peers: BTreeMap<&String, &PeatPeer> =
@@ -43,7 +40,7 @@ fn injection(objects: &Objects, pod: &Pod, namespace: &str, status: PodStatus) -
                 true => "it is in the manifest: run kubectl peat inject on the original again, and apply the result",
                 false => "restart its controller: kubectl rollout restart",
             };
-            return Some(Finding::new("SidecarOutdated", object, problem, hint, "docs/upgrading.md#in-kubernetes"));
+            return Some(Finding::new("SidecarOutdated", object, problem, hint));
         }
         PodStatus::Outdated(_) => return None,
         // The webhook could read the mesh, and left its reason in the pod.
@@ -57,7 +54,7 @@ fn injection(objects: &Objects, pod: &Pod, namespace: &str, status: PodStatus) -
         let hint = format!(
             "the webhook excludes namespace {namespace}: run the pod in another one, or change webhook.excludedNamespaces of the chart"
         );
-        return Some(Finding::new("NamespaceExcluded", object, problem, hint, NO_SIDECAR));
+        return Some(Finding::new("NamespaceExcluded", object, problem, hint));
     }
     let reason = match reason {
         "unknown_mesh" | "no_mesh" => "UnknownMesh",
@@ -65,7 +62,7 @@ fn injection(objects: &Objects, pod: &Pod, namespace: &str, status: PodStatus) -
         "namespace_not_admitted" => "NamespaceNotAdmitted",
         _ => "NoSidecar",
     };
-    Some(Finding::new(reason, object, problem, message, NO_SIDECAR))
+    Some(Finding::new(reason, object, problem, message))
 }
 
 /// Whether the pod has its sidecar from the template of a controller, so that a restart would bring the same.
@@ -100,7 +97,7 @@ fn joining(objects: &Objects, pod: &Pod, peer: Option<&PeatPeer>, now: Timestamp
             false => ("SidecarCrashing", log),
         };
         let problem = format!("its sidecar does not run: {}", failure.text);
-        return Some(Finding::new(reason, object(), problem, hint, NO_SIDECAR));
+        return Some(Finding::new(reason, object(), problem, hint));
     }
     let phase = peer.and_then(|peer| peer.status.as_ref()).and_then(|status| status.phase);
     if phase == Some(PeerPhase::Registered) || !objects.is_known("peers") {
@@ -108,7 +105,7 @@ fn joining(objects: &Objects, pod: &Pod, peer: Option<&PeatPeer>, now: Timestamp
     }
     if pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_none()) {
         let (problem, hint) = ("it is not scheduled after two minutes", "its Events say why: kubectl describe pod POD");
-        return is_overdue(&pod.metadata, now).then(|| Finding::new("PodNotScheduled", object(), problem, hint, JOIN));
+        return is_overdue(&pod.metadata, now).then(|| Finding::new("PodNotScheduled", object(), problem, hint));
     }
     if let Some(finding) = network::unreachable_operator(objects, pod) {
         return Some(finding);
@@ -122,7 +119,7 @@ fn joining(objects: &Objects, pod: &Pod, peer: Option<&PeatPeer>, now: Timestamp
     }
     let problem = "its node has not joined the mesh after two minutes";
     let hint = "read its log: kubectl logs POD -c peat-node";
-    Some(Finding::new("PeerNotRegistered", object(), problem, hint, JOIN))
+    Some(Finding::new("PeerNotRegistered", object(), problem, hint))
 }
 
 /// Why a container does not run.

@@ -6,18 +6,15 @@ use peat_crds::peer::site::{SiteSpec, SiteType};
 use peat_crds::{PeatMesh, PeatPeer};
 
 use super::{Finding, ObjectName};
+use crate::federation::site_rights;
 use crate::objects::Objects;
-
-const PROFILE: &str = "docs/kubernetes/production.md#the-profile";
-const RIGHTS: &str = "docs/kubernetes/production.md#the-rights-of-a-site";
-const CHECK: &str = "docs/kubernetes/production.md#check-a-mesh";
 
 pub(super) fn find(objects: &Objects) -> Vec<Finding> {
     let mut findings = Vec::new();
     for operator in objects.operators.iter().filter(|it| it.spec.as_ref().and_then(|spec| spec.replicas) == Some(1)) {
         let problem = "the operator has one replica: while it is down, no pod with a sidecar starts";
         let object = ObjectName::of("Deployment", &operator.metadata);
-        findings.push(Finding::new("SingleOperator", object, problem, "set the chart's value replicas to 2", CHECK));
+        findings.push(Finding::new("SingleOperator", object, problem, "set the chart's value replicas to 2"));
     }
     for mesh in objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata)) {
         let is_own =
@@ -32,51 +29,45 @@ pub(super) fn find(objects: &Objects) -> Vec<Finding> {
 
 fn of_mesh(mesh: &PeatMesh, has_machines: bool) -> Vec<Finding> {
     let (spec, mut findings) = (&mesh.spec, Vec::new());
-    let mut add = |is_found: bool, reason, problem: &str, hint: &str, docs| {
+    let mut add = |is_found: bool, reason, problem: &str, hint: &str| {
         let object = ObjectName::of("PeatMesh", &mesh.metadata);
-        findings.extend(is_found.then(|| Finding::new(reason, object, problem, hint, docs)));
+        findings.extend(is_found.then(|| Finding::new(reason, object, problem, hint)));
     };
     let problem = "it has no profile, which gives it stores, holds back new pods, and restricts its sites";
-    add(!spec.is_production(), "NoProfile", problem, "set spec.profile to Production", PROFILE);
+    add(!spec.is_production(), "NoProfile", problem, "set spec.profile to Production");
     let problem = "it has one store: the documents end with that volume and the pods";
     let is_single = spec.stores().is_some_and(|stores| stores.replicas == 1);
-    add(is_single, "SingleStore", problem, "set spec.persistence.replicas to 2", CHECK);
+    add(is_single, "SingleStore", problem, "set spec.persistence.replicas to 2");
     let is_zero = |time: &String| !time.contains(|digit| ('1'..='9').contains(&digit));
     let problem = "applications start before their sidecar has the documents";
     let waits_not = spec.sidecar.first_sync_timeout.as_ref().is_some_and(is_zero);
-    add(waits_not, "NoInitialSync", problem, "remove spec.sidecar.firstSyncTimeout", PROFILE);
+    add(waits_not, "NoInitialSync", problem, "remove spec.sidecar.firstSyncTimeout");
     let problem = "it names its own image, and stores of an earlier release do not restrict sites";
     let is_pinned = spec.expose.is_some() && spec.sidecar.image.is_some();
-    add(is_pinned, "ImagePinned", problem, "remove spec.sidecar.image, and set the image in the chart", RIGHTS);
+    add(is_pinned, "ImagePinned", problem, "remove spec.sidecar.image, and set the image in the chart");
     let is_unset = |expose: &peat_crds::mesh::federation::ExposeSpec| {
         expose.kind == ServiceType::NodePort && expose.port.is_none()
     };
     let problem = "Kubernetes chose its node ports: sites lose the hub when its Services are created again";
     let hint = "set spec.expose.port to the first port that `kubectl peat sites` shows";
-    add(spec.expose.as_ref().is_some_and(is_unset), "PortsNotFixed", problem, hint, CHECK);
+    add(spec.expose.as_ref().is_some_and(is_unset), "PortsNotFixed", problem, hint);
     let has_issuers = spec.sites.as_ref().is_some_and(|sites| !sites.issuers.is_empty());
     let problem = "its invitations name nobody who may sign orders, so agents of `peat-agent init` accept none";
     let hint = "if your machines run the workload agent, add the line of `peat-agent issuer-key` to spec.sites.issuers, \
                 and run `peat-agent init --issuer LINE` on those that have joined";
-    add(has_machines && !has_issuers, "NoIssuers", problem, hint, CHECK);
+    add(has_machines && !has_issuers, "NoIssuers", problem, hint);
     findings
 }
 
 fn of_site(mesh: &PeatMesh, peer: &PeatPeer, site: &SiteSpec) -> Option<Finding> {
     let finding = |reason, problem: &str, hint: &str| {
-        Some(Finding::new(reason, ObjectName::of("PeatPeer", &peer.metadata), problem, hint, RIGHTS))
+        Some(Finding::new(reason, ObjectName::of("PeatPeer", &peer.metadata), problem, hint))
     };
     let shared = mesh.spec.sites.as_ref().map_or(&[][..], |sites| &sites.shared);
     if !mesh.spec.is_production() {
-        let list =
-            |entries: &[&[String]]| entries.concat().iter().map(|entry| format!(", {entry}")).collect::<String>();
-        let written = list(&[shared, site.write.as_deref().unwrap_or_default()]);
-        let (name, read) = (peer.name_any(), list(&[site.read.as_deref().unwrap_or_default()]));
-        let orders = if site.may_order { ", commands, desired, collection settings" } else { "" };
-        let problem = format!(
-            "it may read, change and delete all documents. With the profile it will write only *:{name}{written}{orders}, \
-             and also read *:all{read}"
-        );
+        let rights = site_rights(&peer.name_any(), site, shared);
+        let problem =
+            format!("it may read, change and delete all documents. With the profile it will write only {rights}");
         let hint = "grant what else it needs in spec.site.read, spec.site.write or the mesh's spec.sites.shared, or name \
                     it in its spec.exchange.local. Then set the profile";
         finding("SiteUnrestricted", &problem, hint)

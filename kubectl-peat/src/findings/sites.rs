@@ -14,8 +14,6 @@ use super::{Finding, ObjectName, is_overdue};
 use crate::objects::Objects;
 use crate::output::plural;
 
-const DOCS: &str = "docs/kubernetes/sites.md#when-a-site-does-not-connect";
-const WRITES_DOCS: &str = "docs/kubernetes/sites.md#see-what-has-not-reached-the-hub";
 /// Receipts on a metered link take up to five minutes.
 const IN_TRANSIT_FOR: SignedDuration = SignedDuration::from_mins(10);
 const SILENT_AFTER: SignedDuration = SignedDuration::from_hours(24);
@@ -33,7 +31,7 @@ fn blocked_writes(mesh: &PeatMesh) -> Option<Finding> {
     let writes = mesh.condition(HUB_STORES_WRITES).filter(|it| it.status == "False" && it.reason != reason::OFFLINE)?;
     let hint = "remove that cause, and keep the volumes of the site until the hub has confirmed the writes";
     let object = ObjectName::of("PeatMesh", &mesh.metadata);
-    Some(Finding::new("WritesNotAtHub", object, writes.message.clone(), hint, WRITES_DOCS))
+    Some(Finding::new("WritesNotAtHub", object, writes.message.clone(), hint))
 }
 
 /// One line for each mesh whose hub may lack writes. That is no fault, but not "nothing wrong" either.
@@ -63,12 +61,12 @@ fn hub(mesh: &PeatMesh, now: Timestamp) -> Option<Finding> {
         link.reason != "Refused" && has_joined && now.duration_since(link.last_transition_time.0) < SILENT_AFTER;
     let problem = format!("it is not connected to its hub ({}): {}", link.reason, link.message);
     let hint = "a pod of the mesh must reach a gateway of the hub by UDP, or its relay";
-    (!is_away).then(|| Finding::new("HubNotConnected", ObjectName::of("PeatMesh", &mesh.metadata), problem, hint, DOCS))
+    (!is_away).then(|| Finding::new("HubNotConnected", ObjectName::of("PeatMesh", &mesh.metadata), problem, hint))
 }
 
 fn site(peer: &PeatPeer, now: Timestamp) -> Option<Finding> {
     let finding = |reason, problem: &str, hint| {
-        Some(Finding::new(reason, ObjectName::of("PeatPeer", &peer.metadata), problem, hint, DOCS))
+        Some(Finding::new(reason, ObjectName::of("PeatPeer", &peer.metadata), problem, hint))
     };
     let status = peer.status.clone().unwrap_or_default();
     let Some(ready) = status.conditions.iter().find(|found| found.type_ == READY) else {

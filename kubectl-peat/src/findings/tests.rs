@@ -208,14 +208,13 @@ fn every_planted_fault_is_found_and_explained() {
             vec![("/peers/1/status/conditions/0", condition("Ready", "NoAddress"))],
         ),
     ];
-    let manual = read("docs/kubernetes/kubectl-peat.md");
     for (reason, words, changes) in faults {
         let mut cluster = healthy();
         changes.into_iter().for_each(|(pointer, value)| set(&mut cluster, pointer, value));
         let findings = find_at(&cluster, NOW);
         assert_eq!(findings.iter().map(|finding| finding.reason).collect::<Vec<_>>(), [reason], "{findings:?}");
         assert!(format!("{:?}", findings[0]).contains(words), "{words}: {findings:?}");
-        assert!(manual.contains(&format!("`{reason}`")), "docs/kubernetes/kubectl-peat.md does not explain {reason}");
+        assert_is_explained(&findings[0]);
     }
 }
 
@@ -356,6 +355,44 @@ fn blocked_writes_of_a_site_are_a_finding_and_waiting_or_unknown_ones_a_remark()
     for state in [None, Some(late), Some(("False", "Offline", BEFORE)), Some(("Unknown", "NotReported", BEFORE))] {
         assert_eq!(check(state), (String::new(), 1), "{state:?}");
     }
+}
+
+#[test]
+fn each_unsafe_setting_is_one_finding_for_production() {
+    let site = |site: Value| {
+        let spec = json!({"type": "Site", "meshRef": {"namespace": "harbour", "name": "coast"}, "site": site});
+        ("/peers/-", json!({"metadata": {"name": "aurora", "namespace": "harbour"}, "spec": spec}))
+    };
+    let cluster_site = || site(json!({"type": "Cluster", "read": ["charts"]}));
+    let no_profile = || ("/meshes/0/spec/profile", Value::Null);
+    let exposed = |expose| ("/meshes/0/spec/expose", expose);
+    for (reasons, changes) in [
+        ("", vec![cluster_site(), exposed(json!({"type": "NodePort", "port": 31204}))]),
+        ("SingleOperator", vec![("/operators/0/spec/replicas", json!(1))]),
+        ("NoProfile", vec![no_profile()]),
+        ("NoProfile SiteUnrestricted", vec![no_profile(), cluster_site()]),
+        ("SingleStore", vec![("/meshes/0/spec/persistence", json!({"replicas": 1}))]),
+        ("NoInitialSync", vec![("/meshes/0/spec/sidecar", json!({"firstSyncTimeout": "0s"}))]),
+        ("ImagePinned", vec![exposed(json!({})), ("/meshes/0/spec/sidecar", json!({"image": "peat-node:0"}))]),
+        ("PortsNotFixed", vec![exposed(json!({"type": "NodePort"}))]),
+        ("NoIssuers", vec![site(json!({"type": "Machine"}))]),
+        ("SiteWritesAll", vec![site(json!({"type": "Cluster", "write": ["*"]}))]),
+        ("SiteWritesAll", vec![cluster_site(), ("/meshes/0/spec/sites", json!({"shared": ["*"]}))]),
+    ] {
+        let mut cluster = healthy();
+        cluster["meshes"].as_array_mut().unwrap().truncate(1);
+        let safe = [("/meshes/0/spec/profile", json!("Production")), ("/operators/0/spec/replicas", json!(2))];
+        safe.into_iter().chain(changes).for_each(|(pointer, value)| set(&mut cluster, pointer, value));
+        let findings = find_for_production(&parse(&cluster));
+        assert_eq!(findings.iter().map(|finding| finding.reason).collect::<Vec<_>>().join(" "), reasons);
+        findings.iter().for_each(assert_is_explained);
+    }
+}
+
+fn assert_is_explained(Finding { reason, docs, .. }: &Finding) {
+    let (page, anchor) = docs.split_once('#').unwrap();
+    let has_section = read(page).lines().any(|line| line.to_lowercase() == format!("### {anchor}"));
+    assert!(has_section, "{page} has no section for {reason}");
 }
 
 fn read(page: &str) -> String {

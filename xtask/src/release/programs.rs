@@ -30,8 +30,13 @@ const ARM64: Architecture = Architecture { name: "arm64", machine: "aarch64", el
 pub(super) const HOST: Architecture = if cfg!(target_arch = "aarch64") { ARM64 } else { AMD64 };
 
 /// Puts stripped programs into `work/<architecture>/bin`, and returns the architectures. Compiles if there are no `folders`.
-pub(super) async fn stage(folders: &[PathBuf], work: &Path) -> Result<Vec<&'static str>> {
-    let folders = if folders.is_empty() { vec![compile(AMD64).await?, compile(ARM64).await?] } else { folders.into() };
+/// `manual`: the URL of the manual, to which messages of the programs link.
+pub(super) async fn stage(folders: &[PathBuf], work: &Path, manual: &str) -> Result<Vec<&'static str>> {
+    let folders = if folders.is_empty() {
+        vec![compile(AMD64, manual).await?, compile(ARM64, manual).await?]
+    } else {
+        folders.into()
+    };
     let mut staged = Vec::new();
     for folder in folders {
         let architecture = architecture_of(&folder.join(PROGRAMS[0]))?;
@@ -55,11 +60,12 @@ pub(super) async fn stage(folders: &[PathBuf], work: &Path) -> Result<Vec<&'stat
 }
 
 /// Compiles all programs, and returns their folder. They need the glibc of this machine or a newer one.
-async fn compile(architecture: Architecture) -> Result<PathBuf> {
+async fn compile(architecture: Architecture, manual: &str) -> Result<PathBuf> {
     let (root, target) = (crate::root()?, format!("{}-unknown-linux-gnu", architecture.machine));
     let linker = format!("target.{target}.linker={:?}", architecture.tool("gcc").await?);
     add_target(&root, &target)?;
-    let flags = ["--target", &target, "--config", &linker];
+    let manual = format!("env.PEAT_MANUAL={manual:?}");
+    let flags = ["--target", &target, "--config", &linker, "--config", &manual];
     let packages = PROGRAMS.into_iter().flat_map(|program| ["--package", program]);
     crate::cargo::build(&flags.into_iter().chain(["--release"]).chain(packages).collect::<Vec<_>>()).await?;
     let built = crate::image::target_dir(&root).join(&target);
