@@ -149,3 +149,19 @@ async fn documents_of_a_backup_undo_a_bad_script_on_all_nodes() {
     wait_until("the old documents at the peer", async || read_all(&peer, "ferries").await == wanted).await;
     assert!(node.list("other").await.is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn encrypted_documents_are_restored_only_with_their_key() {
+    let node = Node::started(&["--encryption-key", KEY]).await;
+    node.put("ferries", "one", r#"{"n":1}"#).await;
+    let (file, api) = (node.dir().join("backup"), node.api_url());
+    peat_test_kit::run(&mut peat_node(&["backup", text(&file), "--api", &api]));
+    node.delete("ferries", "one").await;
+    let restore = ["restore", text(&file), "--documents", "--apply", "--api", &api];
+    let refusal = peat_node(&restore).output().unwrap();
+    let error = String::from_utf8_lossy(&refusal.stderr);
+    assert!(!refusal.status.success() && error.contains("give their key by --encryption-key-file"), "{error}");
+    assert_eq!(node.get("ferries", "one").await, None);
+    peat_test_kit::run(peat_node(&restore).args(["--encryption-key", KEY]));
+    assert_eq!(node.get("ferries", "one").await.as_deref(), Some(r#"{"n":1}"#));
+}

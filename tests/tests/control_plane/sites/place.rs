@@ -91,9 +91,14 @@ impl<'a> Place<'a> {
 
     /// Creates a pod, and starts its sidecar.
     pub(super) async fn pod(&self, name: &str) -> Result<Node> {
+        self.pod_with(name, &[]).await
+    }
+
+    /// The same, with flags for the sidecar.
+    pub(super) async fn pod_with(&self, name: &str, flags: &[&str]) -> Result<Node> {
         let pod: Pod = serde_json::from_value(annotated_pod(name, MESH))?;
         self.api().create(&PostParams::default(), &pod).await?;
-        let mut node = Node::prepare(&[]);
+        let mut node = Node::prepare(flags);
         self.run(name, &mut node, LOOPBACK).await?;
         Ok(node)
     }

@@ -1,11 +1,23 @@
 //! The profile Production restricts sites, at the hub and among themselves.
 
-use anyhow::Result;
-use peat_cluster::wait_for;
-use peat_test_kit::node::{Node, put};
-use serde_json::json;
+use std::io::Write as _;
+use std::process::Command;
 
-use super::place::{Place, TIMEOUT, crosses, refusal, wait_for_document, wait_for_peers};
+use anyhow::Result;
+use peat_cluster::{SKIPPED, wait_for};
+use peat_test_kit::node::{Node, put};
+use peat_test_kit::{program, run};
+use serde_json::{Value, json};
+
+use super::place::{
+    LOOPBACK, Place, TIMEOUT, crosses, invited, refusal, wait_for_document, wait_for_log, wait_for_peers,
+};
+
+/// With these settings, the profile does not replace the pod of the store, which no kubelet would start here.
+fn sidecar() -> Value {
+    let env = [("FILES", "none"), ("FIRST_SYNC_WITHOUT_HUB", "true"), ("LATEST_COLLECTIONS", "platforms")];
+    json!({ "env": env.map(|(name, value)| json!({ "name": format!("PEAT_NODE_{name}"), "value": value })) })
+}
 
 /// Waits until `node` refuses to write a document, and returns the reason.
 async fn wait_for_refusal(node: &Node, collection: &str, id: &str) -> Result<String> {
@@ -15,10 +27,7 @@ async fn wait_for_refusal(node: &Node, collection: &str, id: &str) -> Result<Str
 
 #[tokio::test(flavor = "multi_thread")]
 async fn profile_is_added_to_a_running_mesh_and_rights_follow_the_peat_peer() -> Result<()> {
-    // With these, the profile does not replace the pod of the store, which no kubelet would start here.
-    let env = [("FILES", "none"), ("FIRST_SYNC_WITHOUT_HUB", "true"), ("LATEST_COLLECTIONS", "platforms")];
-    let env = env.map(|(name, value)| json!({ "name": format!("PEAT_NODE_{name}"), "value": value }));
-    let (hub, [gateway]) = Place::hub(json!({ "sites": { "shared": ["chat"] }, "sidecar": { "env": env } })).await?;
+    let (hub, [gateway]) = Place::hub(json!({ "sites": { "shared": ["chat"] }, "sidecar": sidecar() })).await?;
     let mut ship = hub.machine("ship", &["--local-collections=cache"]).await?;
     crosses(&gateway, &ship, "ferry:1").await?;
     let findings = refusal(hub.peat(&["check", "--production"]).await);
@@ -63,5 +72,81 @@ async fn profile_is_added_to_a_running_mesh_and_rights_follow_the_peat_peer() ->
     wait_for_document(&tablet, "chat", "without the hub").await?;
     assert_eq!(tablet.list("logs").await, ["all:news", "tablet:1", "tablet:2"]);
     assert!(tablet.list("charts").await.is_empty());
+    hub.namespace.delete().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pods_of_a_site_start_although_they_have_never_reached_the_hub() -> Result<()> {
+    let (hub, [gateway]) = Place::hub(json!({})).await?;
+    let invitation = hub.peat(&["invite", "aurora", "--type=cluster"]).await?;
+    drop(gateway);
+    let ship = Place::new(json!({})).await?;
+    refusal(ship.join(&invitation, &["--timeout=1s"]).await);
+    let flags = ["--first-sync-timeout-secs=24h", "--first-sync-without-hub"];
+    let bridge = ship.pod_with("bridge", &flags).await?;
+    wait_for_log(&bridge, "calls are answered now").await?;
+    bridge.put("logs", "aurora:1", "{}").await;
+    let engine = ship.pod_with("engine", &flags).await?;
+    wait_for_log(&engine, "calls are answered now").await?;
+    assert_eq!(engine.list("logs").await, ["aurora:1"]);
+    tokio::try_join!(hub.namespace.delete(), ship.namespace.delete()).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn agent_learns_the_signers_of_its_hub_from_the_invitation() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let call = |name: &str, args: &[&str]| run(Command::new(program(name)).current_dir(&folder).args(args));
+    let issuer = call("peat-agent", &["issuer-key", "headquarters.key"]);
+    let (hub, [_gateway]) = Place::hub(json!({ "sites": { "issuers": [issuer.trim()] } })).await?;
+    std::fs::write(folder.path().join("invite"), hub.peat(&["invite", "tablet"]).await?)?;
+    call("peat-node", &["init", "invite", "--dir=node"]);
+    let output = call("peat-agent", &["init", "--dir=agent", "--node-config=node/config.yaml"]);
+    assert!(output.contains("orders to tablet that one of these has signed: headquarters."), "{output}");
+    assert_eq!(std::fs::read_to_string(folder.path().join("agent/issuers"))?.trim(), issuer.trim());
+    hub.namespace.delete().await
+}
+
+/// `make test-long` builds the node of `f2beaf90`, and names it in `PEAT_EARLIER_NODE`.
+#[tokio::test(flavor = "multi_thread")]
+async fn profile_loses_no_document_of_the_last_release_and_restricts_its_sites() -> Result<()> {
+    let Some(earlier) = std::env::var_os("PEAT_EARLIER_NODE") else {
+        return Ok(write!(
+            std::io::stderr(),
+            "\n{SKIPPED}the profile with nodes of the last release: in make test-long\n"
+        )?);
+    };
+    let [mut gateway, ship, ferry] = [(); 3].map(|()| {
+        let mut node = Node::prepare(&[]);
+        node.with_program(earlier.as_ref());
+        node
+    });
+    let hub = Place::new(json!({ "sidecar": sidecar() })).await?;
+    hub.expose(std::slice::from_ref(&gateway)).await?;
+    hub.run_store(0, &mut gateway, LOOPBACK).await?;
+    let mut ship = invited(ship, &hub.peat(&["invite", "ship"]).await?);
+    let mut ferry = invited(ferry, &hub.peat(&["invite", "ferry"]).await?);
+    tokio::join!(ship.start(&[]), ferry.start(&[]));
+    crosses(&ship, &ferry, "any").await?;
+    crosses(&ferry, &ship, "ferry:1").await?;
+    ship.kill();
+    ship.start(&["--mesh-listen=::1"]).await;
+    ship.put("logs", "ship:offline", "{}").await;
+    ship.kill();
+    assert!(refusal(hub.peat(&["check", "--production"]).await).contains("write only *:ship, and also read"));
+
+    gateway.kill();
+    gateway.with_program(&program("peat-node"));
+    hub.patch(json!({ "profile": "Production" })).await?;
+    hub.run_store(0, &mut gateway, LOOPBACK).await?;
+    let probe = hub.machine("probe", &[]).await?;
+    wait_for_refusal(&probe, "probe", "ship:1").await?;
+    ship.start(&[]).await;
+    wait_for_document(&gateway, "logs", "ship:offline").await?;
+    assert_eq!(ship.list("logs").await, ["any", "ferry:1", "ship:offline"]);
+    ship.delete("logs", "ferry:1").await;
+    crosses(&ship, &gateway, "ship:1").await?;
+    crosses(&gateway, &ferry, "all:news").await?;
+    assert_eq!(gateway.list("logs").await, ["all:news", "any", "ferry:1", "ship:1", "ship:offline"]);
+    assert_eq!(ferry.list("logs").await, ["all:news", "any", "ferry:1"]);
     hub.namespace.delete().await
 }
