@@ -15,8 +15,8 @@ pub struct ExposeSpec {
     #[serde(rename = "type", default)]
     pub kind: ServiceType,
 
-    /// LoadBalancer: the port of each Service, by default 11204. NodePort: that of the first store, and the next ones
-    /// for the others; by default Kubernetes chooses.
+    /// The port of the first store; the others get the next ones. The default is 11204 for LoadBalancer, and Kubernetes
+    /// chooses for NodePort. A load balancer keeps the first port if it has it already, or if `addresses` names it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65528))]
     pub port: Option<i32>,

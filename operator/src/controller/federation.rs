@@ -109,7 +109,10 @@ impl FederationController {
             object.metadata.deletion_timestamp.is_some() || caches.namespace(&mesh.key.namespace).is_terminating;
         let has_services = mesh.expose.is_some() || object.condition(EXPOSED).is_some();
         let stores = if has_services && !mesh.paused && !is_deleted {
-            Some(self.gateways.apply(&self.context, mesh, &object.uid().unwrap_or_default()).await)
+            let authority = self.authorities.get(mesh, Some(version)).await?;
+            let ledger = authority.federation.ledger.as_ref();
+            let announced = ledger.map(|ledger| ledger.hub.gateways.as_slice()).unwrap_or_default();
+            Some(self.gateways.apply(&self.context, mesh, &object.uid().unwrap_or_default(), announced).await)
         } else {
             None
         };

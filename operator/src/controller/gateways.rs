@@ -7,12 +7,13 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, NodeAddress, Service};
 use kube::api::{Api, ListParams};
 use peat_crds::mesh::federation::{ExposeSpec, ServiceType};
+use peat_federation::Gateway;
 use peat_operator_core::federation::expose::{self, MAX_STORES, Store};
 use peat_operator_core::mesh::{Problem, ValidatedMesh};
 use tokio::time::Instant;
 
 use super::Context;
-use super::stores::write;
+use super::stores::{read_own, write};
 use crate::error::api_message;
 use crate::reflector::Uid;
 
@@ -35,12 +36,13 @@ pub(super) struct Gateways(Mutex<BTreeMap<Uid, Applied>>);
 
 impl Gateways {
     /// Applies the Services of `mesh`, deletes those that it no longer has, and returns the exposed stores. `owner`: UID
-    /// of the PeatMesh.
+    /// of the PeatMesh. `announced`: the gateways that sites know.
     pub(super) async fn apply(
         &self,
         context: &Context,
         mesh: &ValidatedMesh,
         owner: &str,
+        announced: &[Gateway],
     ) -> Result<Vec<Store>, Problem> {
         let replicas = mesh.persistence.as_ref().filter(|_| mesh.expose.is_some()).map_or(0, |spec| spec.replicas);
         let names: Vec<String> = (0..usize::try_from(replicas).unwrap_or(0)).map(|n| expose::name(mesh, n)).collect();
@@ -51,7 +53,7 @@ impl Gateways {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&mesh.uid.0);
         let applied = match known.filter(|known| known.inputs == inputs && Instant::now() < known.until) {
             Some(known) => known,
-            None => write_services(context, mesh, owner, inputs).await?,
+            None => write_services(context, mesh, owner, announced, inputs).await?,
         };
         let stores = names.into_iter().zip(pods).zip(&applied.addresses).map(|((name, pod), addresses)| {
             let peers = pod.map(|pod| context.caches.peers.by_index(&pod.uid)).unwrap_or_default();
@@ -70,15 +72,21 @@ async fn write_services(
     context: &Context,
     mesh: &ValidatedMesh,
     owner: &str,
+    announced: &[Gateway],
     inputs: Inputs,
 ) -> Result<Applied, Problem> {
     let (spec, nodes) = &inputs;
-    let mut addresses = Vec::new();
+    let api: Api<Service> = Api::namespaced(context.client.clone(), &mesh.key.namespace);
+    let (mut existing, mut addresses) = (Vec::new(), Vec::new());
     for index in 0..MAX_STORES {
-        let wanted = spec.as_ref().zip(nodes.get(index));
-        let desired = wanted.map(|(spec, _)| expose::service(mesh, spec, index, owner));
-        let service: Option<Service> =
-            write(&context.client, mesh, &expose::name(mesh, index), desired.as_ref()).await?;
+        let (name, wanted) = (expose::name(mesh, index), spec.as_ref().zip(nodes.get(index)));
+        let mut desired = None;
+        if let Some((spec, _)) = wanted {
+            existing.push(read_own(&api, mesh, &name).await?);
+            let port = expose::balancer_port(spec, index, &existing, announced);
+            desired = Some(expose::service(mesh, spec, index, port, owner));
+        }
+        let service: Option<Service> = write(&context.client, mesh, &name, desired.as_ref()).await?;
         let Some(((spec, node), service)) = wanted.zip(service) else { continue };
         let node = match node.as_ref().filter(|_| spec.kind == ServiceType::NodePort) {
             Some(name) => node_addresses(context, name).await?,

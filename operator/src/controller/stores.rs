@@ -173,7 +173,7 @@ where
 }
 
 /// Reads an object, which must be the operator's.
-async fn read_own<K>(api: &Api<K>, mesh: &ValidatedMesh, name: &str) -> Result<Option<K>, Problem>
+pub(super) async fn read_own<K>(api: &Api<K>, mesh: &ValidatedMesh, name: &str) -> Result<Option<K>, Problem>
 where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
 {

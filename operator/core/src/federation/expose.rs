@@ -26,14 +26,36 @@ pub fn name(mesh: &ValidatedMesh, index: usize) -> String {
     format!("{}-{index}", store_name(&mesh.key.name))
 }
 
+/// The port of a store's load balancer. `existing`: the Services of the stores, up to this one.
+///
+/// Each store gets its own port, because k3s makes it a host port of every Kubernetes node. But a store that sites
+/// already dial at the first port keeps that one.
+pub fn balancer_port(spec: &ExposeSpec, index: usize, existing: &[Option<Service>], announced: &[Gateway]) -> i32 {
+    let first = spec.port.unwrap_or_else(|| i32::from(port::MESH));
+    let port_of = |index: usize| {
+        let service = existing.get(index)?.as_ref()?.spec.as_ref()?;
+        let port = service.ports.as_ref()?.first()?.port;
+        (service.type_.as_deref() == Some("LoadBalancer")).then_some(port)
+    };
+    let has_first = |address: &String| address.ends_with(&format!(":{first}"));
+    let is_spec_unchanged = port_of(0).is_none_or(|port| port == first);
+    let keeps_first = match (port_of(index), spec.addresses.get(index)) {
+        (Some(port), _) if is_spec_unchanged => port == first,
+        (_, Some(named)) => has_first(named),
+        // A gateway has no index, but those that share the first port are the lowest stores.
+        (_, None) => index < announced.iter().filter(|gateway| gateway.addresses.iter().any(has_first)).count(),
+    };
+    if keeps_first { first } else { first + index as i32 }
+}
+
 /// The Service of a store, for server-side apply. The PeatMesh with the UID `owner` owns it.
-pub fn service(mesh: &ValidatedMesh, spec: &ExposeSpec, index: usize, owner: &str) -> Value {
+pub fn service(mesh: &ValidatedMesh, spec: &ExposeSpec, index: usize, balancer_port: i32, owner: &str) -> Value {
     let name = name(mesh, index);
     let mut port = json!({"name": "mesh", "protocol": "UDP", "port": port::MESH, "targetPort": port::MESH});
     match (spec.kind, spec.port) {
-        (ServiceType::LoadBalancer, Some(public)) => port["port"] = json!(public),
+        (ServiceType::LoadBalancer, _) => port["port"] = json!(balancer_port),
         (ServiceType::NodePort, Some(first)) => port["nodePort"] = json!(i64::from(first) + index as i64),
-        (_, None) => {}
+        (ServiceType::NodePort, None) => {}
     }
     let mut service = json!({
         "apiVersion": "v1",
@@ -174,6 +196,28 @@ mod tests {
         assert_eq!(of("{}", 0), ["[2001:db8::1]:443", "lb.example:443"]);
         assert_eq!(of("{type: NodePort, addresses: ['hub.example:7']}", 0), ["hub.example:7"]);
         assert_eq!(of("{type: NodePort, addresses: ['hub.example:7']}", 1), ["192.0.2.1:30001", "10.0.0.1:30001"]);
+    }
+
+    #[test]
+    fn balancers_get_their_own_ports_unless_sites_dial_the_first() {
+        let second = |spec: &str, kind: &str, ports: &[i32], announced: &[&str]| {
+            let service = |port: &i32| json!({"spec": {"type": kind, "ports": [{"port": port}]}});
+            let existing: Vec<Option<Service>> =
+                ports.iter().map(|port| Some(serde_json::from_value(service(port)).unwrap())).collect();
+            let stores: Vec<Store> = announced.iter().map(|address| store(Some(1), address)).collect();
+            balancer_port(&serde_yaml::from_str(spec).unwrap(), 1, &existing, &gateways(&stores, &[]))
+        };
+        let kind = "LoadBalancer";
+        assert_eq!(second("{}", kind, &[], &[]), 11205);
+        assert_eq!(second("{port: 443}", kind, &[443], &["a:443,b:443"]), 444);
+        assert_eq!(second("{}", kind, &[11204, 11204], &[]), 11204);
+        assert_eq!(second("{}", kind, &[11204, 11205], &["a:11204", "b:11204"]), 11205);
+        assert_eq!(second("{}", kind, &[], &["a:11204", "b:11204"]), 11204);
+        assert_eq!(second("{}", kind, &[], &["a:11204", "a:11205"]), 11205);
+        assert_eq!(second("{addresses: ['a:11204', 'b:11204']}", kind, &[], &[]), 11204);
+        assert_eq!(second("{addresses: ['a:11204', 'a:11205']}", kind, &[], &[]), 11205);
+        assert_eq!(second("{port: 11205}", kind, &[11204, 11205], &["a:11204", "a:11205"]), 11206);
+        assert_eq!(second("{}", "NodePort", &[11204, 11204], &[]), 11205);
     }
 
     #[test]

@@ -57,6 +57,23 @@ async fn address_of_a_load_balancer_is_announced_once_it_has_one() -> Result<()>
     hub.namespace.delete().await
 }
 
+/// On k3s, the port of a load balancer is a host port of every Kubernetes node.
+#[tokio::test(flavor = "multi_thread")]
+async fn load_balancers_get_their_own_ports_and_keep_them() -> Result<()> {
+    let addresses = ["a.localhost:11204", "b.localhost:11204"];
+    let hub = Place::new(json!({ "persistence": { "replicas": 2 }, "expose": { "addresses": addresses } })).await?;
+    let services = hub.api::<Service>();
+    wait_for_object(TIMEOUT, "the Service", &services, "peat-store-coast-1", |_| true).await?;
+    hub.patch(json!({ "persistence": { "replicas": 3 }, "expose": { "addresses": null } })).await?;
+    // The operator writes the Services in order, so the last one shows that it has written all.
+    for (index, port) in [(2, 11206), (1, 11204), (0, 11204)] {
+        let name = format!("peat-store-coast-{index}");
+        let service = json!(wait_for_object(TIMEOUT, "the Service", &services, &name, |_| true).await?);
+        assert_eq!(service["spec"]["ports"][0]["port"], port, "{name}");
+    }
+    hub.namespace.delete().await
+}
+
 /// `PEAT_SITES` sets their number. With `--nocapture` it prints the figures of docs/internals/benchmarks.md.
 #[tokio::test(flavor = "multi_thread")]
 async fn all_sites_are_back_after_a_gateway_dies() -> Result<()> {
