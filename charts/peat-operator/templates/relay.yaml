@@ -98,5 +98,10 @@ spec:
   selector:
     {{- $selector | nindent 4 }}
   ports:
-    - { name: https, port: 443, targetPort: https }
+    - name: https
+      port: {{ $service.port | default 443 }}
+      targetPort: https
+      {{- if and $service.nodePort (ne ($service.type | default "") "ClusterIP") }}
+      nodePort: {{ $service.nodePort }}
+      {{- end }}
 {{- end }}

@@ -81,6 +81,23 @@ async fn values_withdraw_the_rights_to_evict_and_to_run_stores() -> Result<()> {
 }
 
 #[tokio::test]
+async fn values_set_the_ports_of_the_relay() -> Result<()> {
+    let cluster = Cluster::shared_envtest().await?;
+    for (values, expected) in [
+        (r#"{"port":null,"nodePort":null}"#, json!([443, null])),
+        (r#"{"port":8443,"nodePort":30443}"#, json!([8443, 30443])),
+        (r#"{"type":"ClusterIP","nodePort":30443}"#, json!([443, null])),
+    ] {
+        let relay = format!(r#"--set-json=relay={{"enabled":true,"tlsSecretName":"a","service":{values}}}"#);
+        let objects = documents(&render(cluster, "peat-system", &["--show-only=templates/relay.yaml", &relay]).await?)?;
+        let port =
+            &objects.iter().find(|object| object["kind"] == "Service").context("no Service")?["spec"]["ports"][0];
+        assert_eq!(json!([port["port"], port["nodePort"]]), expected, "{values}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn strict_lint_passes() -> Result<()> {
     let cluster = Cluster::shared_envtest().await?;
     cluster.helm(["lint", "--strict", CHART]).await?;
