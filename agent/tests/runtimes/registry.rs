@@ -64,7 +64,8 @@ async fn docker_runs_an_image_by_tag_and_digest_and_a_second_version_moves_one_l
     assert!(refusal(&mut bash, "docker pull 127.0.0.1:50051/app:1.2").contains("the mesh has no app:1.2"));
     bash.run("docker image prune --all --force && docker pull 127.0.0.1:50051/app:1.3");
     assert!(refusal(&mut bash, "docker push 127.0.0.1:50051/app:1.3").contains("peat-node image put"));
-    bash.run("peat-node image list | awk '$1 == \"app:1.3\" { print $2 }' | xargs peat-node image delete");
+    let said = bash.run("peat-node image list | awk '$1 == \"app:1.3\" { print $2 }' | xargs peat-node image delete");
+    assert!(said.contains("are deleted too: app:1.3"), "{said}");
     assert!(!bash.run("peat-node image list").contains("app:1.3"));
 
     bash.run("mkdir temporary && mkfifo input && { TMPDIR=temporary peat-node image put - <> input & }");

@@ -30,7 +30,7 @@ use connectrpc::client::{CallOptions, ClientConfig, Http2Connection, SharedHttp2
 use connectrpc::{ConnectError, Protocol};
 use peat_files::text;
 use peat_names::port;
-use peat_proto::sidecar::peat::node::v1::NodeClient;
+use peat_proto::sidecar::peat::node::v1::{FirstSync, NodeClient, PeersRequest};
 use peat_proto::sidecar::peat::sidecar::v1::PeatSidecarClient;
 use std::sync::Arc;
 use std::time::Duration;
@@ -182,6 +182,16 @@ impl Client {
     /// The error of the call, which names this node's address if it did not answer.
     pub async fn call<T>(&self, call: impl Future<Output = Result<T, ConnectError>>) -> Result<T, CallError> {
         call.await.map_err(|error| CallError::new(&self.address, &error))
+    }
+
+    /// Whether the node has peers, and has not had its first sync. Earlier releases do not say.
+    ///
+    /// # Errors
+    /// The node's refusal, or why it did not answer.
+    pub async fn lacks_documents(&self) -> Result<bool, CallError> {
+        let call = self.node.peers_with_options(PeersRequest::default(), self.deadline());
+        let state = self.call(call).await?.into_owned().first_sync;
+        Ok(state == FirstSync::FIRST_SYNC_WAITING || state == FirstSync::FIRST_SYNC_RUNNING)
     }
 
     /// Waits until a stream has started. It has no deadline afterwards.

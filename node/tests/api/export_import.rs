@@ -60,7 +60,9 @@ async fn export_and_import_round_trip() {
     assert_eq!(export(&two, &[]), exported);
     let few = export(&two, &["--collection", "few"]);
     assert_eq!(few, exported.lines().take(4).map(|line| format!("{line}\n")).collect::<String>());
-    assert_eq!(export(&two, &["--collection", "none"]), "");
+    let none = client(&two, &["export", "--collection", "none"]).output().unwrap();
+    assert!(none.status.success() && none.stdout.is_empty(), "{none:?}");
+    assert_eq!(String::from_utf8_lossy(&none.stderr), "note: this node has no documents in `none`\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -59,6 +59,10 @@ async fn reset_forgets_one_thing_and_keeps_the_documents() {
     let (is_done, note) = errors(&mut at(&node, "doc delete ferries two"));
     assert!(is_done && note.contains("nothing was deleted: this node has not had its first sync"), "{note}");
     assert!(errors(&mut at(&node, "collection set ferries --priority high")).1.contains("peat-node first-sync"));
+    for line in ["export", "collection get ferries"] {
+        assert!(errors(&mut at(&node, line)).1.contains("has not had its first sync"), "{line}");
+    }
+    assert!(errors(&mut at(&node, "peers")).1.contains("1 known peer is not connected"));
     let quarantined = node.data().join("store.set-aside-1");
     fs::create_dir(&quarantined).unwrap();
     run(&mut at(&node, "reset quarantine"));
@@ -87,6 +91,8 @@ async fn collection_set_changes_one_setting_and_keeps_the_others() {
         serde_json::json!({"mergeKind": "full", "priority": "urgent", "allowDelete": false, "expiresAfterSecs": null,
                            "tombstoneTtlSecs": 604_800, "rules": ["/sum=counter"]})
     );
+    let (_, notes) = errors(&mut at(&node, "collection set ledger --rule /tags=none"));
+    assert!(notes.contains("no rule for `/tags`") && notes.contains("has these settings already"), "{notes}");
     assert!(errors(&mut at(&node, "collection set ledger --expire-after 1d")).1.contains("cannot expire"));
     assert_eq!(set("beacons --priority high")["expiresAfterSecs"], 3600);
     assert!(set("beacons --expire-after never")["expiresAfterSecs"].is_null());

@@ -142,6 +142,8 @@ async fn documents_of_a_backup_undo_a_bad_script_on_all_nodes() {
     let sorted = |text: &str| text.lines().map(str::to_owned).collect::<std::collections::BTreeSet<_>>();
     assert_eq!(sorted(&preview), sorted(lines));
     assert!(has_damage().await);
+    let typo = run(&["restore", text(&file), "--documents", "--collection=ferry", "--api", &api]);
+    assert!(String::from_utf8_lossy(&typo.stderr).contains("no documents of `ferry`"), "{typo:?}");
     let applied = call(&["restore", "--documents", "--apply", "--collection=ferries"]);
     assert!(applied.contains("created 1 document, replaced 1, left 1"), "{applied}");
     let wanted = [("deleted", r#"{"n":1}"#), ("edited", r#"{"n":1}"#), ("later", "{}"), ("same", r#"{"n":1}"#)];

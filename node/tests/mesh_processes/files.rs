@@ -188,6 +188,18 @@ async fn folder_is_put_without_its_links_and_names_stay_text() {
         assert!(refusal(file(&node, &["put", "log", name])).contains("the name"), "{name}");
     }
     assert!(refusal(file(&node, &["put", "missing"])).contains("read missing"));
+
+    fs::create_dir(node.dir().join("empty")).unwrap();
+    put(&node, "twice", b"one", &[]);
+    for (args, note) in [
+        (&["put", "empty"][..], "nothing was put"),
+        (&["put", "in", "twice"], "replaces 1 existing file"),
+        (&["put", "in", "sent", "--to", "*,nobody"], "`nobody` is no known peer"),
+        (&["get", "twice", "in"], "in existed, and was replaced"),
+    ] {
+        let output = file(&node, args).output().unwrap();
+        assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains(note), "{output:?}");
+    }
 }
 
 #[tokio::test]

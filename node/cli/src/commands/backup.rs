@@ -6,7 +6,7 @@
 mod complete;
 mod documents;
 
-use super::output::{Printer, note_partial, plural};
+use super::output::{Printer, note, note_partial, plural};
 use super::{CommandError, blocking, data_dir};
 use crate::value::{ConfigError, store_keys};
 use crate::{BackupArgs, ClientArgs, DataArgs, Format, RestoreArgs};
@@ -63,6 +63,9 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), CommandError> {
     let summary = blocking(write).await?;
     let path = keep(summary.left_out).map_err(failed)?;
     print_summary(api.output, summary)?;
+    if summary.partial {
+        note_partial();
+    }
     check_left_out(path, summary.left_out)
 }
 
@@ -91,6 +94,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
     let is_partial = match Input::open(args)? {
         Input::Store(source) => {
             let counts = backup::restore_stream(source, &data_dir).map_err(failed)?;
+            note("the backup has neither the key of its node nor the content of files: only one with --complete does");
             print(args.api.output, counts).map(|()| counts.is_partial)
         }
         Input::Archive(reader) => {

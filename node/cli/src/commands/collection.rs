@@ -1,6 +1,6 @@
 //! `peat-node collection`. The API replaces all settings of a collection, so `set` reads them first.
 
-use super::output::{Printer, enum_name};
+use super::output::{Printer, enum_name, note};
 use super::{CommandError, check_collection, connect, first_page, sync_state};
 use crate::collection::{CollectionCommand, Lifetime, Priority, Rule, SetArgs};
 use crate::{CollectionArgs, Format};
@@ -12,7 +12,10 @@ use serde_json::json;
 pub(super) async fn run(command: CollectionCommand) -> Result<(), CommandError> {
     match command {
         CollectionCommand::Get(CollectionArgs { collection, api }) => {
-            print(&connect(&api)?, &collection, api.output).await
+            let client = connect(&api)?;
+            print(&client, &collection, api.output).await?;
+            sync_state::note_first_sync(&client).await;
+            Ok(())
         }
         CollectionCommand::Set(args) => set(args).await,
     }
@@ -40,7 +43,7 @@ async fn print(client: &Client, name: &str, format: Format) -> Result<(), Comman
 
 async fn set(args: SetArgs) -> Result<(), CommandError> {
     let (client, name) = (connect(&args.api)?, &args.collection);
-    if sync_state::lacks_documents(&client).await? {
+    if client.lacks_documents().await? {
         let advice = "wait with `peat-node first-sync`";
         return Err(CommandError::Failed(format!("this node may not have the present settings yet: {advice}")));
     }
@@ -53,7 +56,11 @@ async fn set(args: SetArgs) -> Result<(), CommandError> {
             return Err(CommandError::Failed(format!("nothing was changed: `{name}` has documents. {effect}")));
         }
     }
-    let config = changed(config.into_option().unwrap_or_else(|| built_in(&effective)), &args)?;
+    let old = config.into_option();
+    let config = changed(old.clone().unwrap_or_else(|| built_in(&effective)), &args)?;
+    if old.as_ref() == Some(&config) {
+        note(&format!("`{name}` has these settings already"));
+    }
     let request = proto::SetCollectionConfigRequest { config: config.into(), ..Default::default() };
     client.call(client.sidecar.set_collection_config_with_options(request, client.deadline())).await?;
     print(&client, name, args.api.output).await
@@ -101,6 +108,9 @@ fn changed(mut config: CollectionConfig, args: &SetArgs) -> Result<CollectionCon
         None => config.priority,
     };
     for (path, rule) in &args.rule {
+        if *rule == Rule::None && config.merge_rules.iter().all(|old| old.path != *path) {
+            note(&format!("there is no rule for `{path}` to remove"));
+        }
         config.merge_rules.retain(|old| old.path != *path);
         let kind = match rule {
             Rule::Counter => MergeRuleKind::MERGE_RULE_KIND_COUNTER,

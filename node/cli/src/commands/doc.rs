@@ -3,8 +3,8 @@
 mod condition;
 mod list;
 
+use super::CommandError;
 use super::output::{Printer, document_value, enum_name, note, note_partial};
-use super::{CommandError, sync_state};
 use crate::{ClientArgs, CollectionArgs, DocCommand, DocumentArgs, Format, PutArgs};
 use connectrpc::ErrorCode;
 use peat_cli::output::printable;
@@ -72,7 +72,7 @@ async fn note_surprises(client: &Client, collection: &str, is_merge: bool) {
     if let Some(seconds) = settings.effective.expires_after_secs.filter(|_| !settings.config.is_set()) {
         note(&format!("documents of `{collection}` expire after {seconds} s: `peat-node collection set` changes that"));
     }
-    if !is_merge && sync_state::lacks_documents(client).await.unwrap_or_default() {
+    if !is_merge && client.lacks_documents().await.unwrap_or_default() {
         note("this node has not had its first sync, so this may replace a document that it has not seen");
     }
 }
@@ -121,7 +121,7 @@ async fn get(args: DocumentArgs) -> Result<(), CommandError> {
     let call = client.sidecar.get_document_with_options(request, client.deadline());
     let response = client.call(call).await?.into_owned();
     let Some(json_data) = response.json_data else {
-        if sync_state::lacks_documents(&client).await.unwrap_or_default() {
+        if client.lacks_documents().await.unwrap_or_default() {
             note("this node has not had its first sync, so the document may yet arrive");
         }
         return Err(CommandError::NotFound { collection, id });
@@ -159,7 +159,7 @@ async fn delete(args: DocumentArgs) -> Result<(), CommandError> {
     let client = super::connect(&api)?;
     let (text, value) = document_name("deleted", &collection, &id);
     // Before the delete, after which the first sync may end.
-    let is_new = sync_state::lacks_documents(&client).await.unwrap_or_default();
+    let is_new = client.lacks_documents().await.unwrap_or_default();
     let edit = Some(edit::Edit::Delete(Box::default()));
     let edits = vec![node::Edit { collection, doc_id: id, edit, ..Default::default() }];
     let request = node::WriteRequest { edits, ..Default::default() };

@@ -66,6 +66,7 @@ async fn held(client: &Client, prefix: &str) -> Result<Vec<FileInfo>, CommandErr
     if page.partial {
         super::output::note_partial();
     }
+    super::sync_state::note_first_sync(client).await;
     Ok(page.files)
 }
 

@@ -2,7 +2,7 @@
 
 use super::CommandError;
 use super::link;
-use super::output::Printer;
+use super::output::{Printer, note, plural};
 use crate::ClientArgs;
 use connectrpc::ErrorCode;
 use peat_client::Client;
@@ -23,6 +23,10 @@ pub(super) async fn list(args: &ClientArgs) -> Result<(), CommandError> {
         let text = format!("{} {}  {}", peer.endpoint_id, peer.addresses.join(","), summary.unwrap_or_default());
         let json = || json!({"endpoint": peer.endpoint_id, "addresses": peer.addresses, "details": detail});
         printer.line(text.trim_end(), json)?;
+    }
+    let others = details.iter().filter(|peer| peer.state != node::PeerState::PEER_STATE_CONNECTED).count() as u64;
+    if others > 0 {
+        note(&format!("{} not connected: see `peat-node status`", plural(others, "known peer is", "known peers are")));
     }
     Ok(())
 }

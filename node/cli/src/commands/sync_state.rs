@@ -1,12 +1,10 @@
 //! The state of sync in words, and `peat-node first-sync`.
 
 use super::CommandError;
-use super::output::{Printer, plural};
+use super::output::{Printer, note, plural};
 use crate::ClientArgs;
 use buffa_types::google::protobuf::Timestamp;
-use peat_proto::sidecar::peat::node::v1::{
-    AwaitFirstSyncRequest, FirstSync, Peer, PeersRequest, PeersResponse, UnsentReason,
-};
+use peat_proto::sidecar::peat::node::v1::{AwaitFirstSyncRequest, FirstSync, Peer, PeersResponse, UnsentReason};
 use serde_json::json;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -112,9 +110,9 @@ fn ago(time: &Timestamp, now: SystemTime) -> String {
     }
 }
 
-/// Whether the node has peers, and has not had its first sync. Earlier releases do not say.
-pub(super) async fn lacks_documents(client: &peat_client::Client) -> Result<bool, CommandError> {
-    let call = client.node.peers_with_options(PeersRequest::default(), client.deadline());
-    let state = client.call(call).await?.into_owned().first_sync;
-    Ok(state == FirstSync::FIRST_SYNC_WAITING || state == FirstSync::FIRST_SYNC_RUNNING)
+/// Says that an answer may be incomplete. A caller may not be allowed to ask, so an error is ignored.
+pub(super) async fn note_first_sync(client: &peat_client::Client) {
+    if client.lacks_documents().await.unwrap_or_default() {
+        note("this node has not had its first sync, so the mesh may have more: see `peat-node first-sync`");
+    }
 }

@@ -3,8 +3,8 @@
 
 use super::{Input, is_standard, keys_of_store, usage};
 use crate::RestoreArgs;
-use crate::commands::output::{Printer, plural};
-use crate::commands::{CommandError, check_collection, connect};
+use crate::commands::output::{Printer, note, plural};
+use crate::commands::{CommandError, check_collection, connect, sync_state};
 use crate::value::document_encryption;
 use peat_archive::part;
 use peat_cli::output::printable;
@@ -13,11 +13,12 @@ use peat_client::Client;
 use peat_names::command::{COMMANDS, DESIRED};
 use peat_node_core::docs::encrypted;
 use peat_node_core::docs::row::RowView;
-use peat_node_core::ids::{Key, is_reserved};
+use peat_node_core::ids::{FILE_COLLECTION, Key, is_reserved};
 use peat_proto::sidecar::peat::node::v1 as node;
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
 use peat_store::backup::{self, BackupError};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::runtime::Handle;
@@ -39,11 +40,18 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
     if args.apply && !is_standard(&args.file) {
         read(args, |_, _| Ok(()))?;
     }
+    let (mut missing, mut left_out, mut expired) = (named.clone(), BTreeSet::new(), 0);
     read(args, |key, view| {
         let collection = key.collection();
         // Old orders would be carried out again.
         let is_usual = named.is_empty() && ![COMMANDS, DESIRED].contains(&collection);
         let is_wanted = !is_reserved(collection) && (is_usual || named.iter().any(|name| name == collection));
+        if view.is_live() && is_wanted {
+            missing.retain(|name| name != collection);
+            expired += u64::from(seconds_left(view) == Some(0));
+        } else if view.is_live() && named.is_empty() && [COMMANDS, DESIRED, FILE_COLLECTION].contains(&collection) {
+            left_out.insert(collection.to_owned());
+        }
         match (cipher.text(key, view).filter(|_| is_wanted), seconds_left(view)) {
             (None, _) | (_, Some(0)) => Ok(()),
             (Some(json), _) if json.starts_with(encrypted::PREFIX) => {
@@ -56,6 +64,18 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
         }
     })?;
     restorer.flush()?;
+    missing.iter().for_each(|name| note(&format!("the backup has no documents of `{name}` to restore")));
+    for name in left_out {
+        let reason = match name == FILE_COLLECTION {
+            true => "--documents restores no files",
+            false => "agents would follow its old orders again. Name it by --collection to restore it",
+        };
+        note(&format!("`{name}` is left out: {reason}"));
+    }
+    if expired > 0 {
+        note(&format!("{} left out", plural(expired, "expired document is", "expired documents are")));
+    }
+    Handle::current().block_on(sync_state::note_first_sync(&restorer.client));
     restorer.finish()
 }
 

@@ -2,7 +2,7 @@
 
 use super::progress::Progress;
 use super::{Failures, about, below, checked};
-use crate::commands::output::{Printer, plural};
+use crate::commands::output::{Printer, note, plural};
 use crate::commands::{CommandError, connect};
 use crate::{ClientArgs, Format};
 use peat_cli::output::size;
@@ -104,6 +104,7 @@ impl Getter {
     /// Writes a file, which appears when it is whole. As with `cp`, a link or a mode at `path` stays.
     async fn save(&self, name: &str, download: Download, path: &Path) -> Result<(), CommandError> {
         let failed = |source| CommandError::Write { path: path.to_owned(), source };
+        let is_replaced = path.is_file();
         let bytes = match path.metadata().ok() {
             // Such as /dev/null or a pipe, which must not be replaced.
             Some(found) if !found.is_file() => {
@@ -118,6 +119,9 @@ impl Getter {
                 bytes
             }
         };
+        if is_replaced {
+            note(&format!("{} existed, and was replaced", path.display()));
+        }
         let json = || json!({ "name": name, "path": path.to_string_lossy(), "size": bytes });
         Printer::new(self.output).line(&format!("wrote {}, {}", path.display(), size(bytes)), json)
     }

@@ -1,8 +1,8 @@
 //! `peat-node image`.
 
-use super::about;
 use super::put::{put, unreadable, warn_of_targets};
-use crate::commands::output::Printer;
+use super::{about, held};
+use crate::commands::output::{Printer, note};
 use crate::commands::{CommandError, connect};
 use crate::{ClientArgs, Format, ImageCommand, SendArgs};
 use peat_cli::output::{size, table_with_gap};
@@ -79,7 +79,11 @@ async fn put_archive(
             put_blob(blob, file).await?;
         }
         if *name != pinned {
+            let old = client.list_files(&name.path()).await?.into_iter().find(|file| file.name == name.path());
             put_blob(&image.manifest, name.path()).await?;
+            if let Some(old) = old.filter(|old| old.sha256 != image.manifest.sha256) {
+                note(&format!("{name} named another image, which stays as {}", name.with_digest(&old.sha256)));
+            }
         }
         let bytes: u64 = image.blobs.iter().map(|blob| blob.size).sum();
         let digest = format!("sha256:{}", image.manifest.sha256);
@@ -99,7 +103,7 @@ struct Files {
 /// The images whose files begin with `prefix`, by their digests.
 async fn images(client: &Client, prefix: &str) -> Result<BTreeMap<Reference, Files>, CommandError> {
     let mut images = BTreeMap::<_, Files>::new();
-    for file in client.list_files(prefix).await? {
+    for file in held(client, prefix).await? {
         match Entry::parse(&file.name) {
             Some(Entry { image, blob: None }) => {
                 images.entry(image.with_digest(&file.sha256)).or_default().tags.push(image)
@@ -146,13 +150,20 @@ async fn delete(client: &Client, name: &Reference) -> Result<(), CommandError> {
     }
     let lacks = || CommandError::Failed(format!("there is no image {name}; `peat-node image list` shows them"));
     let (_, Files { tags, blobs }) = found.ok_or_else(lacks)?;
-    let names: Vec<String> = if !tags.contains(name) || tags.len() == 1 {
+    let others: Vec<String> = tags.iter().filter(|tag| *tag != name).map(ToString::to_string).collect();
+    let is_whole = !tags.contains(name) || tags.len() == 1;
+    let names: Vec<String> = if is_whole {
         tags.iter().map(Reference::path).chain(blobs.into_iter().map(|blob| blob.name)).collect()
     } else {
         vec![name.path()]
     };
     for name in names {
         client.delete_file(&name).await.map_err(about(&name))?;
+    }
+    if !others.is_empty() {
+        let effect =
+            if is_whole { "the tags of the image are deleted too" } else { "the image stays under other tags" };
+        note(&format!("{effect}: {}", others.join(", ")));
     }
     Ok(())
 }

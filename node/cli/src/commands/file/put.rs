@@ -2,11 +2,12 @@
 
 use super::progress::Progress;
 use super::{Failures, about, checked};
-use crate::commands::output::Printer;
+use crate::commands::output::{Printer, note, plural};
 use crate::commands::{CommandError, connect, peers};
 use crate::{ClientArgs, FilePutArgs};
 use bytes::Bytes;
 use peat_cli::output::{printable, size};
+use peat_cli::value::list;
 use peat_client::Client;
 use peat_client::files::{FileInfo, PutOptions};
 use peat_content::names_node;
@@ -32,14 +33,22 @@ const READER_TIME: Duration = Duration::from_millis(500);
 pub(super) async fn run(args: &FilePutArgs, api: &ClientArgs) -> Result<(), CommandError> {
     let client = connect(api)?;
     let name = name_of(&args.source, args.name.as_deref().unwrap_or_default())?;
-    let known = client.list_files(checked(&name)?).await?.into_iter().filter(|file| file.state == "here");
+    let known = client.list_files(checked(&name)?).await?.into_iter();
     let known: BTreeMap<_, _> = known.map(|file| (file.name.clone(), file)).collect();
     let mut failures = Failures::new(args.source.is_dir());
     let sources = sources(&args.source, name, &mut failures)?;
+    if sources.is_empty() {
+        note(&format!("nothing was put: {} has no files", args.source.display()));
+    }
+    let existing = sources.iter().filter(|(_, name)| known.contains_key(name)).count() as u64;
+    if existing > 0 {
+        let files = plural(existing, "existing file", "existing files");
+        note(&format!("this replaces {files}, including the earlier --to, --priority and --ttl"));
+    }
     warn_of_targets(&client, &args.send.to, sources.iter().map(|(_, name)| name.as_str())).await;
     for (path, name) in sources {
         let options = PutOptions { content_type: args.content_type.clone(), ..(&args.send).into() };
-        let stored = match keep(&client, &path, known.get(&name), &options).await {
+        let stored = match keep(&client, &path, known.get(&name).filter(|file| file.state == "here"), &options).await {
             Some(kept) => Ok(kept),
             None => put(&client, &path, &name, options).await,
         };
@@ -56,15 +65,21 @@ fn file_key(name: &str) -> Option<Key> {
     Key::new(&Collection::parse(FILE_COLLECTION).ok()?, name).ok()
 }
 
-/// Warns once for each connected target that does not hold one of the files, and so would never fetch it.
+/// Warns of unknown targets, and once for each connected one that does not hold a file, and so would never fetch it.
 pub(super) async fn warn_of_targets(client: &Client, targets: &[String], names: impl Iterator<Item = &str> + Clone) {
     if targets.is_empty() {
         return;
     }
     // A caller may be allowed to put files, and not to see peers.
-    let peers = peers::details(client).await.map(|answer| answer.peers).unwrap_or_default();
-    let is_target = |peer: &&Peer| targets.iter().any(|target| names_node(target, &peer.name, &peer.endpoint_id));
-    for peer in peers.iter().filter(is_target) {
+    let Ok(answer) = peers::details(client).await else { return };
+    for target in list(targets).filter(|target| *target != "*") {
+        let mut known = answer.peers.iter().chain(&answer.absent_peers);
+        if !known.any(|peer| names_node(target, &peer.name, &peer.endpoint_id)) {
+            note(&format!("--to: `{target}` is no known peer of this node, so the name cannot be checked"));
+        }
+    }
+    let is_target = |peer: &&Peer| list(targets).any(|target| names_node(target, &peer.name, &peer.endpoint_id));
+    for peer in answer.peers.iter().filter(is_target) {
         let Ok(hold) = Hold::parse(peer.hold.iter().map(String::as_str)) else { continue };
         if let Some(key) = names.clone().filter_map(file_key).find(|key| !hold.has(key)) {
             let text = format!(
