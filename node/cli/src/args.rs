@@ -246,6 +246,9 @@ pub struct InitArgs {
 #[derive(Debug, Clone, Args)]
 pub struct ResetArgs {
     pub what: Resettable,
+    /// For `site`: the node's `--join-file`. It is renamed if it is an invitation of the old hub
+    #[arg(long, value_name = "FILE", env = "PEAT_NODE_JOIN_FILE", hide_env_values = true)]
+    pub join_file: Option<String>,
     #[command(flatten)]
     pub folders: KeyArgs,
 }

@@ -6,6 +6,7 @@ pub(crate) const INHERITANCE: Inheritance = Inheritance { selectors: &["api", "d
 
 fn values(node: &ServerSettings<'_>, is_set: &dyn Fn(&str) -> bool) -> Vec<(&'static str, String)> {
     let mut flags = vec![("data_dir", "data-dir"), ("key_dir", "key-dir"), ("store_key_file", "store-key-file")];
+    flags.push(("join_file", "join-file"));
     // Only one of both may be given.
     if !is_set("encryption_key") && !is_set("encryption_key_file") {
         flags.extend([("encryption_key", "encryption-key"), ("encryption_key_file", "encryption-key-file")]);

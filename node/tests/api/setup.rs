@@ -1,6 +1,8 @@
 //! `peat-node init`, `reset` and `collection`, and subcommands that read the node's configuration.
 
 use crate::support::peat_node;
+use peat_federation::{Hub, Invitation, Lineage, SecretKey, Signer as _, Standing};
+use peat_node_identity::site_state::SiteState;
 use peat_test_kit::node::{KEY, Node, wait_until};
 use peat_test_kit::run;
 use std::fs;
@@ -76,6 +78,30 @@ async fn reset_forgets_one_thing_and_keeps_the_documents() {
     run(&mut at(&node, "first-sync --timeout 1"));
     assert!(!run(&mut at(&node, "status")).contains(&node.id));
     assert_eq!(node.list("ferries").await, ["one"]);
+}
+
+#[test]
+fn reset_site_renames_only_an_invitation_of_the_old_hub() {
+    let hub =
+        |seed: u8| Hub { lineage: Lineage::new(SecretKey::from_seed(&[seed; 32]).unwrap().key()), ..Hub::default() };
+    for (inviter, is_renamed) in [(1, true), (2, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let command = |line: &str| errors(peat_node(&line.split(' ').collect::<Vec<_>>()).current_dir(dir.path()));
+        let invitation = Invitation { hub: hub(inviter), ..Invitation::default() };
+        fs::write(dir.path().join("mail"), invitation.to_text()).unwrap();
+        assert!(command("init mail --dir .").0);
+        let standing = Standing { hub: hub(1), ..Standing::default() };
+        let (state, data) =
+            (SiteState { standing, send: None, receive: None, local: Vec::new() }, dir.path().join("data"));
+        fs::create_dir_all(&data).unwrap();
+        SiteState::save(Some(&state), &data).unwrap();
+
+        let (is_done, note) = command("reset site --config config.yaml");
+        assert!(is_done && note.contains("invite.old") == is_renamed, "{note}");
+        assert_eq!(dir.path().join("invite").exists(), !is_renamed);
+        assert!(command("init --dir .").1.contains("name an invitation"));
+        assert!(command("init mail --dir .").0);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

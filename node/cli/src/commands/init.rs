@@ -48,8 +48,8 @@ pub(super) fn run(InitArgs { invitation, shared_key_file, dir }: InitArgs) -> Re
             settings.push(("join-file", path.display().to_string(), "The invitation of the hub."));
             format!("It joins its hub as site {}; `peat-node status` shows whether it has.", invitation.name)
         }
-        (None, _) if has(INVITATION) => {
-            return Err(CommandError::Failed(format!("{} has an invitation: name it again", folders.config.display())));
+        (None, _) if has(INVITATION) || folders.setting("join-file").is_some() => {
+            return Err(CommandError::Failed(format!("{} is of a site: name an invitation", folders.config.display())));
         }
         (None, file) => {
             let (path, given) = (folders.config.join(KEY), file.as_deref().map(read_key).transpose()?);

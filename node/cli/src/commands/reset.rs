@@ -1,16 +1,18 @@
 //! `peat-node reset`: makes a node that does not run forget one thing. Its documents stay.
 
+use super::output::note;
 use super::{CommandError, data_dir};
 use crate::{KeyArgs, ResetArgs, Resettable};
-use peat_files::text::given;
+use peat_federation::Invitation;
+use peat_files::text::{self, given};
 use peat_node_identity::{FIRST_SYNC_FILE, KEY_FILE, NODE_ID_FILE, site_state};
 use peat_store::salvage;
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 pub(super) fn run(
-    ResetArgs { what, folders: KeyArgs { data_dir: data, key_dir } }: ResetArgs,
+    ResetArgs { what, join_file, folders: KeyArgs { data_dir: data, key_dir } }: ResetArgs,
 ) -> Result<(), CommandError> {
     let data = data_dir(data.as_deref());
     let keys = key_dir.as_deref().and_then(given).map_or_else(|| data.clone(), PathBuf::from);
@@ -46,6 +48,16 @@ pub(super) fn run(
     if paths.is_empty() {
         return Ok(writeln!(io::stderr(), "nothing was changed in {}: {missing}", data.display())?);
     }
+    if what == Resettable::Site
+        && let Some(file) = join_file.as_deref().and_then(given).map(Path::new)
+        && is_of_present_hub(file, &keys)
+    {
+        let old = file.with_added_extension("old");
+        note(&match fs::rename(file, &old) {
+            Ok(()) => format!("the old invitation is now {}: the node needs a new one to start", old.display()),
+            Err(error) => format!("cannot rename the old invitation {}: {error}", file.display()),
+        });
+    }
     for path in paths {
         let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
         removed
@@ -53,4 +65,13 @@ pub(super) fn run(
             .map_err(|source| CommandError::Write { path, source })?;
     }
     Ok(writeln!(io::stdout(), "{done}")?)
+}
+
+/// Whether `file` is an invitation of the hub that the node has. It may be that of the new hub already.
+fn is_of_present_hub(file: &Path, keys: &Path) -> bool {
+    let invitation = File::open(file).and_then(text::read_start).ok().and_then(|text| Invitation::parse(&text).ok());
+    let saved = site_state::SiteState::load(keys).ok().flatten();
+    invitation
+        .zip(saved)
+        .is_some_and(|(invitation, saved)| invitation.hub.lineage.first == saved.standing.hub.lineage.first)
 }
