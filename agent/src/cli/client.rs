@@ -2,6 +2,7 @@
 
 use super::CommandError;
 use super::args::{ApiArgs, DEFAULT_API};
+use super::output::warn;
 use crate::api::STRICT_LABELS_HEADER;
 use connectrpc::client::{ClientConfig, Http2Connection, SharedHttp2Connection};
 use connectrpc::{ConnectError, Protocol};
@@ -48,6 +49,9 @@ impl Agent {
             let uri = address.parse().ok().filter(|uri: &Uri| uri.port().is_some());
             let uri = uri.ok_or_else(|| usage("is none of unix:///PATH, https://HOST:PORT and http://HOST:PORT"))?;
             let connection = if uri.scheme_str() == Some("http") {
+                if [&args.ca, &args.cert].into_iter().flatten().any(|file| given(file).is_some()) {
+                    warn("--ca, --cert and --key are ignored, because http:// has no TLS");
+                }
                 builder.tcp_connect_timeout(PING_TIMEOUT).lazy_plaintext(uri.clone())
             } else {
                 let connector = Connector::new(tls_config(args)?, &uri);

@@ -1,7 +1,7 @@
 //! `peat-agent fleet`: the machines of a mesh and their workloads, as the local node knows them.
 
 use super::args::FleetArgs;
-use super::output::{age, now, one_line, print, table};
+use super::output::{age, now, one_line, print, table, warn};
 use super::{CommandError, node};
 use crate::mesh::fleet::{self, Machine};
 use peat_agent_core::command::is_target;
@@ -12,11 +12,17 @@ pub(super) async fn show(args: FleetArgs) -> Result<(), CommandError> {
     let client = node::client(args.mesh.node)?;
     let mut machines = fleet::read(&client).await?;
     if fleet::is_partial(&client).await? {
-        super::output::warn("the node holds only a part of the fleet: see `peat-node status`");
+        warn("the node holds only a part of the fleet: see `peat-node status`");
+    }
+    if client.lacks_documents().await.unwrap_or_default() {
+        warn("the node has not had its first sync, so machines may be missing: see `peat-node first-sync`");
     }
     machines.retain(|id, it| args.targets.is_empty() || args.targets.iter().any(|to| is_target(to, id, &it.labels)));
     if machines.is_empty() && !args.targets.is_empty() {
         return Err(CommandError::Failed(format!("the node knows no agent for {}", args.targets.join(", "))));
+    }
+    for target in args.targets.iter().filter(|to| !machines.iter().any(|(id, it)| is_target(to, id, &it.labels))) {
+        warn(format_args!("the node knows no agent for {target}"));
     }
     let described = machines.values().map(|machine| {
         let mut described = json!(machine);

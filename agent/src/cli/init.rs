@@ -101,5 +101,8 @@ fn add_issuers(folders: &Folders, lines: &[String]) -> Result<Vec<String>, Comma
     let text: String = kept.chain(lines.iter().map(String::as_str)).map(|line| format!("{line}\n")).collect();
     Issuers::parse(&text).map_err(|reason| CommandError::Usage(format!("--issuer: the list of issuers {reason}")))?;
     folders.write(ISSUERS, 0o644, &text).map_err(|error| CommandError::Failed(error.to_string()))?;
+    for replaced in old.lines().filter(|old| text.lines().all(|new| new.trim() != old.trim())) {
+        warn(format_args!("a new line has replaced this issuer of the same name: {replaced}"));
+    }
     Ok(text.lines().filter_map(name).filter(|name| !name.starts_with('#')).collect())
 }

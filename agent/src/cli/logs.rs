@@ -9,6 +9,9 @@ use std::io::{self, Write};
 pub(super) async fn print(args: LogsArgs) -> Result<(), CommandError> {
     let LogsArgs { id, follow, tail, since, api } = args;
     let agent = Agent::new(&api)?;
+    if tail == Some(0) {
+        output::warn("--tail 0 prints all lines. For new ones only, use --since 1s --follow");
+    }
     let since = since.map_or(0, |since| output::now().saturating_sub_unsigned(since.as_secs()));
     let request = LogsRequest { id: id.clone(), follow, tail: tail.unwrap_or_default(), since, ..Default::default() };
     let parts = agent.call(agent.machine.logs(request)).await;

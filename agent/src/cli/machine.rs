@@ -1,7 +1,7 @@
 //! `peat-agent health`, `actions`, `drain` and `undrain`.
 
 use super::client::Agent;
-use super::output::{age, fields, one_line, print, span, table};
+use super::output::{age, fields, one_line, print, span, table, warn};
 use super::{ApiArgs, CommandError, WaitArgs};
 use peat_proto::agent::peat::agent::v1::{DrainRequest, DrainResponse};
 use peat_proto::agent::persys::agent::v1::{AgentAction, HealthCheckRequest, ListActionsRequest};
@@ -34,9 +34,14 @@ pub(super) async fn health(args: &ApiArgs) -> Result<(), CommandError> {
 /// `id`: of a workload, or none for all. `limit`: 0 for all.
 pub(super) async fn actions(id: Option<String>, limit: i32, args: &ApiArgs) -> Result<(), CommandError> {
     let agent = Agent::new(args)?;
-    let workload_id = id.unwrap_or_default();
+    let workload_id = id.clone().unwrap_or_default();
     let request = ListActionsRequest { workload_id, limit, newest_first: true, ..Default::default() };
     let mut answer = agent.call(agent.workloads.list_actions(request)).await?.into_owned();
+    if limit > 0 && usize::try_from(limit) == Ok(answer.actions.len()) {
+        warn(format_args!("the list ends at {limit}: `--limit 0` shows all actions"));
+    } else if let Some(id) = id.filter(|_| answer.actions.is_empty()) {
+        warn(format_args!("the agent has no actions of a workload {id:?}"));
+    }
     answer.actions.reverse();
     print(args.output, &answer, |answer| {
         let rows: Vec<_> = answer.actions.iter().map(row).collect();

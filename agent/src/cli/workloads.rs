@@ -10,7 +10,7 @@ use peat_agent_core::status::{PULL_FAILURE, TRIAL_ENDS, has_converged, has_given
 use peat_proto::agent::peat::agent::v1::{CheckFieldsRequest, RedeployAction, RedeployRequest};
 use peat_proto::agent::persys::agent::v1::{
     ActualState, ApplyWorkloadRequest, DeleteWorkloadRequest, DesiredState, GetWorkloadStatusRequest,
-    ListWorkloadsRequest, WorkloadStatus,
+    ListWorkloadsRequest, WorkloadStatus, WorkloadType,
 };
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
@@ -92,7 +92,11 @@ pub(super) async fn redeploy(
 ) -> Result<(), CommandError> {
     let agent = Agent::new(&api)?;
     let request = RedeployRequest { id: id.clone(), action: action.into(), ..Default::default() };
+    let starts = action != RedeployAction::Pull && agent.is_stopped(&id).await?;
     agent.call(agent.machine.redeploy(request)).await?;
+    if starts {
+        warn_of_start(&id);
+    }
     let status = if wait.wait {
         agent.settled(&ApplyWorkloadRequest { id, ..Default::default() }, Instant::now() + wait.timeout).await?
     } else {
@@ -101,10 +105,24 @@ pub(super) async fn redeploy(
     if let Some(failure) = status.metadata.get(PULL_FAILURE).filter(|_| action == RedeployAction::Pull) {
         return Err(CommandError::Failed(format!("{} keeps its images: {failure}", status.id)));
     }
+    if action == RedeployAction::Pull && status.r#type == WorkloadType::Vm {
+        warn(format_args!("nothing was pulled: {} is a virtual machine", status.id));
+    }
+    warn_if_drained(&status);
     print(api.output, &status, |status| {
         let revision = status.metadata.get("target_revision").unwrap_or(&status.revision_id);
         format!("{}: revision {revision}, {}", status.id, enum_name(&status.actual_state))
     })
+}
+
+fn warn_of_start(id: &str) {
+    warn(format_args!("{id} was stopped, and this starts it again"));
+}
+
+fn warn_if_drained(status: &WorkloadStatus) {
+    if status.metadata.get("reason").is_some_and(|reason| reason == "drained") {
+        warn(format_args!("the machine is drained: {} does not run until `peat-agent undrain`", status.id));
+    }
 }
 
 /// Sends all requests, then reports each; with `--wait`, once it is done.
@@ -119,8 +137,13 @@ pub(super) async fn order(
     }
     let (mut stored, mut failures) = (Vec::new(), Vec::new());
     for request in requests {
+        let may_start = request.spec.is_set() && request.desired_state != DesiredState::Stopped;
+        let starts = may_start && agent.is_stopped(&request.id).await?;
         let answer = agent.call(agent.workloads.apply_workload(request.clone())).await?.into_owned();
         if answer.applied || answer.skipped {
+            if starts {
+                warn_of_start(&request.id);
+            }
             stored.push((request, answer));
         } else {
             failures.push(format!("{}: {}", request.id, answer.message));
@@ -140,6 +163,7 @@ pub(super) async fn order(
         if let Some(kept) = answer.status.metadata.get(KEPT_FILES).filter(|_| wait.wait) {
             warn(format_args!("{}: {}", request.id, describe_kept(kept)));
         }
+        warn_if_drained(&answer.status);
         print(args.output, &answer, |answer| {
             let action = if answer.skipped { "unchanged" } else { "applied" };
             format!("{action} {}: {}", request.id, enum_name(&answer.status.actual_state))
@@ -200,6 +224,11 @@ impl Agent {
             Err(CommandError::Refused { code: ErrorCode::NotFound, .. }) => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Whether a workload was stopped on purpose.
+    async fn is_stopped(&self, id: &str) -> Result<bool, CommandError> {
+        Ok(self.status(id).await?.is_some_and(|status| status.desired_state == DesiredState::Stopped))
     }
 
     /// The state of a workload once it is as `request` wants it. Tells people on standard error what it waits for.

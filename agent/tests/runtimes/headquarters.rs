@@ -104,4 +104,6 @@ async fn site_that_holds_its_part_gets_its_orders_and_those_for_all_and_no_other
     assert!(!is_done && refusal.contains("only a part of the fleet"), "{refusal}");
     let (_, table) = run(&edge, "fleet").await;
     assert!(table.contains("aurora ready") && table.contains("holds only a part"), "{table}");
+    let (is_done, table) = run(&edge, "fleet aurora nobody").await;
+    assert!(is_done && table.contains("knows no agent for nobody"), "{table}");
 }

@@ -20,6 +20,12 @@ async fn machine_runs_signed_and_sealed_orders_and_no_others() {
     // The orders below need the issuer that this file has.
     bash.run("(cd .config/peat-agent && iconv -t UTF-16 issuers > saved && mv saved issuers)");
     bash.run("peat-agent init --dir .config/peat-agent");
+    let add = |folder: &str| {
+        format!(
+            "mkdir {folder} && peat-agent init --dir .config/peat-agent --issuer \"$(peat-agent issuer-key {folder}/hq.key)\""
+        )
+    };
+    assert!(!bash.run(&add("one")).contains("has replaced") && bash.run(&add("two")).contains("has replaced"));
     let start = |name: &str, flags: &[&str]| {
         let mut command = Command::new(program(name));
         command.arg("--config").arg(home.path().join(format!(".config/{name}/config.yaml"))).args(flags);

@@ -67,8 +67,11 @@ async fn an_update_of_a_stopped_workload_has_a_way_back_and_a_failed_pull_holds_
         assert!(String::from_utf8_lossy(&pulled.stderr).contains("keeps its images"), "{pulled:?}");
     }
     write(&site, "bad", "exit 7");
-    assert_eq!(site.try_run("apply -f . --wait").await.status.code(), Some(1));
+    let applied = site.try_run("apply -f . --wait").await;
+    assert_eq!(applied.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&applied.stderr).contains("one was stopped, and this starts it"), "{applied:?}");
     for id in ["app", "one"] {
         site.0.wait_until(id, |status| status.is_some_and(|it| it.metadata["reason"] == "rolled_back")).await;
     }
+    assert!(String::from_utf8_lossy(&site.try_run("actions --limit 1").await.stderr).contains("--limit 0"));
 }
