@@ -16,7 +16,7 @@ mod status;
 
 use clap::CommandFactory as _;
 
-use crate::cli::{Cli, Command};
+use crate::cli::{Cli, Command, Format};
 use crate::cluster::Cluster;
 use crate::error::Error;
 
@@ -25,6 +25,13 @@ use crate::error::Error;
 /// # Errors
 /// [`Error`], which has an exit code.
 pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
+    let has_no_json = matches!(
+        command,
+        Command::Inject { .. } | Command::Join(_) | Command::RotateAuthority { .. } | Command::Gather { .. }
+    );
+    if has_no_json && args.output == Format::Json {
+        crate::output::note("kubectl peat: -o json has no effect on this command");
+    }
     if let Command::Inject { filename } = command {
         return inject::run(&args, &filename).await.map(|()| 0);
     }

@@ -91,6 +91,8 @@ async fn support_bundle_is_written_although_no_pod_runs() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let path = folder.path().join("bundle.tar.gz");
     expect(&run(&harness, &["gather", "--file", &path.to_string_lossy()]).await?, 0, &["bundle.tar.gz"]);
+    let again = run(&harness, &["gather", "-o", "json", "--file", &path.to_string_lossy()]).await?;
+    expect(&again, 0, &["exists, and is replaced", "-o json has no effect"]);
     let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(std::fs::File::open(path)?));
     let mut names = Vec::new();
     for entry in archive.entries()? {

@@ -26,6 +26,8 @@ async fn documents_are_written_and_read_through_pods() -> Result<()> {
     let read = run(&mesh, &["doc", "get", "ferries", "aurora", "--pod", &members[1].name]).await?;
     assert_eq!(read.trim(), r#"{"name":"Aurora"}"#);
     assert_eq!(run(&mesh, &["doc", "list", "ferries"]).await?, "aurora\n");
+    run(&mesh, &["doc", "delete", "ferries", "aurora", "--pod", &members[0].name]).await?;
+    assert_eq!(run(&mesh, &["doc", "list", "ferries", "--pod", &members[0].name]).await?, "");
     let peers = run(&mesh, &["peers", NAME]).await?;
     assert!(peers.contains("connected") && members.iter().all(|member| peers.contains(&member.name)), "{peers}");
     let check = run(&mesh, &["check"]).await.expect_err("no node has a volume").to_string();

@@ -80,12 +80,20 @@ fn copy(from_pod: impl Read, out: File, objects: &[u8], key: Option<&Key>) -> io
     writer.finish()?.flush().map(|()| summary)
 }
 
-/// Says what the archive lacks. Fails if that is due to damage.
-fn check(summary: Summary) -> Result<(), Error> {
+/// Says what the archive lacks because its pod did not have it.
+pub(super) fn note_gaps(summary: Summary) {
+    if summary.partial {
+        note("the archive has only the part of the documents that its pod held: see spec.sidecar.hold");
+    }
     if summary.files_missing > 0 {
         let files = plural(summary.files_missing as usize, "file");
         note(&format!("the archive lacks the content of {files}, which the pod did not have: see peat-node file list"));
     }
+}
+
+/// Says what the archive lacks. Fails if that is due to damage.
+fn check(summary: Summary) -> Result<(), Error> {
+    note_gaps(summary);
     match summary.left_out {
         0 => Ok(()),
         count => {
@@ -144,6 +152,9 @@ impl Destination {
     fn finish(&self, summary: Summary) -> Result<PathBuf, Error> {
         let is_worse = summary.left_out > 0 && self.path.exists();
         let path = if is_worse { self.path.with_added_extension("partial") } else { self.path.clone() };
+        if path.exists() {
+            note(&format!("{} exists, and is replaced", path.display()));
+        }
         let rename = |unfinished: &PathBuf| {
             File::open(unfinished)?.sync_all()?;
             fs::rename(unfinished, &path)?;

@@ -5,6 +5,7 @@ use std::io;
 
 use connectrpc::ErrorCode;
 use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
 use peat_cli::output::printable;
 use peat_client::{CallError, Client};
 use peat_files::text;
@@ -45,7 +46,11 @@ async fn connect(cluster: &Cluster, args: &NodeArgs) -> Result<Client, Error> {
         }
         None => cluster.any_pod_of(&cluster.mesh(args.mesh.as_deref()).await?).await?,
     };
-    forward::connect(cluster, &pod).await
+    let client = forward::connect(cluster, &pod).await?;
+    if client.lacks_documents().await.unwrap_or_default() {
+        output::note(&format!("pod {} has not had its first sync, so it may lack documents", pod.name_any()));
+    }
+    Ok(client)
 }
 
 /// Documents are JSON in both formats, and printed as the node has them.
@@ -68,18 +73,42 @@ async fn write(
     action: &str,
 ) -> Result<(), Error> {
     let WriteArgs { collection, id, json, node } = args;
-    let edit = Some(edit(read_json(json)?));
+    let edit = edit(read_json(json)?);
+    let is_merge = matches!(edit, Edit::MergeJson(_));
     let client = connect(cluster, &node).await?;
     let (text, value) = result(action, &collection, &id);
-    let edits = vec![node::Edit { collection, doc_id: id, edit, ..Default::default() }];
+    send(&client, collection.clone(), id, edit).await?;
+    note_settings(&client, &collection, is_merge).await;
+    output::print(format, &value, || text)
+}
+
+/// Says what a write does beyond what was asked. It is done, so a call that fails here changes nothing.
+async fn note_settings(client: &Client, collection: &str, is_merge: bool) {
+    let request = proto::GetCollectionConfigRequest { collection: collection.to_owned(), ..Default::default() };
+    let call = client.sidecar.get_collection_config_with_options(request, client.deadline());
+    let Ok(settings) = client.call(call).await else { return };
+    let proto::GetCollectionConfigResponse { config, effective, .. } = settings.into_owned();
+    if is_merge && effective.merge_kind == proto::MergeKind::MERGE_KIND_LATEST {
+        output::note(&format!(
+            "documents of `{collection}` do not merge by field: of concurrent writes, one wins whole"
+        ));
+    }
+    if let Some(seconds) = effective.expires_after_secs.filter(|_| !config.is_set()) {
+        output::note(&format!("documents of `{collection}` expire after {seconds} s: see peat-node collection set"));
+    }
+}
+
+/// Makes one edit. Returns false for a delete that found no document.
+async fn send(client: &Client, collection: String, doc_id: String, edit: Edit) -> Result<bool, Error> {
+    let edits = vec![node::Edit { collection, doc_id, edit: Some(edit), ..Default::default() }];
     let request = node::WriteRequest { edits, ..Default::default() };
     let response = client.call(client.node.write_with_options(request, client.deadline())).await?.into_owned();
-    let error = response.results.into_iter().next().and_then(|result| result.error.into_option());
-    if let Some(error) = error {
+    let node::WriteResult { version, error, .. } = response.results.into_iter().next().unwrap_or_default();
+    if let Some(error) = error.into_option() {
         let code = error.code.to_ascii_lowercase().parse().unwrap_or(ErrorCode::Unknown);
         return Err(CallError { code, message: error.message }.into());
     }
-    output::print(format, &value, || text)
+    Ok(!version.is_empty())
 }
 
 async fn list(cluster: &Cluster, format: Format, collection: &str, node: &NodeArgs) -> Result<(), Error> {
@@ -106,8 +135,9 @@ async fn delete(cluster: &Cluster, format: Format, args: DocumentArgs) -> Result
     let DocumentArgs { collection, id, node } = args;
     let client = connect(cluster, &node).await?;
     let (text, value) = result("deleted", &collection, &id);
-    let request = proto::DeleteDocumentRequest { collection, doc_id: id, ..Default::default() };
-    client.call(client.sidecar.delete_document_with_options(request, client.deadline())).await?;
+    if !send(&client, collection, id, Edit::Delete(Box::default())).await? {
+        output::note("nothing was deleted: the node has no such document");
+    }
     output::print(format, &value, || text)
 }
 

@@ -37,6 +37,15 @@ pub(super) async fn run(cluster: &Cluster, path: &Path) -> Result<(), Error> {
     for pod in objects.pods.iter().filter(|pod| has_sidecar(&pod.metadata)) {
         files.extend(of_pod(cluster, pod, sidecar::CONTAINER, port::NODE_ADMIN).await);
     }
+    if !objects.unreadable.is_empty() {
+        output::note("the bundle lacks objects that you may not list: see unreadable.json in it");
+    }
+    if files.iter().any(|(name, _)| name.ends_with(".error")) {
+        output::note("the bundle lacks some logs or metrics: its files *.error say why");
+    }
+    if path.is_file() {
+        output::note(&format!("{} exists, and is replaced", path.display()));
+    }
     write(path, &files).map_err(|source| Error::Write { path: path.to_owned(), source })?;
     output::line(&format!("wrote {} with {}", path.display(), output::plural(files.len(), "file")))
 }

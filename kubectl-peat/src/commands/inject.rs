@@ -35,6 +35,9 @@ pub(super) async fn run(args: &ClusterArgs, file: &str) -> Result<(), Error> {
     manifests.complete(&mut objects, &namespace).map_err(unusable)?;
     let config = config.unwrap_or_else(|| objects.inject_config());
     let (injected, notes) = manifests.inject(&objects, &config, &namespace).map_err(unusable)?;
+    if notes.is_empty() && injected.trim() == text.trim() {
+        note(&format!("kubectl peat: no sidecar was added to {from}: see the annotation peat.mesh/inject"));
+    }
     notes.iter().for_each(|text| note(&format!("kubectl peat: {text}")));
     Ok(io::stdout().lock().write_all(injected.as_bytes())?)
 }

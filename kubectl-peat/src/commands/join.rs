@@ -53,6 +53,9 @@ pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> 
     if relay.take_if(|_| mesh.spec.stores().is_none()).is_some() {
         note("the mesh has no spec.persistence, so it reaches the hub by UDP only, and not through its relay");
     }
+    if !invitation.hold.is_empty() {
+        note(&format!("the invitation sets spec.sidecar.hold to {}: restart running pods", invitation.hold.join(",")));
+    }
     let join = JoinSpec { invitation_secret_name: name.clone(), relay };
     if let Some(path) = &args.manifest {
         let metadata = json!({"name": key.name, "namespace": key.namespace});
@@ -69,7 +72,6 @@ pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> 
     let relay = join.relay.map(|relay| json!({"url": relay.url, "ca": relay.ca}));
     let mut spec = json!({"join": {"invitationSecretName": name, "relay": relay}});
     if !invitation.hold.is_empty() {
-        note(&format!("the invitation sets spec.sidecar.hold to {}: restart running pods", invitation.hold.join(",")));
         spec["sidecar"] = json!({"hold": invitation.hold});
     }
     let patch = Patch::Merge(json!({ "spec": spec }));

@@ -59,6 +59,13 @@ async fn read(cluster: &Cluster, mesh: &PeatMesh) -> Result<Mesh, Error> {
     let calls = pods.iter().filter(|pod| is_sidecar_ready(pod)).map(|pod| connections(cluster, pod));
     let mut connections: Vec<Connections> = stream::iter(calls).buffer_unordered(MAX_CALLS).collect().await;
     connections.sort_by(|a, b| a.pod.cmp(&b.pod));
+    if connections.len() < pods.len() {
+        let pods = output::plural(pods.len() - connections.len(), "pod");
+        output::note(&format!(
+            "PeatMesh {}: the connections of {pods} without a ready sidecar are left out",
+            mesh_key(mesh)
+        ));
+    }
     Ok(Mesh { mesh: mesh_key(mesh).to_string(), peers, connections })
 }
 

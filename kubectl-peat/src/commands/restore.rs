@@ -38,6 +38,10 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
     if args.mesh.is_none() && flags.namespace.as_ref().is_some_and(|namespace| *namespace != key.namespace) {
         return Err(Error::Usage(format!("the archive is of PeatMesh {key}, which cannot move to another namespace")));
     }
+    super::backup::note_gaps(summary);
+    if summary.left_out > 0 {
+        note(&format!("the archive lacks {} damaged entries of the store", summary.left_out));
+    }
     if args.documents {
         let mesh = cluster.mesh(Some(args.mesh.as_deref().unwrap_or(&key.to_string()))).await?;
         return restore_documents(cluster, &mesh, archive, flags.output, &args).await;
@@ -141,6 +145,7 @@ async fn create_namespace(cluster: &Cluster, name: &str) -> Result<(), Error> {
         let metadata = ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() };
         let created = api.create(&PostParams::default(), &Namespace { metadata, ..Namespace::default() }).await;
         created.map_err(Error::api(format!("create namespace {name}")))?;
+        note(&format!("created namespace {name}, without labels"));
     }
     Ok(())
 }
