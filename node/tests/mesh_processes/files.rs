@@ -193,9 +193,9 @@ async fn folder_is_put_without_its_links_and_names_stay_text() {
     put(&node, "twice", b"one", &[]);
     for (args, note) in [
         (&["put", "empty"][..], "nothing was put"),
-        (&["put", "in", "twice"], "replaces 1 existing file"),
-        (&["put", "in", "sent", "--to", "*,nobody"], "`nobody` is no known peer"),
-        (&["get", "twice", "in"], "in existed, and was replaced"),
+        (&["put", "in", "twice"][..], "replaces 1 existing file"),
+        (&["put", "in", "sent", "--to", "*,nobody"][..], "`nobody` is no known peer"),
+        (&["get", "twice", "in"][..], "in existed, and was replaced"),
     ] {
         let output = file(&node, args).output().unwrap();
         assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains(note), "{output:?}");

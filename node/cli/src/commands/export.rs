@@ -8,7 +8,9 @@ use std::io::{self, BufWriter, Write as _};
 
 pub(super) async fn export(api: &ClientArgs, collections: Vec<String>) -> Result<(), CommandError> {
     collections.iter().try_for_each(|name| super::check_collection(name))?;
-    let (client, mut empty) = (super::connect(api)?, collections.clone());
+    let client = super::connect(api)?;
+    // A whole list such as `a,b` is among the names too.
+    let mut empty: Vec<_> = collections.iter().filter(|name| !name.contains(',')).cloned().collect();
     let mut documents = client.export(collections).await?;
     let mut out = BufWriter::new(io::stdout());
     let mut progress = Progress::new("exported");

@@ -40,7 +40,9 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
     if args.apply && !is_standard(&args.file) {
         read(args, |_, _| Ok(()))?;
     }
-    let (mut missing, mut left_out, mut expired) = (named.clone(), BTreeSet::new(), 0);
+    // A whole list such as `a,b` is among the names too.
+    let mut missing: Vec<_> = named.iter().filter(|name| !name.contains(',')).cloned().collect();
+    let (mut left_out, mut expired) = (BTreeSet::new(), 0_u64);
     read(args, |key, view| {
         let collection = key.collection();
         // Old orders would be carried out again.
