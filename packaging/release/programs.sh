@@ -8,7 +8,7 @@ for arch in $ARCHES; do
     install -D -t "$prefix/bin" "$WORK/$arch/bin/$program"
     cp -r "$WORK/share/$program" "$prefix/share"
     install -m 644 LICENSE "$prefix/share/doc/$program"
-    [ $program != kubectl-peat ] || ln -s kubectl-peat "$prefix/bin/kubectl_complete-peat"
+    [ $program != kubectl-peat ] || install packaging/kubectl_complete-peat.sh "$prefix/bin/kubectl_complete-peat"
     tar -c --sort=name --mtime="@$(git log -1 --format=%ct)" --owner=0 --group=0 --numeric-owner -C "$prefix" bin share |
       gzip -n > "$OUT/$program-$VERSION-linux-$arch.tar.gz"
   done
