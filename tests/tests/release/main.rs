@@ -128,7 +128,9 @@ fn other_files_install(site: &mut Site) {
     run("zgrep -c 'Permission is hereby granted' ~/.local/share/doc/peat-node/third-party-licences.gz");
     run("jq -e '[.packages[].name] | contains([\"automerge\", \"libc6\"])' image-peat-node-*-$ARCH.spdx.json");
     run("ls $(sed -n -E 's/###ZARF_PKG_ARCH###/*/; s/.* (localPath|path): (.*[.]t(ar|gz))$/\\2/p' zarf.yaml)");
-    site.root.run("rpm --install --nodeps --force-debian ./*.$(uname -m).rpm && /usr/bin/peat-agent --version");
+    // The level is the default of RPM 6, which refuses an unsigned package without --nosignature.
+    let install = "rpm --install --define '_pkgverify_level all' --nosignature --nodeps --force-debian";
+    site.root.run(&format!("{install} ./*.$(uname -m).rpm && /usr/bin/peat-agent --version"));
     site.root.run("ls /usr/share/{man/man1/peat-{node,agent}.1.gz,bash-completion/completions/peat-agent}");
     site.root.run("rpm --erase --nodeps --force-debian peat-node peat-agent && ! test -e /usr/bin/peat-agent");
 }
