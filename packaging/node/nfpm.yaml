@@ -32,6 +32,9 @@ contents:
   - src: packaging/node/start.sh
     dst: /usr/libexec/peat-node/start
     file_info: { mode: 0755 }
+  - src: packaging/node/firewalld.xml
+    dst: /usr/lib/firewalld/services/peat-node.xml
+    file_info: { mode: 0644 }
   - dst: /etc/peat-node
     type: dir
     file_info: { mode: 0755 }

@@ -33,6 +33,7 @@ async fn init_makes_a_private_node_that_subcommands_find() {
     let init = "init --dir .config/peat-node";
     assert!(run(&mut command(init)).contains("Start it with: peat-node --config"));
     let (config, key) = (fs::read(dir.join("config.yaml")).unwrap(), fs::read(dir.join("key")).unwrap());
+    assert!(!String::from_utf8_lossy(&config).contains("iroh-udp-port"), "nodes of one machine need different ports");
     run(&mut command(init));
     fs::write(home.path().join("other"), KEY).unwrap();
     assert!(errors(&mut command(&format!("{init} --shared-key-file other"))).1.contains("has another key"));

@@ -112,6 +112,7 @@ async fn example_unit_starts_a_node(site: &mut Site) {
     for step in shell::commented_steps(&unit).iter().chain([&merge]) {
         site.root.follow(step).await;
     }
+    site.root.run(&format!("grep ':{:04X} ' /proc/net/udp", peat_crds::names::port::MESH));
 }
 
 fn other_files_install(site: &mut Site) {
@@ -132,5 +133,6 @@ fn other_files_install(site: &mut Site) {
     let install = "rpm --install --define '_pkgverify_level all' --nosignature --nodeps --force-debian";
     site.root.run(&format!("{install} ./*.$(uname -m).rpm && /usr/bin/peat-agent --version"));
     site.root.run("ls /usr/share/{man/man1/peat-{node,agent}.1.gz,bash-completion/completions/peat-agent}");
+    site.root.run(&format!("grep {} /usr/lib/firewalld/services/peat-node.xml", peat_crds::names::port::MESH));
     site.root.run("rpm --erase --nodeps --force-debian peat-node peat-agent && ! test -e /usr/bin/peat-agent");
 }

@@ -63,6 +63,11 @@ pub(super) fn run(InitArgs { invitation, shared_key_file, dir }: InitArgs) -> Re
             }
             settings.push(("shared-key-file", path.display().to_string(), "The key of the mesh."));
             settings.push(("discovery-mode", "mdns".to_owned(), "Nodes of one network find each other."));
+            // Nodes in other directories may share a machine, and beside an existing node the port may be in use.
+            if folders.is_system && !folders.file().exists() {
+                let comment = "Firewalls must admit this UDP port and mDNS. firewalld has the service peat-node.";
+                settings.push(("iroh-udp-port", peat_names::port::MESH.to_string(), comment));
+            }
             format!(
                 "To add a machine, copy {} to it, and run there: peat-node init --shared-key-file key",
                 path.display()
