@@ -142,6 +142,10 @@ async fn two_clusters_run_side_by_side_and_leave_nothing() {
         "east",
         "pods reach pods of the other cluster"
     );
+    // The host may have the kubelet's values anyway, so comparing them would prove nothing.
+    let init = std::fs::read_to_string(left.state().join("node.init")).unwrap();
+    let mounts = std::fs::read_to_string(format!("/proc/{}/mountinfo", init.trim())).unwrap();
+    assert!(mounts.contains(" /proc/sys/kernel/panic_on_oops "), "the kubelet writes a copy: {mounts}");
     let seen = [(slot(&a), left.state()), (slot(&b), right.state())];
     for (slot, state) in &seen {
         assert!(traces(slot, state).len() > 10, "a running cluster has traces: {:?}", traces(slot, state));

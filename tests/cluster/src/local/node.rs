@@ -29,6 +29,15 @@ const CONTAINERD: &str = "/run/containerd/containerd.sock";
 /// The DNS server's Service address.
 pub(crate) const DNS_SERVICE: &str = "10.96.0.10";
 const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(60);
+/// The kubelet sets these for the whole machine, which would then reboot at a kernel oops. It gets copies instead.
+const SYSCTLS: [&str; 6] = [
+    "/proc/sys/vm/overcommit_memory",
+    "/proc/sys/vm/panic_on_oom",
+    "/proc/sys/kernel/panic",
+    "/proc/sys/kernel/panic_on_oops",
+    "/proc/sys/kernel/keys/root_maxkeys",
+    "/proc/sys/kernel/keys/root_maxbytes",
+];
 
 /// Writes the certificates, kubeconfigs and configuration files of a new node.
 pub(crate) fn prepare(state: &StateDir, pki: &Pki, server: &str, slot: Slot, tools: &HostTools) -> Result<()> {
@@ -52,6 +61,11 @@ pub(crate) async fn start_runtime(state: &StateDir, slot: Slot) -> Result<Sandbo
         let source = kept.join(dir.trim_start_matches('/'));
         files::create_dir(&source)?;
         mounts.push(Mount::Bind(source, dir));
+    }
+    for sysctl in SYSCTLS {
+        let copy = kept.join(sysctl.replace('/', "_"));
+        files::write(&copy, files::read(Path::new(sysctl))?)?;
+        mounts.push(Mount::Bind(copy, sysctl));
     }
     let sandbox = Sandbox::start(state, SANDBOX, &slot.netns_path(), &mounts).await?;
     let line = vec![

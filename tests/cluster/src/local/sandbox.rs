@@ -46,7 +46,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) enum Mount {
     /// An empty file system in memory.
     Memory(&'static str),
-    /// A folder of the host, at another path.
+    /// A folder or file of the host, at another path.
     Bind(PathBuf, &'static str),
 }
 
@@ -73,7 +73,9 @@ impl Sandbox {
                 Mount::Memory(target) => ("tmpfs".to_owned(), target),
                 Mount::Bind(source, target) => (source.display().to_string(), target),
             };
-            files::create_dir(Path::new(target))?;
+            if !Path::new(target).exists() {
+                files::create_dir(Path::new(target))?;
+            }
             line.extend([source, (*target).to_owned()]);
         }
         let program = Program { name, line, dir: state.path().to_owned(), log: state.log(name) };
