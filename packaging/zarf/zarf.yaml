@@ -5,6 +5,11 @@ metadata:
   name: peat
   version: "@VERSION@"
   description: Injects Peat sidecars into pods, so that applications share JSON documents without a central server.
+# A file, because Zarf passes a chart's own `variables` as strings, which the schema refuses for numbers and booleans.
+variables:
+  - name: VALUES
+    description: A file with values of the chart peat-operator
+    type: file
 components:
   - name: operator
     required: true
@@ -16,6 +21,7 @@ components:
         namespace: peat-system
         version: "@VERSION@"
         localPath: peat-operator-@VERSION@.tgz
+        valuesFiles: [zarf-values.yaml]
     imageArchives:
       - path: image-peat-operator-@VERSION@-###ZARF_PKG_ARCH###.tar
         images: ["@REPOSITORY@/peat-operator:@VERSION@"]

@@ -113,3 +113,20 @@ async fn package_sorts_before_zarf_and_has_every_image_and_bundle_adds_the_rules
     assert_eq!(of_kind("PeerAuthentication")?["spec"]["portLevelMtls"]["9443"]["mode"], "PERMISSIVE");
     Ok(())
 }
+
+/// Zarf replaces the marker of a variable with the content of its file, or with nothing.
+#[tokio::test]
+async fn package_passes_a_file_of_values_to_the_chart() -> Result<()> {
+    let package: Value = serde_yaml::from_str(PACKAGE)?;
+    let name = package["components"][0]["charts"][0]["valuesFiles"][0].as_str().context("no values file")?;
+    let template = std::fs::read_to_string(format!("{}/../packaging/zarf/{name}", env!("CARGO_MANIFEST_DIR")))?;
+    let marker = format!("###ZARF_VAR_{}###", package["variables"][0]["name"].as_str().context("no variable")?);
+    let (cluster, file) = (peat_cluster::Cluster::shared_envtest().await?, tempfile::NamedTempFile::new()?);
+    for values in ["", "replicas: 2\nrelay:\n  enabled: true\n  tlsSecretName: a\n"] {
+        std::fs::write(file.path(), template.replace(&marker, values))?;
+        let flag = format!("--values={}", file.path().display());
+        let rendered = cluster.helm(["template", "peat-operator", CHART, &flag]).await?;
+        assert_eq!(rendered.contains("peat-operator-relay"), !values.is_empty());
+    }
+    Ok(())
+}
