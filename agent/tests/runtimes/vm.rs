@@ -10,7 +10,6 @@ use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::{Instance, InstanceState};
 use peat_agent_core::record::{Desired, Intent, Record, Time};
 use peat_agent_core::spec::{self, CloudInit, Disk, DiskFormat, Interface, Kernel, Spec, Volume};
-use peat_cluster::packages::Packages;
 use peat_cluster::{apt, wait_for};
 use peat_test_kit::daemons::Sandbox;
 use peat_test_kit::node::Node;
@@ -21,19 +20,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Unpacked, not installed: the kernel of the guest, and the DHCP server that libvirt starts for a network.
-const UNPACKED: Packages = Packages {
-    name: "virtual-machine",
-    files: &[],
-    install: &[&[
-        "sh",
-        "-ec",
-        "apt-get update --quiet
-         kernel=$(apt-cache depends linux-image-cloud-amd64 | sed -n 's/.*Depends: //p')
-         apt-get download --quiet $kernel dnsmasq-base
-         for package in *.deb; do dpkg -x $package .; rm $package; done",
-    ]],
-};
+/// Debian 12's packages with the kernel of the guest, and with the DHCP server that libvirt starts for a network.
+const UNPACKED: [&str; 2] = ["?reverse-depends(?exact-name(linux-image-cloud-amd64))", "dnsmasq-base"];
 
 /// Starts `libvirtd` with folders of its own in `$1`.
 const START: &str = r#"
@@ -94,9 +82,7 @@ impl Libvirt {
         for tool in ["apt-get", "libvirtd", "virsh", "qemu-system-x86_64", "qemu-img", "genisoimage", "busybox"] {
             apt::tool(tool).await?;
         }
-        let apt = apt::lock().await?;
-        let unpacked = UNPACKED.ensure().await?;
-        drop(apt);
+        let unpacked = apt::unpack("virtual-machine", "bookworm", &UNPACKED).await?;
         set_permissions(sandbox.folder(), Permissions::from_mode(0o711))?;
         let daemon = spawn(&sandbox, &unpacked)?;
         let libvirt = Self { sandbox, unpacked, daemon };

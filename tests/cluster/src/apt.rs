@@ -8,6 +8,7 @@ use anyhow::Result;
 use crate::Unsupported;
 use crate::command::Run;
 use crate::files;
+use crate::packages;
 use crate::progress::report;
 
 /// Folders that are searched for programs. A root shell's PATH often lacks the second half.
@@ -16,6 +17,23 @@ pub const PROGRAM_DIRS: [&str; 6] = ["/usr/local/bin", "/usr/bin", "/bin", "/usr
 /// Another apt-get may hold the lock for minutes.
 const LOCK_TIMEOUT: &str = "DPkg::Lock::Timeout=300";
 
+const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
+
+/// Arguments: the keyring, a release of Debian, and packages. It uses none of the host's sources.
+const UNPACK: &str = r#"
+echo "deb [signed-by=$0] http://deb.debian.org/debian $1 main" > sources.list
+shift
+mkdir -p apt/lists/partial
+apt() {
+  apt-get --quiet -o Dir::Etc::SourceList="$PWD/sources.list" -o Dir::Etc::SourceParts=- \
+    -o Dir::State::Lists="$PWD/apt/lists" -o Dir::State::Status=/dev/null -o Dir::Cache="$PWD/apt" "$@"
+}
+apt update --error-on=any
+apt download "$@"
+for package in *.deb; do dpkg-deb --extract "$package" .; done
+rm -r apt ./*.deb
+"#;
+
 /// Each Debian package that tests need, with its programs or libraries.
 const PACKAGES: &[(&str, &[&str])] = &[
     ("busybox-static", &["busybox"]),
@@ -23,6 +41,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("conntrack", &["conntrack"]),
     ("containerd", &["containerd", "ctr", "containerd-shim-runc-v2"]),
     ("curl", &["curl"]),
+    ("debian-archive-keyring", &[KEYRING]),
     ("docker-compose", &["docker-compose"]),
     ("docker.io", &["dockerd"]),
     ("gcc", &["gcc"]),
@@ -66,6 +85,15 @@ pub async fn install_missing(is_wanted: impl Fn(&str) -> bool) -> Result<()> {
     let _lock = lock().await?;
     let missing = PACKAGES.iter().filter(|(_, tools)| tools.iter().any(|t| is_wanted(t) && program(t).is_none()));
     install(&missing.map(|(package, _)| *package).collect::<Vec<_>>()).await
+}
+
+/// Unpacks packages of a release of Debian into the user's cache, whatever the host runs. Returns their folder.
+pub async fn unpack(name: &str, release: &str, wanted: &[&str]) -> Result<PathBuf> {
+    tool(KEYRING).await?;
+    // The host's hooks of `apt-get update` may delete the downloads of an installation.
+    let _lock = lock().await?;
+    let line = [&["sh", "-ec", UNPACK, KEYRING, release], wanted].concat();
+    packages::install(&format!("{release}-{name}"), &[], &[&line]).await
 }
 
 /// Excludes other tests and test programs from apt. `apt-get update` fails instead of waiting for another one.

@@ -8,31 +8,8 @@ use crate::Unsupported;
 use crate::apt::{self, PROGRAM_DIRS};
 use crate::command::Run;
 use crate::files;
-use crate::packages::Packages;
 
 const OLDEST_MAJOR: u32 = 26;
-
-/// Debian 13's engine, unpacked. It runs on Debian 12 with that system's runc: its own needs a newer glibc.
-const UNPACKED: Packages = Packages {
-    name: "debian-docker",
-    files: &[(
-        "sources.list",
-        "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian trixie main\n",
-    )],
-    install: &[&[
-        "sh",
-        "-ec",
-        r#"mkdir -p apt/lists/partial
-           apt() {
-             apt-get --quiet -o Dir::Etc::SourceList="$PWD/sources.list" -o Dir::Etc::SourceParts=- \
-               -o Dir::State::Lists="$PWD/apt/lists" -o Dir::State::Status=/dev/null -o Dir::Cache="$PWD/apt" "$@"
-           }
-           apt update --error-on=any
-           apt download docker.io docker-cli containerd
-           for package in *.deb; do dpkg-deb --extract "$package" .; done
-           rm -r apt ./*.deb"#,
-    ]],
-};
 
 /// Whether this is Debian 12, whose own packages are Docker 20.10 and docker-compose 1.29.
 pub fn is_debian_12() -> bool {
@@ -47,7 +24,8 @@ pub async fn path() -> Result<OsString> {
     if major(&version).with_context(|| format!("parse {version:?}"))? < OLDEST_MAJOR {
         let found = version.trim();
         ensure!(is_debian_12(), Unsupported(format!("needs Docker {OLDEST_MAJOR} or newer, and found {found}")));
-        let unpacked = UNPACKED.ensure().await?;
+        // Debian 13's engine runs here with this system's runc: its own needs a newer glibc.
+        let unpacked = apt::unpack("docker", "trixie", &["docker.io", "docker-cli", "containerd"]).await?;
         folders.extend(["usr/bin", "usr/sbin"].map(|folder| unpacked.join(folder)));
     } else if apt::tool("docker").await.is_err() {
         // Debian 13 has the client in a package of its own.
