@@ -68,6 +68,7 @@ while :; do busybox sleep 1000; done
 struct Libvirt {
     sandbox: Sandbox,
     unpacked: PathBuf,
+    busybox: PathBuf,
     daemon: Child,
 }
 
@@ -79,13 +80,14 @@ impl Libvirt {
 
     async fn try_start() -> Result<Self> {
         let sandbox = Sandbox::new().await?;
-        for tool in ["apt-get", "libvirtd", "virsh", "qemu-system-x86_64", "qemu-img", "genisoimage", "busybox"] {
+        for tool in ["apt-get", "libvirtd", "virsh", "qemu-system-x86_64", "qemu-img", "genisoimage"] {
             apt::tool(tool).await?;
         }
         let unpacked = apt::unpack("virtual-machine", "bookworm", &UNPACKED).await?;
+        let busybox = apt::static_busybox().await?;
         set_permissions(sandbox.folder(), Permissions::from_mode(0o711))?;
         let daemon = spawn(&sandbox, &unpacked)?;
-        let libvirt = Self { sandbox, unpacked, daemon };
+        let libvirt = Self { sandbox, unpacked, busybox, daemon };
         libvirt.wait_until_ready().await?;
         Ok(libvirt)
     }
@@ -201,14 +203,14 @@ fn guest(libvirt: &Libvirt) -> Kernel {
         cp "$1"/boot/vmlinuz-* ../kernel
         for module in $3; do find "$1/lib/modules" -name $module.ko -exec cp {} . \;; done
         echo $3 > modules
-        cp /usr/bin/busybox bin
+        cp "$5" bin
         ln -s bin/busybox true
         printf %s "$4" > init
         chmod +x init
-        find . | busybox cpio -o -H newc > ../initrd"#;
+        find . | "$5" cpio -o -H newc > ../initrd"#;
     let mut command = Command::new("sh");
     command.args(["-ec", script, "guest"]).args([&libvirt.unpacked, libvirt.folder()]).args([MODULES, INIT]);
-    let output = command.output().unwrap();
+    let output = command.arg(&libvirt.busybox).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let path = |name| libvirt.folder().join(name).to_str().unwrap().to_owned();
     Kernel { image: path("kernel"), initrd: path("initrd"), cmdline: "console=ttyS0 quiet".to_owned() }

@@ -96,6 +96,15 @@ pub async fn unpack(name: &str, release: &str, wanted: &[&str]) -> Result<PathBu
     packages::install(&format!("{release}-{name}"), &[], &[&line]).await
 }
 
+/// A busybox that runs without libraries. That of the host may need some.
+pub async fn static_busybox() -> Result<PathBuf> {
+    let own = tool("busybox").await?;
+    if Run::new("ldd").args([&own]).output().await.is_ok_and(|libraries| libraries.contains("=>")) {
+        return Ok(unpack("busybox", "bookworm", &["busybox-static"]).await?.join("bin/busybox"));
+    }
+    Ok(own)
+}
+
 /// Excludes other tests and test programs from apt. `apt-get update` fails instead of waiting for another one.
 pub async fn lock() -> Result<File> {
     files::lock(&files::cache_root()?.join(".apt.lock")).await

@@ -169,7 +169,7 @@ impl Docker {
 
     async fn with_image(self) -> Result<Self> {
         self.wait_until_ready().await?;
-        self.import(&apt::tool("busybox").await?).await?;
+        self.import(&apt::static_busybox().await?).await?;
         Ok(self)
     }
 
