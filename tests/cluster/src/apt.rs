@@ -120,7 +120,17 @@ pub(crate) async fn install(packages: &[&str]) -> Result<()> {
     let apt = || Run::new("apt-get").env("DEBIAN_FRONTEND", "noninteractive").args(["-o", LOCK_TIMEOUT]);
     apt().args(["update", "--quiet"]).output().await?;
     let install = apt().args(["install", "--yes", "--quiet", "--no-install-recommends"]).args(packages);
-    install.output().await.map(drop)
+    install.args(["-o", &format!("DPkg::Path={}", path_without_services()?)]).output().await.map(drop)
+}
+
+/// A `PATH` in which the scripts of packages neither enable nor start services. Tests start their own daemons.
+fn path_without_services() -> Result<String> {
+    let stubs = files::cache_root()?.join("no-services");
+    files::create_dir(&stubs)?;
+    for name in ["systemctl", "invoke-rc.d"] {
+        files::write_with_mode(&stubs.join(name), b"#!/bin/sh\n", 0o755)?;
+    }
+    Ok(format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", stubs.display()))
 }
 
 fn program(name: &str) -> Option<PathBuf> {
@@ -138,5 +148,12 @@ mod tests {
     async fn missing_tool_is_unsupported() {
         assert!(tool("sh").await.unwrap().ends_with("sh"));
         assert!(tool("no-such-program").await.unwrap_err().is::<Unsupported>());
+    }
+
+    #[tokio::test]
+    async fn scripts_of_packages_do_not_reach_systemd() {
+        let shell = Run::new("/bin/sh").env("PATH", path_without_services().unwrap());
+        let found = shell.args(["-c", "command -v systemctl"]).output().await.unwrap();
+        assert_eq!(files::read(Path::new(found.trim())).unwrap(), "#!/bin/sh\n");
     }
 }

@@ -107,7 +107,8 @@ pub(crate) fn fingerprint<'a>(texts: impl IntoIterator<Item = &'a str>) -> Strin
     hex::encode(hash.finalize())
 }
 
-fn write_with_mode(path: &Path, content: &[u8], mode: u32) -> Result<()> {
+/// Atomically replaces a file.
+pub(crate) fn write_with_mode(path: &Path, content: &[u8], mode: u32) -> Result<()> {
     let temporary = temporary_beside(path);
     let written = fs::OpenOptions::new()
         .create(true)
