@@ -1,5 +1,5 @@
 # The few commands a newcomer needs. Every other job is a subcommand of `cargo xtask` (see `cargo xtask help`).
-.PHONY: demo demo-down test test-kind test-long test-disks test-release image lint
+.PHONY: demo demo-down test test-kind test-long test-disks test-release image lint docs
 
 demo: ## two real clusters and a machine that share documents through an outage
 	@echo "Two real Kubernetes clusters on this machine and a node outside, which share documents through an outage."
@@ -72,6 +72,15 @@ test-release: ## makes a release of this build, installs it as the manual says, 
 
 lint: ## format, lints, and the links in comments
 	@cargo xtask test --only format --only lints --only rustdoc
+
+docs: target/site-venv/installed ## the manual as a site in target/site; fails on a broken link
+	PYTHONDONTWRITEBYTECODE=1 target/site-venv/bin/mkdocs build --strict
+	@echo "Open target/site/index.html in a browser."
+
+target/site-venv/installed: packaging/site/requirements.txt
+	python3 -m venv --clear $(@D)
+	$(@D)/bin/python -m pip install --quiet --require-hashes -r $<
+	touch $@
 
 image: ## the images of operator, node and relay with Docker, for clusters that pull from a registry
 	docker build --target operator -t peat-operator:dev .
