@@ -2,6 +2,7 @@
 .PHONY: demo demo-down test test-kind test-long test-disks test-release image lint docs
 
 demo: ## two real clusters and a machine that share documents through an outage
+	@sh xtask/src/prerequisites.sh demo
 	@echo "Two real Kubernetes clusters on this machine and a node outside, which share documents through an outage."
 	@echo "The first run compiles Peat, and without micromamba Kubernetes too: up to 20 minutes on two cores. Later runs take two or three."
 	@cargo xtask demo
@@ -10,6 +11,7 @@ demo-down: ## takes the demo's clusters down again
 	@cargo xtask demo-down
 
 test: ## everything, with one summary at the end
+	@sh xtask/src/prerequisites.sh test
 	@cargo xtask test
 
 test-kind: ## the suites that need Kubernetes, on three nodes of kind; PEAT_KIND_VERSION chooses its version

@@ -172,3 +172,18 @@ async fn install_tools() -> Result<()> {
     let (packages, kubernetes, relay) = tokio::join!(packages, kubernetes, RELAY.ensure());
     packages.and(relay).and(kubernetes)
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn all_missing_prerequisites_are_named_at_once() {
+        for job in ["demo", "test"] {
+            let mut shell = std::process::Command::new("/bin/sh");
+            shell.args(["-c", include_str!("prerequisites.sh"), "sh", job]).env("PATH", "/none");
+            let output = shell.output().unwrap();
+            let text = String::from_utf8_lossy(&output.stderr);
+            assert!(!output.status.success(), "{text}");
+            assert!(["Rust", "C compiler", "Go 1.26"].iter().all(|name| text.contains(name)), "{text}");
+        }
+    }
+}
