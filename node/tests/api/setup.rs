@@ -94,7 +94,7 @@ fn reset_site_renames_only_an_invitation_of_the_old_hub() {
         let standing = Standing { hub: hub(1), ..Standing::default() };
         let (state, data) =
             (SiteState { standing, send: None, receive: None, local: Vec::new() }, dir.path().join("data"));
-        fs::create_dir_all(&data).unwrap();
+        fs::create_dir_all(data.join("store")).unwrap();
         SiteState::save(Some(&state), &data).unwrap();
 
         let (is_done, note) = command("reset site --config config.yaml");
