@@ -207,7 +207,7 @@ pub enum Command {
     /// The text is a secret for one use, unless --key is given. `kubectl delete peatpeer NAME` shuts the site out again.
     /// You need the verb `federate` for the mesh.
     #[command(
-        after_help = "Examples:\n  kubectl peat invite tablet-7 > tablet.invite    # there: peat-node --join-file tablet.invite\n  \
+        after_help = "Examples:\n  kubectl peat invite tablet-7 > tablet.invite    # there: peat-node init tablet.invite\n  \
                             kubectl peat invite aurora --type cluster > aurora.invite    # there: kubectl peat join aurora.invite"
     )]
     Invite(InviteArgs),

@@ -30,7 +30,7 @@ use connectrpc::client::{CallOptions, ClientConfig, Http2Connection, SharedHttp2
 use connectrpc::{ConnectError, Protocol};
 use peat_files::text;
 use peat_names::port;
-use peat_proto::sidecar::peat::node::v1::{FirstSync, NodeClient, PeersRequest};
+use peat_proto::sidecar::peat::node::v1::{FirstSync, NodeClient, PeersRequest, ReadRequest, Reference};
 use peat_proto::sidecar::peat::sidecar::v1::PeatSidecarClient;
 use std::sync::Arc;
 use std::time::Duration;
@@ -192,6 +192,17 @@ impl Client {
         let call = self.node.peers_with_options(PeersRequest::default(), self.deadline());
         let state = self.call(call).await?.into_owned().first_sync;
         Ok(state == FirstSync::FIRST_SYNC_WAITING || state == FirstSync::FIRST_SYNC_RUNNING)
+    }
+
+    /// The time to live that the last write gave a document, in seconds. Earlier releases do not say.
+    ///
+    /// # Errors
+    /// The node's refusal, or why it did not answer.
+    pub async fn ttl_secs(&self, collection: &str, id: &str) -> Result<Option<u64>, CallError> {
+        let document = Reference { collection: collection.to_owned(), doc_id: id.to_owned(), ..Default::default() };
+        let request = ReadRequest { documents: vec![document], ..Default::default() };
+        let response = self.call(self.node.read_with_options(request, self.deadline())).await?.into_owned();
+        Ok(response.results.first().map(|result| result.ttl_secs).filter(|seconds| *seconds > 0))
     }
 
     /// Waits until a stream has started. It has no deadline afterwards.

@@ -77,7 +77,13 @@ async fn write(
     let is_merge = matches!(edit, Edit::MergeJson(_));
     let client = connect(cluster, &node).await?;
     let (text, value) = result(action, &collection, &id);
+    let lost_ttl = client.ttl_secs(&collection, &id).await.unwrap_or_default();
     send(&client, collection.clone(), id, edit).await?;
+    if let Some(seconds) = lost_ttl {
+        output::note(&format!(
+            "this write cancels the document's expiry after {seconds} s: see peat-node doc put --ttl"
+        ));
+    }
     note_settings(&client, &collection, is_merge).await;
     output::print(format, &value, || text)
 }

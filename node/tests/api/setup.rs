@@ -62,7 +62,7 @@ async fn reset_forgets_one_thing_and_keeps_the_documents() {
     let (is_done, note) = errors(&mut at(&node, "doc delete ferries two"));
     assert!(is_done && note.contains("nothing was deleted: this node has not had its first sync"), "{note}");
     assert!(errors(&mut at(&node, "collection set ferries --priority high")).1.contains("peat-node first-sync"));
-    for line in ["export", "collection get ferries"] {
+    for line in ["export", "collection get ferries", "doc list ferries", "doc digest ferries"] {
         assert!(errors(&mut at(&node, line)).1.contains("has not had its first sync"), "{line}");
     }
     assert!(errors(&mut at(&node, "peers")).1.contains("1 known peer is not connected"));
@@ -79,6 +79,15 @@ async fn reset_forgets_one_thing_and_keeps_the_documents() {
     run(&mut at(&node, "first-sync --timeout 1"));
     assert!(!run(&mut at(&node, "status")).contains(&node.id));
     assert_eq!(node.list("ferries").await, ["one"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn write_that_cancels_an_expiry_says_so() {
+    let node = Node::started(&[]).await;
+    for (flags, cancels) in [(" --ttl 600", false), (" --ttl 900", false), ("", true), ("", false)] {
+        let (is_done, note) = errors(&mut at(&node, &format!("doc merge ferries one {{}}{flags}")));
+        assert!(is_done && note.contains("repeat it with --ttl 900") == cancels, "{flags}: {note}");
+    }
 }
 
 #[test]

@@ -76,7 +76,7 @@ impl BatchReader {
                 Ok(proto::ReadResult::default())
             };
         }
-        let Some((content, version)) = self.handle.get_blocking(&key).or_status()? else {
+        let Some((content, version, ttl)) = self.handle.get_with_ttl(&key).or_status()? else {
             return Ok(proto::ReadResult::default());
         };
         let json_data = content.to_json();
@@ -92,7 +92,8 @@ impl BatchReader {
             self.is_full = true;
             return Err(self.full_error());
         }
-        Ok(proto::ReadResult { found: true, json_data, version: version.to_vec(), conflicts, ..Default::default() })
+        let (version, ttl_secs) = (version.to_vec(), ttl.map_or(0, |ttl| ttl.duration().as_secs()));
+        Ok(proto::ReadResult { found: true, json_data, version, conflicts, ttl_secs, ..Default::default() })
     }
 
     fn full_error(&self) -> ConnectError {

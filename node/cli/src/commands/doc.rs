@@ -46,6 +46,7 @@ async fn write(args: PutArgs, edit: fn(String) -> edit::Edit, action: &str) -> R
     let client = super::connect(&api)?;
     let (text, value) = document_name(action, &collection, &id);
     let is_merge = matches!(edit, Some(edit::Edit::MergeJson(_)));
+    let lost_ttl = if ttl == 0 { client.ttl_secs(&collection, &id).await.unwrap_or_default() } else { None };
     let edits =
         vec![node::Edit { collection: collection.clone(), doc_id: id, edit, ttl_secs: ttl, ..Default::default() }];
     let waits = concern.is_some();
@@ -55,6 +56,9 @@ async fn write(args: PutArgs, edit: fn(String) -> edit::Edit, action: &str) -> R
     let request = node::WriteRequest { edits, concern: concern.into(), ..Default::default() };
     let response = client.call(client.node.write_with_options(request, options)).await?.into_owned();
     let result = first_result(response)?;
+    if let Some(seconds) = lost_ttl {
+        note(&format!("this write cancels the document's expiry: repeat it with --ttl {seconds} to keep that"));
+    }
     if waits && !result.concern_met {
         return Err(CommandError::WriteConcern { stored_by: result.stored_by });
     }
@@ -150,6 +154,7 @@ async fn digest(args: CollectionArgs) -> Result<(), CommandError> {
     if response.partial {
         note_partial();
     }
+    super::sync_state::note_first_sync(&client).await;
     Printer::new(args.api.output).fields(&fields)
 }
 

@@ -5,6 +5,7 @@ use crate::changes::{self, CollectionFilter, FeedEvent, FeedSource, blocking};
 use crate::command_policy::CommandPolicy;
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use peat_node_core::docs::full::Conflict;
+use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_core::docs::row::{RowError, RowView, Version};
 use peat_node_core::docs::rules::RuleError;
 use peat_node_core::docs::{Document, Kind, encrypted};
@@ -50,9 +51,19 @@ impl NodeHandle {
     /// # Errors
     /// As [`NodeHandle::get`].
     pub fn get_blocking(&self, key: &Key) -> Result<Option<(Content, Version)>, HandleError> {
+        Ok(self.get_with_ttl(key)?.map(|(content, version, _)| (content, version)))
+    }
+
+    /// Like [`NodeHandle::get_blocking`], with the time to live of the last write.
+    ///
+    /// # Errors
+    /// As [`NodeHandle::get`].
+    pub fn get_with_ttl(&self, key: &Key) -> Result<Option<(Content, Version, Option<Ttl>)>, HandleError> {
         let backend = self.backend()?;
         let Some(row) = backend.read(key)? else { return Ok(None) };
-        Ok(content(&backend.document_cipher, key, &row)?)
+        let view = parse(key, &row)?;
+        let content = backend.document_cipher.content(key, &view).map_err(|source| corrupt(key, source))?;
+        Ok(content.map(|content| (content, view.version, view.revision.ttl())))
     }
 
     /// Whether a document exists. Blocks: call it on the blocking pool.

@@ -58,6 +58,7 @@ pub(super) async fn list(args: ListArgs) -> Result<(), CommandError> {
         wanted = if page.next_page_token.is_empty() { 0 } else { wanted.saturating_sub(page.documents.len() as u64) };
         (request.page_token, undecrypted) = (page.next_page_token, undecrypted + page.undecrypted);
     }
+    crate::commands::sync_state::note_first_sync(&client).await;
     if undecrypted > 0 {
         let count = plural(undecrypted, "document", "documents");
         writeln!(io::stderr(), "note: the node has no key for {count}, and sees no fields there")?;
