@@ -39,7 +39,7 @@ pub(super) fn register(registry: &mut Registry, mut peers: Vec<PeerDetail>) {
         }
         registry.register(name, help, family);
     }
-    let spent = Family::<Labels, Counter>::default();
+    let spent: Family<Labels, Counter> = Family::default();
     for peer in &peers {
         spent.get_or_create(&labels(peer)).inc_by(peer.bytes_spent);
     }

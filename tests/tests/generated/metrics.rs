@@ -74,14 +74,17 @@ impl Source {
         let registration = Regex::new(
             r#"(?x) (?: let\ help\ =\s* "(?<text>[^"]+)"; \s* registry\.\w+\( )?
             "(?<name>[a-z_]+)",\s* (?: "(?<help>[^"]+)" | help ),\s* (?<seconds> Unit::Seconds,\s* )?
-            &? (?: (?:self|metrics)\. )? (?<value>\w+)"#,
+            (?: \| | &? (?: (?:self|metrics)\. )? (?<value>\w+) )"#,
         );
         let registration = registration.unwrap();
         let mut metrics = BTreeMap::new();
         for file in &self.0 {
             for found in registration.captures_iter(file) {
                 let Some(help) = found.name("help").or_else(|| found.name("text")) else { continue };
-                let (kind, labels) = self.type_of(file, &found["value"]);
+                let (kind, mut labels) = self.type_of(file, found.name("value").map_or("none", |it| it.as_str()));
+                labels.extend(
+                    found["name"].starts_with("peer_").then(|| "peer".to_owned()).filter(|_| prefix == "peat_node_"),
+                );
                 let has_prefix = ["process_", "peat_"].iter().any(|prefix| found["name"].starts_with(prefix));
                 let prefix = if has_prefix { "" } else { prefix };
                 let suffix = match kind {
@@ -90,7 +93,7 @@ impl Source {
                     _ if found.name("seconds").is_some() => "_seconds",
                     _ => "",
                 };
-                let help = help.as_str().trim_end_matches('.').to_owned();
+                let help = help.as_str().trim_end_matches('.').split("\\\n").map(str::trim_start).collect();
                 metrics.insert(format!("{prefix}{}{suffix}", &found["name"]), Metric { kind, labels, help });
             }
         }
