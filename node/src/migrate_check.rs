@@ -38,7 +38,7 @@ pub fn check(args: Vec<OsString>) -> Result<(), CommandError> {
     }
     writeln!(
         output,
-        "This node starts with these flags. It has a store and a mesh of its own: see docs/operate/migration.md"
+        "This node starts with these flags. It has a store and a mesh of its own: see docs/reference/migration.md"
     )?;
     Ok(())
 }

@@ -83,11 +83,11 @@ async fn agent_of_the_compose_file_runs_a_container_beside_itself() {
 }
 
 #[tokio::test]
-async fn nodes_of_the_readme_share_a_document_and_take_its_request() {
+async fn two_nodes_share_a_document_and_take_the_request_of_the_readme() {
     let Some(sandbox) = or_skip(apt::tool("curl").await.and(Sandbox::new().await)) else { return };
     let mut shell = Shell::start(&mut sandbox.command("bash"));
     let readme = shell::read("README.md");
-    let steps = shell::steps(&readme, "**Run two nodes**");
+    let steps = shell::steps(&shell::read("docs/two-nodes.md"), "## Start the nodes");
     assert!(steps[0].command.starts_with("cargo build"), "this build stands in for it");
     let programs = program("peat-node").with_file_name("");
     shell.run(&format!("cd {} && PATH={}:$PATH", sandbox.folder().display(), programs.display()));

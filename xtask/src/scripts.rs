@@ -1,4 +1,4 @@
-//! `cargo xtask scripts`: linters and type checkers for what is not Rust.
+//! `cargo xtask scripts`: linters and type checkers for what is not Rust, and the links of the manual.
 //!
 //! `go vet` needs generated code, so the test of the Go client runs it.
 
@@ -68,6 +68,7 @@ pub(crate) async fn run() -> Result<()> {
         );
         check(bin.join("tsc"), &TSC.split(' ').collect::<Vec<_>>(), &tracked(&["node/api/src/page/*.js"])?);
     }
+    check("make".into(), &["--silent", "docs"], &[]);
     check("gofmt".into(), &["-d"], &tracked(&["*.go"])?);
     ensure!(failed.is_empty(), "complaints of {}", failed.join(", "));
     Ok(())

@@ -1,8 +1,10 @@
-//! The manifests of `config/samples` and of the README, with an image that the cluster has.
+//! The manifests of `config/samples` and of the README, and the first tutorial, with an image that the cluster has.
+
+use std::process::Command;
 
 use anyhow::{Result, ensure};
-use peat_cluster::wait_for;
-use peat_test_kit::shell::{block, read};
+use peat_cluster::{Binary, BinaryCache, wait_for};
+use peat_test_kit::shell::{Shell, block, read, steps};
 use peat_tests::e2e::{Release, TIMEOUT, shell_image};
 
 use super::volumes;
@@ -37,4 +39,22 @@ async fn manifests_of_the_readme_make_a_mesh() -> Result<()> {
     let application = format!("{}\n          command: [sh, -c, 'trap exit TERM; sleep 3600 & wait']", shell_image());
     let manifests = block(&read("README.md"), "Create a mesh", "yaml").replace("your-application", &application);
     share_a_document(&manifests, "coast", "lighthouse").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tutorial_of_the_first_mesh_works() -> Result<()> {
+    let (Release { cluster }, _operator) = Release::shared().await?;
+    let volumes =
+        volumes::provide(cluster, "tutorial", &["data-peat-store-coast-0", "data-peat-store-coast-1"]).await?;
+    let kubectl = BinaryCache::from_env()?.ensure(&[Binary::Kubectl]).await?.path(Binary::Kubectl);
+    let mut shell = Shell::start(Command::new("bash").env("KUBECONFIG", cluster.kubeconfig()));
+    shell.run(&format!("PATH={}:$PATH", kubectl.with_file_name("").display()));
+    let page =
+        read("docs/kubernetes/first-mesh.md").replace("harbour", "tutorial").replace("busybox:1.37", &shell_image());
+    for section in page.split("\n## ").filter(|section| section.contains("```console")) {
+        for step in steps(section, "") {
+            shell.follow(&step).await;
+        }
+    }
+    volumes::remove(cluster, volumes).await
 }

@@ -32,7 +32,7 @@ pub(crate) enum Stage {
     Imports,
     /// licences, banned crates and lock files
     Policy,
-    /// linters of Python, JavaScript, TypeScript, Go and shell
+    /// linters of Python, JavaScript, TypeScript, Go and shell; links of the manual
     Scripts,
     /// clippy, with warnings denied
     Lints,

@@ -294,7 +294,7 @@ async fn commands_of_the_manual_send_a_file() {
     offer(&sender, "report.csv", b"1,2\n");
     let mut bash = Shell::start(Command::new("bash").current_dir(sender.dir().join("out")));
     for step in
-        shell::steps(&shell::read("docs/apps/attachments.md").replace("127.0.0.1:50051", &address), "## Send by")
+        shell::steps(&shell::read("docs/reference/attachments.md").replace("127.0.0.1:50051", &address), "## Send by")
     {
         bash.follow(&step).await;
     }

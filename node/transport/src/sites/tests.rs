@@ -1,4 +1,4 @@
-//! Whom a site accepts, and as what. These hold the table of stolen keys in docs/security.md.
+//! Whom a site accepts, and as what. These hold the table of stolen keys in docs/reference/security.md.
 
 use super::super::certificate::tests::{Authority, NOW, authority, leaf_of};
 use super::*;
