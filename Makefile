@@ -1,5 +1,5 @@
 # The few commands a newcomer needs. Every other job is a subcommand of `cargo xtask` (see `cargo xtask help`).
-.PHONY: demo demo-down test test-kind test-long test-disks test-release image lint docs
+.PHONY: demo demo-down test test-kind test-long test-disks test-release image lint docs check
 
 demo: ## two real clusters and a machine that share documents through an outage
 	@sh xtask/src/prerequisites.sh demo
@@ -13,6 +13,9 @@ demo-down: ## takes the demo's clusters down again
 test: ## everything, with one summary at the end
 	@sh xtask/src/prerequisites.sh test
 	@cargo xtask test
+
+check: ## for contributors: format, lints, and the tests that need neither root nor a cluster
+	@cargo xtask test --only format --only imports --only scripts --only lints --only generated --only unit
 
 test-kind: ## the suites that need Kubernetes, on three nodes of kind; PEAT_KIND_VERSION chooses its version
 	PEAT_CLUSTER=kind cargo xtask test --only pods --only chart --only control-plane

@@ -3,7 +3,8 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use peat_cluster::{Binary, BinaryCache, wait_for};
+use peat_cluster::binaries::{Binary, BinaryCache};
+use peat_cluster::wait_for;
 use peat_test_kit::shell::{Shell, block, read, steps};
 use peat_tests::e2e::{Release, TIMEOUT, shell_image};
 
