@@ -49,7 +49,7 @@ pub struct AgentConfig {
     /// name and machine id, kept beside the state file]
     #[arg(long, value_name = "NAME")]
     pub node_id: Option<String>,
-    /// File of orders and results. Its folder also has the files of compose projects and virtual machines
+    /// File of orders and results. Its directory also has the files of compose projects and virtual machines
     #[arg(long, value_name = "FILE", alias = "state-store-path", default_value = "/var/lib/persys/state.db")]
     pub state_path: PathBuf,
     /// Log level (`error`, `warn`, `info`, `debug` or `trace`), or a filter such as `info,peat_agent=debug`
@@ -68,7 +68,7 @@ pub struct AgentConfig {
     #[arg(long, value_name = "BOOL", default_value = "false", action = ArgAction::Set, value_parser = value::boolean)]
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     pub metrics_required: bool,
-    /// YAML file with values for these flags, such as `grpc-port: 50052`. Flags and variables win over it
+    /// YAML file with values for these flags, such as `grpc-port: 50052`. Flags and environment variables win over it
     #[arg(long, value_name = "FILE", alias = "config-file")]
     pub config: Option<PathBuf>,
     /// Print the value of every flag and its origin, and exit
@@ -101,7 +101,7 @@ pub struct ApiConfig {
     /// Private key of --tls-cert, PEM
     #[arg(long, value_name = "FILE", alias = "tls-key-path", default_value = "/etc/persys/certs/agent.key")]
     pub tls_key: PathBuf,
-    /// Certificate authorities of callers, PEM
+    /// CA certificates of callers, PEM
     #[arg(long, value_name = "FILE", alias = "tls-ca-path", default_value = "/etc/persys/certs/ca.crt")]
     pub tls_ca: PathBuf,
     /// Refuse certificates without a role, which may do everything otherwise. A role is a URI in the certificate:
@@ -135,10 +135,10 @@ pub struct RuntimesConfig {
     /// Address of Docker, also for compose projects
     #[arg(long, value_name = "URL", alias = "docker-endpoint", default_value = "unix:///var/run/docker.sock")]
     pub docker_host: String,
-    /// Folder of the file `config.json` in which `docker login` keeps credentials for registries
+    /// Directory of the file `config.json` in which `docker login` keeps credentials for registries
     #[arg(long, value_name = "DIR", default_value = "/root/.docker")]
     pub docker_config: PathBuf,
-    /// Folder whose files containers may use as secrets. Everybody who may order a container can read them [default:
+    /// Directory whose files containers may use as secrets. Everybody who may order a container can read them [default:
     /// no secrets]
     #[arg(long, value_name = "DIR")]
     pub secrets_dir: Option<PathBuf>,
@@ -157,13 +157,13 @@ pub struct RuntimesConfig {
     /// Address of libvirt
     #[arg(long, value_name = "URI", default_value = "qemu:///system")]
     pub libvirt_uri: String,
-    /// How processors of virtual machines are run
+    /// How the CPUs of virtual machines are run
     #[arg(long, value_name = "KIND", default_value = "auto")]
     pub vm_acceleration: Acceleration,
     /// Server of managed volumes with the driver `nfs`
     #[arg(long, value_name = "HOST")]
     pub storage_nfs_server: Option<String>,
-    /// Path that the server exports. Each volume is a folder of it, which must exist
+    /// Path that the server exports. Each volume is a directory of it, which must exist
     #[arg(long, value_name = "PATH", default_value = "/")]
     pub storage_nfs_export: String,
     /// Options for mounts, separated by commas
@@ -184,7 +184,7 @@ pub struct MeshConfig {
     /// `unix:///PATH` [default: no mesh]
     #[arg(long, value_name = "URL", value_parser = NonEmptyStringValueParser::new())]
     pub node_api: Option<String>,
-    /// Certificate authorities of the node, PEM; required with `https://`
+    /// CA certificates of the node, PEM; required with `https://`
     #[arg(long, value_name = "FILE")]
     pub node_api_ca: Option<String>,
     /// Certificate that the agent presents to the node, PEM

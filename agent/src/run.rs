@@ -91,7 +91,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
         () = shutdown.stop.cancelled() => {}
         () = systemd::report_life(&manager) => {}
     }
-    info!("the agent stops, the workloads go on; Ctrl-C (again) ends it at once");
+    info!("the agent stops, the workloads go on; Ctrl-C (again) makes it exit at once");
     systemd::notify("STOPPING=1");
     stop.cancel();
     let stopped = async {

@@ -29,8 +29,9 @@ Exit codes: 0 success, 1 failure, 64 unusable arguments or manifests.";
 pub enum Command {
     /// Write a safe configuration for this machine, and start the service if one is installed. Run `peat-node init` first
     ///
-    /// The agent then opens no port for callers, and follows only signed orders. It learns their issuers from the
-    /// invitation of its node. Without an invitation or --issuer, it creates a key with which this machine gives orders.
+    /// The agent then opens no port for callers, and follows only signed orders. It learns their trusted signers from
+    /// the invitation of its node. Without an invitation or --issuer, it creates a key with which this machine gives
+    /// orders.
     #[command(
         after_help = "Examples:\n  peat-agent init\n  peat-agent init --issuer \"$(peat-agent issuer-key hub.key)\""
     )]
@@ -56,7 +57,7 @@ pub enum Command {
     #[command(after_help = "Examples:\n  peat-agent apply -f web.yaml --wait\n  peat-agent apply -f ./workloads\n  \
                             echo '{id: web, container: {image: nginx}}' | peat-agent apply -f -")]
     Apply {
-        /// YAML or JSON: a file, a folder, or `-` for standard input. Nothing is applied if one manifest is invalid
+        /// YAML or JSON: a file, a directory, or `-` for standard input. Nothing is applied if one manifest is invalid
         #[arg(short, long, value_name = "FILE")]
         filename: String,
         /// Only check the manifests. Needs no agent; `-o json` prints the calls that would be made
@@ -130,14 +131,14 @@ pub enum Command {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Create certificates for tries and tests: an authority, the agent, and a caller for each role
+    /// Create certificates for experiments and tests: a CA, the agent, and a caller for each role
     ///
     /// Writes NAME.crt and NAME.key, PEM, for `ca`, `agent`, `scheduler`, `operator` and `reader`. Existing files are
-    /// never replaced. With ca.key anybody can make a certificate for any role, so use an authority of your own in
+    /// never replaced. With ca.key anybody can make a certificate for any role, so use a CA of your own in
     /// production.
     #[command(after_help = "Example:\n  peat-agent certs ./certs --host edge-7 --host 192.0.2.7")]
     Certs {
-        /// Folder for the files. It is created if it does not exist
+        /// Directory for the files. It is created if it does not exist
         folder: PathBuf,
         /// Name or IP address by which callers reach the agent, besides localhost and the name of this machine.
         /// Separate several by commas, or repeat the flag
@@ -159,7 +160,7 @@ pub enum Command {
     /// Create a key that signs orders, and print the line for the agents' `--mesh-issuers`
     #[command(after_help = "Example:\n  peat-agent issuer-key hub.key")]
     IssuerKey {
-        /// File for the private key. Its name without the extension is the name of the issuer
+        /// File for the private key. Its name without the extension is the name of the signer
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
@@ -172,7 +173,7 @@ pub enum Command {
     /// Write the man pages of this command and its subcommands
     #[command(after_help = "Example:\n  peat-agent man ~/.local/share/man/man1")]
     Man {
-        /// Folder for the pages. It is created if it does not exist
+        /// Directory for the pages. It is created if it does not exist
         folder: PathBuf,
     },
 }
@@ -185,7 +186,7 @@ pub struct ApiArgs {
     /// it has no TLS
     #[arg(long, value_name = "ADDRESS", env = "PEAT_AGENT_API", hide_env_values = true, default_value = DEFAULT_API)]
     pub api: String,
-    /// Certificate authorities of the agent, PEM
+    /// CA certificates of the agent, PEM
     #[arg(long, value_name = "FILE", env = "PEAT_AGENT_API_CA", hide_env_values = true)]
     pub ca: Option<String>,
     /// Your certificate, PEM. Its role decides what you may do
@@ -236,13 +237,13 @@ pub struct SwitchArgs {
 pub struct InitArgs {
     /// File with the text of `kubectl peat invite` [default: that of the node]
     pub invitation: Option<PathBuf>,
-    /// Somebody whose orders the agent follows: the line that `peat-agent issuer-key` prints. Can be repeated
+    /// A trusted signer, whose orders the agent follows: the line that `peat-agent issuer-key` prints. Can be repeated
     #[arg(long, value_name = "LINE")]
     pub issuer: Vec<String>,
     /// Configuration file of the node [default: that of `peat-node init`]
     #[arg(long, value_name = "FILE", env = "PEAT_NODE_CONFIG", hide_env_values = true)]
     pub node_config: Option<PathBuf>,
-    /// Put configuration, state and socket into this folder. Other commands then need --config
+    /// Put configuration, state and socket into this directory. Other commands then need --config
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
 }
@@ -255,14 +256,14 @@ pub struct OrderArgs {
     pub action: Option<OrderAction>,
     /// Id of the workload, except for `drain` and `undrain`
     pub id: Option<String>,
-    /// Apply these manifests: a file, a folder, or `-` for standard input
+    /// Apply these manifests: a file, a directory, or `-` for standard input
     #[arg(short, long, value_name = "FILE")]
     pub filename: Option<String>,
     /// Only pull the images of the manifests, so that a later order needs no registry
     #[arg(long, requires = "filename", conflicts_with = "action")]
     pub prefetch: bool,
     /// Send the images through the mesh too, so that the machines need no registry. They come from this machine's Docker,
-    /// which pulls or builds them if need be. Also sends large project folders, and disks with a relative path
+    /// which pulls or builds them if need be. Also sends large project directories, and disks with a relative path
     #[arg(long, requires = "filename", conflicts_with = "action")]
     pub with_images: bool,
     /// Name of an agent, `*` for all, or `label:NAME=VALUE` for those with a label. Separate several by commas, or
@@ -331,8 +332,8 @@ pub struct FleetArgs {
 /// How to reach the mesh.
 #[derive(Debug, Clone, Args)]
 pub struct MeshArgs {
-    /// API of any node of the mesh. For `https://` and tokens, set the variables of `peat-node status`, such as
-    /// PEAT_NODE_API_CA [default: http://127.0.0.1:50051]
+    /// API of any node of the mesh. For `https://` and tokens, set the environment variables of `peat-node status`,
+    /// such as PEAT_NODE_API_CA [default: http://127.0.0.1:50051]
     #[arg(long, value_name = "URL", env = "PEAT_NODE_API", hide_env_values = true)]
     pub node: Option<String>,
     /// Format of results: `text` for people, `json` for scripts

@@ -23,7 +23,7 @@ pub(super) fn create(folder: &Path, hosts: Vec<String>) -> Result<(), CommandErr
     fs::create_dir_all(folder).map_err(|source| CommandError::Write { path: folder.to_owned(), source })?;
     // All or none.
     if let Some((name, ..)) = files.iter().find(|(name, ..)| folder.join(name).exists()) {
-        return Err(CommandError::Failed(format!("{} exists: name another folder", folder.join(name).display())));
+        return Err(CommandError::Failed(format!("{} exists: name another directory", folder.join(name).display())));
     }
     files.iter().try_for_each(|(name, mode, pem)| files::create(&folder.join(name), *mode, pem))?;
     writeln!(io::stdout(), "created certificates in {}, valid for a year", folder.display())?;

@@ -104,7 +104,7 @@ impl Agent {
 fn tls_config(args: &ApiArgs) -> Result<rustls::ClientConfig, CommandError> {
     let [ca, cert, key] = [&args.ca, &args.cert, &args.key].map(|path| path.as_deref().and_then(given));
     let ca = ca.ok_or_else(|| {
-        CommandError::Usage("--ca: is needed with https://: the authority of the agent's certificate".to_owned())
+        CommandError::Usage("--ca: is needed with https://: the CA of the agent's certificate".to_owned())
     })?;
     let file = |flag, path: &str| FileSource::new(flag, path.as_ref());
     let identity = cert.zip(key).map(|(cert, key)| [file("cert", cert), file("key", key)]);

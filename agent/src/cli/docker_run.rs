@@ -117,7 +117,7 @@ fn translate(words: &[String]) -> Result<(String, Vec<String>), String> {
         warnings.push(format!("--name: ids have no capital letters, so the container is named {id}"));
     }
     if container["-rm"] == true {
-        warnings.push("--rm: the agent keeps a container that has ended, until its workload is deleted".to_owned());
+        warnings.push("--rm: the agent keeps a container that has exited, until its workload is deleted".to_owned());
     }
     if container["restart"].is_null() {
         container["restart"] = "no".into();

@@ -12,10 +12,10 @@ pub(super) async fn show(args: FleetArgs) -> Result<(), CommandError> {
     let client = node::client(args.mesh.node)?;
     let mut machines = fleet::read(&client).await?;
     if fleet::is_partial(&client).await? {
-        warn("the node holds only a part of the fleet: see `peat-node status`");
+        warn("the node is a partial replica, so machines may be missing: see `peat-node status`");
     }
     if client.lacks_documents().await.unwrap_or_default() {
-        warn("the node has not had its first sync, so machines may be missing: see `peat-node first-sync`");
+        warn("the node has not finished its initial sync, so machines may be missing: see `peat-node first-sync`");
     }
     machines.retain(|id, it| args.targets.is_empty() || args.targets.iter().any(|to| is_target(to, id, &it.labels)));
     if machines.is_empty() && !args.targets.is_empty() {

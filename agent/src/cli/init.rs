@@ -73,7 +73,7 @@ pub(super) fn run(InitArgs { invitation, issuer: mut lines, node_config, dir }: 
     }
     let follows = match add_issuers(&folders, &lines)?.join(", ") {
         nobody if nobody.is_empty() => {
-            "It refuses all orders until you add an issuer by `peat-agent init --issuer`.".into()
+            "It refuses all orders until you add a trusted signer with `peat-agent init --issuer`.".into()
         }
         issuers => format!("It follows orders to {name} that one of these has signed: {issuers}."),
     };

@@ -236,7 +236,7 @@ fn complete(
         let findings = project::complete(compose, &file, &parsed.yaml, sources)?;
         for name in findings.unset {
             warn(format_args!(
-                "{id}: the variable {name} is not set: write it into `env` of the manifest, or into .env"
+                "{id}: the environment variable {name} is not set: write it into `env` of the manifest, or into .env"
             ));
         }
         project_files.extend(findings.paths);

@@ -39,7 +39,7 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
     let targets = args.to.concat();
     let survey = survey(&client, &targets).await?;
     if waits && targets.iter().any(|target| is_group(target)) && fleet::is_partial(&client).await? {
-        let reason = "nothing was sent: the node holds only a part of the fleet, and cannot wait for all agents of \
+        let reason = "nothing was sent: the node is a partial replica, and cannot wait for all agents of \
                       `*` or a label. Name the agents, or use a node that holds everything";
         return Err(CommandError::Failed(reason.to_owned()));
     }

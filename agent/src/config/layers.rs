@@ -60,7 +60,10 @@ pub fn ignored_variables(command: &Command, names: impl IntoIterator<Item = OsSt
         let hint = near.map(|near| format!(" (did you mean --{near}?)")).unwrap_or_default();
         ignored.entry(instead.unwrap_or("they belong to no flag")).or_default().push(name + &hint);
     }
-    ignored.into_iter().map(|(instead, names)| format!("ignored variables: {}: {instead}", names.join(", "))).collect()
+    ignored
+        .into_iter()
+        .map(|(instead, names)| format!("ignored environment variables: {}: {instead}", names.join(", ")))
+        .collect()
 }
 
 /// A text as a YAML scalar, in quotes unless it is read as the same text.

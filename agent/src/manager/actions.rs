@@ -45,7 +45,7 @@ impl Actions {
             let id = ids.iter().find(|known| known.as_str() == id);
             let ended = id.map_or(Some(number), |id| latest.insert(id.clone(), number));
             if let Some(number) = ended {
-                self.end(store, number, Some("the agent was ended before it noted the result"), now);
+                self.end(store, number, Some("the agent exited before it recorded the result"), now);
             }
         }
         latest

@@ -22,7 +22,7 @@ pub enum Stuck {
     #[error("the lock on {0} has been held for more than {LOCK_TIMEOUT:?}")]
     Lock(&'static str),
     /// The store's thread has panicked, or the store is closed.
-    #[error("the thread that writes the state file has ended")]
+    #[error("the thread that writes the state file has exited")]
     WriterEnded,
     /// A transaction does not return.
     #[error("a write to the state file has been running for more than {WRITE_TIMEOUT:?}")]

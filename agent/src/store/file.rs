@@ -22,7 +22,8 @@ pub(super) fn open(path: &Path) -> Result<(Option<Database>, State), StoreError>
     fs::create_dir_all(folder).map_err(|error| failed(&error))?;
     if is_bbolt(path).map_err(|error| failed(&error))? {
         return Err(failed(
-            &"the Persys compute agent wrote this file: stop that agent, set --state-path to another file of this folder, and apply its workloads again, which keeps their volumes",
+            &"the Persys compute agent wrote this file: stop that agent, set --state-path to another file of this \
+              directory, and apply its workloads again, which keeps their volumes",
         ));
     }
     let mut opened = load(path);
@@ -46,7 +47,7 @@ pub(super) fn open(path: &Path) -> Result<(Option<Database>, State), StoreError>
         }
     };
     if state.format > FORMAT {
-        return Err(failed(&"a newer agent wrote this file: install that version again, or move the file away"));
+        return Err(failed(&"a newer agent wrote this file: install that version again, or move the file elsewhere"));
     }
     // Sync the folder, or a crash of the machine could lose a new file.
     File::open(folder).and_then(|folder| folder.sync_all()).map_err(|error| failed(&error))?;

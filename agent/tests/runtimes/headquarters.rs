@@ -101,9 +101,9 @@ async fn site_that_holds_its_part_gets_its_orders_and_those_for_all_and_no_other
     hub.wait_for("command_results", "aurora:db", json!({ "state": "COMPLETED" })).await;
     assert_eq!((hub.count("commands").await, edge.count("commands").await), (4, 3));
     let (is_done, refusal) = run(&edge, "order undrain --to=* --wait").await;
-    assert!(!is_done && refusal.contains("only a part of the fleet"), "{refusal}");
+    assert!(!is_done && refusal.contains("is a partial replica"), "{refusal}");
     let (_, table) = run(&edge, "fleet").await;
-    assert!(table.contains("aurora ready") && table.contains("holds only a part"), "{table}");
+    assert!(table.contains("aurora ready") && table.contains("is a partial replica"), "{table}");
     let (is_done, table) = run(&edge, "fleet aurora nobody").await;
     assert!(is_done && table.contains("knows no agent for nobody"), "{table}");
 }

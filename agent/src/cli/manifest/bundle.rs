@@ -87,7 +87,7 @@ impl<'a> Bundle<'a> {
     /// Adds a file, and returns its content.
     pub(super) fn read(&mut self, path: &Path) -> Result<Vec<u8>, FileError> {
         if self.add_entry(path, Way::Order)? {
-            return Err(self.error(path, "it is a folder, and must be a file"));
+            return Err(self.error(path, "it is a directory, and must be a file"));
         }
         Ok(self.files[path].content.clone())
     }
@@ -169,7 +169,7 @@ impl<'a> Bundle<'a> {
         } else if metadata.is_file() {
             File::open(target)?.take(MAX_PROJECT_BYTES as u64).read_to_end(&mut content)?;
         } else if !metadata.is_dir() {
-            return Err(io::Error::other("it is neither a file nor a folder"));
+            return Err(io::Error::other("it is neither a file nor a directory"));
         }
         Ok(proto::ProjectFile {
             path: if name.is_empty() { "." } else { name }.to_owned(),
@@ -182,8 +182,8 @@ impl<'a> Bundle<'a> {
     }
 }
 
-const OUTSIDE: &str = "only files below the folder of the compose file are sent: move it there, or write an absolute path \
-                       of the agent's machine";
+const OUTSIDE: &str = "only files below the directory of the compose file are sent: move it there, or write an \
+                       absolute path of the agent's machine";
 
 /// The patterns of a `.dockerignore`, each with whether it excludes.
 #[derive(Default)]

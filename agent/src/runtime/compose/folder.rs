@@ -250,7 +250,7 @@ pub(super) fn upgrade(dir: &Path) {
     let names = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
     for id in names.filter_map(|name| WorkloadId::parse(name.to_str()?).ok()) {
         if let Err(error) = Folder::new(dir, &id).upgrade() {
-            tracing::warn!(workload = %id, %error, "cannot move the record of a project out of its folder");
+            tracing::warn!(workload = %id, %error, "cannot move the record of a project out of its directory");
         }
     }
 }

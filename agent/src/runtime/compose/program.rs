@@ -239,7 +239,7 @@ fn check_variables(env: &BTreeMap<String, String>) -> Result<(), Failure> {
         |name: &str, reason: &str| Err(Failure::new(Cause::InvalidSpec, format!("compose.env: {name:?} {reason}")));
     for (name, value) in env {
         if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
-            return refused(name, "is no variable: '=' in a name and NUL cannot be used");
+            return refused(name, "is not a valid environment variable: '=' in a name and NUL cannot be used");
         }
         let is_setting = name.starts_with("COMPOSE_") && name != "COMPOSE_PROFILES" || name.starts_with("LD_");
         if is_setting || RESERVED.contains(&name.as_str()) {

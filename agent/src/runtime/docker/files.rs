@@ -36,7 +36,8 @@ impl Files {
         let secrets = self.read_secrets(options).await?;
         for (variable, name) in &options.secret_env {
             let text = str::from_utf8(&secrets[name]).ok().filter(|text| !text.contains('\0'));
-            let text = text.ok_or_else(|| secret_failure(name, &"it is no text, so it cannot be a variable"))?;
+            let text =
+                text.ok_or_else(|| secret_failure(name, &"it is not text, so it cannot be an environment variable"))?;
             // Editors and templates end a file with a line break, and some begin it with a byte order mark.
             let text = text.trim_start_matches('\u{feff}');
             let value = text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n')).unwrap_or(text);

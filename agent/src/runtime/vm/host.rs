@@ -15,7 +15,7 @@ const PROBE_SECONDS: u32 = 30;
 /// As real domains have it. On arm64, QEMU's default is a 32-bit processor, which KVM does not run.
 const PROBE_CPU: &str = "<cpu mode='host-passthrough'/>";
 
-/// How processors of virtual machines are run.
+/// How the CPUs of virtual machines are run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Acceleration {

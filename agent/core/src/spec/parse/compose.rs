@@ -58,7 +58,7 @@ fn files(files: &[proto::ProjectFile], yaml_bytes: usize) -> Result<BTreeMap<Str
     let parsed: BTreeMap<_, _> = each(files, file)?.into_iter().collect();
     let mut below = files.iter().filter(|file| !file.is_folder).map(|file| format!("{}/", file.path));
     match below.find(|below| parsed.range(below.clone()..).next().is_some_and(|(path, _)| path.starts_with(below))) {
-        Some(path) => Err(error(format!("{path:?} is a file and a folder"))),
+        Some(path) => Err(error(format!("{path:?} is a file and a directory"))),
         None => Ok(parsed),
     }
 }

@@ -204,7 +204,7 @@ fn secret(name: &str) -> Result<String, SpecError> {
 fn secret_env(spec: &proto::ContainerSpec) -> Result<BTreeMap<String, String>, SpecError> {
     let names = variables(&spec.secret_env)?;
     for (variable, name) in &names {
-        let twice = || Err(error("`env` has this variable too: remove one"));
+        let twice = || Err(error("`env` has this environment variable too: remove one"));
         if spec.env.contains_key(variable) { twice() } else { secret(name) }.at(format_args!("[{variable}]"))?;
     }
     Ok(names)

@@ -514,7 +514,7 @@ fn files_of_a_project_stay_below_its_folder() {
     assert!(
         with(json!([{ "path": "a" }, { "path": "a.b" }, { "path": "a/b" }]))
             .unwrap_err()
-            .contains("a file and a folder")
+            .contains("a file and a directory")
     );
     assert!(with(json!([{ "path": "a", "mode": 0o4755 }])).unwrap_err().starts_with("compose.files[0].mode: "));
     assert!(with(json!([{ "path": "a", "content": "AAAA".repeat(350_000) }])).unwrap_err().contains("at most 1048576"));
