@@ -99,8 +99,8 @@ pub struct PeatMeshSpec {
     #[serde(default)]
     pub sidecar: SidecarSpec,
 
-    /// Keeps the documents when all pods end: the operator runs a StatefulSet of nodes with volumes. `{}` takes the
-    /// defaults. The volumes stay when this field or the mesh is deleted.
+    /// Keeps the documents when all pods are gone: the operator runs a StatefulSet of nodes with volumes. `{}` takes
+    /// the defaults. The volumes stay when this field or the mesh is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistence: Option<PersistenceSpec>,
 
@@ -274,7 +274,7 @@ impl ImagePullPolicy {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct EnvVar {
-    /// Name of the variable.
+    /// Name of the environment variable.
     #[schemars(length(min = 1, max = 128), regex(pattern = r"^[A-Za-z_][A-Za-z0-9_]*$"))]
     pub name: String,
     /// Its value, used literally. Do not put secrets here: everyone who can read the PeatMesh or the pod can read it.

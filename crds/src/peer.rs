@@ -223,7 +223,7 @@ pub enum PeerPhase {
     Pending,
     /// The node proved its key, or the PeatPeer is of type External and valid.
     Registered,
-    /// The PeatPeer cannot be used. Ends when the PeatPeer or its mesh changes.
+    /// The PeatPeer cannot be used. This lasts until the PeatPeer or its mesh changes.
     Rejected,
 }
 

@@ -49,8 +49,8 @@ pub(crate) const RIGHT: &str = r"^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_
 fn not_reserved(name: &str) -> Rule {
     let reserved = names::env::INJECTED.map(|name| format!("'{name}'")).join(", ");
     Rule::new(format!("self.all(e, !({name} in [{reserved}]))")).message(
-        "this variable is set by the injector; use the field for it (spec.sidecar.logLevel for PEAT_NODE_LOG_LEVEL), \
-         or leave it out",
+        "this environment variable is set by the injector; use the field for it (spec.sidecar.logLevel for \
+         PEAT_NODE_LOG_LEVEL), or leave it out",
     )
 }
 

@@ -85,7 +85,7 @@ pub struct ClusterArgs {
     /// Context of the kubeconfig [default: the current one]
     #[arg(long, value_name = "CONTEXT", global = true)]
     pub context: Option<String>,
-    /// Kubeconfig [default: the files in the variable KUBECONFIG, else ~/.kube/config]
+    /// Kubeconfig [default: the files in the environment variable KUBECONFIG, else ~/.kube/config]
     #[arg(long, value_name = "FILE", global = true)]
     pub kubeconfig: Option<PathBuf>,
     /// Format of results: `text` for people, `json` for scripts
@@ -204,7 +204,7 @@ pub enum Command {
     Doc(DocCommand),
     /// Admit a cluster or a machine as a site of a mesh, and print the text that it joins with
     ///
-    /// The text is a secret for one use, unless --key is given. `kubectl delete peatpeer NAME` shuts the site out again.
+    /// The text is a secret for one use, unless --key is given. `kubectl delete peatpeer NAME` revokes the site.
     /// You need the verb `federate` for the mesh.
     #[command(
         after_help = "Examples:\n  kubectl peat invite tablet-7 > tablet.invite    # there: peat-node init tablet.invite\n  \
@@ -223,7 +223,7 @@ pub enum Command {
         /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
         mesh: Option<String>,
     },
-    /// Give the certificate authority of a mesh a new key. Pods and sites follow without an outage
+    /// Give the CA of a mesh a new key. Pods and sites follow without an outage
     #[command(after_help = "Example:\n  kubectl peat rotate-authority coast -n harbour")]
     RotateAuthority {
         /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
@@ -261,7 +261,7 @@ pub enum Command {
     /// Write the man pages of this command and its subcommands
     #[command(after_help = "Example:\n  kubectl peat man ~/.local/share/man/man1")]
     Man {
-        /// Folder for the pages. It is created if it does not exist
+        /// Directory for the pages. It is created if it does not exist
         folder: PathBuf,
     },
 }
@@ -354,7 +354,7 @@ pub struct InviteArgs {
     /// Let the site write orders and collection policies. It is then root on every machine with a workload agent
     #[arg(long)]
     pub may_order: bool,
-    /// Shut out a site that has joined under this name
+    /// Revoke a site that has joined under this name
     #[arg(long)]
     pub replace: bool,
     /// Write the PeatPeer to this file, for Git, instead of creating it. It has no secret

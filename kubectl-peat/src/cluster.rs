@@ -198,7 +198,7 @@ impl Cluster {
             match api.get_opt(&definition.name_any()).await {
                 Ok(installed) => found.extend(installed),
                 Err(kube::Error::Api(status)) if status.is_forbidden() => return Ok(None),
-                Err(error) => return Err(Error::api("read the definitions")(error)),
+                Err(error) => return Err(Error::api("read the CRDs")(error)),
             }
         }
         Ok(Some(found))

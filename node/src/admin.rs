@@ -65,7 +65,7 @@ impl Admin for AdminState {
 
 const fn liveness_failure(has_ended: bool, is_stuck: bool) -> Option<&'static str> {
     match (has_ended, is_stuck) {
-        (true, _) => Some("the driver has ended"),
+        (true, _) => Some("the driver has exited"),
         (false, true) => Some("the driver is stuck: its turn lasts longer than a minute"),
         (false, false) => None,
     }
@@ -106,6 +106,6 @@ mod tests {
     fn alive_until_the_driver_ends_or_is_stuck() {
         assert_eq!(liveness_failure(false, false), None);
         assert!(liveness_failure(false, true).is_some_and(|reason| reason.contains("stuck")));
-        assert!(liveness_failure(true, false).is_some_and(|reason| reason.contains("ended")));
+        assert!(liveness_failure(true, false).is_some_and(|reason| reason.contains("exited")));
     }
 }

@@ -115,7 +115,9 @@ impl Config {
             settings.variables().filter(|name| name.starts_with("PEAT_SIDECAR_")).collect();
         if !older_variables.is_empty() {
             let names = older_variables.join(", ");
-            config.warnings.push(format!("older variables are in use, please rename them to PEAT_NODE_*: {names}"));
+            config
+                .warnings
+                .push(format!("older environment variables are in use, please rename them to PEAT_NODE_*: {names}"));
         }
         Ok(Self { settings, ..config })
     }
@@ -156,7 +158,8 @@ impl Config {
 
         let document_cipher = document_encryption(&documents.encryption_key, &documents.encryption_key_file)?;
         if document_cipher.is_enabled() {
-            warnings.push("encrypted documents do not merge by field: of concurrent writes, one wins whole".to_owned());
+            warnings
+                .push("encrypted documents do not merge by field: concurrent writes are last-writer-wins".to_owned());
         }
         warnings.extend(hold::warnings(&mesh.part.hold));
         let attachments = attachments::parse(attachments, &mut warnings);

@@ -41,8 +41,8 @@ async fn follow(node: &NodeHandle, count: &Counter) -> Result<(), HandleError> {
             warn!(
                 id = ?key.doc_id(),
                 ?target,
-                "a site that holds only its part does not get this command: begin its id with `TARGET:`, or write no `:` \
-                 in it, or let the site hold all of `commands`"
+                "a site that is a partial replica does not get this command: begin its id with `TARGET:`, or write no \
+                 `:` in it, or let the site hold all of `commands`"
             );
         }
     }

@@ -210,7 +210,7 @@ async fn delete_secrets(
     let (kept, authorities): (Vec<_>, Vec<_>) =
         authorities.iter().partition(|authority| authority.annotations().contains_key(annotation::FEDERATED));
     for authority in kept {
-        tracing::warn!(secret = authority.name_any(), "keeping a certificate authority, for its sites or its hub");
+        tracing::warn!(secret = authority.name_any(), "keeping a CA, for its sites or its hub");
     }
     for authority in &authorities {
         ignore_not_found(

@@ -122,7 +122,7 @@ pub async fn run(
     stop.cancelled().await;
     tasks.close();
     if timeout(SHUTDOWN_TIMEOUT, tasks.wait()).await.is_err() {
-        tracing::warn!(timeout = ?SHUTDOWN_TIMEOUT, "some tasks did not end before the timeout");
+        tracing::warn!(timeout = ?SHUTDOWN_TIMEOUT, "some tasks did not finish before the timeout");
     }
     started
 }

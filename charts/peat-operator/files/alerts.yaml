@@ -41,7 +41,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Pods have ended with writes that no peer had confirmed
+          summary: Pods have terminated with writes that no peer had confirmed
           description: The Events UnconfirmedWrites name the pods.
           runbook: docs/operate/alerts.md#peatunconfirmedwrites
       - alert: PeatReconciliationFailing
@@ -69,7 +69,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The certificate of a site that is away ends within 30 days
+          summary: The certificate of a site that is offline expires within 30 days
           description: Other sites will then refuse {{ $labels.site }} of {{ $labels.mesh }}, until it reaches the hub.
           runbook: docs/operate/alerts.md#peatsitecertificateending
 
@@ -156,7 +156,7 @@ groups:
           severity: warning
         annotations:
           summary: A Peat node has found damaged data on its disk
-          description: "{{ $labels.namespace }}/{{ $labels.pod }} has moved damaged parts of its store aside."
+          description: "{{ $labels.namespace }}/{{ $labels.pod }} has quarantined damaged parts of its store."
           runbook: docs/operate/alerts.md#peatstoredamaged
       - alert: PeatDocumentsRefused
         expr: >-

@@ -21,7 +21,8 @@ spec:
   validations:
     - expression: "object.?spec.?profile.hasValue() || object.?spec.?persistence.hasValue()"
       message: >-
-        the PeatMesh is applied, but its documents end with its last pod. To keep them, set spec.profile to Production
+        the PeatMesh is applied, but its documents are lost with its last pod. To keep them, set spec.profile to
+        Production
     - expression: >-
         oldObject == null || !oldObject.?spec.?profile.hasValue() || object.?spec.?profile.hasValue()
         || !oldObject.?status.?hub.hasValue()

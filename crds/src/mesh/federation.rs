@@ -22,7 +22,7 @@ pub struct ExposeSpec {
     pub port: Option<i32>,
 
     /// The public `host:port` of the first store, of the second, and so on. By default the operator reads them from the
-    /// Services. Write DNS names here if addresses may change while sites are away.
+    /// Services. Write DNS names here if addresses may change while sites are offline.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 7),
@@ -60,7 +60,7 @@ pub struct RelaySpec {
     /// `https://host[:port]`, or `http://` in a trusted network.
     #[schemars(length(max = 300), regex(pattern = r"^https?://(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?/?$"))]
     pub url: String,
-    /// Certificate authorities of the relay, PEM. Defaults to those that browsers trust.
+    /// CA certificates of the relay, PEM. Defaults to those that browsers trust.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096), regex(pattern = r"^-----BEGIN CERTIFICATE-----"))]
     pub ca: Option<String>,
@@ -104,7 +104,7 @@ pub struct HubStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub addresses: Vec<String>,
-    /// The public part of every invitation: keys of the authority, gateways and relay. In hexadecimal digits.
+    /// The public part of every invitation: keys of the CA, gateways and relay. In hexadecimal digits.
     pub descriptor: String,
 }
 
@@ -112,11 +112,11 @@ pub struct HubStatus {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct JoinStatus {
-    /// The first key of the hub's authority, in hexadecimal digits.
+    /// The first key of the hub's CA, in hexadecimal digits.
     pub hub: String,
     /// Its name at the hub.
     pub site: String,
-    /// The end of its certificate (RFC 3339). It renews that by itself, also afterwards.
+    /// When its certificate expires (RFC 3339). It renews the certificate automatically, even after that time.
     pub certificate_not_after: String,
     /// Whether it may write orders and collection policies.
     pub may_order: bool,

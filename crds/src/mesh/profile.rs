@@ -22,7 +22,7 @@ pub struct SitesSpec {
     #[schemars(length(max = 16), inner(length(max = 127), regex(pattern = schema::RIGHT)))]
     pub shared: Vec<String>,
 
-    /// Who may sign orders: lines as `peat-agent issuer-key` prints them. Invitations take them to `peat-agent init`.
+    /// Trusted signers of orders, as `peat-agent issuer-key` prints them. Invitations pass them to `peat-agent init`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 16),

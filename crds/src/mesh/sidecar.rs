@@ -16,9 +16,9 @@ use crate::schema;
 #[x_kube(validation = schema::either("secret", "configMap"))]
 #[serde(rename_all = "camelCase")]
 pub struct SidecarVolume {
-    /// Name of the folder: the files are in `/etc/peat/<name>`.
+    /// Name of the directory: the files are in `/etc/peat/<name>`.
     #[schemars(length(max = 50), regex(pattern = r"^[a-z0-9]([a-z0-9-]*[a-z0-9])?$"))]
-    #[x_kube(validation = Rule::new("self != 'mesh'").message("the folder mesh is in use; write another name"))]
+    #[x_kube(validation = Rule::new("self != 'mesh'").message("the directory mesh is in use; write another name"))]
     pub name: String,
     /// The Secret with the files. Pods do not start while it is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -45,7 +45,7 @@ pub struct ObjectName {
     pub name: String,
 }
 
-/// The source of a variable's value.
+/// The source of an environment variable's value.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 #[x_kube(validation = schema::either("secretKeyRef", "configMapKeyRef"))]
 #[serde(rename_all = "camelCase")]
@@ -77,7 +77,7 @@ pub struct PodOverrides {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "schema::quantities")]
     pub max_resources: BTreeMap<String, Quantity>,
-    /// Variables that pods may set with the annotation `peat.mesh/env`.
+    /// Environment variables that pods may set with the annotation `peat.mesh/env`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(max = 128)))]
     #[x_kube(validation = schema::names_are_not_reserved())]

@@ -38,7 +38,7 @@ pub struct PeatMeshStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peers: Option<PeerCounts>,
 
-    /// Public part of the certificate authority of the mesh.
+    /// Public part of the CA of the mesh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<AuthorityStatus>,
 
@@ -87,7 +87,7 @@ pub struct PeerCounts {
     pub registered: i32,
 }
 
-/// Public part of the certificate authority of a mesh.
+/// Public part of the CA of a mesh.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct AuthorityStatus {
@@ -102,11 +102,11 @@ pub struct AuthorityStatus {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct AuthorityCertificate {
-    /// Subject name, unique per generation of the authority.
+    /// Subject name, unique per generation of the CA.
     pub subject: String,
     /// Ed25519 public key, 64 hexadecimal digits.
     pub public_key: String,
-    /// End of validity (RFC 3339).
+    /// When the certificate expires (RFC 3339).
     pub not_after: String,
 }
 

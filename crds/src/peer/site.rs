@@ -75,7 +75,7 @@ pub struct InvitationSpec {
 pub struct SiteStatus {
     /// Its certified public key.
     pub key: String,
-    /// The end of the last certificate that the hub issued. The site renews that by itself, also afterwards.
+    /// When the last certificate that the hub issued expires. The site renews it automatically, even after that time.
     pub certificate_not_after: Time,
     /// With `spec.site.key`: that certificate, in hexadecimal digits. It is no secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]

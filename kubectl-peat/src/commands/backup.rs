@@ -83,7 +83,7 @@ fn copy(from_pod: impl Read, out: File, objects: &[u8], key: Option<&Key>) -> io
 /// Says what the archive lacks because its pod did not have it.
 pub(super) fn note_gaps(summary: Summary) {
     if summary.partial {
-        note("the archive has only the part of the documents that its pod held: see spec.sidecar.hold");
+        note("the archive comes from a partial replica, and has only the documents of that pod: see spec.sidecar.hold");
     }
     if summary.files_missing > 0 {
         let files = plural(summary.files_missing as usize, "file");

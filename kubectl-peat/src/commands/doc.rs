@@ -22,7 +22,8 @@ use crate::{forward, output};
 /// Ids in one request: the largest page of a node.
 const LIST_PAGE: u32 = 1_000;
 
-const PARTIAL: &str = "the node holds only a part of these documents: see peat.mesh/hold and spec.sidecar.hold";
+const PARTIAL: &str =
+    "the node is a partial replica, and may lack some of these documents: see peat.mesh/hold and spec.sidecar.hold";
 
 pub(super) async fn run(cluster: &Cluster, format: Format, command: DocCommand) -> Result<(), Error> {
     match command {
@@ -48,7 +49,7 @@ async fn connect(cluster: &Cluster, args: &NodeArgs) -> Result<Client, Error> {
     };
     let client = forward::connect(cluster, &pod).await?;
     if client.lacks_documents().await.unwrap_or_default() {
-        output::note(&format!("pod {} has not had its first sync, so it may lack documents", pod.name_any()));
+        output::note(&format!("pod {} has not finished its initial sync, so it may lack documents", pod.name_any()));
     }
     Ok(client)
 }
@@ -96,7 +97,7 @@ async fn note_settings(client: &Client, collection: &str, is_merge: bool) {
     let proto::GetCollectionConfigResponse { config, effective, .. } = settings.into_owned();
     if is_merge && effective.merge_kind == proto::MergeKind::MERGE_KIND_LATEST {
         output::note(&format!(
-            "documents of `{collection}` do not merge by field: of concurrent writes, one wins whole"
+            "documents of `{collection}` do not merge by field: concurrent writes are last-writer-wins"
         ));
     }
     if let Some(seconds) = effective.expires_after_secs.filter(|_| !config.is_set()) {
@@ -152,7 +153,7 @@ async fn watch(cluster: &Cluster, format: Format, collections: Vec<String>, node
     let mut changes = client.subscribe(proto::SubscribeRequest { collections, ..Default::default() }).await?;
     let peers = client.call(client.node.peers_with_options(node::PeersRequest::default(), client.deadline())).await;
     if peers.is_ok_and(|peers| !peers.view().hold.is_empty()) {
-        output::note("the node holds only a part of the mesh, and reports no other changes");
+        output::note("the node is a partial replica, and reports changes only of the documents that it holds");
     }
     loop {
         let proto::DocumentChange { collection, doc_id, change_type, json_data, .. } = changes.next().await?;

@@ -17,11 +17,11 @@ const MAX_GENERATIONS: usize = 4;
 pub(super) async fn run(cluster: &Cluster, name: Option<&str>) -> Result<(), Error> {
     let mesh = cluster.mesh(name).await?;
     let (key, before) = (mesh_key(&mesh), generations(&mesh));
-    let newest = before.last().ok_or_else(|| Error::No(format!("PeatMesh {key} has no certificate authority yet")))?;
+    let newest = before.last().ok_or_else(|| Error::No(format!("PeatMesh {key} has no CA yet")))?;
     if before.len() >= MAX_GENERATIONS {
         let reason =
             format!("has {MAX_GENERATIONS} keys already: the oldest goes when no pod can have a certificate of it");
-        return Err(Error::No(format!("the authority of PeatMesh {key} {reason}")));
+        return Err(Error::No(format!("the CA of PeatMesh {key} {reason}")));
     }
     let patch = Patch::Merge(json!({"metadata": {"annotations": {annotation::ROTATE_AUTHORITY: newest.public_key}}}));
     let (meshes, params) = (cluster.within::<PeatMesh>(&key.namespace), PatchParams::default());
@@ -29,12 +29,12 @@ pub(super) async fn run(cluster: &Cluster, name: Option<&str>) -> Result<(), Err
     let added = |mesh: &PeatMesh| generations(mesh).into_iter().find(|generation| !before.contains(generation));
     match added(&wait(cluster, &mesh, OPERATOR_TIMEOUT, |mesh| added(mesh).is_some()).await?) {
         Some(new) => output::line(&format!(
-            "the authority of PeatMesh {key} has the new key {}. It certifies sites from now on, and pods in two days. \
+            "the CA of PeatMesh {key} has the new key {}. It certifies sites from now on, and pods in two days. \
              Back up its Secret again",
             new.public_key
         )),
-        None => Err(Error::No(format!(
-            "the operator has not rotated the authority of PeatMesh {key} yet: see kubectl peat check"
-        ))),
+        None => {
+            Err(Error::No(format!("the operator has not rotated the CA of PeatMesh {key} yet: see kubectl peat check")))
+        }
     }
 }

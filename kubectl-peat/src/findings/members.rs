@@ -44,13 +44,13 @@ fn without_lasting_store(objects: &Objects, mesh: &PeatMesh, pods: &[&Pod]) -> O
     let is_kept = pods.iter().any(|pod| store(pod) == Store::Lasting)
         || external.any(|peer| peer.mesh_ref.namespace == key.namespace && peer.mesh_ref.name == key.name);
     (!is_kept && mesh.condition(DURABLE).is_none())
-        .then(|| not_durable(mesh, "no node of the mesh keeps its store, so the documents end with the last pod"))
+        .then(|| not_durable(mesh, "no node of the mesh keeps its store, so the documents are lost with the last pod"))
 }
 
 fn abandoned_store(pod: &Pod) -> Option<Finding> {
-    let problem = "peat.mesh/store-volume keeps nothing: the store is in a folder named after the pod, and its \
+    let problem = "peat.mesh/store-volume keeps nothing: the store is in a directory named after the pod, and its \
                    replacement gets another name";
-    let hint = "use a StatefulSet, or remove the annotation; then delete the old folders in the volume";
+    let hint = "use a StatefulSet, or remove the annotation; then delete the old directories in the volume";
     let object = ObjectName::of("Pod", &pod.metadata);
     (store(pod) == Store::Abandoned).then(|| Finding::new("StoreVolumeWithoutEffect", object, problem, hint))
 }

@@ -102,7 +102,7 @@ pub(super) fn not_ready(objects: &Objects, now: Timestamp) -> Vec<Finding> {
 }
 
 pub(super) fn not_durable(mesh: &PeatMesh, problem: &str) -> Finding {
-    let hint = "at least one node of the mesh must run with a volume, unless the documents may end with the pods";
+    let hint = "at least one node of the mesh must run with a volume, unless the documents may be lost with the pods";
     Finding::new(NOT_DURABLE, ObjectName::of("PeatMesh", &mesh.metadata), problem, hint)
 }
 

@@ -35,7 +35,7 @@ fn of_mesh(mesh: &PeatMesh, has_machines: bool) -> Vec<Finding> {
     };
     let problem = "it has no profile, which gives it stores, holds back new pods, and restricts its sites";
     add(!spec.is_production(), "NoProfile", problem, "set spec.profile to Production");
-    let problem = "it has one store: the documents end with that volume and the pods";
+    let problem = "it has one store: the documents are lost with that volume and the pods";
     let is_single = spec.stores().is_some_and(|stores| stores.replicas == 1);
     add(is_single, "SingleStore", problem, "set spec.persistence.replicas to 2");
     let is_zero = |time: &String| !time.contains(|digit| ('1'..='9').contains(&digit));

@@ -85,7 +85,7 @@ fn site(peer: &PeatPeer, now: Timestamp) -> Option<Finding> {
         return finding(
             "SiteCloned",
             problem,
-            "start each copy with an empty data folder and an invitation of its own",
+            "start each copy with an empty data directory and an invitation of its own",
         );
     }
     if live_connection(peer).is_some() {
@@ -95,7 +95,7 @@ fn site(peer: &PeatPeer, now: Timestamp) -> Option<Finding> {
         let hint = "it renews it at a gateway. Without a link, carry a new text of kubectl peat invite --key to it";
         return finding(
             "SiteCertificateEnding",
-            "its certificate ends within 30 days, and other sites then refuse it",
+            "its certificate expires within 30 days, and other sites then refuse it",
             hint,
         );
     }

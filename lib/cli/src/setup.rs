@@ -39,7 +39,7 @@ impl Folders {
             }
             None => {
                 let home =
-                    std::env::home_dir().ok_or_else(|| io::Error::other("there is no home folder: use --dir"))?;
+                    std::env::home_dir().ok_or_else(|| io::Error::other("there is no home directory: use --dir"))?;
                 (home.join(".config").join(program), home.join(".local/state").join(program))
             }
         };

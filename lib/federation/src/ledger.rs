@@ -27,7 +27,7 @@ pub enum SiteError {
     #[error("the hub knows neither this key nor this invitation: run `kubectl peat invite` there")]
     Unknown,
     /// Its PeatPeer was deleted.
-    #[error("the hub has shut out site {0}: create its PeatPeer again, or run `kubectl peat invite` there")]
+    #[error("the hub has revoked site {0}: create its PeatPeer again, or run `kubectl peat invite` there")]
     Removed(String),
     /// The ledger is from a backup, and the site was revoked after that.
     #[error(
@@ -48,7 +48,7 @@ pub enum SiteError {
     #[error("this key or invitation is that of site {0}: delete its PeatPeer first")]
     Taken(String),
     /// There are [`MAX_SITES`].
-    #[error("the hub has {MAX_SITES} sites, counting those that were shut out and whose certificates have not expired")]
+    #[error("the hub has {MAX_SITES} sites, counting those that were revoked and whose certificates have not expired")]
     Full,
     /// The Secret of the ledger would be too large.
     #[error("the rights of all sites take more than 256 KiB: move common entries to spec.sites.shared of the PeatMesh")]

@@ -107,7 +107,7 @@ impl Archive {
         let root = work.path().canonicalize()?.join("archive");
         tar::Archive::new(tar).unpack(&root).map_err(|error| match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-                io::Error::new(error.kind(), "the temporary folder is full: set TMPDIR to a larger one")
+                io::Error::new(error.kind(), "the temporary directory is full: set TMPDIR to a larger one")
             }
             _ => invalid("it is no whole tar file. Unpack any compression but gzip first, as in `zstdcat FILE | …`"),
         })?;

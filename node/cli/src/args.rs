@@ -98,7 +98,8 @@ pub enum Command {
     /// Print the node's endpoint id, which other nodes need for `--peer`. Creates the key if there is none
     #[command(after_help = "Example:\n  peat-node id --data-dir ./data")]
     Id(KeyArgs),
-    /// Make a stopped node forget its identity, its hub or its first sync, or delete quarantined stores. Documents stay
+    /// Make a stopped node forget its identity, its hub or its initial sync, or delete quarantined stores. Documents
+    /// stay
     #[command(after_help = "Example:\n  peat-node reset identity --data-dir ./data")]
     Reset(ResetArgs),
     /// Print the endpoint id of a node with `--identity derived`. Needs no running node and writes nothing
@@ -116,7 +117,7 @@ pub enum Command {
         after_help = "Examples:\n  peat-node backup before.peat\n  peat-node backup all.peat --complete --key-file backup.key"
     )]
     Backup(BackupArgs),
-    /// Print the documents in parts of a store that were moved aside because of damage, as lines for `peat-node
+    /// Print the documents in parts of a store that were quarantined because of damage, as lines for `peat-node
     /// import`. Changes nothing
     #[command(after_help = "Example:\n  peat-node salvage --data-dir ./data > found")]
     Salvage(SalvageArgs),
@@ -126,7 +127,7 @@ pub enum Command {
         after_help = "Example:\n  peat-node migrate-check --shared-key \"$KEY\" --agent-addr http://127.0.0.1:8080"
     )]
     MigrateCheck {
-        /// The flags of the node. Variables and the file of `--config` are checked too
+        /// The flags of the node. Environment variables and the file of `--config` are checked too
         #[arg(value_name = "FLAGS", trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
@@ -139,10 +140,10 @@ pub enum Command {
     /// Write the man pages of this command and its subcommands
     #[command(after_help = "Example:\n  peat-node man ~/.local/share/man/man1")]
     Man {
-        /// Folder for the pages. It is created if it does not exist
+        /// Directory for the pages. It is created if it does not exist
         folder: PathBuf,
     },
-    /// Create a data folder from a backup, or with --documents put its documents back into a running node
+    /// Create a data directory from a backup, or with --documents put its documents back into a running node
     #[command(after_help = "Examples:\n  peat-node restore before.peat --data-dir ./new\n  \
                             peat-node restore before.peat --documents --collection ferries")]
     Restore(RestoreArgs),
@@ -154,7 +155,7 @@ pub struct ClientArgs {
     /// API of the node: `http://HOST:PORT`, `https://HOST:PORT` or `unix:///PATH` [default: http://127.0.0.1:50051]
     #[arg(long, value_name = "URL", env = "PEAT_NODE_API", hide_env_values = true)]
     pub api: Option<String>,
-    /// Certificate authorities of the node's API, PEM; required for `https://`
+    /// CA certificates of the node's API, PEM; required for `https://`
     #[arg(long, value_name = "FILE", env = "PEAT_NODE_API_CA", hide_env_values = true)]
     pub api_ca: Option<String>,
     /// Certificate chain to present to the node, PEM, if it asks for one
@@ -237,7 +238,7 @@ pub struct InitArgs {
     /// The key of an existing mesh without a hub [default: a new one]
     #[arg(long, value_name = "FILE", conflicts_with = "invitation")]
     pub shared_key_file: Option<String>,
-    /// Put configuration, data and socket into this folder. Other subcommands then need --config
+    /// Put configuration, data and socket into this directory. Other subcommands then need --config
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
 }
@@ -261,7 +262,7 @@ pub enum Resettable {
     Site,
     /// Its wait for a peer that has all documents, if none will ever come
     FirstSync,
-    /// Damaged stores that it has moved aside. Run `salvage` first. The node may run meanwhile
+    /// Damaged stores that it has quarantined. Run `salvage` first. The node may run meanwhile
     Quarantine,
 }
 
@@ -276,7 +277,7 @@ pub struct BackupArgs {
     /// Encrypt a complete backup with the first key in this file: 32 bytes in base64
     #[arg(long, value_name = "FILE", requires = "complete")]
     pub key_file: Option<PathBuf>,
-    /// The folders and the key of the node.
+    /// The directories and the key of the node.
     #[command(flatten)]
     pub node: DataArgs,
     /// The node.
@@ -287,10 +288,10 @@ pub struct BackupArgs {
 /// Where a node has its data, and what that is encrypted with.
 #[derive(Debug, Clone, Args)]
 pub struct DataArgs {
-    /// Data folder of the node [default: /data/peat-node]
+    /// Data directory of the node [default: /data/peat-node]
     #[arg(long, value_name = "DIR", env = "PEAT_NODE_DATA_DIR", hide_env_values = true)]
     pub data_dir: Option<String>,
-    /// Folder of the node's key [default: the data folder]
+    /// Directory of the node's key [default: the data directory]
     #[arg(long, value_name = "DIR", env = "PEAT_NODE_KEY_DIR", hide_env_values = true)]
     pub key_dir: Option<String>,
     /// The node's `--store-key-file`, if its store is encrypted
@@ -324,7 +325,7 @@ pub struct RestoreArgs {
     /// For --documents: the node's `--encryption-key-file`
     #[arg(long, value_name = "FILE", env = "PEAT_NODE_ENCRYPTION_KEY_FILE", hide_env_values = true)]
     pub encryption_key_file: Option<String>,
-    /// The folders to fill, which must be empty.
+    /// The directories to fill, which must be empty.
     #[command(flatten)]
     pub node: DataArgs,
     /// The running node.
@@ -335,7 +336,7 @@ pub struct RestoreArgs {
 /// Arguments of `peat-node salvage`.
 #[derive(Debug, Clone, Args)]
 pub struct SalvageArgs {
-    /// Folder of the store [default: /data/peat-node]
+    /// Directory of the store [default: /data/peat-node]
     #[arg(long, value_name = "DIR", env = "PEAT_NODE_DATA_DIR", hide_env_values = true)]
     pub data_dir: Option<String>,
     /// The node's `--store-key-file`, if the store is encrypted
@@ -486,10 +487,10 @@ pub struct CollectionArgs {
 /// Where the node's key is.
 #[derive(Debug, Clone, Args)]
 pub struct KeyArgs {
-    /// Folder of the node's data [default: /data/peat-node]
+    /// Directory of the node's data [default: /data/peat-node]
     #[arg(long, value_name = "DIR", env = "PEAT_NODE_DATA_DIR", hide_env_values = true)]
     pub data_dir: Option<String>,
-    /// Folder of the node's key, if it is not the data folder [default: the data folder]
+    /// Directory of the node's key, if it is not the data directory [default: the data directory]
     #[arg(long, value_name = "DIR", env = "PEAT_NODE_KEY_DIR", hide_env_values = true)]
     pub key_dir: Option<String>,
 }

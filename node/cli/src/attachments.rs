@@ -3,17 +3,18 @@
 
 use clap::Args;
 
-/// Files that go from folders of one node into the inboxes of others.
+/// Files that go from directories of one node into the inboxes of others.
 #[derive(Debug, Clone, Default, Args)]
 pub struct AttachmentFlags {
-    /// A folder from which callers of `SendAttachments` may send files. Repeat it, or separate several by commas. It
+    /// A directory from which callers of `SendAttachments` may send files. Repeat it, or separate several by commas. It
     /// implies `--files wanted` [default: none, and the calls fail with UNIMPLEMENTED]
     #[arg(long, value_name = "NAME=DIR", value_delimiter = ',')]
     pub attachment_root: Vec<String>,
     /// Send each new or changed file below the roots to all inboxes, without a call [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub attachment_outbox_watch: Option<String>,
-    /// The folder into which the node writes the attachments that it gets. It implies `--files wanted` [default: off]
+    /// The directory into which the node writes the attachments that it gets. It implies `--files wanted`
+    /// [default: off]
     #[arg(long, value_name = "DIR")]
     pub attachment_inbox: Option<String>,
     /// Seconds between two looks at the roots. A file is sent when two of them find it unchanged [default: 2]
@@ -37,7 +38,7 @@ pub struct AttachmentFlags {
     /// Most nodes that a call names [default: 256]
     #[arg(long, value_name = "COUNT")]
     pub attachment_max_node_list_len: Option<String>,
-    /// Most bundles that have not ended. Further calls fail with RESOURCE_EXHAUSTED [default: 4]
+    /// Most bundles that have not finished. Further calls fail with RESOURCE_EXHAUSTED [default: 4]
     #[arg(long, value_name = "COUNT")]
     pub attachment_max_concurrent_distributions: Option<String>,
     /// Accept further bundles, up to --attachment-max-known-bundles. The outbox always does [default: false]
@@ -46,7 +47,7 @@ pub struct AttachmentFlags {
     /// Most bundles that the node remembers, besides those that an inbox still waits for [default: 4096]
     #[arg(long, value_name = "COUNT")]
     pub attachment_max_known_bundles: Option<String>,
-    /// Seconds for which the node remembers a bundle that has ended [default: 86400]
+    /// Seconds for which the node remembers a bundle that has finished [default: 86400]
     #[arg(long, value_name = "SECONDS")]
     pub attachment_handle_retention_secs: Option<String>,
     /// Seconds after which a named node fails if no inbox of it is known, and a send to all nodes can complete without

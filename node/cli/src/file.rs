@@ -10,7 +10,7 @@ use std::time::Duration;
 /// `Api`: the flags that reach the node.
 #[derive(Debug, Subcommand)]
 pub enum FileCommand<Api: Args> {
-    /// Store a file, or all files of a folder. Other nodes fetch it when they want it
+    /// Store a file, or all files of a directory. Other nodes fetch it when they want it
     #[command(
         after_help = "Examples:\n  peat-node file put north.pdf charts/\n  peat-node file put ./photos aurora:photos \
                             --ttl 30d\n  tar -c logs | peat-node file put - aurora:logs.tar --to harbour"
@@ -27,7 +27,8 @@ pub enum FileCommand<Api: Args> {
     Get {
         /// Name of the file. With `/` at its end: all files below that
         name: String,
-        /// File or folder to write, or `-` for standard output. An existing file is replaced when the new one is whole
+        /// File or directory to write, or `-` for standard output. An existing file is replaced when the new one is
+        /// complete
         #[arg(value_name = "PATH", default_value = ".")]
         destination: PathBuf,
         /// Give up if the node does not have the file after this time, such as `10m` [default: never]
@@ -58,7 +59,7 @@ pub enum FileCommand<Api: Args> {
 /// Arguments of `peat-node file put`.
 #[derive(Debug, Args)]
 pub struct FilePutArgs {
-    /// File or folder to read, or `-` for standard input
+    /// File or directory to read, or `-` for standard input
     #[arg(value_name = "PATH")]
     pub source: PathBuf,
     /// Name in the mesh. With `/` at its end, the last part of PATH is added [default: that last part]
@@ -98,7 +99,7 @@ pub enum ImageCommand<Api: Args> {
     #[command(after_help = "Example:\n  docker save app:1.2 | peat-node image put - --to aurora\n  docker pull \
                             127.0.0.1:50051/app:1.2    # on aurora")]
     Put {
-        /// A tar file, also with gzip; a folder; or `-` for standard input
+        /// A tar file, also with gzip; a directory; or `-` for standard input
         archive: PathBuf,
         /// Name in the mesh, such as `app:1.2` [default: those in the archive]
         name: Option<Reference>,

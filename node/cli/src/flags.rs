@@ -32,18 +32,18 @@ pub struct RawArgs {
     pub unsupported: UnsupportedFlags,
 }
 
-/// The process: folders, name, health, logs and configuration.
+/// The process: directories, name, health, logs and configuration.
 #[derive(Debug, Clone, Default, Args)]
 pub struct NodeFlags {
-    /// Folder of the document store and, without --key-dir, of the node's key [default: /data/peat-node]
+    /// Directory of the document store and, without --key-dir, of the node's key [default: /data/peat-node]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Folder of the node's private key, which determines its endpoint id. Set it to keep the key apart from the data
-    /// [default: the data folder]
+    /// Directory of the node's private key, which determines its endpoint id. Set it to keep the key apart from the
+    /// data [default: the data directory]
     #[arg(long, value_name = "DIR")]
     pub key_dir: Option<String>,
     /// Name of this node for people, in its status and in the documents of agent sync [default: the pod's name, or a
-    /// random one that is kept in the data folder]
+    /// random one that is kept in the data directory]
     #[arg(long, value_name = "NAME")]
     pub node_id: Option<String>,
     /// Address of health checks and metrics, `IP:PORT`, over HTTP without authentication. Set it for probes, for
@@ -54,7 +54,7 @@ pub struct NodeFlags {
     /// a peer has stored all documents [default: 30]
     #[arg(long, value_name = "SECONDS")]
     pub grace_period_secs: Option<String>,
-    /// Seconds for which a node with a new store holds back calls until its first sync is done, 0 to 86400. A sidecar
+    /// Seconds for which a node with a new store holds back calls until its initial sync is done, 0 to 86400. A sidecar
     /// that is alone in its mesh does not wait [default: 0]
     #[arg(long, value_name = "SECONDS")]
     pub first_sync_timeout_secs: Option<String>,
@@ -71,7 +71,7 @@ pub struct NodeFlags {
     /// OpenTelemetry collector for traces of API calls and sync, by OTLP over gRPC: `http://HOST:PORT` [default: off]
     #[arg(long, value_name = "URL")]
     pub otlp_endpoint: Option<String>,
-    /// YAML file with values for these flags, such as `data-dir: ./data`. Flags and variables win over it
+    /// YAML file with values for these flags, such as `data-dir: ./data`. Flags and environment variables win over it
     #[arg(long, value_name = "FILE")]
     pub config: Option<String>,
     /// Print the value of every flag and its origin, without secrets, and exit [default: false]
@@ -102,7 +102,7 @@ pub struct ApiFlags {
     /// Private key of --api-tls-cert, PEM
     #[arg(long, value_name = "FILE")]
     pub api_tls_key: Option<String>,
-    /// Certificate authorities of callers, PEM. Callers with a certificate of theirs are admitted; needs --api-tls-cert
+    /// CA certificates of callers, PEM. Callers with a certificate of theirs are admitted; needs --api-tls-cert
     #[arg(long, value_name = "FILE")]
     pub api_tls_client_ca: Option<String>,
     /// File of tokens, one on each line. Callers that send one as `authorization: Bearer TOKEN` are admitted
@@ -146,8 +146,8 @@ pub struct ApiFlags {
 /// How documents merge, how much may be stored, and encryption.
 #[derive(Debug, Clone, Default, Args)]
 pub struct DocumentFlags {
-    /// Collections whose documents are replaced whole by the latest write; others merge field by field. Separate them
-    /// by commas, and set the same on all nodes. Existing documents stay as they are [default:
+    /// Last-writer-wins collections, where the latest write replaces the document; others merge field by field.
+    /// Separate them by commas, and set the same on all nodes. Existing documents stay as they are [default:
     /// platforms,nodes,tracks,beacons,cells]
     #[arg(long, value_name = "COLLECTION", value_delimiter = ',')]
     pub latest_collections: Vec<String>,
@@ -170,7 +170,7 @@ pub struct DocumentFlags {
     #[arg(long, value_name = "COUNT")]
     pub quota_put_rate: Option<String>,
     /// Key that encrypts documents before they are stored and sent, 32 bytes in base64. Peers without it see
-    /// ciphertext. Of concurrent writes of a document, one then wins whole. Prefer --encryption-key-file
+    /// ciphertext. Documents are then last-writer-wins. Prefer --encryption-key-file
     #[arg(long, value_name = "BASE64")]
     pub encryption_key: Option<Secret>,
     /// File of keys for documents, as for --encryption-key, one on each line. The first encrypts, all decrypt. Fields
@@ -199,7 +199,7 @@ pub struct DocumentFlags {
 pub struct FileFlags {
     /// The files whose content this node stores. `none`: it only lists files, and passes no content on. `wanted`: those
     /// that are put or read here, name it as a target, or pass through it. `all`: every file, as on gateways and
-    /// carriers [default: none]
+    /// store-and-forward nodes [default: none]
     #[arg(long, value_name = "WHICH")]
     pub files: Option<String>,
     /// Most disk space for files, such as `20GB` or `2Gi`. They always leave a tenth of the disk, up to 1 GiB, to
@@ -245,7 +245,7 @@ pub struct MeshFlags {
     /// Run `iroh-relay` there, and set the same on all nodes [default: off]
     #[arg(long, value_name = "URL")]
     pub relay: Option<String>,
-    /// Certificate authorities of the relay, PEM: a file, or the text itself [default: those that browsers trust]
+    /// CA certificates of the relay, PEM: a file, or the text itself [default: those that browsers trust]
     #[arg(long, value_name = "FILE")]
     pub relay_ca: Option<String>,
     /// UDP port of the mesh. Set it where peers or firewalls need a fixed one; 0 lets the system choose [default: 0]
@@ -260,7 +260,7 @@ pub struct MeshFlags {
 #[derive(Debug, Clone, Default, Args)]
 pub struct UnmanagedFlags {
     /// Join a hub with the invitation that `kubectl peat invite` prints, instead of using a shared key. Once the node
-    /// has joined, it needs neither file nor flag: its certificate is in the key folder
+    /// has joined, it needs neither file nor flag: its certificate is in the key directory
     #[arg(long, value_name = "FILE")]
     pub join_file: Option<String>,
     /// With --join-file: collections that never leave this machine, and in which it may write any document. Separate them
@@ -280,8 +280,8 @@ pub struct UnmanagedFlags {
     /// Connect to every node with the same --app-id if no key is set. For trusted networks [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub allow_empty_key: Option<String>,
-    /// Private key of this node. `own`: random, in the key folder. `derived`: computed from the mesh key and --node-id,
-    /// which everybody with the mesh key can do [default: own]
+    /// Private key of this node. `own`: random, in the key directory. `derived`: computed from the mesh key and
+    /// --node-id, which everybody with the mesh key can do [default: own]
     #[arg(long, value_name = "KIND")]
     pub identity: Option<String>,
     /// Peer to stay connected to: `ID@HOST:PORT`, or `ID@https://RELAY`. `peat-node id` prints the ID of a node.
@@ -327,7 +327,7 @@ pub struct AgentFlags {
     /// Private key of --agent-tls-cert, PEM
     #[arg(long, value_name = "FILE")]
     pub agent_tls_key: Option<String>,
-    /// Certificate authorities of the agent, PEM [default: those that browsers trust]
+    /// CA certificates of the agent, PEM [default: those that browsers trust]
     #[arg(long, value_name = "FILE")]
     pub agent_tls_ca: Option<String>,
 }
@@ -350,8 +350,8 @@ pub struct ManagedFlags {
     /// Name of the Kubernetes node
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
-    /// Whether the data directory ends with the pod or container. Nodes with a volume then do not count its copies when
-    /// they drain or hold less [default: false without an operator or if the pod's name starts with `peat-store-`]
+    /// Whether the data directory is lost with the pod or container. Nodes with a volume then do not count its copies
+    /// when they drain or hold less [default: false without an operator or if the pod's name starts with `peat-store-`]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub ephemeral: Option<String>,
     /// UID of the mesh, the trust domain of its certificates
@@ -363,13 +363,13 @@ pub struct ManagedFlags {
     /// Membership server of the operator: `https://HOST:PORT`
     #[arg(long, value_name = "URL")]
     pub membership_url: Option<String>,
-    /// Certificate authorities of the membership server, as PEM text
+    /// CA certificates of the membership server, as PEM text
     #[arg(long, value_name = "PEM")]
     pub membership_ca: Option<String>,
     /// File with the pod's service account token for the membership server
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<String>,
-    /// Folder with the mounted ConfigMap of the mesh, which wins over --membership-url and --membership-ca
+    /// Directory with the mounted ConfigMap of the mesh, which wins over --membership-url and --membership-ca
     #[arg(long, value_name = "DIR")]
     pub mesh_dir: Option<String>,
 }

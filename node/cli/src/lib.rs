@@ -125,8 +125,8 @@ Examples:
       http://127.0.0.1:50051/peat.sidecar.v1.PeatSidecar/GetDocument
 
 Every flag of the node is also an environment variable (--data-dir is PEAT_NODE_DATA_DIR) and a key of the file that
---config names (`data-dir: ./data`). A flag wins over its variable, and that over the file. --print-config shows the
-result.
+--config names (`data-dir: ./data`). A flag wins over its environment variable, and that over the file.
+--print-config shows the result.
 Exit codes: 0 success, 1 failure, 64 unusable flags or configuration, 69 no answer from the node, 130 stopped by a
 second Ctrl-C.";
 
@@ -191,7 +191,8 @@ pub fn unknown_variables(names: impl IntoIterator<Item = OsString>) -> Option<St
         name + &hint.unwrap_or_default()
     });
     let unknown: Vec<String> = unknown.collect();
-    (!unknown.is_empty()).then(|| format!("variables that belong to no flag are ignored: {}", unknown.join(", ")))
+    (!unknown.is_empty())
+        .then(|| format!("environment variables that belong to no flag are ignored: {}", unknown.join(", ")))
 }
 
 /// The environment variable of a flag.

@@ -46,7 +46,7 @@ pub enum IdentityError {
         path: PathBuf,
     },
     /// A file is where the folder of the key should be.
-    #[error("{} is a file: name the folder that has, or gets, the file {KEY_FILE}", path.display())]
+    #[error("{} is a file: name the directory that has, or gets, the file {KEY_FILE}", path.display())]
     NotAFolder {
         /// The file.
         path: PathBuf,

@@ -83,7 +83,10 @@ impl Drain<'_> {
             let pending = match view.copies.map(|copies| copies.verdict(self.caller, peers_known)) {
                 Some(Verdict::Safe | Verdict::StoredEarlier) => return Ok(()),
                 Some(Verdict::OnlyCopy(reason)) => {
-                    warn!(%reason, "no running peer has all data of this node: it lasts only as long as its data folder");
+                    warn!(
+                        %reason,
+                        "no running peer has all data of this node: it lasts only as long as its data directory"
+                    );
                     return Ok(());
                 }
                 Some(Verdict::Wait(pending)) => pending,

@@ -115,7 +115,7 @@ pub async fn start<N: Network>(setup: Setup<N>) -> Result<Running, DriverError> 
             Err(error) => drop(ready.send(Err(error))),
         }
     })?;
-    let (committed, recent) = started.await.map_err(|_| io::Error::other("the thread ended at once"))??;
+    let (committed, recent) = started.await.map_err(|_| io::Error::other("the thread exited at once"))??;
     Ok(Running { committed, recent, ended })
 }
 

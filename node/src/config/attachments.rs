@@ -57,7 +57,7 @@ fn roots(texts: &[String], warnings: &mut Vec<String>) -> BTreeMap<String, PathB
         match text.split_once('=').filter(|(name, folder)| is_name(name) && !folder.is_empty()) {
             Some((name, folder)) if !roots.contains_key(name) => {
                 if !std::path::Path::new(folder).is_dir() {
-                    warnings.push(format!("--attachment-root {name}: `{folder}` is not a folder now"));
+                    warnings.push(format!("--attachment-root {name}: `{folder}` is not a directory now"));
                 }
                 roots.insert(name.to_owned(), folder.into());
             }

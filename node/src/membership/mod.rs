@@ -189,7 +189,7 @@ impl Membership {
     fn install_certificate(&self, state: &MeshState) -> bool {
         let (trust_bundle, rejected) = TrustBundle::load(state.trust_bundle.iter().map(Vec::as_slice));
         for (position, reason) in rejected {
-            warn!(position, %reason, "ignoring a certificate authority from the operator");
+            warn!(position, %reason, "ignoring a CA from the operator");
         }
         let Some((not_before, not_after)) = x509::validity(&state.certificate) else {
             warn!("ignoring the certificate from the operator: it cannot be read");

@@ -66,7 +66,7 @@ pub(super) enum Update {
 pub(super) enum SessionError {
     #[error(transparent)]
     Token(#[from] TokenError),
-    #[error("the URL or the certificate authority of the operator is invalid: {url}")]
+    #[error("the URL or the CA of the operator is invalid: {url}")]
     InvalidServer { url: String, source: tonic::transport::Error },
     #[error("connect to the operator at {url}")]
     Connect { url: String, source: tonic::transport::Error },

@@ -24,7 +24,7 @@ pub enum RunError {
         source: IdentityError,
     },
     /// The certificate in the invitation or in the key folder is not this node's.
-    #[error("{0}: invite the key that `peat-node id` prints for this folder, and name that text by --join-file")]
+    #[error("{0}: invite the key that `peat-node id` prints for this directory, and name that text by --join-file")]
     Join(peat_federation::TrustError),
     /// A file in the data folder.
     #[error("--data-dir: read or write {}", path.display())]
@@ -72,7 +72,7 @@ pub enum RunError {
     #[error(transparent)]
     AgentSync(#[from] AgentSyncError),
     /// The driver's thread ended by itself, which is a bug.
-    #[error("the driver ended unexpectedly, which is a bug: restart the node, and report the log")]
+    #[error("the driver exited unexpectedly, which is a bug: restart the node, and report the log")]
     DriverEnded,
     /// The driver does not finish a turn, perhaps because of a deadlock in the store's engine.
     #[error("the driver is stuck: restart the node")]

@@ -221,11 +221,11 @@ impl Mesh {
         }
         let error = abort.run_until_cancelled(drain.run()).await.unwrap_or(Err(DrainError::Aborted)).err();
         if let Some(reason) = error {
-            warn!(%reason, "the node shuts down with data that perhaps no peer has: keep its data folder");
+            warn!(%reason, "the node shuts down with data that perhaps no peer has: keep its data directory");
         }
         let files = self.contents.as_ref().map_or(0, |contents| contents.totals().unconfirmed);
         if files > 0 {
-            warn!(files, "the node shuts down with files that perhaps no peer keeps: keep its data folder");
+            warn!(files, "the node shuts down with files that perhaps no peer keeps: keep its data directory");
         }
         if self.is_ephemeral_sidecar
             && let Ok(Some(view)) = timeout(CHECKPOINT_TIMEOUT, fresh_view(&self.messages)).await
@@ -261,7 +261,7 @@ async fn stop_driver(messages: &mpsc::Sender<Message>, ended: &mut oneshot::Rece
         }
     };
     if timeout(limit, stop).await.is_err() {
-        warn!("the driver does not stop, and the process ends without it; every acknowledged write is on disk");
+        warn!("the driver does not stop, and the process exits without it; every acknowledged write is on disk");
     }
 }
 

@@ -26,8 +26,8 @@ pub(super) fn loss(documents: usize, files: u64, error: Option<DrainError>) -> O
     match (documents, files) {
         (0, 0) => error.map(|_| {
             format!(
-                "no peer could take over its documents{cause}. The last writes of this pod, and of pods that ended before it, \
-                 are lost unless they had reached a store"
+                "no peer could take over its documents{cause}. The last writes of this pod, and of pods that \
+                 terminated before it, are lost unless they had reached a store"
             )
         }),
         _ => Some(format!(
@@ -51,6 +51,6 @@ mod tests {
     fn only_a_drain_that_leaves_something_unconfirmed_has_a_message() {
         assert_eq!(loss(0, 0, None), None);
         assert!(loss(2, 1, None).unwrap().contains("2 document(s) and 1 file(s)"));
-        assert!(loss(0, 0, Some(DrainError::NoAnswer)).unwrap().contains("pods that ended before it"));
+        assert!(loss(0, 0, Some(DrainError::NoAnswer)).unwrap().contains("pods that terminated before it"));
     }
 }

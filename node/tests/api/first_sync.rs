@@ -49,7 +49,7 @@ async fn caller_waits_until_a_new_node_has_all_documents() {
 async fn node_holds_back_calls_until_the_time_for_its_first_sync_is_over() {
     let node = Node::started(&["--first-sync-timeout-secs", "2"]).await;
     assert!(command(&node, &["doc", "list", "ships"]).status.success());
-    assert!(node.log().contains("the first sync is not done in time"), "{}", node.log());
+    assert!(node.log().contains("the initial sync is not done in time"), "{}", node.log());
 }
 
 #[tokio::test(flavor = "multi_thread")]

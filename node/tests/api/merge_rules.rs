@@ -44,7 +44,7 @@ async fn invalid_rules_and_updates_are_refused_with_their_cause() {
         (config("stock", &[("count", "COUNTER")]), "invalid_argument", "rule 0 is not a JSON Pointer"),
         (config("stock", &[("/count", "UNSPECIFIED")]), "invalid_argument", "merge_rules[0].kind"),
         (config("stock", &[("/a", "WHOLE"), ("/a/b", "SET")]), "invalid_argument", "overlap"),
-        (config("tracks", &[("/count", "COUNTER")]), "failed_precondition", "replaced whole"),
+        (config("tracks", &[("/count", "COUNTER")]), "failed_precondition", "last-writer-wins"),
     ] {
         let error = api.call("SetCollectionConfig", &set).await.1;
         assert!(error["code"] == code && error["message"].as_str().unwrap().contains(cause), "{error}");

@@ -60,10 +60,10 @@ async fn reset_forgets_one_thing_and_keeps_the_documents() {
     let mut node = Node::started(&["--shared-key", KEY, "--peer", &absent.address()]).await;
     node.put("ferries", "one", "{}").await;
     let (is_done, note) = errors(&mut at(&node, "doc delete ferries two"));
-    assert!(is_done && note.contains("nothing was deleted: this node has not had its first sync"), "{note}");
+    assert!(is_done && note.contains("nothing was deleted: this node has not finished its initial sync"), "{note}");
     assert!(errors(&mut at(&node, "collection set ferries --priority high")).1.contains("peat-node first-sync"));
     for line in ["export", "collection get ferries", "doc list ferries", "doc digest ferries"] {
-        assert!(errors(&mut at(&node, line)).1.contains("has not had its first sync"), "{line}");
+        assert!(errors(&mut at(&node, line)).1.contains("has not finished its initial sync"), "{line}");
     }
     assert!(errors(&mut at(&node, "peers")).1.contains("1 known peer is not connected"));
     let quarantined = node.data().join("store.set-aside-1");

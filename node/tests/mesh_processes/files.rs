@@ -215,7 +215,7 @@ async fn folder_is_written_as_far_as_it_can_be_and_modes_stay() {
         .current_dir(harbour.dir()));
     fs::write(harbour.dir().join("private"), "old").unwrap();
     let error = refusal(file(&harbour, &["get", "mix/", "out", "--wait", "1"]));
-    for words in ["mix/a at sea: 0 of 3 bytes", "would have to be a folder", "2 files were not written"] {
+    for words in ["mix/a at sea: 0 of 3 bytes", "would have to be a directory", "2 files were not written"] {
         assert!(error.contains(words), "{error}");
     }
     assert_eq!(["out/b", "private"].map(|path| fs::read(harbour.dir().join(path)).unwrap()), [b"near"; 2]);

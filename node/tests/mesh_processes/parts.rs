@@ -53,7 +53,7 @@ async fn what_is_not_held_is_an_error_and_ranges_say_that_they_are_a_part() {
         hub.put(collection, id, "{}").await;
     }
     let tablet = holding("charts,logs:aurora", &hub).await;
-    assert!(said(&tablet, &["first-sync"]).contains("done, of the part"));
+    assert!(said(&tablet, &["first-sync"]).contains("done, for the documents that this partial replica holds"));
     assert_eq!(tablet.list("logs").await, ["aurora:1"]);
     assert_eq!(tablet.get("logs", "aurora:2").await, None);
 
@@ -152,7 +152,7 @@ async fn site_gets_its_own_files_and_those_for_everybody() {
         said(&tablet, &["file", "get", name, "out", "--wait=60"]);
         assert_eq!(std::fs::read_to_string(tablet.dir().join("out")).unwrap(), name);
     }
-    assert!(said(&tablet, &["file", "list"]).contains("holds only a part"));
+    assert!(said(&tablet, &["file", "list"]).contains("is a partial replica"));
     assert!(said(&tablet, &["file", "get", "borealis:crew", "out"]).contains("does not hold `peat.files:borealis`"));
 }
 
@@ -230,7 +230,7 @@ async fn restored_part_is_not_taken_for_more() {
     }
     let tablet = holding("*:aurora", &hub).await;
     said(&tablet, &["first-sync"]);
-    assert!(said(&tablet, &["backup", "part.peat"]).contains("holds only a part"));
+    assert!(said(&tablet, &["backup", "part.peat"]).contains("is a partial replica"));
     for (hold, first_sync) in [("--hold=*:aurora", "is done"), ("--hold=*", "not begun")] {
         let mut node = Node::prepare(&SHARED);
         std::fs::remove_dir_all(node.data()).unwrap();

@@ -137,7 +137,7 @@ async fn page_shows_documents_and_peers_live_and_recovers() {
 async fn page_says_what_a_node_and_its_peers_hold() {
     let node = Node::started(&["--listen", "tcp://127.0.0.1:0", "--shared-key", KEY, "--hold", "charts,*:<b>"]).await;
     let Some(mut page) = Browser::open(&node.api_address().to_string()).await else { return };
-    page.sees("only a part of the mesh: charts, *:<b>.");
+    page.sees("a partial replica, and shows only: charts, *:<b>.");
     let mut peer = Node::prepare(&["--shared-key", KEY]);
     peer.start(&["--peer", &node.address(), "--hold", "charts"]).await;
     ["no connected peer holds all", "Holds charts"].into_iter().for_each(|text| page.sees(text));

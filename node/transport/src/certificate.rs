@@ -32,7 +32,7 @@ pub enum CertificateError {
     #[error("certificate is not for client authentication and signatures")]
     KeyUsage,
     /// Basic constraint `cA`, or key usage `keyCertSign` or `cRLSign`, is set.
-    #[error("certificate is that of an authority, not of a member")]
+    #[error("certificate is that of a CA, not of a member")]
     Authority,
     /// The subject alternative names are not exactly one URI.
     #[error("certificate has {names} alternative names, {uris} of them URIs: exactly one URI is allowed")]
@@ -52,7 +52,7 @@ pub enum CertificateError {
     #[error("certificate is not valid yet: compare the clocks")]
     NotYetValid,
     /// No valid certificate authority of the mesh signed it.
-    #[error("certificate is not signed by an authority of this mesh: {0}")]
+    #[error("certificate is not signed by a CA of this mesh: {0}")]
     Untrusted(String),
 }
 
@@ -69,7 +69,7 @@ pub enum RootError {
     #[error("cannot be read")]
     Unreadable,
     /// Basic constraint `cA` or key usage `keyCertSign` is missing. webpki does not check them for roots.
-    #[error("is not a certificate authority")]
+    #[error("is not a CA certificate")]
     NotAnAuthority,
 }
 

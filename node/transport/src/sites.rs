@@ -172,7 +172,7 @@ pub(super) async fn answer(sites: Option<&Sites>, local: &PeerId, request: Vec<u
     }
     let (answer, answered) = oneshot::channel();
     let reason = if sites.requests.try_lock().is_ok() {
-        "the hub's operator is away"
+        "the hub's operator is offline"
     } else if sites.request_queue.try_send((request, answer)).is_err() {
         "the hub is busy with other sites"
     } else if let Ok(Ok(answer)) = timeout(OPERATOR_TIMEOUT, answered).await {

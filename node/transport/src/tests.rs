@@ -272,7 +272,7 @@ async fn members_of_one_authority_connect() {
     }
     untrusted.dial(&b);
     let error = untrusted.dial_error().await;
-    assert!(error.starts_with("refused by the peer: certificate is not signed by an authority"), "{error}");
+    assert!(error.starts_with("refused by the peer: certificate is not signed by a CA"), "{error}");
     assert!(b.has_refused("certificate") && b.has_no_input());
 }
 

@@ -192,7 +192,7 @@ impl MeshAuthorities {
             };
             if let Some(stored) = secret.create(&self.secrets, &authority).await? {
                 if cached.is_some() {
-                    tracing::warn!(secret = secret.name, mesh = %mesh.key, "restored a deleted certificate authority");
+                    tracing::warn!(secret = secret.name, mesh = %mesh.key, "restored a deleted CA");
                 }
                 return Ok(self.cache(mesh, authority, &stored));
             }
@@ -219,10 +219,7 @@ impl MeshAuthorities {
         let found = self.secrets.get_metadata_opt(&name).await;
         let found = found.map_err(|source| SecretError::Api { verb: "get", name: name.clone(), source })?;
         if found.is_some_and(|secret| secret.annotations().contains_key(annotation::FEDERATED)) {
-            tracing::warn!(
-                secret = name,
-                "keeping the certificate authority of a deleted mesh, for its sites or its hub"
-            );
+            tracing::warn!(secret = name, "keeping the CA of a deleted mesh, for its sites or its hub");
             return Ok(());
         }
         match self.secrets.delete(&name, &DeleteParams::default()).await {

@@ -35,7 +35,7 @@ pub enum SecretError {
         source: kube::Error,
     },
     /// The Secret does not contain a valid authority, or a new one could not be created.
-    #[error("cannot use the certificate authority in Secret {name}")]
+    #[error("cannot use the CA in Secret {name}")]
     Authority {
         /// Name of the Secret.
         name: String,
@@ -52,7 +52,7 @@ pub enum SecretError {
     #[error(
         "Secret {name} was deleted, and only its private key can renew the certificates of the nodes: restore the Secret \
          from a backup, or annotate the PeatMesh with peat.mesh/replace-authority: {public_key} to create another \
-         certificate authority"
+         CA"
     )]
     Lost {
         /// Name of the Secret.

@@ -72,7 +72,7 @@ fn event(pod: &PodRecord, mesh: &PeatMesh, now: Timestamp) -> Option<Event> {
         Some((_, text)) => ("UnconfirmedWrites", text.as_str()),
         None => ("SidecarLost", UNREPORTED),
     };
-    let mut note = format!("pod {}/{} has ended: {text}", pod.namespace, pod.name);
+    let mut note = format!("pod {}/{} has terminated: {text}", pod.namespace, pod.name);
     note.truncate(note.floor_char_boundary(MAX_NOTE_BYTES));
     Some(Event {
         metadata: ObjectMeta { name: Some(format!("peat-unconfirmed-{}", pod.uid)), ..ObjectMeta::default() },

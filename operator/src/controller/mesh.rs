@@ -56,7 +56,7 @@ const LAST_COPY_NEWS: Duration = Duration::from_secs(30);
 #[derive(Debug, thiserror::Error)]
 pub enum MeshError {
     /// The certificate authority is not available.
-    #[error("cannot provide the certificate authority of the mesh")]
+    #[error("cannot provide the CA of the mesh")]
     Authority(#[from] SecretError),
     /// A ConfigMap could not be written.
     #[error("cannot apply the ConfigMaps of the mesh")]
@@ -280,10 +280,12 @@ impl MeshController {
         }
         let note = match caches.stores(mesh).claims.values().any(|claim| claim.may_have_data && !claim.is_deleted) {
             true => {
-                "the last pod of the mesh has ended. The claims of its former stores keep what those had, and \
+                "the last pod of the mesh has terminated. The claims of its former stores keep what those had, and \
                      nothing that was written later: set spec.persistence to use them again"
             }
-            false => "the last pod of the mesh has ended, and its documents with it: set spec.persistence to keep them",
+            false => {
+                "the last pod of the mesh has terminated, and its documents are lost: set spec.persistence to keep them"
+            }
         };
         let event = Event {
             type_: EventType::Warning,
@@ -319,8 +321,8 @@ impl MeshController {
         }
         let note = format!(
             "PeatMesh {key} was deleted while {members} pod(s) are in it: they stay connected until their certificates \
-             expire, and no pod can join. Create it again under this name to continue. Its certificate authority is kept \
-             until the last of these pods has ended"
+             expire, and no pod can join. Create it again under this name to continue. Its CA is kept \
+             until the last of these pods has terminated"
         );
         tracing::warn!(mesh = %key, members, "a PeatMesh was deleted while pods are in it");
         let event = Event {

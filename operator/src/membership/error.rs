@@ -44,7 +44,7 @@ pub(super) enum JoinError {
     KeyConflict(#[from] KeyConflict),
     #[error(transparent)]
     PeerObject(#[from] PeerObjectError),
-    #[error("cannot load the certificate authority of the mesh")]
+    #[error("cannot load the CA of the mesh")]
     Authority(#[from] SecretError),
     #[error("cannot issue the certificate")]
     Certificate(#[from] LeafError),

@@ -27,7 +27,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(30);
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// The certificate authority is not available.
-    #[error("cannot load the certificate authority of the operator")]
+    #[error("cannot load the CA of the operator")]
     Authority(#[from] SecretError),
     /// The certificate could not be issued.
     #[error("cannot issue the TLS certificate")]

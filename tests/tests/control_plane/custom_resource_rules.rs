@@ -163,7 +163,7 @@ async fn invalid_mesh_fields_are_rejected_with_a_hint() -> Result<()> {
         (json!({ "sidecar": { "volumes": [{ "name": "keys" }] } }), "write either secret or configMap"),
         (
             json!({ "sidecar": { "volumes": [{ "name": "mesh", "configMap": { "name": "a" } }] } }),
-            "the folder mesh is in use",
+            "the directory mesh is in use",
         ),
         (json!({ "sidecar": { "env": [{ "name": "A", "valueFrom": {} }] } }), "write either secretKeyRef"),
         (json!({ "sidecar": { "podOverrides": { "env": ["PEAT_NODE_POD_UID"] } } }), "set by the injector"),

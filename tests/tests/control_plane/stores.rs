@@ -161,7 +161,7 @@ async fn pod_that_is_deleted_with_unconfirmed_writes_is_an_event() -> Result<()>
     let status = Patch::Merge(json!({ "status": { "phase": "Succeeded", "initContainerStatuses": [sidecar] } }));
     harness.api::<Pod>().patch_status("ferry", &PatchParams::default(), &status).await?;
     harness.delete_pod(&ferry).await?;
-    harness.wait_for_event("UnconfirmedWrites", "/ferry has ended: two of them").await?;
+    harness.wait_for_event("UnconfirmedWrites", "/ferry has terminated: two of them").await?;
     harness.namespace.delete().await
 }
 

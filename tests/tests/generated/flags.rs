@@ -12,7 +12,7 @@ use super::{code, page, table};
 fn reference_of_flags_is_current() {
     let node = Cli::command();
     let mut text = "# Commands and flags\n\n## peat-node\n\n".to_owned();
-    text += "A flag wins over its variable, and a variable over the file of `--config`.\n\n";
+    text += "A flag wins over its environment variable, and that over the file of `--config`.\n\n";
     text += &node_flags(&node);
     text += "## Commands of peat-node\n\n";
     let api = ClientArgs::augment_args(Command::new("a node"));

@@ -146,7 +146,7 @@ async fn pods_that_end_together_hand_their_documents_to_the_replacements() -> Re
         let events = kubectl(&mesh, &["get", "events", "--field-selector=reason=UnconfirmedWrites"]).await;
         events
             .map_err(|e| format!("{e:#}"))
-            .and_then(|all| if all.contains("/job has ended") { Ok(()) } else { Err(all) })
+            .and_then(|all| if all.contains("/job has terminated") { Ok(()) } else { Err(all) })
     })
     .await?;
     deploy(&mesh).await?;

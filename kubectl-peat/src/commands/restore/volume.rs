@@ -133,7 +133,7 @@ impl<'a> Store<'a> {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        timeout(limit, delete).await.unwrap_or_else(|_| Err(Error::No(format!("pod {name} does not end"))))
+        timeout(limit, delete).await.unwrap_or_else(|_| Err(Error::No(format!("pod {name} does not terminate"))))
     }
 }
 

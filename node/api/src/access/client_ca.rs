@@ -74,7 +74,7 @@ impl Root {
         let (fields, not_before, not_after) = x509::parse(&certificate).ok_or("that cannot be read")?;
         // webpki accepts any certificate as a root.
         if !x509::is_authority(&fields) {
-            return Err("that is not an authority");
+            return Err("that is not a CA certificate");
         }
         Ok(Self { not_before, not_after, certificate })
     }
@@ -198,7 +198,7 @@ mod tests {
         let leaf = params("leaf", 0..NOON).self_signed(&key).unwrap().pem();
         let (good, _) = authority("good", 0..NOON);
         for (pem, reason) in [
-            (format!("{good}{leaf}"), "certificate 2 that is not an authority"),
+            (format!("{good}{leaf}"), "certificate 2 that is not a CA certificate"),
             ("-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n".to_owned(), "cannot be read"),
             ("-----BEGIN CERTIFICATE-----\n?\n-----END CERTIFICATE-----\n".to_owned(), "damaged"),
             (key.serialize_pem(), "has no PEM certificate"),

@@ -244,7 +244,7 @@ function drawNode() {
   const leftovers = Number(sync.leftoverDocuments ?? 0);
   const waiting = leftovers ? ` Outside of that, waiting for a peer: ${count(leftovers, "document")}.` : "";
   $("part").hidden = !sync.hold;
-  setText($("part"), `This node holds and shows only a part of the mesh: ${sync.hold?.join(", ")}.${waiting}`);
+  setText($("part"), `This node is a partial replica, and shows only: ${sync.hold?.join(", ")}.${waiting}`);
   const name = isName(node.nodeId) ? node.nodeId : `Node ${node.nodeId.slice(0, 8)}`;
   setText($("name"), name);
   document.title = `${name} · Peat`;

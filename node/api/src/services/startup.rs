@@ -56,8 +56,8 @@ impl StartupGate {
             Ok(Some(())) => Ok(()),
             Ok(None) => Err(HandleError::Stopped.into_status()),
             Err(_) if self.handle.kinds().is_ok() => Err(ConnectError::unavailable(
-                "the node is starting: it waits for its first sync. `peat-node status` shows its peers, and in a cluster \
-                 `kubectl peat check` its stores",
+                "the node is starting: it waits for its initial sync. `peat-node status` shows its peers, and in a \
+                 cluster `kubectl peat check` its stores",
             )),
             Err(_) => Err(starting.into_status()),
         }

@@ -106,7 +106,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
         let entries = printable(&part.hold.entries().join(","));
         writeln!(
             io::stderr(),
-            "note: the backup is of a node with --hold '{entries}'. With more, a first sync follows"
+            "note: the backup is of a node with --hold '{entries}'. If it is to hold more, an initial sync follows"
         )?;
     }
     Ok(())

@@ -71,13 +71,15 @@ async fn write(args: PutArgs, edit: fn(String) -> edit::Edit, action: &str) -> R
 async fn note_surprises(client: &Client, collection: &str, is_merge: bool) {
     let Ok(settings) = super::collection::read(client, collection).await else { return };
     if is_merge && settings.effective.merge_kind == proto::MergeKind::MERGE_KIND_LATEST {
-        note(&format!("documents of `{collection}` do not merge by field here: of concurrent writes, one wins whole"));
+        note(&format!(
+            "documents of `{collection}` do not merge by field here: concurrent writes are last-writer-wins"
+        ));
     }
     if let Some(seconds) = settings.effective.expires_after_secs.filter(|_| !settings.config.is_set()) {
         note(&format!("documents of `{collection}` expire after {seconds} s: `peat-node collection set` changes that"));
     }
     if !is_merge && client.lacks_documents().await.unwrap_or_default() {
-        note("this node has not had its first sync, so this may replace a document that it has not seen");
+        note("this node has not finished its initial sync, so this may replace a document that it has not seen");
     }
 }
 
@@ -126,7 +128,7 @@ async fn get(args: DocumentArgs) -> Result<(), CommandError> {
     let response = client.call(call).await?.into_owned();
     let Some(json_data) = response.json_data else {
         if client.lacks_documents().await.unwrap_or_default() {
-            note("this node has not had its first sync, so the document may yet arrive");
+            note("this node has not finished its initial sync, so the document may yet arrive");
         }
         return Err(CommandError::NotFound { collection, id });
     };
@@ -172,7 +174,8 @@ async fn delete(args: DocumentArgs) -> Result<(), CommandError> {
     if first_result(response)?.version.is_empty() {
         note(match is_new {
             true => {
-                "nothing was deleted: this node has not had its first sync. Repeat this after `peat-node first-sync`"
+                "nothing was deleted: this node has not finished its initial sync. Repeat this after \
+                 `peat-node first-sync`"
             }
             false => "nothing was deleted: this node has no such document",
         });

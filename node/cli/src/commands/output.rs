@@ -142,7 +142,10 @@ impl Progress {
 
 /// Says on standard error that an answer lacks what the node does not hold.
 pub(super) fn note_partial() {
-    let _ = writeln!(io::stderr(), "note: the node holds only a part of these documents: see `peat-node status`");
+    let _ = writeln!(
+        io::stderr(),
+        "note: the node is a partial replica, and may lack some of these documents: see `peat-node status`"
+    );
 }
 
 #[cfg(test)]

@@ -35,8 +35,8 @@ pub(super) fn run(
         ),
         Resettable::FirstSync => (
             vec![data.join(FIRST_SYNC_FILE)],
-            "the node waits for no first sync",
-            "The first sync counts as done. The node may lack documents, and its peers take it for complete.",
+            "the node is not waiting for an initial sync",
+            "The initial sync counts as done. The node may lack documents, and its peers take it for complete.",
         ),
         Resettable::Quarantine => (
             salvage::quarantined_folders(&data).map_err(unreadable)?,

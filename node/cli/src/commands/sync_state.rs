@@ -19,9 +19,9 @@ pub(super) async fn wait(args: &ClientArgs) -> Result<(), CommandError> {
         let state = answer.state;
         if state == FirstSync::FIRST_SYNC_DONE {
             let text = if answer.partial {
-                "the first sync is done, of the part that the node holds"
+                "the initial sync is done, for the documents that this partial replica holds"
             } else {
-                "the first sync is done"
+                "the initial sync is done"
             };
             return Printer::new(args.output).line(text, || json!({"firstSync": "done"}));
         } else if Instant::now() >= end {
@@ -31,7 +31,10 @@ pub(super) async fn wait(args: &ClientArgs) -> Result<(), CommandError> {
             } else {
                 "`peat-node status` lists the peers"
             };
-            return Err(CommandError::Failed(format!("the first sync is {}: {advice}", first_sync(state.as_known()))));
+            return Err(CommandError::Failed(format!(
+                "the initial sync is {}: {advice}",
+                first_sync(state.as_known())
+            )));
         }
     }
 }
@@ -113,6 +116,6 @@ fn ago(time: &Timestamp, now: SystemTime) -> String {
 /// Says that an answer may be incomplete. A caller may not be allowed to ask, so an error is ignored.
 pub(super) async fn note_first_sync(client: &peat_client::Client) {
     if client.lacks_documents().await.unwrap_or_default() {
-        note("this node has not had its first sync, so the mesh may have more: see `peat-node first-sync`");
+        note("this node has not finished its initial sync, so the mesh may have more: see `peat-node first-sync`");
     }
 }

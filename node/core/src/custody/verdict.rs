@@ -48,7 +48,7 @@ pub enum Pending {
     )]
     EarlierRelease,
     /// This node has a volume, and the peers that could have its rows have none.
-    #[error("the connected peers are pods without a volume, so their copies end with them: connect another store")]
+    #[error("the connected peers are pods without a volume, so their copies are lost with them: connect another store")]
     NoVolume,
     /// This many files have no receipt.
     #[error(
@@ -59,7 +59,7 @@ pub enum Pending {
     /// The node cannot hand over its content.
     #[error(
         "the documents are stored, but this node may have the only copy of some files: start it with `--files wanted`, \
-         or remove `files` from its data folder"
+         or remove `files` from its data directory"
     )]
     FilesOff,
 }

@@ -48,11 +48,11 @@ pub enum RuleError {
     #[error("{0:?} has no merge rule COUNTER on this node: set one with SetCollectionConfig")]
     NoCounter(String),
     /// Rules or an increment for a document that does not merge by field.
-    #[error("documents of this collection are replaced whole, so they have no merge rules or counters")]
+    #[error("documents of this collection are last-writer-wins, so they have no merge rules or counters")]
     Replaced,
     /// Rules or an update on a node that encrypts documents.
     #[error(
-        "this node encrypts documents, so they are replaced whole: they have no merge rules, increments or appends"
+        "this node encrypts documents, so they are last-writer-wins: they have no merge rules, increments or appends"
     )]
     Encrypted,
     /// The field, or one around it, has another type.

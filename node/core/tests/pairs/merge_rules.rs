@@ -206,7 +206,7 @@ fn write_against_a_rule_is_refused_and_changes_nothing() {
     }
     set_rules(mesh.at(0), "tracks");
     let error = mesh.at(0).write("tracks/one", increment("/stock/rope", 1), Condition::Always).unwrap_err();
-    assert!(error.to_string().contains("replaced whole"), "{error}");
+    assert!(error.to_string().contains("last-writer-wins"), "{error}");
 }
 
 #[test]

@@ -38,7 +38,7 @@ impl Place {
         fs::create_dir_all(inbox)?;
         let (folder, name) = open_parent(inbox, Path::new(path), true)?;
         if openat(&folder, name, FLAGS | OFlag::O_DIRECTORY, Mode::empty()).is_ok() {
-            return Err(io::Error::other("a folder has its name: move that out of the inbox"));
+            return Err(io::Error::other("a directory has its name: move that out of the inbox"));
         }
         Ok(Self { folder, name: name.to_owned(), temporary: format!(".peat-{id}") })
     }
@@ -67,7 +67,7 @@ impl Place {
 fn open_parent<'a>(base: &Path, path: &'a Path, creates: bool) -> io::Result<(File, &'a OsStr)> {
     let is_below = path.components().all(|part| matches!(part, Component::Normal(_)));
     let name =
-        path.file_name().filter(|_| is_below).ok_or_else(|| io::Error::other("it is no file below the folder"))?;
+        path.file_name().filter(|_| is_below).ok_or_else(|| io::Error::other("it is no file below the directory"))?;
     let mut folder = File::open(base)?;
     for part in path.parent().into_iter().flatten() {
         if creates && mkdirat(&folder, part, Mode::from_bits_truncate(0o777)).map(|()| true).or_else(exists)? {
@@ -77,7 +77,7 @@ fn open_parent<'a>(base: &Path, path: &'a Path, creates: bool) -> io::Result<(Fi
             Err(Errno::ENOTDIR | Errno::ELOOP) => {
                 let name = part.display();
                 return Err(io::Error::other(format!(
-                    "`{name}` is a file or link, and must be a folder: move it away"
+                    "`{name}` is a file or link, and must be a directory: move it elsewhere"
                 )));
             }
             opened => opened?.into(),

@@ -92,7 +92,7 @@ impl Scan {
         let mut folders: Vec<_> = roots.iter().map(|(root, folder)| (root, folder.clone(), String::new())).collect();
         while let Some((root, folder, prefix)) = folders.pop() {
             if fs::metadata(&folder).is_ok_and(|found| excluded.contains(&(found.dev(), found.ino()))) {
-                scan.problems.insert(format!("{root}/{prefix}"), "it is the inbox or the data folder".to_owned());
+                scan.problems.insert(format!("{root}/{prefix}"), "it is the inbox or the data directory".to_owned());
                 continue;
             }
             let entries = fs::read_dir(&folder).inspect_err(|error| {

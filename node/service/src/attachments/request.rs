@@ -17,7 +17,7 @@ pub enum AttachmentError {
     Invalid(String),
     #[error("{0}")]
     Limit(String),
-    #[error("{count} bundles have not ended, which is the limit of {flag}: wait for one, or cancel it")]
+    #[error("{count} bundles have not finished, which is the limit of {flag}: wait for one, or cancel it")]
     Busy { count: u64, flag: &'static str },
     #[error("scope.{0} is not supported: use all_nodes or node_list")]
     Scope(&'static str),

@@ -47,7 +47,7 @@ impl NodeHandle {
                 // Read first: the driver has the operator's peers by the time that this is true.
                 let knows_all_peers = is_managed && *self.backend()?.peers_known.borrow();
                 match self.first_sync_when(|_| true).await? {
-                    FirstSync::Done => return Ok::<_, HandleError>("the first sync is done"),
+                    FirstSync::Done => return Ok::<_, HandleError>("the initial sync is done"),
                     FirstSync::Alone if knows_all_peers => return Ok("the node is alone in its mesh"),
                     FirstSync::Waiting if without_hub && knows_all_peers && has_own_site() => {
                         return Ok("it has the documents of its site");
@@ -56,11 +56,11 @@ impl NodeHandle {
                 }
             }
         };
-        info!(?limit, "calls wait for the first sync");
+        info!(?limit, "calls wait for the initial sync");
         match timeout(limit, wait).await {
             Ok(Ok(reason)) => info!(reason, "calls are answered now"),
             Ok(Err(_)) => {}
-            Err(_) => warn!(?limit, "the first sync is not done in time: calls are answered, and may miss documents"),
+            Err(_) => warn!(?limit, "the initial sync is not done in time: calls are answered, and may miss documents"),
         }
         self.0.is_held.send_replace(false);
     }

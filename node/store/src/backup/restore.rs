@@ -30,7 +30,7 @@ pub enum RestoreError {
     #[error(transparent)]
     Backup(#[from] BackupError),
     /// The data folder has other content.
-    #[error("{} is not empty: a backup is restored into an empty folder only", path.display())]
+    #[error("{} is not empty: a backup is restored into an empty directory only", path.display())]
     NotEmpty {
         /// The data folder.
         path: PathBuf,

@@ -280,7 +280,7 @@ async fn delivered_files_give_way_on_the_sender_and_keep_their_status() {
 
     fs::create_dir(receiver.dir().join("in/5")).unwrap();
     let failed = wait_for_status(&sender, &send(&sender, &request(5)).await.unwrap()[0], "FAILED").await;
-    assert!(failed["error"].as_str().unwrap().contains("a folder has its name"), "{failed}");
+    assert!(failed["error"].as_str().unwrap().contains("a directory has its name"), "{failed}");
 }
 
 #[tokio::test]

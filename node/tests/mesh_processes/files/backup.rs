@@ -65,5 +65,5 @@ async fn plain_backup_says_that_it_lacks_the_content_of_files() {
     assert_eq!(note(), "");
     put(&node, "scan", b"x", &[]);
     assert!(note().contains("add --complete"));
-    assert!(refusal(command(&node, "backup all --complete --data-dir .")).contains("is not the data folder"));
+    assert!(refusal(command(&node, "backup all --complete --data-dir .")).contains("is not the data directory"));
 }

@@ -104,7 +104,7 @@ fn key_of_a_site_passes_neither_for_the_hub_nor_for_another_site() {
     let fleet = Fleet::new();
     for (thief, victim) in [("ship", "hub"), ("ship", "office"), ("tablet", "hub"), ("tablet", "office")] {
         let refusal = fleet.refusal(&POD, victim, &fleet.keys[thief].leaf(&POD));
-        assert!(refusal.contains("not signed by an authority"), "{thief} as {victim}: {refusal}");
+        assert!(refusal.contains("not signed by a CA"), "{thief} as {victim}: {refusal}");
     }
     assert!(fleet.refusal(&fleet.keys["ship"].id(), "tablet", &[]).contains("is for another key"));
 }
@@ -116,7 +116,7 @@ fn neither_a_machine_nor_a_pod_certifies_other_keys() {
     let own = fleet.keys["ship"].leaf(&pod.id());
     assert_eq!(fleet.verify(&pod.id(), "ship", &own, Duration::ZERO), site("ship", false));
     assert!(fleet.refusal(&POD, "ship", &own).contains("for another key"));
-    assert!(fleet.refusal(&POD, "ship", &pod.leaf(&POD)).contains("not signed by an authority"));
+    assert!(fleet.refusal(&POD, "ship", &pod.leaf(&POD)).contains("not signed by a CA"));
 }
 
 #[test]

@@ -102,7 +102,7 @@ pub fn condition(writes: Option<&NotAtHub>) -> NewCondition {
             "refused by an access policy, the site's rights or the hub's spec.exchange. If the hub was restored from a \
              backup, they may be its own later changes",
         ),
-        Some(NOT_HELD) => (NOT_HELD, "outside the part that the hub holds"),
+        Some(NOT_HELD) => (NOT_HELD, "not held by the hub, which is a partial replica"),
         Some(PEER_DISK_FULL) => (PEER_DISK_FULL, "the disk of the hub's gateway is full"),
         Some(PEER_DISK_FAILED) => (PEER_DISK_FAILED, "the disk of the hub's gateway fails"),
         Some(CLOCK) => (CLOCK, "expired by the hub's clock, so check both clocks"),

@@ -121,7 +121,7 @@ pub fn status(peer: &PeatPeer, record: Result<(&Site, Option<Signed>), &Rejectio
             let ready = if end < *now {
                 unmet("InvitationExpired", "its invitation was not used in time: run kubectl peat invite again".into())
             } else {
-                unmet("Invited", format!("it has not used its invitation yet, which ends at {}", end.0))
+                unmet("Invited", format!("it has not used its invitation yet, which expires at {}", end.0))
             };
             (PeerPhase::Pending, ready)
         }

@@ -36,7 +36,8 @@ pub(crate) use sidecar::SidecarTemplate;
 
 /// Warning for a pod with a store volume whose successor has another name.
 const GENERATED_NAME: &str = "peat.mesh/store-volume keeps nothing for a pod with a generated name, because each pod has \
-                              a folder of its own: set spec.persistence of the PeatMesh instead, or use a StatefulSet";
+                              a directory of its own: set spec.persistence of the PeatMesh instead, or use a \
+                              StatefulSet";
 
 /// The operator's configuration for sidecars.
 #[derive(Debug, Clone, PartialEq, Eq)]

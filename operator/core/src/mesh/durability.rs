@@ -11,7 +11,7 @@ pub(super) const NOT_CONFIGURED: &str = "NotConfigured";
 /// `has_pod_volumes`: whether a sidecar that runs and has joined keeps its store in a volume.
 pub(super) fn durable(stores: &Stores, has_pod_volumes: bool) -> NewCondition {
     if stores.spec.is_none() {
-        let advice = "the documents end with the last pod: set spec.persistence to keep them";
+        let advice = "the documents are lost with the last pod: set spec.persistence to keep them";
         return match has_pod_volumes {
             true => NewCondition::met(DURABLE, "PodVolumes", "pods keep their stores by peat.mesh/store-volume"),
             false => NewCondition::unmet(DURABLE, NOT_CONFIGURED, advice),

@@ -244,11 +244,9 @@ fn accepted(mesh: &ValidatedMesh, applied: Option<&Resources<Applied>>) -> NewCo
 
 fn authority_ready(state: &AuthorityState) -> NewCondition {
     match state {
-        AuthorityState::Pending => NewCondition::unmet(
-            condition::AUTHORITY_READY,
-            "AuthorityPending",
-            "the operator is creating the certificate authority",
-        ),
+        AuthorityState::Pending => {
+            NewCondition::unmet(condition::AUTHORITY_READY, "AuthorityPending", "the operator is creating the CA")
+        }
         AuthorityState::Ready(_) => NewCondition::met(condition::AUTHORITY_READY, "Issued", ""),
         AuthorityState::Failed { reason, message, last_known: _ } => {
             NewCondition::unmet(condition::AUTHORITY_READY, reason, message.clone())
@@ -324,7 +322,7 @@ fn pods_linked(unlinked: &[String]) -> Option<NewCondition> {
 fn covered(uncovered: &[String]) -> Option<NewCondition> {
     let message = format!(
         "{} pod(s) reach no node that holds all that they hold: {}. Run a pod without peat.mesh/hold, set \
-         spec.persistence, or connect the site to a hub that holds its part",
+         spec.persistence, or connect the site to a hub that holds the site's documents",
         uncovered.len(),
         first_few(uncovered),
     );

@@ -159,7 +159,7 @@ impl Stores {
             Handover::Waiting(cause) => format!("do not delete the pod yet, because {cause}"),
             Handover::Unknown => "do not delete the pod yet".to_owned(),
         };
-        format!("its claim is deleted and ends with this pod: {advice}")
+        format!("its claim is being deleted, and is lost with this pod: {advice}")
     }
 }
 
@@ -256,8 +256,8 @@ fn container_problem(container: &ContainerStatus, user: i64) -> Option<Problem> 
             true => (
                 "VolumeNotWritable",
                 format!(
-                    "its volume belongs to another user and ignores fsGroup: run chown -R {user}:{user} on the folder \
-                     of the volume, or set spec.persistence.runAsUser to its owner unless that is root"
+                    "its volume belongs to another user and ignores fsGroup: run chown -R {user}:{user} on the \
+                     directory of the volume, or set spec.persistence.runAsUser to its owner unless that is root"
                 ),
             ),
             false => ("StoreFailing", quote(last_line)),

@@ -130,7 +130,7 @@ async fn kubectl_warns_of_a_mesh_without_stores_and_of_a_hub_that_loses_its_prof
     };
     let plain =
         wait_for(TIMEOUT, "the policy", async || warnings(json!({ "profile": null, "expose": null })).await).await?;
-    assert!(plain.contains("its documents end with its last pod"), "{plain}");
+    assert!(plain.contains("its documents are lost with its last pod"), "{plain}");
     let open = warnings(json!({ "profile": null, "persistence": {} })).await.unwrap_or_default();
     assert!(open.contains("each site may change and delete all documents") && !open.contains("last pod"), "{open}");
     assert_eq!(warnings(json!({ "persistence": { "replicas": 3 } })).await, Err("no warning"));

@@ -35,7 +35,7 @@ async fn hub_outlasts_its_operator_and_its_peat_mesh() -> Result<()> {
     let mut late = invited(Node::prepare(&[]), &hub.peat(&["invite", "late"]).await?);
     operator.stop().await?;
     late.start(&[]).await;
-    wait_for_log(&late, "the hub's operator is away").await?;
+    wait_for_log(&late, "the hub's operator is offline").await?;
     tablet.kill();
     tablet.start(&[]).await;
     crosses(&tablet, gateway, "without the operator").await?;
@@ -81,7 +81,7 @@ async fn hub_outlasts_its_operator_and_its_peat_mesh() -> Result<()> {
     cluster.kubectl(["delete", "secret", "-n", NAMESPACE, &newer, "--ignore-not-found"]).await?;
     hub.create_mesh(spec).await?;
     hub.run_store(0, gateway, LOOPBACK).await?;
-    wait_for_log(&tablet, "has shut out site tablet").await?;
+    wait_for_log(&tablet, "has revoked site tablet").await?;
     hub.api().create(&PostParams::default(), &peer).await?;
     crosses(gateway, &tablet, "after the restore").await?;
     assert!(hub.peat(&["peers"]).await?.contains("peat-store-coast-0"));

@@ -244,7 +244,7 @@ impl Fleet {
         release.scale_operator(0).await?;
         late.start(&[]).await;
         let is_waiting =
-            async || late.log().contains("the hub's operator is away").then_some(()).ok_or_else(|| late.log());
+            async || late.log().contains("the hub's operator is offline").then_some(()).ok_or_else(|| late.log());
         wait_for(TIMEOUT, "the reason", is_waiting).await?;
         self.ship.replace_pods().await?;
         self.exchange("without the hub's operator").await?;

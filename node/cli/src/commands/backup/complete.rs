@@ -85,7 +85,10 @@ impl Source {
             return Ok(());
         }
         let advice = "--complete reads files and key from the disk, so run it where the node runs, with its --data-dir";
-        Err(CommandError::Usage(format!("{} is not the data folder of this node: {advice}", self.data_dir.display())))
+        Err(CommandError::Usage(format!(
+            "{} is not the data directory of this node: {advice}",
+            self.data_dir.display()
+        )))
     }
 
     /// Also returns the contents that the rows describe, each with the number of its files.

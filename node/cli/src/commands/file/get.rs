@@ -178,7 +178,7 @@ fn late(name: &str, message: &str) -> CommandError {
 fn create_beside(path: &Path, mode: Option<Permissions>) -> io::Result<NamedTempFile> {
     let folder = path.parent().unwrap_or(path);
     if let Some(file) = folder.ancestors().find(|part| part.is_file()) {
-        return Err(io::Error::other(format!("{} is a file, and would have to be a folder", file.display())));
+        return Err(io::Error::other(format!("{} is a file, and would have to be a directory", file.display())));
     }
     fs::create_dir_all(folder)?;
     let temporary =

@@ -132,7 +132,8 @@ fn read_chunk(input: impl Read) -> io::Result<Vec<u8>> {
 
 /// Copies a pipe to a file without a name, which ends with the process.
 fn spool(mut pipe: impl Read) -> io::Result<File> {
-    let failed = |error| refusal(format!("create a temporary file: {error}; name a file, or set TMPDIR to a folder"));
+    let failed =
+        |error| refusal(format!("create a temporary file: {error}; name a file, or set TMPDIR to a directory"));
     let mut file = tempfile::tempfile().map_err(failed)?;
     io::copy(&mut pipe, &mut file)?;
     Ok(file)
