@@ -199,7 +199,7 @@ fn crash(instance: &Instance) -> Option<Failure> {
 /// Describes an exit for a status message.
 pub(crate) fn describe_exit(code: i64, reason: &str) -> String {
     let separator = if without_output(reason).is_empty() { "" } else { ": " };
-    format!("exited with code {code}{separator}{reason}")
+    format!("ended with exit code {code}{separator}{reason}")
 }
 
 impl Record {

@@ -18,7 +18,7 @@ const RESTARTED: &str = "exited and was restarted";
 pub(super) enum Verdict {
     Passed,
     Open,
-    /// With the reason, such as `exited with code 1`.
+    /// With the reason, such as `ended with exit code 1`.
     Failed(String),
 }
 
@@ -41,7 +41,7 @@ pub(super) fn judge(
         (Some(Status::EXITED), _) if code == 0 && is_job => Verdict::Passed,
         (Some(Status::EXITED | Status::DEAD | Status::RESTARTING | Status::CREATED), _) => {
             let cause = if state.oom_killed == Some(true) { " (out of memory)" } else { "" };
-            Verdict::Failed(format!("exited with code {code}{cause}"))
+            Verdict::Failed(format!("ended with exit code {code}{cause}"))
         }
         _ if container.restart_count.unwrap_or_default() > restarts => failed(RESTARTED),
         (_, Some(Health::UNHEALTHY)) => failed("is unhealthy"),
@@ -72,7 +72,7 @@ pub(super) async fn explain(docker: &bollard::Docker, container: &str, reason: S
     let options = EventsOptions { since: Some("1".to_owned()), until: None, filters: Some(filters.into()) };
     let event = tokio::time::timeout(Duration::from_secs(5), docker.events(Some(options)).next()).await;
     let code = event.ok().flatten().and_then(|event| event.ok()?.actor?.attributes?.remove("exitCode"));
-    code.map_or(reason, |code| format!("exited with code {code}"))
+    code.map_or(reason, |code| format!("ended with exit code {code}"))
 }
 
 #[cfg(test)]
@@ -91,7 +91,7 @@ mod tests {
             ("running", "starting", 0, 615, failed("is not healthy yet")),
             ("running", "unhealthy", 0, 1, failed("is unhealthy")),
             ("running", "none", 1, 15, failed("exited and was restarted")),
-            ("restarting", "none", 1, 1, failed("exited with code 0")),
+            ("restarting", "none", 1, 1, failed("ended with exit code 0")),
         ] {
             let container =
                 json!({ "RestartCount": restarts, "State": { "Status": status, "Health": { "Status": health } } });

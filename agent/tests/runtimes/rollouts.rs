@@ -24,10 +24,10 @@ async fn a_revision_that_crashes_late_is_rolled_back_once() {
     let order = format!("order -f one.yaml --to site --output=json --node {}", edge.url());
     let (sent, applied) = tokio::join!(site.try_run(&order), site.try_run("apply -f app.yaml --wait"));
     let said = String::from_utf8_lossy(&applied.stderr);
-    assert!(applied.status.code() == Some(1) && said.contains("service web exited with code 7"), "{applied:?}");
+    assert!(applied.status.code() == Some(1) && said.contains("service web ended with exit code 7"), "{applied:?}");
     let id = serde_json::from_slice::<serde_json::Value>(&sent.stdout).unwrap()["id"].as_str().unwrap().to_owned();
     let result = edge.wait_for("command_results", &format!("site:{id}"), json!({ "state": "FAILED" })).await;
-    assert!(result["reason"].as_str().unwrap().contains("exited with code 7"), "{result}");
+    assert!(result["reason"].as_str().unwrap().contains("ended with exit code 7"), "{result}");
 
     // Neither a restart of the agent nor maintenance is a new order.
     let bad_starts = |site: &Site| site.0.starts().iter().filter(|mark| *mark == "bad").count();

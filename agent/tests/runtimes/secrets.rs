@@ -39,7 +39,7 @@ async fn output_of_containers_stays_on_the_machine() {
             .await;
         let reported = async || {
             let report = edge.get("deployments", &format!("site:{id}")).await.to_string();
-            if report.contains("exited with code") { Ok(report) } else { Err(report) }
+            if report.contains("ended with exit code") { Ok(report) } else { Err(report) }
         };
         let report = peat_test_kit::wait_for("the report", reported).await;
         assert!(!report.contains("-word"), "{report}");

@@ -57,10 +57,10 @@ fn each_state_of_an_instance_has_a_state_in_the_api() {
         (Running, always(), InstanceState::Paused, "RUNNING paused [r2] somebody paused it"),
         (Running, always(), InstanceState::Removing, "PENDING removing [r2] somebody is removing it"),
         (Running, always(), exited(1, ""), "PENDING starting [r2] it is being started"),
-        (Running, job(), exited(0, ""), "STOPPED finished [r2] exited with code 0"),
-        (Running, job(), exited(1, "no config"), "FAILED crashed [r2] exited with code 1: no config"),
+        (Running, job(), exited(0, ""), "STOPPED finished [r2] ended with exit code 0"),
+        (Running, job(), exited(1, "no config"), "FAILED crashed [r2] ended with exit code 1: no config"),
         (Running, Spec::Vm(Vm::default()), exited(0, ""), "PENDING starting [r2] it is being started"),
-        (Stopped, always(), exited(137, ""), "STOPPED stopped [r2] exited with code 137"),
+        (Stopped, always(), exited(137, ""), "STOPPED stopped [r2] ended with exit code 137"),
         (Stopped, always(), InstanceState::Running, "PENDING stopping [r2] it is being stopped"),
         (Deleted, always(), InstanceState::Running, "PENDING removing [r2] it is being removed"),
         (Deleted, always(), exited(0, ""), "PENDING removing [r2] it is being removed"),
@@ -164,7 +164,7 @@ fn the_latest_revision_runs_if_an_earlier_one_had_the_same_spec() {
 #[test]
 fn crashes_wait_as_pending_but_a_failed_service_is_a_failure() {
     let mut record = record(Desired::Running, container(Restart::Always));
-    let crash = Failure::new(Cause::Crashed, "exited with code 1: service job");
+    let crash = Failure::new(Cause::Crashed, "ended with exit code 1: service job");
     record.attempts.failed(crash.clone(), NOW, 0);
     let ended = Observed::Present(instance(&record, exited(1, "service job")));
     assert_eq!(summary(&record, ended.clone(), None), format!("PENDING crashed [r2] {crash}"));
