@@ -386,6 +386,8 @@ export interface ReadResult {
   error?: Error;
   /** If the request has include_conflicts: by path, then by time. */
   conflicts?: Conflict[];
+  /** The Edit.ttl_secs of its last write. An edit that does not repeat it cancels that expiry. */
+  ttlSecs?: string;
 }
 
 /** A write of a field that lost against a concurrent one. The next write that names the field settles it. */

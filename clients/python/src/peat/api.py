@@ -313,6 +313,8 @@ class ReadResult(TypedDict, total=False):
     --max-document-bytes of JSON, but no more than 3 MiB in several documents); ask for this document again."""
     conflicts: list[Conflict]
     """If the request has include_conflicts: by path, then by time."""
+    ttlSecs: str
+    """The Edit.ttl_secs of its last write. An edit that does not repeat it cancels that expiry."""
 
 
 class Conflict(TypedDict, total=False):

@@ -113,7 +113,7 @@ spec:
                   addresses:
                     description: |-
                       The public `host:port` of the first store, of the second, and so on. By default the operator reads them from the
-                      Services. Write DNS names here if addresses may change while sites are away.
+                      Services. Write DNS names here if addresses may change while sites are offline.
                     items:
                       maxLength: 262
                       minLength: 3
@@ -133,8 +133,8 @@ spec:
                     type: string
                   port:
                     description: |-
-                      LoadBalancer: the port of each Service, by default 11204. NodePort: that of the first store, and the next ones
-                      for the others; by default Kubernetes chooses.
+                      The port of the first store; the others get the next ones. The default is 11204 for LoadBalancer, and Kubernetes
+                      chooses for NodePort. A load balancer keeps the first port if it has it already, or if `addresses` names it.
                     format: int32
                     maximum: 65528.0
                     minimum: 1.0
@@ -143,7 +143,7 @@ spec:
                     description: A relay for sites whose networks block UDP. Invitations name it.
                     properties:
                       ca:
-                        description: Certificate authorities of the relay, PEM. Defaults to those that browsers trust.
+                        description: CA certificates of the relay, PEM. Defaults to those that browsers trust.
                         maxLength: 4096
                         pattern: ^-----BEGIN CERTIFICATE-----
                         type: string
@@ -267,7 +267,7 @@ spec:
                     description: The relay of the hub. It needs `spec.persistence`.
                     properties:
                       ca:
-                        description: Certificate authorities of the relay, PEM. Defaults to those that browsers trust.
+                        description: CA certificates of the relay, PEM. Defaults to those that browsers trust.
                         maxLength: 4096
                         pattern: ^-----BEGIN CERTIFICATE-----
                         type: string
@@ -299,8 +299,8 @@ spec:
                 type: boolean
               persistence:
                 description: |-
-                  Keeps the documents when all pods end: the operator runs a StatefulSet of nodes with volumes. `{}` takes the
-                  defaults. The volumes stay when this field or the mesh is deleted.
+                  Keeps the documents when all pods are gone: the operator runs a StatefulSet of nodes with volumes. `{}` takes
+                  the defaults. The volumes stay when this field or the mesh is deleted.
                 properties:
                   nodeSelector:
                     additionalProperties:
@@ -426,7 +426,7 @@ spec:
                       description: An environment variable.
                       properties:
                         name:
-                          description: Name of the variable.
+                          description: Name of the environment variable.
                           maxLength: 128
                           minLength: 1
                           pattern: ^[A-Za-z_][A-Za-z0-9_]*$
@@ -488,7 +488,7 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                     x-kubernetes-validations:
-                    - message: this variable is set by the injector; use the field for it (spec.sidecar.logLevel for PEAT_NODE_LOG_LEVEL), or leave it out
+                    - message: this environment variable is set by the injector; use the field for it (spec.sidecar.logLevel for PEAT_NODE_LOG_LEVEL), or leave it out
                       rule: self.all(e, !(e.name in ['PEAT_NODE_POD_NAME', 'PEAT_NODE_POD_NAMESPACE', 'PEAT_NODE_POD_UID', 'PEAT_NODE_POD_IP', 'PEAT_NODE_NODE_NAME', 'PEAT_NODE_MESH_UID', 'PEAT_NODE_MESH_NAME', 'PEAT_NODE_MEMBERSHIP_URL', 'PEAT_NODE_MEMBERSHIP_CA', 'PEAT_NODE_TOKEN_FILE', 'PEAT_NODE_KEY_DIR', 'PEAT_NODE_MESH_DIR', 'PEAT_NODE_DATA_DIR', 'PEAT_NODE_LISTEN', 'PEAT_NODE_ADMIN_LISTEN', 'PEAT_NODE_IROH_UDP_PORT', 'PEAT_NODE_LOG_LEVEL']))
                   firstSyncTimeout:
                     description: |-
@@ -553,14 +553,14 @@ spec:
                     description: What pods may override by annotations.
                     properties:
                       env:
-                        description: Variables that pods may set with the annotation `peat.mesh/env`.
+                        description: Environment variables that pods may set with the annotation `peat.mesh/env`.
                         items:
                           maxLength: 128
                           type: string
                         maxItems: 32
                         type: array
                         x-kubernetes-validations:
-                        - message: this variable is set by the injector; use the field for it (spec.sidecar.logLevel for PEAT_NODE_LOG_LEVEL), or leave it out
+                        - message: this environment variable is set by the injector; use the field for it (spec.sidecar.logLevel for PEAT_NODE_LOG_LEVEL), or leave it out
                           rule: self.all(e, !(e in ['PEAT_NODE_POD_NAME', 'PEAT_NODE_POD_NAMESPACE', 'PEAT_NODE_POD_UID', 'PEAT_NODE_POD_IP', 'PEAT_NODE_NODE_NAME', 'PEAT_NODE_MESH_UID', 'PEAT_NODE_MESH_NAME', 'PEAT_NODE_MEMBERSHIP_URL', 'PEAT_NODE_MEMBERSHIP_CA', 'PEAT_NODE_TOKEN_FILE', 'PEAT_NODE_KEY_DIR', 'PEAT_NODE_MESH_DIR', 'PEAT_NODE_DATA_DIR', 'PEAT_NODE_LISTEN', 'PEAT_NODE_ADMIN_LISTEN', 'PEAT_NODE_IROH_UDP_PORT', 'PEAT_NODE_LOG_LEVEL']))
                       maxResources:
                         additionalProperties:
@@ -633,12 +633,12 @@ spec:
                           - name
                           type: object
                         name:
-                          description: 'Name of the folder: the files are in `/etc/peat/<name>`.'
+                          description: 'Name of the directory: the files are in `/etc/peat/<name>`.'
                           maxLength: 50
                           pattern: ^[a-z0-9]([a-z0-9-]*[a-z0-9])?$
                           type: string
                           x-kubernetes-validations:
-                          - message: the folder mesh is in use; write another name
+                          - message: the directory mesh is in use; write another name
                             rule: self != 'mesh'
                         secret:
                           description: The Secret with the files. Pods do not start while it is missing.
@@ -667,7 +667,7 @@ spec:
                 description: What applies to all sites of this hub. Changing it needs the verb `federate`.
                 properties:
                   issuers:
-                    description: 'Who may sign orders: lines as `peat-agent issuer-key` prints them. Invitations take them to `peat-agent init`.'
+                    description: Trusted signers of orders, as `peat-agent issuer-key` prints them. Invitations pass them to `peat-agent init`.
                     items:
                       maxLength: 255
                       pattern: ^[^\s#]+ ([A-Za-z0-9+/]{43}=|[0-9a-f]{64})( [a-z._]+)*$
@@ -699,7 +699,7 @@ spec:
             description: The observed state of a mesh.
             properties:
               authority:
-                description: Public part of the certificate authority of the mesh.
+                description: Public part of the CA of the mesh.
                 properties:
                   certificates:
                     description: CA certificates that nodes trust, the signing one first. There is more than one during a rotation.
@@ -707,13 +707,13 @@ spec:
                       description: A CA certificate that nodes trust.
                       properties:
                         notAfter:
-                          description: End of validity (RFC 3339).
+                          description: When the certificate expires (RFC 3339).
                           type: string
                         publicKey:
                           description: Ed25519 public key, 64 hexadecimal digits.
                           type: string
                         subject:
-                          description: Subject name, unique per generation of the authority.
+                          description: Subject name, unique per generation of the CA.
                           type: string
                       required:
                       - notAfter
@@ -774,7 +774,7 @@ spec:
                     type: array
                     x-kubernetes-list-type: atomic
                   descriptor:
-                    description: 'The public part of every invitation: keys of the authority, gateways and relay. In hexadecimal digits.'
+                    description: 'The public part of every invitation: keys of the CA, gateways and relay. In hexadecimal digits.'
                     type: string
                 required:
                 - descriptor
@@ -783,10 +783,10 @@ spec:
                 description: Set if the mesh is a site.
                 properties:
                   certificateNotAfter:
-                    description: The end of its certificate (RFC 3339). It renews that by itself, also afterwards.
+                    description: When its certificate expires (RFC 3339). It renews the certificate automatically, even after that time.
                     type: string
                   hub:
-                    description: The first key of the hub's authority, in hexadecimal digits.
+                    description: The first key of the hub's CA, in hexadecimal digits.
                     type: string
                   mayOrder:
                     description: Whether it may write orders and collection policies.

@@ -344,7 +344,7 @@ spec:
                     description: 'With `spec.site.key`: that certificate, in hexadecimal digits. It is no secret.'
                     type: string
                   certificateNotAfter:
-                    description: The end of the last certificate that the hub issued. The site renews that by itself, also afterwards.
+                    description: When the last certificate that the hub issued expires. The site renews it automatically, even after that time.
                     format: date-time
                     type: string
                   key:

@@ -1318,7 +1318,9 @@ type ReadResult struct {
 	// but no more than 3 MiB in several documents); ask for this document again.
 	Error *Error `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	// If the request has include_conflicts: by path, then by time.
-	Conflicts     []*Conflict `protobuf:"bytes,5,rep,name=conflicts,proto3" json:"conflicts,omitempty"`
+	Conflicts []*Conflict `protobuf:"bytes,5,rep,name=conflicts,proto3" json:"conflicts,omitempty"`
+	// The Edit.ttl_secs of its last write. An edit that does not repeat it cancels that expiry.
+	TtlSecs       uint64 `protobuf:"varint,6,opt,name=ttl_secs,json=ttlSecs,proto3" json:"ttl_secs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1386,6 +1388,13 @@ func (x *ReadResult) GetConflicts() []*Conflict {
 		return x.Conflicts
 	}
 	return nil
+}
+
+func (x *ReadResult) GetTtlSecs() uint64 {
+	if x != nil {
+		return x.TtlSecs
+	}
+	return 0
 }
 
 // A write of a field that lost against a concurrent one. The next write that names the field settles it.
@@ -3111,14 +3120,15 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"collection\x12\x15\n" +
 	"\x06doc_id\x18\x02 \x01(\tR\x05docId\"B\n" +
 	"\fReadResponse\x122\n" +
-	"\aresults\x18\x01 \x03(\v2\x18.peat.node.v1.ReadResultR\aresults\"\xba\x01\n" +
+	"\aresults\x18\x01 \x03(\v2\x18.peat.node.v1.ReadResultR\aresults\"\xd5\x01\n" +
 	"\n" +
 	"ReadResult\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x1b\n" +
 	"\tjson_data\x18\x02 \x01(\tR\bjsonData\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\fR\aversion\x12)\n" +
 	"\x05error\x18\x04 \x01(\v2\x13.peat.node.v1.ErrorR\x05error\x124\n" +
-	"\tconflicts\x18\x05 \x03(\v2\x16.peat.node.v1.ConflictR\tconflicts\"\xa4\x01\n" +
+	"\tconflicts\x18\x05 \x03(\v2\x16.peat.node.v1.ConflictR\tconflicts\x12\x19\n" +
+	"\bttl_secs\x18\x06 \x01(\x04R\attlSecs\"\xa4\x01\n" +
 	"\bConflict\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x17\n" +
 	"\x04json\x18\x02 \x01(\tH\x00R\x04json\x88\x01\x01\x12,\n" +
