@@ -57,8 +57,9 @@ impl Volume {
         self.journals() < JOURNAL_BYTES
     }
 
+    /// A requested compaction may copy the output of one in the background, whose input is not deleted yet.
     fn store_needs(self, Footprint { tables, largest, .. }: Footprint) -> u64 {
-        self.store.max(self.journals() + tables + tables.min(largest + BACKGROUND_COMPACTION_BYTES))
+        self.store.max(self.journals() + tables + tables.min(BACKGROUND_COMPACTION_BYTES) + largest)
     }
 
     /// Bytes that files may take. They leave some room, so that documents go on when files are refused.
@@ -125,15 +126,20 @@ mod tests {
 
     #[test]
     fn puts_are_refused_before_peers_pause_and_both_before_a_compaction_would_not_fit() {
-        let levels = [300, 400, 450, 470].map(|size| POD.assess(tables(size)).level);
+        let levels = [250, 300, 420, 440].map(|size| POD.assess(tables(size)).level);
         assert_eq!(levels, [Level::Normal, Level::NearlyFull, Level::Full, Level::Exhausted]);
     }
 
     #[test]
+    fn small_store_needs_room_for_two_copies_of_its_largest_keyspace() {
+        assert_eq!(Volume { size: 48 * MIB, ..POD }.assess(tables(20)).used / MIB, 6 + 20 + 20 + 10);
+    }
+
+    #[test]
     fn files_and_documents_share_the_budget() {
-        assert_eq!([0, 200, 450].map(|size| POD.for_files(tables(size)) / MIB), [816, 416, 0]);
+        assert_eq!([0, 200, 450].map(|size| POD.for_files(tables(size)) / MIB), [816, 316, 0]);
         let with_files = Volume { files: 816 * MIB, ..POD };
-        assert_eq!([0, 40].map(|size| with_files.assess(tables(size)).level), [Level::NearlyFull, Level::Full]);
+        assert_eq!([0, 30].map(|size| with_files.assess(tables(size)).level), [Level::NearlyFull, Level::Full]);
     }
 
     #[test]
