@@ -320,7 +320,7 @@ mod tests {
         assert_eq!(
             warning(&["PEAT_NODE_LISEN", "PEAT_NODE_PEER", "PEAT_NODE_X"]).as_deref(),
             Some(
-                "variables that belong to no flag are ignored: PEAT_NODE_LISEN (did you mean PEAT_NODE_LISTEN?), \
+                "environment variables that belong to no flag are ignored: PEAT_NODE_LISEN (did you mean PEAT_NODE_LISTEN?), \
                  PEAT_NODE_PEER (did you mean PEAT_NODE_PEERS?), PEAT_NODE_X"
             )
         );

@@ -390,8 +390,7 @@ fn example_files_configure_a_node() {
     let variables = compose["x-node"]["environment"].as_object().unwrap().iter();
     let of_compose = variables.map(|(name, value)| (name.clone(), value.as_str().unwrap().to_owned())).collect();
     let unit = read("peat-node.service");
-    let variables = unit.lines().filter_map(|line| line.strip_prefix("Environment=")?.split_once('='));
-    let of_unit = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    assert!(!unit.contains("\nEnvironment="), "a variable would win over the configuration file");
     let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/local/bin/peat-node ")).unwrap();
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("key"), KEY).unwrap();
@@ -399,7 +398,7 @@ fn example_files_configure_a_node() {
     let folder = folder.path().to_str().unwrap();
     let start = start.replace("/etc/peat-node", folder);
     let start = start.replace("${STATE_DIRECTORY}", folder).replace("${CREDENTIALS_DIRECTORY}", folder);
-    let cases: [(Vec<(String, String)>, String); 2] = [(of_compose, String::new()), (of_unit, start)];
+    let cases: [(Vec<(String, String)>, String); 2] = [(of_compose, String::new()), (Vec::new(), start)];
     for (variables, args) in cases {
         let mut command = peat_node(&args.split_whitespace().chain(["--print-config"]).collect::<Vec<_>>());
         for (name, value) in &variables {
@@ -407,7 +406,8 @@ fn example_files_configure_a_node() {
         }
         let output = command.output().unwrap();
         let printed = String::from_utf8(output.stdout).unwrap();
-        assert!(output.status.success() && !variables.is_empty(), "{}", String::from_utf8_lossy(&output.stderr));
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         assert!(variables.iter().all(|(name, _)| printed.contains(&format!("# {name}\n"))), "{printed}");
+        assert_eq!(variables.is_empty(), printed.contains("files: wanted"), "{printed}");
     }
 }

@@ -144,7 +144,9 @@ fn invalid_quota_exits_with_one_line() {
     for (flag, invalid) in [("--quota-bytes", "5 gigs"), ("--quota-documents", "0"), ("--quota-put-rate", "1.5")] {
         let output = peat_node(&[flag, invalid]).output().unwrap();
         assert_eq!(output.status.code(), Some(64));
-        let line = format!("peat-node: {flag}: `{invalid}` is not a whole number from 1 on (no limit: leave it out)\n");
+        let unit = if flag == "--quota-bytes" { " of bytes (or a size such as 500MB or 2Gi)" } else { "" };
+        let line =
+            format!("peat-node: {flag}: `{invalid}` is not a whole number{unit} from 1 on (no limit: leave it out)\n");
         assert_eq!(String::from_utf8_lossy(&output.stderr), line);
     }
     let output = peat_node(&["--print-config"]).env("PEAT_NODE_QUOTA_PUT_RATE", "7").output().unwrap();

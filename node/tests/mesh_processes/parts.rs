@@ -92,7 +92,7 @@ async fn what_is_not_held_is_an_error_and_ranges_say_that_they_are_a_part() {
     for command in
         [&["export"][..], &["doc", "list", "logs"], &["doc", "digest", "logs"], &["doc", "watch", "-c=wages"]]
     {
-        assert!(said(&tablet, command).contains(" hold"), "{command:?}");
+        assert!(said(&tablet, command).contains("partial replica"), "{command:?}");
     }
 }
 

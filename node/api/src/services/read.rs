@@ -92,7 +92,9 @@ impl BatchReader {
             self.is_full = true;
             return Err(self.full_error());
         }
-        let (version, ttl_secs) = (version.to_vec(), ttl.map_or(0, |ttl| ttl.duration().as_secs()));
+        // The longest time never ends. Documents that were created only if absent have it.
+        let ttl_secs = ttl.map(|ttl| ttl.duration().as_secs()).filter(|seconds| *seconds < u32::MAX.into());
+        let (version, ttl_secs) = (version.to_vec(), ttl_secs.unwrap_or_default());
         Ok(proto::ReadResult { found: true, json_data, version, conflicts, ttl_secs, ..Default::default() })
     }
 
