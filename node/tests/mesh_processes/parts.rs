@@ -89,11 +89,10 @@ async fn what_is_not_held_is_an_error_and_ranges_say_that_they_are_a_part() {
         assert_eq!([list(collection, "").await.unwrap(), digest(collection).await.unwrap(), watched], [is_part; 3]);
     }
     assert!(!list("logs", "aurora:").await.unwrap());
-    for command in
-        [&["export"][..], &["doc", "list", "logs"], &["doc", "digest", "logs"], &["doc", "watch", "-c=wages"]]
-    {
+    for command in [&["export"][..], &["doc", "list", "logs"], &["doc", "digest", "logs"]] {
         assert!(said(&tablet, command).contains("partial replica"), "{command:?}");
     }
+    assert!(said(&tablet, &["doc", "watch", "-c=wages"]).contains(" hold"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -55,7 +55,10 @@ async fn manual_installs_from_a_release() {
     ];
     let by_manifests = ["By plain manifests", "Create a mesh", "Delete the mesh", "After plain manifests"];
     assert_eq!(page.matches("```console").count(), by_helm.len() + by_manifests.len() - 2, "a block is not followed");
-    site.follow(&sections(&by_helm)).await;
+    let (install, uninstall) = by_helm.split_at(6);
+    site.follow(&sections(install)).await;
+    machine_is_restored(&mut site).await;
+    site.follow(&sections(uninstall)).await;
     site.follow(&sections(&by_manifests)).await;
     let earlier = PathBuf::from(std::env::var_os("PEAT_EARLIER").expect("run `make test-release`"));
     upgrade::keeps_pods_and_documents(&mut site, &earlier, &sections(&["Upgrade"])[0]).await;
@@ -98,6 +101,18 @@ fn publish(site: &mut Site, folder: &Path, key: &Path) {
     let index = format!("http://{REGISTRY}/v2/peat/peat-node/manifests/{VERSION}");
     let index = site.user.run(&format!("curl -sS -H 'accept: application/vnd.oci.image.index.v1+json' {index}"));
     assert!(index.contains(&digest), "{digest} in {index}");
+}
+
+/// The service runs as a user of its own, and must open what root has restored.
+async fn machine_is_restored(site: &mut Site) {
+    let page = shell::read("docs/operate/backup.md");
+    let id = site.root.run("head -c 32 /dev/urandom | base64 > backup.key && peat-node id");
+    site.follow(&shell::steps(&page, "## Back up a machine")).await;
+    site.root.run("systemctl disable --now peat-node && rm -r /var/lib/peat-node /var/lib/private/peat-node");
+    site.follow(&shell::steps(&page, "## Restore a machine")).await;
+    let write = "peat-node doc merge --stored-by 1 logs tablet:restored '{}'";
+    wait_for("a write that reaches the hub", async || site.root.try_run(write)).await;
+    assert!(site.root.run("peat-node status").contains(id.trim()));
 }
 
 async fn example_unit_starts_a_node(site: &mut Site) {
