@@ -4,7 +4,7 @@
 //! CA, and the webhook answers for a pod that requests a sidecar. The pod is created as a dry run.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::http::Uri;
 use clap::Parser;
@@ -94,7 +94,8 @@ pub async fn run(args: CheckArgs, client: Client) -> Result<(), CheckError> {
 async fn check(args: &CheckArgs, client: Client) -> Result<(), CheckError> {
     let roots = ca_bundle(&client, &args.webhook_configuration).await?;
     tracing::info!(configuration = args.webhook_configuration, "the webhook configuration has a CA bundle");
-    check_membership_server(&args.membership_url, roots).await?;
+    check_membership_server(&args.membership_url, roots, Instant::now() + Duration::from_secs(args.timeout) / 2)
+        .await?;
     tracing::info!(url = args.membership_url, "the membership server has a valid certificate");
     check_webhook(&args.pod_namespace, client).await?;
     tracing::info!(namespace = args.pod_namespace, "the webhook answers for pods that request a sidecar");
@@ -114,7 +115,7 @@ async fn ca_bundle(client: &Client, configuration: &str) -> Result<RootCertStore
     if roots.is_empty() { Err(CheckError::NoBundle) } else { Ok(roots) }
 }
 
-async fn check_membership_server(url: &str, roots: RootCertStore) -> Result<(), CheckError> {
+async fn check_membership_server(url: &str, roots: RootCertStore, retry_until: Instant) -> Result<(), CheckError> {
     let url: Uri =
         parse_membership_url(url.to_owned())?.parse().map_err(|_| ConfigError::MembershipUrl(url.to_owned()))?;
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
@@ -125,7 +126,13 @@ async fn check_membership_server(url: &str, roots: RootCertStore) -> Result<(), 
         .with_root_certificates(roots)
         .with_no_client_auth();
     let failed = |source| CheckError::Membership { address: format!("{host}:{port}"), source };
-    let stream = TcpStream::connect((host, port)).await.map_err(failed)?;
+    // Right after an installation, DNS and the Service may not work yet.
+    let stream = loop {
+        match TcpStream::connect((host, port)).await {
+            Err(_) if Instant::now() < retry_until => tokio::time::sleep(Duration::from_secs(1)).await,
+            result => break result.map_err(failed)?,
+        }
+    };
     TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(failed)?;
     Ok(())
 }
