@@ -135,12 +135,12 @@ impl Ledger {
         }
     }
 
-    /// Removes the documents of `scope` that were last written before `time`.
-    pub(crate) fn confirm_before(&mut self, time: Duration, scope: Option<&Scope>) {
+    /// Removes the documents of `scope` that were last written before `time`, except those that are `refused`.
+    pub(crate) fn confirm_before(&mut self, time: Duration, scope: Option<&Scope>, refused: impl Fn(&Key) -> bool) {
         if self.oldest().is_some_and(|oldest| oldest < time) {
             let is_older =
                 |key: &&Key| self.documents.get(*key).is_some_and(|entry| entry.last.second < time.as_secs());
-            let keys = self.within(scope, Mark::MAX).filter(is_older);
+            let keys = self.within(scope, Mark::MAX).filter(is_older).filter(|key| !refused(key));
             keys.cloned().collect::<Vec<_>>().iter().for_each(|key| self.remove(key));
         }
     }

@@ -101,7 +101,10 @@ impl MeshEngine {
         let Some(neighbour) = self.neighbours.get(peer).filter(|_| is_counting) else { return };
         let report = neighbour.hub_report().filter(|report| report.root == subject(&self.local, neighbour));
         if let Some((report, ledger)) = report.zip(self.local.custody.not_at_hub.as_mut()) {
-            ledger.confirm_before(report.stored_before.unwrap_or(Duration::MAX), neighbour.flow().shared());
+            // The report rests on earlier receipts, which a restored hub may have disproved.
+            let hubs: Vec<&Neighbour> = self.neighbours.values().filter(|it| it.is_hub()).collect();
+            let refused = |key: &Key| hubs.iter().any(|hub| hub.has_refused_by_policy(key));
+            ledger.confirm_before(report.stored_before.unwrap_or(Duration::MAX), neighbour.flow().shared(), refused);
         }
     }
 

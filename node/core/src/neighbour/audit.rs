@@ -57,10 +57,13 @@ impl Neighbour {
         self.must_ack_everything() || self.audit == Audit::Running
     }
 
+    pub(crate) fn has_refused_by_policy(&self, key: &Key) -> bool {
+        self.one_way.refusal(key) == Some(Obstacle::Policy)
+    }
+
     /// If the hub has refused `key` by its policy, it lacks the state that this node has.
     pub(super) fn count_refusal(&self, local: &mut Local, key: &Key) {
-        let is_refused = self.one_way.refusal(key) == Some(Obstacle::Policy);
-        if is_refused && self.is_hub() && local.border.sends(key.collection()) {
+        if self.has_refused_by_policy(key) && self.is_hub() && local.border.sends(key.collection()) {
             local.record_missing_at_hub(key);
         }
     }

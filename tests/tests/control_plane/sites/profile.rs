@@ -2,10 +2,11 @@
 
 use std::io::Write as _;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::Result;
 use peat_cluster::{SKIPPED, wait_for};
-use peat_test_kit::node::{Node, put};
+use peat_test_kit::node::{Node, never_for, peat_node, put, wait_until};
 use peat_test_kit::{program, run};
 use serde_json::{Value, json};
 
@@ -149,4 +150,42 @@ async fn profile_loses_no_document_of_the_last_release_and_restricts_its_sites()
     assert_eq!(gateway.list("logs").await, ["all:news", "any", "ferry:1", "ship:1", "ship:offline"]);
     assert_eq!(ferry.list("logs").await, ["all:news", "any", "ferry:1"]);
     hub.namespace.delete().await
+}
+
+/// The pod without a connection to the hub still has its receipts, and must not take the count from the other.
+#[tokio::test(flavor = "multi_thread")]
+async fn site_with_two_pods_reports_what_a_restored_hub_has_lost() -> Result<()> {
+    let (hub, [mut gateway]) = Place::hub(json!({ "sidecar": sidecar() })).await?;
+    hub.patch(json!({ "profile": "Production" })).await?;
+    let ship = Place::new(json!({})).await?;
+    let pods = [ship.pod("bridge").await?, ship.pod("engine").await?];
+    ship.join(&hub.peat(&["invite", "aurora", "--type=cluster"]).await?, &[]).await?;
+    wait_for_refusal(&pods[0], "probe", "all:1").await?;
+    crosses(&gateway, &pods[0], "all:before").await?;
+    gateway.kill();
+    let backup = gateway.dir().join("backup");
+    run(Command::new("cp").arg("-a").arg(gateway.data()).arg(&backup));
+    hub.run_store(0, &mut gateway, LOOPBACK).await?;
+    crosses(&gateway, &pods[0], "all:after").await?;
+    wait_for_document(&pods[1], "logs", "all:after").await?;
+    ship.wait_for_reason("HubStoresWrites", "UpToDate").await?;
+
+    gateway.kill();
+    std::fs::remove_dir_all(gateway.data())?;
+    std::fs::rename(backup, gateway.data())?;
+    hub.run_store(0, &mut gateway, LOOPBACK).await?;
+    assert!(ship.wait_for_reason("HubStoresWrites", "RefusedByPolicy").await?.contains("not confirmed 1 document,"));
+    let is_cleared = async || !pods.iter().all(|pod| status(pod).contains("refused by an access policy"));
+    wait_until("the count in both pods", async || !is_cleared().await).await;
+    crosses(&pods[1], &gateway, "aurora:1").await?;
+    never_for(Duration::from_secs(3), "a count of zero", is_cleared).await;
+
+    hub.kubectl(&["patch", "peatpeer/aurora", "--type=merge", r#"-p={"spec":{"site":{"write":["logs"]}}}"#]).await?;
+    wait_for_document(&gateway, "logs", "all:after").await?;
+    ship.wait_for_reason("HubStoresWrites", "UpToDate").await?;
+    tokio::try_join!(hub.namespace.delete(), ship.namespace.delete()).map(drop)
+}
+
+fn status(node: &Node) -> String {
+    run(&mut peat_node(&["status", "--api", &node.api_url()]))
 }
