@@ -172,6 +172,15 @@ async fn earlier(cluster: &Cluster, peer: &mut PeatPeer, args: &InviteArgs) -> R
         return Err(Error::No(format!("site {name} has joined already: {advice}")));
     } else {
         note(&format!("this replaces the earlier invitation or key of {name}"));
+        for (flag, old, new) in [("--read", &before.read, &new.read), ("--write", &before.write, &new.write)] {
+            let lost = old.iter().flatten().filter(|entry| !new.iter().flatten().any(|kept| kept == *entry));
+            lost.for_each(|entry| {
+                note(&format!("{name} loses a right: to keep it, repeat this with {flag} '{entry}'"))
+            });
+        }
+        if before.may_order && !new.may_order {
+            note(&format!("{name} loses a right: to keep it, repeat this with --may-order"));
+        }
     }
     Ok(Some(old))
 }

@@ -66,11 +66,14 @@ pub fn pods_not_created(objects: &Objects, now: Timestamp) -> Vec<Finding> {
             return None;
         }
         let message = event.message.as_deref().unwrap_or_default();
-        let hint = match message.contains(".inject.peat.mesh") {
-            true => "the webhook does not answer: start the operator; the controller then tries again by itself",
-            false => {
-                "the sidecar counts for quotas and limits too: raise them, or lower spec.sidecar.resources of the mesh"
-            }
+        let hint = if message.contains(".inject.peat.mesh") {
+            "the webhook does not answer: start the operator; the controller then tries again by itself"
+        } else if message.contains("violates PodSecurity") {
+            "set the securityContext of the containers that the message names"
+        } else if ["quota", "usage per", "ratio per"].iter().any(|words| message.contains(words)) {
+            "the sidecar counts for quotas and limits too: raise them, or lower spec.sidecar.resources of the mesh"
+        } else {
+            "correct what the message names; the controller then tries again by itself"
         };
         let problem = format!("its pods request a sidecar and are not created: {message}");
         Some(Finding::new("PodsNotCreated", ObjectName::of(kind, meta), problem, hint))

@@ -178,6 +178,7 @@ fn every_planted_fault_is_found_and_explained() {
         ("AnnotationMisplaced", "template", vec![("/deployments/0/spec/template/metadata/annotations", Value::Null)]),
         ("NamespaceLabel", "enabled", vec![("/namespaces/0/metadata/labels/peat.mesh~1inject", json!("true"))]),
         ("PodsNotCreated", "start the operator", vec![no_pods(), ("/events/-", refusal("pod.inject.peat.mesh"))]),
+        ("PodsNotCreated", "securityContext", vec![no_pods(), ("/events/-", refusal("violates PodSecurity"))]),
         ("PodsNotCreated", "exceeded quota", vec![no_pods(), ("/events/-", refusal("exceeded quota"))]),
         ("SeveralOperators", "uninstall", vec![("/webhooks/-", healthy()["webhooks"][0].clone())]),
         ("NotDurable", "last pod", vec![("/peers/1", Value::Null)]),

@@ -133,7 +133,7 @@ impl Folders {
         let unit = has_systemd.then(|| systemctl("cat")).flatten();
         // A unit that was copied from an earlier release does not read the file.
         if !unit.is_some_and(|unit| String::from_utf8_lossy(&unit.stdout).contains(FILE)) {
-            return Ok(format!("Start it with: {program} --config {}", self.file().display()));
+            return Ok(format!("Stop it if it runs. Start it with: {program} --config {}", self.file().display()));
         }
         if systemctl("enable").and_then(|_| systemctl("restart")).is_some() {
             return Ok(format!("The service {program} is enabled and started."));

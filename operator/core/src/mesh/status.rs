@@ -336,7 +336,7 @@ fn disk_available(short: &[(DiskPressure, String)]) -> Option<NewCondition> {
         short.iter().filter(|(pressure, _)| *pressure == worst).map(|(_, pod)| pod.clone()).collect();
     let message = format!(
         "{} in {} pod(s): {}. Delete documents or files, or raise spec.sidecar.storage.sizeLimit and restart the pods. \
-         For stores, raise spec.persistence.size",
+         For stores, raise spec.persistence.size. If you have set PEAT_NODE_DISK_LIMIT_BYTES, raise that",
         worst.effect(),
         pods.len(),
         first_few(&pods),
