@@ -50,7 +50,7 @@ pub(crate) enum Stage {
     Documentation,
     /// the mesh protocol under loss, partitions and restarts
     Simulator,
-    /// node processes without a cluster
+    /// processes of node and agent without a cluster
     Nodes,
     /// containers, compose projects and virtual machines of the workload agent, by real daemons
     Workloads,
@@ -82,7 +82,7 @@ impl Stage {
         match target.split('_').next().unwrap_or_default() {
             "generated" => Self::Generated,
             "sim" => Self::Simulator,
-            "mesh" => Self::Nodes,
+            "mesh" | "api" => Self::Nodes,
             "runtimes" => Self::Workloads,
             "control" => Self::ControlPlane,
             "charts" => Self::Chart,
