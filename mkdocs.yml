@@ -12,6 +12,7 @@ plugins:
   # With the default boost, one word in a heading outranks a whole error message.
   - search: { fields: { title: { boost: 5 } }, pipeline: [stopWordFilter] }
   - offline
+extra_css: [packaging/site/style.css]
 extra:
   polyfills: [assets/iframe-worker.js]
 markdown_extensions:

@@ -68,7 +68,7 @@ def on_config(config: MkDocsConfig) -> None:
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     site = Files(file for file in files if file.src_dir != config.docs_dir)
     pages = repository_files("*.md")
-    for path in [*pages, *repository_files("docs/images")]:
+    for path in [*pages, *repository_files("docs/images"), *config.extra_css]:
         site.append(File(path, str(ROOT), config.site_dir, config.use_directory_urls))
     links = ((page, link) for page in pages for link in LINK.findall((ROOT / page).read_text(encoding="utf-8")))
     for path in sorted({link_target(page, link) for page, link in links}):
