@@ -10,7 +10,8 @@ containerdConfigPatches:
   - |
     [plugins."io.containerd.grpc.v1.cri".registry]
       config_path = "/etc/containerd/certs.d"
-# For a machine with few cores: a late renewal of their lease would end the controllers, and etcd would wait for the disk.
+# For a machine with few cores: a late renewal of their lease would stop the controllers, and etcd would wait for the
+# disk.
 kubeadmConfigPatches:
   - |
     kind: ClusterConfiguration

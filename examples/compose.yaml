@@ -1,4 +1,4 @@
-# Two nodes that find each other. In this folder:
+# Two nodes that find each other. In this directory:
 #   export PEAT_NODE_SHARED_KEY=$(head -c 32 /dev/urandom | base64)
 #   docker compose up --detach
 #   docker compose exec a peat-node doc merge ferries one '{"name":"Aurora"}'
@@ -8,22 +8,22 @@
 x-node: &node
   image: peat-node:0.1.0
   environment:
-    PEAT_NODE_SHARED_KEY: "${PEAT_NODE_SHARED_KEY:?export it as the first lines of this file say}"
+    PEAT_NODE_SHARED_KEY: "${PEAT_NODE_SHARED_KEY:?export it as the first lines of this file show}"
     PEAT_NODE_LISTEN: tcp://0.0.0.0:50051
-    # Other nodes ask here for the endpoint id.
+    # Other nodes request the endpoint ID at this address.
     PEAT_NODE_ADMIN_LISTEN: 0.0.0.0:11205
     PEAT_NODE_DISCOVERY_MODE: dns
     # The name that all nodes have in the network of the project.
     PEAT_NODE_DISCOVERY_SERVICE: peat
   networks: { default: { aliases: [peat] } }
   restart: on-failure
-  # As --grace-period-secs: a node that stops waits until another has its documents.
+  # This matches --grace-period-secs: a stopping node waits until a peer has stored its documents.
   stop_grace_period: 30s
 
 services:
   a:
     <<: *node
-    # Only here: two builds of one image collide.
+    # Only this service builds the image, because two builds of one image collide.
     build: { context: .., target: node }
     ports: ["127.0.0.1:50051:50051"]
     volumes: ["data-a:/data/peat-node"]

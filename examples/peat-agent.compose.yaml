@@ -1,9 +1,9 @@
-# The workload agent in a container, for the Docker of the host. In this folder, as root:
+# The workload agent in a container, for the Docker of the host. In this directory, as root:
 #   docker build --target agent -t peat-agent:0.1.0 ..
 #   docker run --rm -v /etc/peat-agent/certs:/certs peat-agent:0.1.0 certs /certs --host "$(hostname)"
 #   docker compose -f peat-agent.compose.yaml up --detach
 #   docker compose -f peat-agent.compose.yaml exec agent peat-agent ps
-# Workloads are containers beside this one: they go on when it stops.
+# Workloads are containers beside this one: they keep running when it stops.
 
 services:
   agent:
@@ -20,7 +20,7 @@ services:
       PEAT_AGENT_VM_ENABLED: "false"
     volumes:
       - /run/docker.sock:/run/docker.sock
-      # For the usage of containers.
+      # The agent reads the resource usage of containers here.
       - /sys/fs/cgroup:/sys/fs/cgroup:ro
       # The same path on both sides, because Docker reads files of compose projects there.
       - /var/lib/peat-agent:/var/lib/peat-agent

@@ -1,11 +1,12 @@
-# Configuration of the Peat workload agent. The keys are the flags of `peat-agent --help`; flags and PEAT_AGENT_… variables
-# win over this file. After a change: systemctl restart peat-agent. Workloads go on meanwhile.
-# `peat-agent init` adds what a machine of a mesh needs.
+# Configuration of the Peat workload agent. The keys are the flags of `peat-agent --help`; flags and PEAT_AGENT_…
+# environment variables override this file. After a change: systemctl restart peat-agent. Workloads keep running
+# meanwhile.
+# `peat-agent init` adds the settings for a machine in a mesh.
 
 state-path: /var/lib/peat-agent/state.db
 
-# Certificate and key of this agent, and the authority of its callers. They may change while it runs.
-# `peat-agent certs /etc/peat-agent/certs` makes files to try it.
+# Certificate and key of this agent, and the CA of its callers. They may change while it runs.
+# `peat-agent certs /etc/peat-agent/certs` creates certificates for testing.
 tls-cert: /etc/peat-agent/certs/agent.crt
 tls-key: /etc/peat-agent/certs/agent.key
 tls-ca: /etc/peat-agent/certs/ca.crt

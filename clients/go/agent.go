@@ -1,4 +1,4 @@
-// What agents report to the mesh, and what others read of it.
+// Writing and reading the reports of agents.
 
 package peat
 
@@ -36,8 +36,8 @@ func NewAgent(client *Client, name string, labels map[string]string) (*Agent, er
 	return &Agent{client, name, maps.Clone(labels)}, nil
 }
 
-// Heartbeat reports that the agent lives, and its labels. state is a struct or map with what else to report, such as
-// version and architecture; empty values are left out. Without a platform_type in state it is uds-remote-agent.
+// Heartbeat reports that the agent is alive, and its labels. state is a struct or map with further fields to report,
+// such as version and architecture; empty values are left out. Without a platform_type in state it is uds-remote-agent.
 func (a *Agent) Heartbeat(ctx context.Context, state any) error {
 	text, err := encode(state)
 	if err != nil {
@@ -49,7 +49,7 @@ func (a *Agent) Heartbeat(ctx context.Context, state any) error {
 	}
 	fields := map[string]json.RawMessage{}
 	if err := json.Unmarshal([]byte(text), &fields); err != nil {
-		return invalid("the state is no struct or map: %w", err)
+		return invalid("the state is not a struct or map: %w", err)
 	}
 	for name, value := range fields {
 		switch string(value) {
@@ -68,7 +68,7 @@ type Deployment struct {
 	AgentID string `json:"agent_id"`
 	Package string `json:"package"`
 	Version string `json:"version,omitempty"`
-	// Status is a text such as deployed, or a json.Number in the reports of nodes.
+	// Status is a string such as deployed, or a json.Number in the reports of nodes.
 	Status any    `json:"status,omitempty"`
 	Flavor string `json:"flavor,omitempty"`
 	// NamespaceOverride is set if the package is not in its usual namespace. So it can be deployed more than once.
@@ -108,8 +108,8 @@ type FleetMember struct {
 	Deployments []Deployment
 }
 
-// Fleet returns every agent whose reports the node holds, in ascending order of their names. Documents in another form
-// are left out.
+// Fleet returns every agent whose reports the node holds, in ascending order of their names. Malformed documents are
+// skipped.
 func (c *Client) Fleet(ctx context.Context) ([]*FleetMember, error) {
 	var fleet []*FleetMember
 	byName := map[string]*FleetMember{}

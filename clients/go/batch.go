@@ -96,8 +96,8 @@ func (e *BatchError) Error() string { return e.text }
 
 func (e *BatchError) Unwrap() error { return e.first }
 
-// WriteMany makes any number of edits in few calls, and returns their versions. StoredBy is an option of WriteMany; all
-// others belong to an edit. It is not atomic: an edit that fails does not stop the others, and the error is then a
+// WriteMany applies any number of edits in few calls, and returns their versions. StoredBy is an option of WriteMany;
+// all others belong to an edit. It is not atomic: an edit that fails does not stop the others, and the error is then a
 // *BatchError. If an edit is invalid in itself, none is sent.
 func (c *Client) WriteMany(ctx context.Context, edits []Edit, options ...Option) ([][]byte, error) {
 	common := newEdit(&nodev1.Edit{}, options, nil).request

@@ -267,7 +267,7 @@ func TestUpdateIsMadeWholeOrRefused(t *testing.T) {
 func TestAddressIsRefused(t *testing.T) {
 	for _, address := range cases[[]string](t, "refused addresses") {
 		_, err := peat.New(peat.Config{Address: address})
-		refused(t, "is none of", err)
+		refused(t, "is not one of", err)
 	}
 }
 

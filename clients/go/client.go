@@ -32,13 +32,14 @@ const defaultAddress = "http://127.0.0.1:50051"
 // pings detect that the node is gone.
 const pingInterval = 10 * time.Second
 
-// Config says where the node is and how to authenticate. Empty fields have the values of the variables in parentheses.
+// Config has the node's address and the credentials. Empty fields have the values of the environment variables in
+// parentheses.
 type Config struct {
 	// Address is http://HOST:PORT, https://HOST:PORT or unix:///PATH (PEAT_NODE_API). The default is
 	// http://127.0.0.1:50051.
 	Address string
-	// CA is a PEM file of the authorities that sign the node's certificate (PEAT_NODE_API_CA). Required with https: those
-	// of the system are not trusted.
+	// CA is a PEM file of the CAs that sign the node's certificate (PEAT_NODE_API_CA). It is required with https, because
+	// the system's CAs are not trusted.
 	CA string
 	// Certificate and Key are PEM files to authenticate with (PEAT_NODE_API_CERT, PEAT_NODE_API_KEY).
 	Certificate, Key string
@@ -48,9 +49,9 @@ type Config struct {
 
 // Client calls a node. Its methods may be called by many goroutines at the same time.
 //
-// A call ends with its context, or after ten seconds if that has no deadline. Until then it waits for a node that is
-// starting, and is repeated if the connection breaks. Updates and writes under a condition are not repeated, because
-// the first attempt may have changed the document.
+// A call stops when its context is done, or after ten seconds if the context has no deadline. Until then it waits for a
+// node that is starting, and is repeated if the connection breaks. Updates and writes under a condition are not
+// repeated, because the first attempt may have changed the document.
 type Client struct {
 	// Sidecar and Node have all calls of the API, with the same connection, token and deadlines.
 	Sidecar sidecarv1connect.PeatSidecarClient
@@ -141,7 +142,7 @@ func parseAddress(text string) (address *url.URL, socket string, err error) {
 			return address, "", nil
 		}
 	}
-	return nil, "", fmt.Errorf("address %q is none of http://HOST:PORT, https://HOST:PORT and unix:///PATH", text)
+	return nil, "", fmt.Errorf("address %q is not one of http://HOST:PORT, https://HOST:PORT or unix:///PATH", text)
 }
 
 func isPort(text string) bool {
@@ -157,7 +158,7 @@ func isPrivate(address *url.URL) bool {
 
 func tlsConfig(config Config) (*tls.Config, error) {
 	if config.CA == "" {
-		return nil, errors.New("https needs a CA: set PEAT_NODE_API_CA to the PEM file of the authority that signed the node's certificate")
+		return nil, errors.New("https needs a CA: set PEAT_NODE_API_CA to the PEM file of the CA that signed the node's certificate")
 	}
 	authorities, err := os.ReadFile(config.CA)
 	if err != nil {

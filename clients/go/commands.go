@@ -20,7 +20,7 @@ const keepExpired = 7 * 24 * time.Hour
 
 const maxTTL = math.MaxUint32 * time.Second
 
-// Command is an order to agents.
+// Command is a job for one or more agents.
 type Command struct {
 	// ID is that of the document. If it is empty, SendCommand chooses TARGET:UUID, or a UUID for several agents.
 	ID string `json:"-"`
@@ -33,7 +33,7 @@ type Command struct {
 	// CreatedAt and ExpiresAt are in seconds since the Unix epoch. A command with ExpiresAt 0 does not expire.
 	CreatedAt int64 `json:"created_at"`
 	ExpiresAt int64 `json:"expires_at"`
-	// Status is how far the command is, if it has a single target.
+	// Status is the progress of the command, if it has a single target.
 	Status sidecarv1.CommandStatus `json:"status,omitempty"`
 
 	written time.Time
@@ -44,7 +44,7 @@ type Command struct {
 // Decode stores the payload in value, as Document.Decode does.
 func (c *Command) Decode(value any) error { return decode([]byte(cmp.Or(c.Payload, "{}")), value) }
 
-// ttl is for every write of the command's document, since a write without it would end the expiry.
+// ttl is for every write of the command's document, since a write without it would cancel the expiry.
 func (c *Command) ttl() Option {
 	if c.ExpiresAt <= 0 {
 		return TTL(0)
@@ -53,7 +53,7 @@ func (c *Command) ttl() Option {
 	return TTL(remaining + keepExpired)
 }
 
-// State is how far a command is.
+// State is the progress of a command.
 type State string
 
 // The states of a command. Agents of workloads also report PENDING and CANCELLED.
@@ -63,7 +63,7 @@ const (
 	Failed    State = "FAILED"
 )
 
-// Result is what became of a command on one agent.
+// Result is the outcome of a command on one agent.
 type Result struct {
 	AgentID   string `json:"agent_id"`
 	CommandID string `json:"command_id"`
@@ -94,7 +94,7 @@ func (c *Client) SendCommand(ctx context.Context, command Command, ttl time.Dura
 	return command.ID, err
 }
 
-// A site that holds only its part gets the ids that begin with its name, and those without a colon.
+// A site that is a partial replica receives the ids that begin with its name, and those without a colon.
 func commandID(target string) string {
 	if target == "*" || target == "" || strings.HasPrefix(target, "label:") {
 		return newUUID()
@@ -110,7 +110,8 @@ func newUUID() string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
 }
 
-// Result reads what became of a command on an agent. ErrNotFound: the agent has not received it yet.
+// Result reads the outcome of a command on an agent. It returns ErrNotFound if the agent has not received the command
+// yet.
 func (c *Client) Result(ctx context.Context, agent, id string) (*Result, error) {
 	document, err := c.Get(ctx, results, agent+":"+id)
 	if err != nil {

@@ -61,7 +61,7 @@ func IfAbsent() Option {
 	}
 }
 
-// AsDefault writes a document that loses against whatever was written or deleted under its id, on any node. If this node
+// AsDefault writes a default document: any write or delete of the same id, on any node, takes precedence. If this node
 // knows of such a write, nothing happens and the version is empty.
 func AsDefault() Option {
 	return func(request *nodev1.WriteRequest) {
@@ -86,8 +86,8 @@ func TTL(ttl time.Duration) Option {
 	return func(request *nodev1.WriteRequest) { request.Edits[0].TtlSecs = seconds }
 }
 
-// StoredBy waits until so many peers have stored the document too. If they take longer than the call may, the write
-// returns an error with the code deadline_exceeded and the version of the document, which still reaches them.
+// StoredBy waits until this number of peers have stored the document too. If they take longer than the call may, the
+// write returns an error with the code deadline_exceeded and the version of the document, which still reaches them.
 func StoredBy(peers int) Option {
 	return func(request *nodev1.WriteRequest) { request.Concern = &nodev1.Concern{Peers: uint32(peers)} }
 }
@@ -104,7 +104,7 @@ func (c *Client) Put(ctx context.Context, collection, id string, document any, o
 	return c.writeOne(ctx, Put(collection, id, document, options...))
 }
 
-// Changes are what Update makes, in this order.
+// Changes are the modifications that Update applies, in this order.
 type Changes struct {
 	// Merge is a patch as for Client.Merge, or nil.
 	Merge any
@@ -114,8 +114,8 @@ type Changes struct {
 	Append map[Field]any
 }
 
-// Update makes all changes or none, without a read, and returns the version. It is sent only once: after ErrUnavailable
-// it may have been made or not.
+// Update applies all changes or none, without reading the document first, and returns the version. It is sent only
+// once: after ErrUnavailable it may or may not have been applied.
 func (c *Client) Update(ctx context.Context, collection, id string, changes Changes, options ...Option) ([]byte, error) {
 	return c.writeOne(ctx, Update(collection, id, changes, options...))
 }

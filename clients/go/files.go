@@ -50,7 +50,7 @@ type PutFileOptions struct {
 	ContentType string
 	// Priority is bulk, low, routine, priority or critical.
 	Priority string
-	// Targets are the nodes that fetch the file unasked.
+	// Targets are the nodes that fetch the file in advance.
 	Targets []string
 	// TTL is the time after which the file expires.
 	TTL time.Duration
@@ -62,7 +62,7 @@ type PutFileOptions struct {
 
 // GetFileOptions say what to read of a file. All are optional.
 type GetFileOptions struct {
-	// Offset is the first byte, and Length the most bytes. A Length of 0 reads to the end.
+	// Offset is the first byte, and Length the maximum number of bytes. A Length of 0 reads to the end.
 	Offset, Length int64
 	// SHA256 is the hash that the whole file must have, so that several ranges are of the same content.
 	SHA256 string
@@ -108,7 +108,7 @@ func (upload) Close() error { return nil }
 
 // GetFile waits until the node has the whole file, and writes it to target. Only ctx limits that time.
 //
-// A transfer that breaks off continues where it stopped, or fails with [ErrAborted] if the file was replaced meanwhile.
+// An interrupted transfer resumes where it stopped, or fails with [ErrAborted] if the file was replaced meanwhile.
 // After an error, target may have a part of the file. Errors of target are returned as they are.
 func (c *Client) GetFile(ctx context.Context, name string, target io.Writer, options GetFileOptions) error {
 	if err := checkFileName(name); err != nil {

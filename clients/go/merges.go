@@ -33,9 +33,9 @@ var ruleKinds = map[MergeRule]sidecarv1.MergeRuleKind{
 	Counter: sidecarv1.MergeRuleKind_MERGE_RULE_KIND_COUNTER,
 }
 
-// SetMergeRules replaces the merge rules of a collection on every node, and keeps the rest of its policy. In a field, *
-// stands for any one name. Call WaitFirstSync before: a new node does not have the policy of the mesh yet, and would
-// replace it.
+// SetMergeRules replaces the merge rules of a collection on every node, and keeps its other settings. In a field, *
+// stands for any one name. Call WaitFirstSync first: a new node does not have the collection's settings yet, and would
+// overwrite them.
 func (c *Client) SetMergeRules(ctx context.Context, collection string, rules map[Field]MergeRule) error {
 	config, err := c.policy(ctx, collection)
 	if err != nil {
@@ -46,7 +46,7 @@ func (c *Client) SetMergeRules(ctx context.Context, collection string, rules map
 	for field, rule := range rules {
 		path, kind := field.pointer(), ruleKinds[rule]
 		if kind == sidecarv1.MergeRuleKind_MERGE_RULE_KIND_UNSPECIFIED {
-			return invalid("%s: %s is none of the rules whole, set, counter", field, rule)
+			return invalid("%s: %s is not one of the rules whole, set, counter", field, rule)
 		}
 		config.MergeRules = append(config.MergeRules, &sidecarv1.MergeRule{Path: path, Kind: kind})
 		isSame = isSame && slices.ContainsFunc(present, func(r *sidecarv1.MergeRule) bool { return r.Path == path && r.Kind == kind })
@@ -58,7 +58,7 @@ func (c *Client) SetMergeRules(ctx context.Context, collection string, rules map
 		return err
 	}
 	if config, err = c.policy(ctx, collection); err == nil && len(rules) > 0 && len(config.MergeRules) == 0 {
-		return &Error{Code: connect.CodeUnimplemented, Message: "the node is of an earlier release, which has no merge rules"}
+		return &Error{Code: connect.CodeUnimplemented, Message: "the node runs an earlier release, which has no merge rules"}
 	}
 	return err
 }
@@ -87,7 +87,7 @@ type Conflict struct {
 	Written          time.Time
 }
 
-// Conflicts reads the concurrent writes that lost in a document. The next write of a field settles its conflicts.
+// Conflicts reads the concurrent writes that lost in a document. The next write of a field resolves its conflicts.
 func (c *Client) Conflicts(ctx context.Context, collection, id string) ([]Conflict, error) {
 	documents := []*nodev1.Reference{{Collection: collection, DocId: id}}
 	response, err := c.Node.Read(ctx, &nodev1.ReadRequest{Documents: documents, IncludeConflicts: true})

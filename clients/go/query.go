@@ -22,7 +22,7 @@ import (
 type Query = sidecarv1.SubscriptionQuery
 
 // Field names a field of documents: state, position.lat, crew.0, or by a JSON Pointer if a name has a dot:
-// /hosts/a.example. Lt, Le, Gt and Ge compare two numbers or two texts, and match nothing else.
+// /hosts/a.example. Lt, Le, Gt and Ge compare two numbers or two strings, and match nothing else.
 type Field string
 
 func (f Field) pointer() string {
@@ -106,13 +106,13 @@ func Not(query *Query) *Query { return &Query{Q: &sidecarv1.SubscriptionQuery_No
 
 // Selection chooses documents for Find and View. The zero value chooses all, in ascending order of their ids.
 type Selection struct {
-	// Prefix is how the ids begin. The node reads no other documents.
+	// Prefix selects the documents whose id begins with it. The node reads no other documents.
 	Prefix string
 	Query  *Query
 	// OrderBy limits the result of Find to 1,000 documents.
 	OrderBy    Field
 	Descending bool
-	// Limit is the most documents of the result; 0 is none.
+	// Limit is the maximum number of documents in the result; 0 means no limit.
 	Limit int
 }
 
@@ -169,13 +169,13 @@ func (c *Client) page(ctx context.Context, request *nodev1.ListRequest, selectio
 	case len(page.Documents) > 0 && page.Scanned == 0 && selection != Selection{Limit: selection.Limit}:
 		return nil, &Error{Code: connect.CodeUnimplemented, Message: "this node ignores prefix, query and order: upgrade it"}
 	case page.LeftOut > 0 && !isLast:
-		message := fmt.Sprintf("a node orders at most %d documents, and more match: set a limit", maxItems)
+		message := fmt.Sprintf("a node sorts at most %d documents, and more match: set a limit", maxItems)
 		return nil, &Error{Code: connect.CodeOutOfRange, Message: message}
 	case page.Undecrypted > 0:
 		slog.Warn("peat: the node cannot decrypt documents for the query", "collection", request.Collection, "count", page.Undecrypted)
 	}
 	if page.Partial && !hasWarnedOfPart.Swap(true) {
-		slog.Warn("peat: the node holds only a part of the mesh (--hold), so this list and others may lack documents", "collection", request.Collection)
+		slog.Warn("peat: the node is a partial replica (--hold), so this list and others may lack documents", "collection", request.Collection)
 	}
 	return page, nil
 }

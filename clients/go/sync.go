@@ -1,4 +1,4 @@
-// The first sync of a node, and the state of its sync.
+// The initial sync of a node, and the state of its sync.
 
 package peat
 
@@ -18,7 +18,7 @@ import (
 // maxWait is how long one call waits.
 const maxWait = 5 * time.Second
 
-// FirstSync is whether a node has got the documents of the mesh since its store was new.
+// FirstSync is the state of the initial sync, in which a node with a new store receives the documents of the mesh.
 type FirstSync string
 
 const (
@@ -28,7 +28,7 @@ const (
 	FirstSyncWaiting FirstSync = "WAITING"
 	// FirstSyncRunning: it has begun to receive the documents of a peer.
 	FirstSyncRunning FirstSync = "RUNNING"
-	// FirstSyncDone: it has had everything that the mesh had.
+	// FirstSyncDone: it has received all documents that the mesh had at that time.
 	FirstSyncDone FirstSync = "DONE"
 )
 
@@ -55,19 +55,20 @@ type NotAtHub struct {
 	Reason    UnsentReason
 }
 
-// SyncState is how far a node and its peers are.
+// SyncState is the replication progress of a node and its peers.
 type SyncState struct {
 	FirstSync FirstSync
 	// Unsent counts the documents that were written here and that no peer has confirmed, the oldest of them UnsentAge ago.
 	Unsent    int
 	UnsentAge time.Duration
 	Peers     []Peer
-	// Hold has the entries of --hold; none if the node holds everything. IsCovered: a connected peer holds all of that.
+	// Hold has the entries of --hold, and is empty for a full replica. IsCovered is set if a connected peer replicates all
+	// documents that this node replicates.
 	Hold      []string
 	IsCovered bool
 	// UnsentReason is why no peer has confirmed the unsent documents.
 	UnsentReason UnsentReason
-	// NotAtHub is nil if the node is in no site, or is of an earlier release. A copy within the site does not count.
+	// NotAtHub is nil if the node is not in a site, or runs an earlier release. A copy within the site does not count.
 	NotAtHub *NotAtHub
 }
 
@@ -78,18 +79,19 @@ type Peer struct {
 	IsConnected, IsUpToDate bool
 	// LastSeen is zero if it has never answered.
 	LastSeen time.Time
-	// HasClone is set if two nodes have its key.
+	// HasClone reports a duplicate identity: two nodes use this peer's key.
 	HasClone bool
 }
 
-// WaitFirstSync waits until a new node has the documents of the mesh. It returns false if it has not after timeout. A node
-// without peers never has.
+// WaitFirstSync waits until a new node has the documents of the mesh. It returns false if timeout passes first, as it
+// always does on a node without peers.
 func (c *Client) WaitFirstSync(ctx context.Context, timeout time.Duration) (bool, error) {
 	state, err := c.awaitFirstSync(ctx, timeout)
 	return state == FirstSyncDone, err
 }
 
-// awaitFirstSync returns the state once it is done, or after timeout. Until then it also waits for a node that is away.
+// awaitFirstSync returns the state once it is done, or after timeout. Until then it also waits for a node that is
+// offline.
 func (c *Client) awaitFirstSync(ctx context.Context, timeout time.Duration) (FirstSync, error) {
 	for deadline := time.Now().Add(timeout); ; {
 		wait := durationpb.New(min(max(time.Until(deadline), 0), maxWait))
@@ -104,14 +106,14 @@ func (c *Client) awaitFirstSync(ctx context.Context, timeout time.Duration) (Fir
 	}
 }
 
-// SyncState reads what the node has not sent yet, and whether its peers are up to date.
+// SyncState reports the node's unsent writes, and whether its peers are up to date.
 func (c *Client) SyncState(ctx context.Context) (*SyncState, error) {
 	response, err := c.Node.Peers(ctx, &nodev1.PeersRequest{})
 	if err != nil {
 		return nil, err
 	}
 	if response.FirstSync == nodev1.FirstSync_FIRST_SYNC_UNSPECIFIED {
-		message := "the node is of an earlier release, which does not know the state of its sync"
+		message := "the node runs an earlier release, which does not report its sync state"
 		return nil, &Error{Code: connect.CodeUnimplemented, Message: message}
 	}
 	state := &SyncState{FirstSync: toFirstSync(response.FirstSync), Unsent: int(response.UnsentDocuments)}

@@ -174,7 +174,7 @@ func TestMergeRulesKeepTheRestOfThePolicy(t *testing.T) {
 		after := policy(t, client, collection)
 		equal(t, []any{proto.Equal(after.Effective, before.Effective), after.Config.MergeRules[0].Path}, []any{true, "/at"})
 	}
-	refused(t, "at: sum is none of the rules", client.SetMergeRules(ctx, "t", map[peat.Field]peat.MergeRule{"at": "sum"}))
+	refused(t, "at: sum is not one of the rules", client.SetMergeRules(ctx, "t", map[peat.Field]peat.MergeRule{"at": "sum"}))
 }
 
 func TestNodeThatHoldsLessSaysSo(t *testing.T) {

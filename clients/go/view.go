@@ -21,7 +21,7 @@ type ViewState struct {
 	Documents []*Document
 	// IsCurrent is false while the node does not answer. The documents may be outdated then.
 	IsCurrent bool
-	// IsPartial is set if the node holds only a part of what is selected (--hold).
+	// IsPartial is set if the node is a partial replica (--hold) that may lack selected documents.
 	IsPartial bool
 }
 

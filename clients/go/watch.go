@@ -1,4 +1,4 @@
-// Following the documents of a mesh for ever.
+// Watching the documents of a mesh across reconnections.
 
 package peat
 
@@ -29,8 +29,8 @@ const (
 	maxAlone = 10 * time.Second
 )
 
-// WatchRequest says what to watch: Collections (all if there is none), a Query and an IdPrefix. After is the token of an
-// earlier event to continue from; leave the rest as it was then.
+// WatchRequest selects the documents to watch: Collections (all if there is none), a Query and an IdPrefix. After is
+// the token of an earlier event to continue from; leave the rest as it was then.
 type WatchRequest = nodev1.WatchRequest
 
 // EventType is what an event reports.
@@ -42,7 +42,7 @@ const (
 	// Deleted: the document was deleted, has expired, or has left the query. The event has no JSON.
 	Deleted EventType = "deleted"
 	// SnapshotComplete: every document that the node had at the beginning was reported. This event has no document, and
-	// comes again only from a node that holds or held a part. With WatchRequest.After it comes only if the node cannot
+	// repeats only if the node is or was a partial replica. With WatchRequest.After it comes only if the node cannot
 	// continue from that token. Then forget documents that you saved earlier and that this Watch has not reported.
 	SnapshotComplete EventType = "snapshot complete"
 	// Connected: the node answers, for the first time or after Lost. Only from WatchWithConnection.
@@ -61,17 +61,18 @@ type Event struct {
 	Token []byte
 	// IsUnmatched is set if a Deleted document still exists, but has left the query.
 	IsUnmatched bool
-	// IsPartial is set at SnapshotComplete if the node holds only a part of what is watched (--hold). A document that is
-	// Deleted with it is gone from that part, and may still exist in the mesh.
+	// IsPartial is set at SnapshotComplete if the node is a partial replica (--hold) that may lack watched documents. On a
+	// Deleted event it means that the document has left the replica, and may still exist in the mesh.
 	IsPartial bool
 	// Cause is why the node is Lost.
 	Cause error
 }
 
 // Watch reports every document, then every change, until ctx ends or you leave the loop. It continues after restarts of
-// the node and broken connections. If it has to read everything anew, it reports documents again, and those that are
-// gone as deleted. On a node with a new store, the deletes and SnapshotComplete wait for the first sync. The loop ends
-// after an error: that of ctx, or of a request that the node refuses. It logs a warning with slog when it loses the node.
+// the node and broken connections. If it has to read all documents again, it reports them again, and those that
+// are gone as deleted. On a node with a new store, the deletes and SnapshotComplete wait for the initial sync. The loop
+// ends after an error: that of ctx, or of a request that the node refuses. It logs a warning with slog when it loses
+// the node.
 func (c *Client) Watch(ctx context.Context, request *WatchRequest) iter.Seq2[*Event, error] {
 	return func(yield func(*Event, error) bool) {
 		for event, err := range c.WatchWithConnection(ctx, request) {
@@ -147,15 +148,15 @@ type watch struct {
 	hasSnapshot, holdsPart bool
 	// connection is the last that was reported of Connected and Lost.
 	connection EventType
-	// isDoubtful is set if the node could not resume, and no snapshot after its first sync has shown yet what is gone.
+	// isDoubtful is set if the node could not resume, and no snapshot after its initial sync has shown yet what is gone.
 	isDoubtful bool
-	// isEarly is set if the present stream began before the first sync, so that its snapshot may lack documents.
+	// isEarly is set if the present stream began before the initial sync, so that its snapshot may lack documents.
 	isEarly bool
-	// hasSynced is set if the last stream was ended because of the first sync.
+	// hasSynced is set if the last stream was ended because of the initial sync.
 	hasSynced bool
 }
 
-var errSynced = errors.New("the node has had its first sync")
+var errSynced = errors.New("the node has had its initial sync")
 
 // endAtFirstSync ends a stream, so that the next snapshot shows what is gone.
 func endAtFirstSync(ctx context.Context, client *Client, end context.CancelCauseFunc) {
@@ -169,7 +170,7 @@ func endAtFirstSync(ctx context.Context, client *Client, end context.CancelCause
 func firstSync(ctx context.Context, client *Client, timeout time.Duration) (FirstSync, error) {
 	state, err := client.awaitFirstSync(ctx, timeout)
 	if err != nil && ctx.Err() == nil && isRefusal(newError(ctx, err)) {
-		// The node is of an earlier release, or refuses the caller. The stream reports the latter.
+		// The node runs an earlier release, or refuses the caller. The stream reports the latter.
 		return FirstSyncDone, nil
 	}
 	return state, err

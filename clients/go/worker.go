@@ -33,7 +33,8 @@ type Handler func(ctx context.Context, command *Command) (output any, err error)
 // type; commands of other types are left alone. Commands that were executing when the program stopped fail at its next
 // start, and are not executed again. It returns when ctx ends, or with an error if the node refuses its calls.
 //
-// The mesh remembers what was executed. A new node holds commands back while its first sync is running.
+// The results in the mesh record which commands were executed. A new node delays commands while its initial sync is
+// running.
 func (a *Agent) Commands(ctx context.Context, handlers map[string]Handler) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -186,7 +187,7 @@ func (w *worker) next() *Command {
 	return oldest
 }
 
-// execute claims a command by its result, so that it is executed once, and reports what becomes of it.
+// execute claims a command by its result, so that it is executed once, and reports its outcome.
 func (w *worker) execute(ctx context.Context, command *Command) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -278,7 +279,7 @@ func (a *Agent) report(ctx context.Context, command *Command, result *Result, op
 	})
 }
 
-// keepTrying repeats a call until ctx ends, as long as the node does not answer or has no room.
+// keepTrying repeats a call until ctx ends, as long as the node does not answer or its disk is full.
 func keepTrying(ctx context.Context, call func() error) error {
 	for attempt := 0; ; attempt++ {
 		err := call()

@@ -1,4 +1,4 @@
-# A hostPath ignores fsGroup, so its folder must belong to the user of the store.
+# A hostPath ignores fsGroup, so its directory must belong to the user of the store.
 apiVersion: batch/v1
 kind: Job
 metadata:

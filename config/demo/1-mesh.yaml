@@ -22,10 +22,10 @@ metadata:
   namespace: harbour
 spec:
   profile: Production
-  # All sites may read and write this collection. In others, each has only its own documents.
+  # All sites may read and write this collection. In other collections, each site has only its own documents.
   sites:
     shared: [logbook]
-  # One store keeps the documents when all pods end. The default is two.
+  # One store keeps the documents when all pods are deleted. The default is two.
   persistence:
     replicas: 1
   # Sites reach the store at a port of the Kubernetes node. The default is a LoadBalancer.

@@ -1,6 +1,6 @@
 # A mesh for the pods of its own namespace and of all namespaces with the label `harbour: "yes"`.
 # All fields of spec are optional. Except for profile and allowedNamespaces, this sample shows the defaults.
-# Without `profile` and `persistence`, the documents end with the last pod.
+# Without `profile` and `persistence`, the documents are lost when the last pod is deleted.
 apiVersion: peat.mesh/v1alpha1
 kind: PeatMesh
 metadata:

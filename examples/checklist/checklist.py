@@ -30,7 +30,7 @@ class Item:
 
 
 def change(client: peat.Client, id: str, **changes: Any) -> None:
-    """An update keeps what others write meanwhile. The condition keeps it from creating half an item."""
+    """An update preserves concurrent changes. The condition prevents it from creating an incomplete item."""
     while True:
         try:
             client.update(COLLECTION, id, **changes, if_version=client.get(COLLECTION, id).version)
@@ -56,7 +56,7 @@ def main(client: peat.Client, arguments: list[str]) -> None:
             change(client, f"{name}:{id}", append={"notes": text})
         case [name, "show"]:
             if not client.wait_first_sync(timeout=0):
-                print("This node has not had its first sync, so the list may be incomplete.", file=sys.stderr)
+                print("This node has not completed its initial sync, so the list may be incomplete.", file=sys.stderr)
             for document in client.list(COLLECTION, prefix=f"{name}:", order_by="added"):
                 print(document.id.removeprefix(f"{name}:"), line(document))
         case [name, "watch"]:

@@ -2,7 +2,7 @@
 
 import { and, Client, type Document, field } from "peat-mesh/browser";
 
-/** Of two concurrent writes in `tracks`, the later wins whole. So a position is never a mixture of two. */
+/** The collection `tracks` is last-writer-wins, so a position never mixes two concurrent writes. */
 const COLLECTION = "tracks";
 const [SOUTH, NORTH, WEST, EAST] = [59, 60, 10, 11];
 const PIXELS = 500;

@@ -27,7 +27,7 @@ func main() {
 	hasSynced, err := client.WaitFirstSync(ctx, 3*time.Second)
 	check(err)
 	if !hasSynced {
-		fmt.Println("This node has not had its first sync, so the stock may be incomplete.")
+		fmt.Println("This node has not completed its initial sync, so the stock may be incomplete.")
 	}
 	check(client.SetMergeRules(ctx, collection, map[peat.Field]peat.MergeRule{"count": peat.Counter}))
 	// Every start writes the defaults. They never replace what people have counted, even on a new node.

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Loads the images of this folder into a registry, and installs or upgrades the operator with them.
+# Loads the images of this directory into a registry, and installs or upgrades the operator with them.
 set -eu
 case ${1:--} in -* | *://*)
   cat >&2 <<END

@@ -3,6 +3,6 @@
 [ ! -e /etc/peat-node/key ] || export PEAT_NODE_SHARED_KEY_FILE="$CREDENTIALS_DIRECTORY/key"
 [ ! -e /etc/peat-node/invite ] || export PEAT_NODE_JOIN_FILE="$CREDENTIALS_DIRECTORY/invite"
 [ ! -e /etc/peat-node/config.yaml ] || export PEAT_NODE_CONFIG="${PEAT_NODE_CONFIG:-/etc/peat-node/config.yaml}"
-# A variable wins over the file, so this default must give way to a setting there.
+# An environment variable overrides the file, so set this default only if the file has no such setting.
 grep -qsE '^discovery[-_]?[mM]ode' "${PEAT_NODE_CONFIG:-}" || export PEAT_NODE_DISCOVERY_MODE="${PEAT_NODE_DISCOVERY_MODE:-mdns}"
 exec /usr/bin/peat-node --data-dir "$STATE_DIRECTORY"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the wheel and the npm package, from copies of their folders.
+# Builds the wheel and the npm package, from copies of their directories.
 
 git ls-files -z clients/python clients/typescript | xargs -0 cp --parents -t "$WORK"
 cp LICENSE "$WORK/clients/python"

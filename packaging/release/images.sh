@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Assembles each image from Debian's packages and a program. It needs no container engine, no root and no emulation.
+# Assembles each image from Debian's packages and a binary. It needs no container engine, no root and no emulation.
 #
 # An archive is an OCI layout that also has Docker's manifest.json, as `docker save` writes it.
 
@@ -19,7 +19,7 @@ apt_get() {
     -o Debug::NoLocking=true -o APT::Get::List-Cleanup=false "$@"
 }
 
-# Unpacks the packages in the folder $1 into $2, without their scripts. Scanners find them in status.d.
+# Unpacks the packages in the directory $1 into $2, without their scripts. Scanners find them in status.d.
 unpack() {
   mkdir -p "$2/var/lib/dpkg/status.d"
   for package in "$1"/*.deb; do
@@ -29,8 +29,8 @@ unpack() {
   done
 }
 
-# Writes the folder $1 as the layer $1.layer. Equal files give equal bytes. /data belongs to the user of the images,
-# because a new volume of Docker has the owner of the folder that it is mounted on.
+# Writes the directory $1 as the layer $1.layer. Equal files give equal bytes. /data belongs to the user of the images,
+# because a new volume of Docker has the owner of the directory that it is mounted on.
 layer() {
   local flags=(--sort=name --mtime=@0 --numeric-owner -f "$1.tar" -C "$1")
   tar -c "${flags[@]}" --owner=0 --group=0 --exclude=./data .
@@ -50,7 +50,7 @@ blob() {
     '{mediaType: $type, digest: "sha256:\($sum)", size: $size}'
 }
 
-# Takes the name, program, user and description. The folder $WORK/$arch/<name> has further files, if it exists.
+# Takes the name, program, user and description. The directory $WORK/$arch/<name> has further files, if it exists.
 image() {
   local root=$WORK/$arch/$1 layout=$WORK/$arch/layout reference=$REPOSITORY/$1:$VERSION config layers manifest
   mkdir -p "$layout/blobs/sha256"
@@ -95,7 +95,7 @@ for arch in $ARCHES; do
   base=$WORK/$arch/base
   mkdir -p "$WORK/$arch"/debs/{base,agent/partial}
 
-  # The C library and the certificate authorities: no shell, and no package manager.
+  # The C library and the CA certificates: no shell, and no package manager.
   (cd "$WORK/$arch/debs/base" && apt_get download base-files netbase libc6 libgcc-s1 gcc-14-base ca-certificates)
   unpack "$WORK/$arch/debs/base" "$base"
   cat "$base"/usr/share/ca-certificates/mozilla/*.crt | install -D -m 644 /dev/stdin "$base/etc/ssl/certs/ca-certificates.crt"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes an archive of each program that users start, the deb and rpm packages, and the manifest for krew.
+# Writes an archive of each binary that users start, the deb and rpm packages, and the manifest for krew.
 
 for arch in $ARCHES; do
   for program in peat-node peat-agent kubectl-peat; do

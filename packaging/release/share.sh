@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Writes what accompanies each program to $WORK/share/<program>, as in /usr/share, and its crates to $WORK/<program>.lock.
+# Writes the man pages, completions and licences of each binary to $WORK/share/<program>, as in /usr/share, and its
+# crates to $WORK/<program>.lock.
 
 # Takes the program, and the flags of `cargo tree` that select it.
 crates() {

@@ -1,4 +1,5 @@
-# The Zarf package for clusters with UDS Core. In the folder of a release, after `zarf package create .`: uds create .
+# The Zarf package for clusters with UDS Core.
+# In the directory of a release, run `zarf package create .` and then `uds create .`.
 kind: UDSBundle
 metadata:
   name: peat

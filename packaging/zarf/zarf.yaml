@@ -1,4 +1,4 @@
-# The operator as a package of Zarf 0.68 or newer. In the folder of a release: zarf package create .
+# The operator as a package of Zarf 0.68 or newer. In the directory of a release: zarf package create .
 apiVersion: zarf.dev/v1alpha1
 kind: ZarfPackageConfig
 metadata:

@@ -20,7 +20,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- define "peat-agent.check" -}}
 {{- with .Values -}}
 {{- if not (or .api.tlsSecretName (contains "PEAT_AGENT_TLS_ENABLED" (toJson .extraEnv))) -}}
-{{- fail "api.tlsSecretName: is needed, because callers control the hosts. `peat-agent certs DIR` makes certificates to try: kubectl create secret generic peat-agent-tls --from-file=tls.crt=DIR/agent.crt --from-file=tls.key=DIR/agent.key --from-file=ca.crt=DIR/ca.crt" -}}
+{{- fail "api.tlsSecretName: is needed, because callers control the hosts. `peat-agent certs DIR` creates certificates for testing: kubectl create secret generic peat-agent-tls --from-file=tls.crt=DIR/agent.crt --from-file=tls.key=DIR/agent.key --from-file=ca.crt=DIR/ca.crt" -}}
 {{- end -}}
 {{- if not (or .docker.enabled .libvirt.enabled) -}}
 {{- fail "docker.enabled, libvirt.enabled: an agent without either runs nothing" -}}

@@ -120,9 +120,9 @@ spec:
             - name: docker
               mountPath: /run/docker-of-host
               readOnly: true
-              # Otherwise the pod would keep what the host unmounts below this folder.
+              # Otherwise a file system that the host unmounts below this directory would stay mounted in the pod.
               mountPropagation: HostToContainer
-            # For the usage of containers.
+            # The agent reads the resource usage of containers here.
             - name: cgroups
               mountPath: /sys/fs/cgroup
               readOnly: true

@@ -25,14 +25,14 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 {{- end -}}
 
-{{/* Not empty if the node can have peers. The key may also come from variables of your own. */}}
+{{/* Not empty if the node can have peers. The key may also come from your own environment variables. */}}
 {{- define "peat-node.admitsPeers" -}}
 {{- if or .Values.sharedKey .Values.sharedKeySecret.name (regexMatch "PEAT_NODE_(SHARED_KEY|ALLOW_EMPTY_KEY|JOIN_FILE)" (toJson .Values.extraEnv)) -}}
 true
 {{- end -}}
 {{- end -}}
 
-{{/* Not empty if others than the containers of the pod reach the API. */}}
+{{/* Not empty if the API is reachable from outside the pod. */}}
 {{- define "peat-node.hasApiService" -}}
 {{- if and (hasPrefix "tcp://" .Values.listen) (not (regexMatch "^tcp://(127\\.|\\[::1\\])" .Values.listen)) -}}
 true

@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/component: discovery
 spec:
   clusterIP: None
-  # Nodes that start find each other too.
+  # Nodes that are still starting can find each other too.
   publishNotReadyAddresses: true
   selector:
     {{- if $isSidecar }}

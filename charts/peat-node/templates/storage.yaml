@@ -25,7 +25,7 @@ metadata:
   labels:
     {{- include "peat-node.labels" . | nindent 4 }}
   annotations:
-    # As the claims of a StatefulSet.
+    # The claim is kept on uninstall, like those of a StatefulSet.
     helm.sh/resource-policy: keep
 spec:
   {{- include "peat-node.claimSpec" . | nindent 2 }}

@@ -24,7 +24,7 @@ spec:
   strategy:
     type: RollingUpdate
     rollingUpdate:
-      # A new node gets the documents of one that stops.
+      # A new node receives the documents of the node that it replaces.
       maxUnavailable: 0
       maxSurge: 1
   {{- end }}

@@ -1,6 +1,6 @@
 {{- if .Values.cleanup.enabled }}
-# Tools that know no hooks, such as `kubectl apply`, create this ConfigMap before the clean-up Job, which then deletes
-# nothing. Helm creates it only for a moment after a rollback, and Argo CD never.
+# Tools without support for hooks, such as `kubectl apply`, create this ConfigMap before the clean-up Job, which then
+# deletes nothing. Helm creates it only for a moment after a rollback, and Argo CD never.
 apiVersion: v1
 kind: ConfigMap
 metadata:

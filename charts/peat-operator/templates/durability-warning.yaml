@@ -1,6 +1,7 @@
 {{- $name := printf "%s-durability" (include "peat-operator.fullname" .) }}
 {{- $labels := include "peat-operator.labels" (dict "context" $ "component" "operator") }}
-# Makes `kubectl apply` warn of a mesh whose documents end with its pods, and of a hub that loses its profile. It refuses nothing.
+# Makes `kubectl apply` warn of a mesh whose documents are lost with its pods, and of a hub that loses its profile. It
+# refuses nothing.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

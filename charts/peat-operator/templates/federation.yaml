@@ -1,7 +1,7 @@
 {{- $name := printf "%s-federate" (include "peat-operator.fullname" .) }}
 {{- $labels := include "peat-operator.labels" (dict "context" $ "component" "rbac") }}
 # Inviting, joining and exposing take documents out of the cluster. They need the verb `federate`, which the roles edit
-# and admin lack. Bind this role to those who may.
+# and admin lack. Bind this role to the users who need it.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -38,7 +38,7 @@ rules:
     resources: [pods/eviction]
     verbs: [create]
   {{- end }}
-  # To fit the sidecar into them.
+  # The operator fits the sidecar's resources into these limits.
   - apiGroups: [""]
     resources: [limitranges, resourcequotas]
     verbs: [list, watch]
@@ -63,7 +63,7 @@ rules:
     resources: [mutatingwebhookconfigurations]
     resourceNames: [{{ $name }}]
     verbs: [list, watch, patch]
-  # To find an earlier installation, for which this one stands back.
+  # To find an earlier installation, because this one stays inactive if there is one.
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
     verbs: [list]
@@ -99,7 +99,7 @@ subjects:
     name: {{ include "peat-operator.serviceAccount" . }}
     namespace: {{ .Release.Namespace | quote }}
 ---
-# The Secrets of certificate authorities are in this namespace only, so that the admins of other namespaces cannot read them.
+# The Secrets of the CAs are in this namespace only, so that the admins of other namespaces cannot read them.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -2,7 +2,7 @@
 {{- $relay := .Values.relay | default dict }}
 {{- if $relay.enabled }}
 {{- $name := printf "%s-relay" (include "peat-operator.fullname" .) }}
-{{- /* Another name, so that nothing takes it for an operator. */}}
+{{- /* The relay has its own name, so that no selector mistakes it for an operator. */}}
 {{- $selector := include "peat-operator.selector" . | replace "name: peat-operator" "name: peat-relay" }}
 {{- $labels := include "peat-operator.labels" (dict "context" $ "component" "relay") | replace "name: peat-operator" "name: peat-relay" }}
 {{- $service := $relay.service | default dict }}
@@ -31,7 +31,7 @@ metadata:
   labels:
     {{- $labels | nindent 4 }}
 spec:
-  # Two nodes meet only at the same process.
+  # Two nodes can connect only through the same relay process.
   replicas: 1
   strategy:
     type: Recreate

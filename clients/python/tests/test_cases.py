@@ -127,7 +127,7 @@ class Cases(NodeTest):
 
     def test_address_is_refused(self):
         for api in CASES["refused addresses"]:
-            self.assert_refused("is none of", peat.Client, api)
+            self.assert_refused("is not one of", peat.Client, api)
 
     def test_heartbeat_is_stored_or_refused(self):
         client = self.client(self.node())

@@ -28,7 +28,7 @@ class Parts(NodeTest):
         peat.query.has_warned_of_part.clear()
         with self.assertLogs("peat") as logs:
             self.assertEqual([len([*client.list("logs")]) for _ in range(2)], [1, 1])
-        self.assertEqual(sum("holds only a part" in line for line in logs.output), 1)
+        self.assertEqual(sum("is a partial replica" in line for line in logs.output), 1)
         wait_for("a covering peer", lambda: client.sync_state().is_covered)
         self.assertEqual(client.sync_state().hold, ("*:aurora",))
 
@@ -135,7 +135,7 @@ class Sync(NodeTest):
             after = client.sidecar.get_collection_config({"collection": collection})
             self.assertEqual(after["effective"], before["effective"])
             self.assertEqual(after["config"]["mergeRules"], [{"path": "/at", "kind": "MERGE_RULE_KIND_WHOLE"}])
-        with self.assertRaisesRegex(peat.Error, "^INVALID_ARGUMENT: at: sum is none of the rules"):
+        with self.assertRaisesRegex(peat.Error, "^INVALID_ARGUMENT: at: sum is not one of the rules"):
             client.set_merge_rules("t", {"at": "sum"})
 
     def test_sync_state_has_the_writes_that_the_hub_lacks(self):

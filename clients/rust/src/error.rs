@@ -1,4 +1,4 @@
-//! Errors of calls, in words for people: which node was called, what is wrong, and what to change.
+//! Errors of calls, with messages that name the node, the problem and the remedy.
 
 use connectrpc::{ConnectError, ErrorCode};
 use rustls::CertificateError;
@@ -41,7 +41,7 @@ impl CallError {
         }
         let message = match error.code {
             ErrorCode::Unimplemented => {
-                format!("{address} does not know this call, so it is a node of another release: {message}")
+                format!("{address} does not know this call, so it runs another release: {message}")
             }
             ErrorCode::Unauthenticated => {
                 format!("{message} (commands take the token from --api-token-file, a certificate from --api-cert)")
@@ -70,7 +70,7 @@ fn io_error(error: &io::Error) -> String {
     match (error.get_ref().and_then(|cause| cause.downcast_ref()), error.kind()) {
         (Some(rustls::Error::InvalidMessage(_)), _) => "it does not use TLS: write http://".to_owned(),
         (Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)), _) => {
-            "its certificate is not from an authority in the file of --api-ca".to_owned()
+            "its certificate is not signed by a CA in the file of --api-ca".to_owned()
         }
         (_, ErrorKind::ConnectionRefused | ErrorKind::NotFound) => {
             "nothing listens there. Start a node with `peat-node --data-dir DIR`, or name another address with --api"

@@ -25,7 +25,7 @@ pub const PROGRESS_HEADER: &str = "peat-file-progress";
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
 
-/// Checks the name of a file. A valid one means the same in a URL and below a folder.
+/// Checks the name of a file. A valid one means the same in a URL and below a directory.
 ///
 /// # Errors
 /// What is wrong with it.
@@ -54,7 +54,7 @@ pub struct FileInfo {
     pub content_type: String,
     /// `bulk`, `low`, `routine`, `priority` or `critical`.
     pub priority: String,
-    /// The nodes that fetch it unasked.
+    /// The nodes that fetch it in advance.
     pub targets: Vec<String>,
     /// `here`, `fetching`, `searching`, `elsewhere`, `no-space`, `disk-error` or `invalid`.
     pub state: String,
@@ -72,12 +72,12 @@ pub struct Page {
     /// The parameter `after` for the next page, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
-    /// Whether the node holds only some of the descriptions with this prefix.
+    /// Whether the node is a partial replica that may lack files with this prefix.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
 }
 
-/// What a put says about a file.
+/// The metadata that a put sends with a file.
 #[derive(Debug, Clone, Default)]
 pub struct PutOptions {
     /// Its bytes, so that the node can refuse it at once.
@@ -88,7 +88,7 @@ pub struct PutOptions {
     pub priority: Option<String>,
     /// See [`FileInfo::targets`].
     pub targets: Vec<String>,
-    /// It expires after so many seconds.
+    /// It expires after this number of seconds.
     pub ttl_secs: Option<u64>,
     /// The hash that it must have, in hexadecimal.
     pub sha256: Option<String>,
@@ -99,11 +99,11 @@ pub struct PutOptions {
 pub enum Fetched {
     /// The node has the file.
     Here(Download),
-    /// It does not have it whole yet.
+    /// The node does not have the whole file yet.
     Missing(Missing),
 }
 
-/// How far a node is with a file.
+/// The progress of a node's download of a file.
 #[derive(Debug)]
 pub struct Missing {
     /// See [`FileInfo::state`].
@@ -112,7 +112,7 @@ pub struct Missing {
     pub bytes_here: u64,
     /// All bytes.
     pub size: u64,
-    /// The same for people.
+    /// The progress as a message for users.
     pub message: String,
 }
 
@@ -130,10 +130,12 @@ impl Download {
     /// The next bytes. None after the last.
     ///
     /// # Errors
-    /// If the transfer broke off.
+    /// If the transfer was interrupted.
     pub async fn next(&mut self) -> Result<Option<Bytes>, CallError> {
-        let broken =
-            |_| CallError { code: ErrorCode::Unavailable, message: "the node broke off: see its log".to_owned() };
+        let broken = |_| CallError {
+            code: ErrorCode::Unavailable,
+            message: "the transfer failed: see the node's log".to_owned(),
+        };
         let frame = self.body.frame().await.transpose().map_err(broken)?;
         Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
     }
@@ -143,7 +145,7 @@ impl Client {
     /// Stores a file. Returns when it is durable on the node. If `content` has an error, nothing is stored.
     ///
     /// # Errors
-    /// The node's refusal, or why it did not answer.
+    /// The node refused the call, or did not answer.
     pub async fn put_file(
         &self,
         name: &str,
@@ -169,7 +171,7 @@ impl Client {
     /// and the bytes read.
     ///
     /// # Errors
-    /// The node's refusal, or why it did not answer. `Aborted` if the file does not have the hash of `resume` any more.
+    /// The node refused the call, or did not answer. `Aborted` if the file does not have the hash of `resume` any more.
     pub async fn get_file(
         &self,
         name: &str,
@@ -203,15 +205,15 @@ impl Client {
     /// All files whose names begin with `prefix`.
     ///
     /// # Errors
-    /// The node's refusal, or why it did not answer.
+    /// The node refused the call, or did not answer.
     pub async fn list_files(&self, prefix: &str) -> Result<Vec<FileInfo>, CallError> {
         Ok(self.list_held_files(prefix).await?.files)
     }
 
-    /// [`Self::list_files`] as one page, which says whether the node holds only a part of them.
+    /// [`Self::list_files`] as one page, which also reports whether the node is a partial replica.
     ///
     /// # Errors
-    /// The node's refusal, or why it did not answer.
+    /// The node refused the call, or did not answer.
     pub async fn list_held_files(&self, prefix: &str) -> Result<Page, CallError> {
         let (mut files, mut next, mut partial) = (Vec::new(), Some(String::new()), false);
         while let Some(after) = next {
@@ -227,7 +229,7 @@ impl Client {
     /// Deletes a file on all nodes.
     ///
     /// # Errors
-    /// `NotFound`, another refusal of the node, or why it did not answer.
+    /// `NotFound` if there is no such file. Also fails if the node refuses the call or does not answer.
     pub async fn delete_file(&self, name: &str) -> Result<(), CallError> {
         let delete = async {
             let response = self.send(self.request(Method::DELETE, name, &[]), full_body(Bytes::new())).await?;

@@ -49,9 +49,9 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 pub struct Options {
     /// `http://HOST:PORT`, `https://HOST:PORT` or `unix:///PATH`. None: the default port on loopback.
     pub api: Option<String>,
-    /// The flag or variable that set `api`, for errors.
+    /// The flag or environment variable that set `api`, for errors.
     pub api_source: String,
-    /// PEM file of the node's certificate authorities; required with `https://`.
+    /// PEM file of the CAs that sign the node's certificate; required with `https://`.
     pub ca: Option<String>,
     /// PEM file of the certificate to present.
     pub certificate: Option<String>,
@@ -166,7 +166,7 @@ impl Client {
     }
 
     /// The field `wait` and the options of a call in which the node waits up to `timeout` for other nodes. The deadline
-    /// is later, because only the response says what was missing.
+    /// is later, because only the response reports what was missing.
     pub fn wait_options(&self, timeout: Duration) -> (ProtoDuration, CallOptions) {
         let wait = ProtoDuration {
             seconds: timeout.as_secs().cast_signed(),
@@ -184,20 +184,20 @@ impl Client {
         call.await.map_err(|error| CallError::new(&self.address, &error))
     }
 
-    /// Whether the node has peers, and has not had its first sync. Earlier releases do not say.
+    /// Whether the node has peers, and has not completed its initial sync. Earlier releases do not report this.
     ///
     /// # Errors
-    /// The node's refusal, or why it did not answer.
+    /// The node refused the call, or did not answer.
     pub async fn lacks_documents(&self) -> Result<bool, CallError> {
         let call = self.node.peers_with_options(PeersRequest::default(), self.deadline());
         let state = self.call(call).await?.into_owned().first_sync;
         Ok(state == FirstSync::FIRST_SYNC_WAITING || state == FirstSync::FIRST_SYNC_RUNNING)
     }
 
-    /// The time to live that the last write gave a document, in seconds. Earlier releases do not say.
+    /// The time to live that the last write gave a document, in seconds. Earlier releases do not report this.
     ///
     /// # Errors
-    /// The node's refusal, or why it did not answer.
+    /// The node refused the call, or did not answer.
     pub async fn ttl_secs(&self, collection: &str, id: &str) -> Result<Option<u64>, CallError> {
         let document = Reference { collection: collection.to_owned(), doc_id: id.to_owned(), ..Default::default() };
         let request = ReadRequest { documents: vec![document], ..Default::default() };

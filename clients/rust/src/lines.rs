@@ -94,7 +94,7 @@ pub enum Outcome<'a> {
     },
 }
 
-/// An import that could not go on.
+/// An import that could not continue.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// The lines cannot be read.

@@ -27,7 +27,7 @@ pub enum StreamError {
 #[derive(Debug)]
 pub struct Export {
     events: Watch,
-    /// Whether the node holds only a part of the documents. Known after the last one.
+    /// Whether the node is a partial replica that may lack documents. Known after the last one.
     pub is_partial: bool,
 }
 
@@ -122,7 +122,7 @@ impl Subscription {
 }
 
 impl Backup {
-    /// The next bytes; none at the end. Only a backup that was verified is known to be whole.
+    /// The next bytes; none at the end. Only a backup that was verified is known to be complete.
     ///
     /// # Errors
     /// The error that the stream ended with.

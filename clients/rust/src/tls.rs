@@ -1,6 +1,6 @@
 //! TLS to a node, and the token that is sent.
 //!
-//! Only the authorities of `--api-ca` are trusted, not those of the system.
+//! Only the CAs of `--api-ca` are trusted, not those of the system.
 
 use crate::{Options, OptionsError, given};
 use futures::future::BoxFuture;
@@ -83,7 +83,7 @@ fn config(options: &Options) -> Result<ClientConfig, OptionsError> {
     let Some(ca) = given(options.ca.as_ref()) else {
         return Err(OptionsError::new(
             "api-ca",
-            "is needed with https://: the certificate of the authority that signed the node's, PEM",
+            "is needed with https://: name the PEM file of the CA that signed the node's certificate",
         ));
     };
     let file = |flag, path: &str| FileSource::new(flag, path.as_ref());

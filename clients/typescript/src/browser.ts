@@ -6,7 +6,7 @@ import { Fetch, type Options } from "./fetch.js";
 export * from "./exports.js";
 export type { Options };
 
-/** A client of a node that admits this page. */
+/** A client of a node that allows the origin of this page. */
 export class Client extends BaseClient {
   constructor(options: Options = {}) {
     super(new Fetch(options), options.timeoutMs);

@@ -78,7 +78,7 @@ export class BaseClient {
     return this.#write({ collection, id, merge: fields }, options);
   }
 
-  /** Creates a document or replaces it, also what others have just written. Otherwise like `merge`. */
+  /** Creates a document or replaces it, including concurrent changes. Otherwise like `merge`. */
   put<T extends object = object>(
     collection: string,
     id: string,
@@ -90,7 +90,7 @@ export class BaseClient {
 
   /**
    * Merges fields, adds to counters and appends to lists: all or none, and without a read. The update is sent only
-   * once: after `Unavailable` it may have been made or not.
+   * once: after `Unavailable` it may or may not have been applied.
    */
   update(
     collection: string,
@@ -115,7 +115,7 @@ export class BaseClient {
   }
 
   /**
-   * Makes any number of edits in few calls, and returns their versions. Not atomic: an edit that fails does not stop
+   * Applies any number of edits in few calls, and returns their versions. Not atomic: an edit that fails does not stop
    * the others. `BatchError` then has the result of each.
    */
   async writeMany(edits: Edit[], options: Omit<DeleteOptions, "ifVersion"> = {}): Promise<string[]> {
@@ -128,28 +128,28 @@ export class BaseClient {
   }
 
   /**
-   * Replaces the merge rules of a collection on every node, and keeps the rest of its policy. Fields are named as for
-   * `field`, with `*` for any one name. Call `waitFirstSync` before: a new node does not have the policy of the mesh
-   * yet, and would replace it.
+   * Replaces the merge rules of a collection on every node, and keeps its other settings. Fields are named as for
+   * `field`, with `*` for any one name. Call `waitFirstSync` first: a new node does not have the collection's settings
+   * yet, and would overwrite them.
    */
   setMergeRules(collection: string, rules: Record<string, MergeRule>, options: CallOptions = {}): Promise<void> {
     return setRules(this.sidecar, collection, rules, options);
   }
 
-  /** Reads the concurrent writes that lost in a document. The next write of a field settles its conflicts. */
+  /** Reads the concurrent writes that lost in a document. The next write of a field resolves its conflicts. */
   conflicts(collection: string, id: string, options: CallOptions = {}): Promise<Conflict[]> {
     return conflicts(this.node, collection, id, options);
   }
 
   /**
-   * Waits until a new node has the documents of the mesh. Returns false if it has not after `timeoutMs`. A node without
-   * peers never has.
+   * Waits until a new node has the documents of the mesh. Returns false if `timeoutMs` passes first. A node without
+   * peers never completes its initial sync.
    */
   async waitFirstSync(timeoutMs: number, options: CallOptions = {}): Promise<boolean> {
     return (await awaitFirstSync(this.node, timeoutMs, options)) === "FIRST_SYNC_DONE";
   }
 
-  /** Reads what the node has not sent yet, and whether its peers are up to date. */
+  /** Reports the node's unsent writes, and whether its peers are up to date. */
   syncState(options: CallOptions = {}): Promise<SyncState> {
     return syncState(this.node, options);
   }
@@ -170,7 +170,7 @@ export class BaseClient {
   /**
    * Yields every stored document of some collections (none: of all), then `snapshotComplete`, then every change, until
    * you leave the loop or `signal` aborts. If the node cannot resume, it yields all documents again, and those that are
-   * gone as deleted. On a node with a new store, the deletes and `snapshotComplete` wait for the first sync.
+   * gone as deleted. On a node with a new store, the deletes and `snapshotComplete` wait for the initial sync.
    *
    * To continue after a restart of your program, save the `token` of the last event that you have handled, and pass it
    * as `after`. If you get `snapshotComplete` then, the node could not resume: forget documents that you have saved and
@@ -194,7 +194,7 @@ export class BaseClient {
   }
 
   /**
-   * Waits until the node has the whole file, and yields its bytes. A transfer that breaks off continues where it
+   * Waits until the node has the whole file, and yields its bytes. An interrupted transfer resumes where it
    * stopped, or throws `Aborted` if the file was replaced meanwhile.
    */
   getFile(name: string, options: files.GetFileOptions = {}): AsyncGenerator<Uint8Array, void> {
@@ -236,7 +236,7 @@ export class BaseClient {
     return id;
   }
 
-  /** Reads what became of a command on an agent. Throws `NotFound` if the agent has not begun. */
+  /** Reads the outcome of a command on an agent. Throws `NotFound` if the agent has not begun. */
   async result(agent: string, id: string, options: CallOptions = {}): Promise<Result> {
     const { state = "", reason = "", output } = (await this.get(RESULTS, `${agent}:${id}`, options)).value;
     return { state, reason, output };
@@ -254,11 +254,11 @@ export class BaseClient {
       }
       await sleep(100, options.signal);
     } while (Date.now() < deadline);
-    throw new PeatError("DEADLINE_EXCEEDED", `${agent} has not ended the command ${id} within ${timeoutMs} ms`);
+    throw new PeatError("DEADLINE_EXCEEDED", `${agent} has not finished the command ${id} within ${timeoutMs} ms`);
   }
 }
 
-/** A site that holds only its part gets the ids that begin with its name, and those without a `:`. */
+/** A site that is a partial replica receives the ids that begin with its name, and those without a `:`. */
 function commandId(target: string): string {
   const isForOne = typeof target === "string" && !["*", ""].includes(target) && !target.startsWith("label:");
   return (isForOne ? `${target.split(":")[0]}:` : "") + randomUuid();

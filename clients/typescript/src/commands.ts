@@ -200,7 +200,7 @@ export class CommandLoop {
   /** Writes the state also into a command that is for this agent alone, where its sender may look. */
   async #setStatus(command: Command, state: State): Promise<void> {
     if (command.target !== this.#agent) return;
-    // A write without it would end the expiry.
+    // A write without it would cancel the expiry.
     const ttlSeconds = command.expiresAt > 0 ? Math.min(Math.max(command.expiresAt + KEPT - now(), 1), MAX_TTL) : 0;
     try {
       // Without the condition, the write would bring back a command that was deleted meanwhile.
@@ -220,7 +220,7 @@ export class CommandLoop {
     return `${this.#agent}:${command}`;
   }
 
-  /** Makes a call, however long the node is away or its disk is full. */
+  /** Makes a call, however long the node is offline or its disk is full. */
   async #insist<T>(call: () => Promise<T>, waitsForSpace = true): Promise<T> {
     const tries = pauses(10_000);
     for (let isFirst = true; ; isFirst = false) {

@@ -46,19 +46,19 @@ type NestedPatch<T> = T extends readonly unknown[] | Date ? T : Patch<T>;
 export interface DeleteOptions extends CallOptions {
   /** The write fails with `Aborted` if the document has another version. */
   ifVersion?: string;
-  /** Waits until so many peers have stored the document too. */
+  /** Waits until this number of peers have stored the document too. */
   storedBy?: number;
 }
 
 export interface WriteOptions extends DeleteOptions {
   /**
-   * Writes a document that loses against whatever was written or deleted under its id, on any node. If this node knows
+   * Writes a default document: any write or delete of the same id, on any node, takes precedence. If this node knows
    * of such a write, nothing happens and the version is empty.
    */
   asDefault?: boolean;
   /** The write fails with `Aborted` if the document exists. */
   ifAbsent?: boolean;
-  /** The document expires after so many seconds unless it is written again. */
+  /** The document expires after this number of seconds unless it is written again. */
   ttlSeconds?: number;
 }
 
@@ -80,7 +80,7 @@ export type Edit = Pick<WriteOptions, "asDefault" | "ifAbsent" | "ifVersion" | "
 
 /** Rounds up, since 0 means no expiry. */
 export function seconds(ttl = 0): number {
-  if (!(ttl >= 0 && ttl < Infinity)) throw invalid(`ttlSeconds: ${ttl} is no number of seconds from 0`);
+  if (!(ttl >= 0 && ttl < Infinity)) throw invalid(`ttlSeconds: ${ttl} is not a non-negative number of seconds`);
   return Math.ceil(ttl);
 }
 
@@ -116,7 +116,7 @@ function updateMessage(changes: Changes): api.Update {
     mergeJson: changes.merge === undefined ? undefined : encode(changes.merge),
     increments: byPath(changes.increment).map(({ path, value }) => {
       const isExact = typeof value === "bigint" ? BigInt.asIntN(64, value) === value : Number.isSafeInteger(value);
-      if (!isExact) throw invalid(`${path}: the increment ${value} is no integer of 64 bits, or has lost digits`);
+      if (!isExact) throw invalid(`${path}: the increment ${value} is not a 64-bit integer, or has lost digits`);
       return { path, by: `${value}` };
     }),
     appends: byPath(changes.append).map(({ path, value }) => ({ path, json: encode(value, [path.slice(1)]) })),

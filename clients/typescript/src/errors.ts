@@ -49,5 +49,5 @@ export function invalid(message: string, cause?: unknown): PeatError {
 /** Refuses what the compiler would refuse, for callers in JavaScript: a misspelt condition must not be dropped. */
 export function checkOptions(options: object, known: string[]): void {
   const unknown = Object.keys(options).find((name) => !known.includes(name));
-  if (unknown !== undefined) throw invalid(`${unknown} is none of the options ${known.join(", ")}`);
+  if (unknown !== undefined) throw invalid(`${unknown} is not one of the options ${known.join(", ")}`);
 }

@@ -9,7 +9,7 @@ export interface Options {
   api?: string;
   /** The token to send, or a function that returns the present one. */
   token?: string | (() => string | Promise<string>);
-  /** Time for a call, in which it waits for a node that is starting. Default: 10,000. */
+  /** The timeout of a call, which includes waiting for a node that is starting. Default: 10,000. */
   timeoutMs?: number;
 }
 
@@ -37,7 +37,7 @@ export class Fetch implements Transport {
     onSend();
     const request = { method, headers: authorized, signal, redirect: "error", cache: "no-store" } as const;
     const response = await fetch(this.api + path, { ...request, body: body as BodyInit }).catch((cause) => {
-      throw new Error("it is not reached, or its --api-cors-origin does not name this page", { cause });
+      throw new Error("it is unreachable, or its --api-cors-origin does not allow this page", { cause });
     });
     return {
       status: response.status,

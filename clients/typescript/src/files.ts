@@ -32,7 +32,7 @@ export interface PutFileOptions extends CallOptions {
   /** Default: the type of a `Blob`. */
   contentType?: string;
   priority?: "bulk" | "low" | "routine" | "priority" | "critical";
-  /** The nodes that fetch the file unasked. */
+  /** The nodes that fetch the file in advance. */
   targets?: string[];
   /** The file expires after this time. */
   ttlSeconds?: number;
@@ -45,7 +45,7 @@ export interface PutFileOptions extends CallOptions {
 export interface GetFileOptions extends CallOptions {
   /** The first byte to read. */
   offset?: number;
-  /** The most bytes to read. */
+  /** The maximum number of bytes to read. */
   length?: number;
   /** The hash that the whole file must have, so that several ranges are of the same content. */
   sha256?: string;
@@ -69,7 +69,7 @@ function path(name: string): string {
 export async function put(node: Node, name: string, content: Content, options: PutFileOptions): Promise<FileInfo> {
   checkOptions(options, ["contentType", "priority", "targets", "ttlSeconds", "sha256", ...CALL_OPTIONS]);
   if (!(content instanceof Uint8Array || content instanceof Blob || Symbol.asyncIterator in Object(content))) {
-    throw invalid("content: it is none of Uint8Array, Blob and an asynchronous iterable of Uint8Array");
+    throw invalid("content: it must be a Uint8Array, a Blob or an asynchronous iterable of Uint8Array");
   }
   const { priority = "", targets = [], sha256 = "", signal, timeoutMs = Infinity } = options;
   const query = new URLSearchParams({ priority, sha256, ttl: `${seconds(options.ttlSeconds) || ""}` });
@@ -104,7 +104,7 @@ export async function* get(node: Node, name: string, options: GetFileOptions): A
   const { length = Number.MAX_SAFE_INTEGER, onProgress, signal, timeoutMs = Infinity } = options;
   let { offset = 0, sha256 } = options;
   if (!Number.isSafeInteger(offset) || !Number.isSafeInteger(length) || offset < 0 || length < 1) {
-    throw invalid("a range needs a whole offset from 0 and a whole length from 1");
+    throw invalid("offset must be a non-negative integer, and length a positive integer");
   }
   let [end, deadline] = [offset + length, Date.now() + timeoutMs];
   while (true) {

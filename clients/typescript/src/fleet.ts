@@ -30,7 +30,7 @@ export interface Command {
   id?: string;
 }
 
-/** What became of a command. */
+/** The outcome of a command. */
 export interface Result {
   /** `EXECUTING`, `COMPLETED` or `FAILED`. */
   state: string;
@@ -39,7 +39,7 @@ export interface Result {
   output?: Json;
 }
 
-/** Leaves out documents in another form. */
+/** Skips malformed documents. */
 export async function members(
   platforms: AsyncIterable<Document>,
   deployments: AsyncIterable<Document>,

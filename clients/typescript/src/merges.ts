@@ -44,7 +44,7 @@ export async function setRules(
   options: CallOptions,
 ): Promise<void> {
   const mergeRules = Object.entries(rules).map(([name, rule]) => {
-    if (!RULES.includes(rule)) throw invalid(`${name}: ${rule} is none of the rules ${RULES.join(", ")}`);
+    if (!RULES.includes(rule)) throw invalid(`${name}: ${rule} is not one of the rules ${RULES.join(", ")}`);
     return { path: pointer(name), kind: `MERGE_RULE_KIND_${rule.toUpperCase()}` as api.MergeRuleKind };
   });
   const config = await policy(sidecar, collection, options);
@@ -52,7 +52,7 @@ export async function setRules(
   if (summary(config.mergeRules) === summary(mergeRules)) return;
   await sidecar.setCollectionConfig({ config: { ...config, mergeRules } }, options);
   if (mergeRules.length > 0 && !(await policy(sidecar, collection, options)).mergeRules) {
-    throw new PeatError("UNIMPLEMENTED", "the node is of an earlier release, which has no merge rules");
+    throw new PeatError("UNIMPLEMENTED", "the node runs an earlier release, which has no merge rules");
   }
 }
 

@@ -11,7 +11,7 @@ const MAX_SILENCE_MS = 75_000;
 const REPEATABLE = ["collection", "docId", "putJson", "mergeJson", "delete", "ttlSecs"];
 
 export interface CallOptions {
-  /** Cancels the call, which then throws the signal's reason. A write may have been made all the same. */
+  /** Cancels the call, which then throws the signal's reason. A write may still have been applied. */
   signal?: AbortSignal;
   /** Replaces the client's `timeoutMs`. Streams have it only to begin. */
   timeoutMs?: number;

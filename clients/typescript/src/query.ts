@@ -11,7 +11,7 @@ export type Query = api.SubscriptionQuery;
 
 type Comparable = number | bigint | string | Date;
 
-/** A field of documents. `lt`, `le`, `gt` and `ge` compare two numbers or two texts, and match nothing else. */
+/** A field of documents. `lt`, `le`, `gt` and `ge` compare two numbers or two strings, and match nothing else. */
 export interface Field {
   /** As a JSON Pointer. */
   path: string;
@@ -53,7 +53,7 @@ export function not(query: Query): Query {
 }
 
 export interface ListOptions extends CallOptions {
-  /** Only documents whose id begins so. The node reads no others. */
+  /** Selects the documents whose id begins with this prefix. The node reads no others. */
   prefix?: string;
   query?: Query;
   /** Names a field as `field` does. The result of `list` may then have 1,000 documents at most. Default: by id. */
@@ -65,7 +65,7 @@ export interface ListOptions extends CallOptions {
 export function checkList(options: ListOptions): void {
   checkOptions(options, ["prefix", "query", "orderBy", "descending", "limit", ...CALL_OPTIONS]);
   const { limit = 0 } = options;
-  if (!(Number.isInteger(limit) && limit >= 0)) throw invalid(`limit: ${limit} is no integer from 0`);
+  if (!(Number.isInteger(limit) && limit >= 0)) throw invalid(`limit: ${limit} is not a non-negative integer`);
 }
 
 /** Keeps the warning to one for each process. */
@@ -89,14 +89,14 @@ export async function* list(
       throw new PeatError("UNIMPLEMENTED", "this node ignores prefix, query and order: upgrade it");
     }
     if (page.leftOut && remaining > pageSize) {
-      throw new PeatError("OUT_OF_RANGE", `a node orders at most ${MAX_ITEMS} documents, and more match: set a limit`);
+      throw new PeatError("OUT_OF_RANGE", `a node sorts at most ${MAX_ITEMS} documents, and more match: set a limit`);
     }
     if (page.undecrypted) {
       console.warn(`peat: ${collection}: the node cannot decrypt ${page.undecrypted} documents for the query`);
     }
     if (page.partial && !hasWarnedOfPart) {
       hasWarnedOfPart = true;
-      const text = "the node holds only a part of the mesh (--hold), so this list and others may lack documents";
+      const text = "the node is a partial replica (--hold), so this list and others may lack documents";
       console.warn(`peat: ${collection}: ${text}`);
     }
     for (const { docId = "", jsonData = "", version = "" } of documents) {

@@ -22,7 +22,7 @@ import {
 export interface Options {
   /** `http://HOST:PORT`, `https://HOST:PORT` or `unix:///PATH`. Default: `PEAT_NODE_API`, or port 50051 on loopback. */
   api?: string;
-  /** PEM file with the authority of the node's certificate. Default: `PEAT_NODE_API_CA`. */
+  /** PEM file with the CA of the node's certificate. Default: `PEAT_NODE_API_CA`. */
   ca?: string;
   /** PEM file with the certificate to present. Default: `PEAT_NODE_API_CERT`. */
   cert?: string;
@@ -30,7 +30,7 @@ export interface Options {
   key?: string;
   /** File with the token to send. Default: `PEAT_NODE_API_TOKEN_FILE`. */
   tokenFile?: string;
-  /** Time for a call, in which it waits for a node that is starting. Default: 10,000. */
+  /** The timeout of a call, which includes waiting for a node that is starting. Default: 10,000. */
   timeoutMs?: number;
 }
 
@@ -100,11 +100,11 @@ export class Sockets implements Transport {
     return { authorization: `Bearer ${token}` };
   }
 
-  /** Trusts only the authorities of the file. All files may change at any time. */
+  /** Trusts only the CAs in the file. All files may change at any time. */
   #tls(): SecureContextOptions {
     if (!this.#address.isTls) return {};
     if (!this.#ca) {
-      throw invalid("ca: needed with https://: the certificate of the authority that signed the node's, PEM");
+      throw invalid("ca: needed with https://: name the PEM file of the CA that signed the node's certificate");
     }
     const cert = this.#cert ? read("cert", this.#cert) : undefined;
     const key = this.#key ? read("key", this.#key) : undefined;

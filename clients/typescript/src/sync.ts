@@ -1,4 +1,4 @@
-/** The first sync of a node, and the state of its sync. */
+/** The initial sync of a node, and the state of its sync. */
 
 import type * as api from "./api.js";
 import { invalid, PeatError, Unavailable } from "./errors.js";
@@ -15,7 +15,7 @@ export interface Peer {
   isConnected: boolean;
   isUpToDate: boolean;
   lastSeen?: Date;
-  /** Two nodes have its key. */
+  /** The peer has a duplicate identity: two nodes use its key. */
   hasClone: boolean;
 }
 
@@ -47,22 +47,24 @@ export interface SyncState {
   unsentAgeSeconds: number;
   /** Absent without unsent documents, or if the node reports none. */
   unsentReason?: UnsentReason;
-  /** Absent if the node is in no site, or is of an earlier release. */
+  /** Absent if the node is not in a site, or runs an earlier release. */
   notAtHub?: NotAtHub;
   peers: Peer[];
-  /** The entries of `--hold`. None if the node holds everything. */
+  /** The entries of `--hold`. Empty for a full replica. */
   hold: string[];
-  /** A connected peer holds all that the node holds. */
+  /** A connected peer replicates all documents that this node replicates. */
   isCovered: boolean;
 }
 
-/** The state once it is done, or after `timeoutMs`. Until then it also waits for a node that is away. */
+/**
+ * The state once the initial sync is done, or after `timeoutMs`. Until then it also waits for a node that is offline.
+ */
 export async function awaitFirstSync(
   node: api.NodeClient,
   timeoutMs: number,
   options: CallOptions,
 ): Promise<api.FirstSync | undefined> {
-  if (!(timeoutMs >= 0)) throw invalid(`timeoutMs: ${timeoutMs} is no number from 0`);
+  if (!(timeoutMs >= 0)) throw invalid(`timeoutMs: ${timeoutMs} is not a non-negative number`);
   const deadline = Date.now() + timeoutMs;
   while (true) {
     const wait = Math.min(Math.max(deadline - Date.now(), 0), MAX_WAIT_MS) / 1000;
@@ -79,7 +81,7 @@ export async function syncState(node: api.NodeClient, options: CallOptions): Pro
   const answer = await node.peers({}, options);
   const { firstSync, unsentDocuments = 0, oldestUnsent, notAtHub, peers = [], absentPeers = [] } = answer;
   if (!firstSync) {
-    const reason = "the node is of an earlier release, which does not know the state of its sync";
+    const reason = "the node runs an earlier release, which does not report its sync state";
     throw new PeatError("UNIMPLEMENTED", reason);
   }
   return {

@@ -43,7 +43,7 @@ export interface Address {
 export function parseAddress(api: string): Address {
   const match = ADDRESS.exec(api);
   if (!match || Number(match[3] ?? 0) > 65535) {
-    throw invalid(`api: '${api}' is none of http://HOST:PORT, https://HOST:PORT and unix:///PATH`);
+    throw invalid(`api: '${api}' is not one of http://HOST:PORT, https://HOST:PORT or unix:///PATH`);
   }
   const [, scheme = "", name = "localhost", port, socketPath] = match;
   return { isTls: scheme.toLowerCase() === "https", host: name.replace(/^\[|\]$/g, ""), port, socketPath };

@@ -11,7 +11,7 @@ import { type ConnectionEvent, type Event, Follower, watch } from "./watch.js";
 export interface ViewState<T = Json> {
   documents: Document<T>[];
   isCurrent: boolean;
-  /** The node holds only a part of what is selected (`--hold`). */
+  /** The node is a partial replica (`--hold`) that may lack selected documents. */
   isPartial?: true;
 }
 

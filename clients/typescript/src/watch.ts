@@ -1,4 +1,4 @@
-/** Follows documents over restarts of the node and broken connections. */
+/** Watches documents across restarts of the node and broken connections. */
 
 import * as api from "./api.js";
 import { Document } from "./documents.js";
@@ -40,7 +40,7 @@ export interface Deleted {
   id: string;
   token: string;
   isUnmatched?: true;
-  /** It is gone from the part that the node holds (`--hold`), and may still exist in the mesh. */
+  /** The document has left this partial replica (`--hold`), and may still exist in the mesh. */
   partial?: true;
 }
 
@@ -48,7 +48,7 @@ export interface Deleted {
 export interface SnapshotComplete {
   type: "snapshotComplete";
   token: string;
-  /** The node holds only a part of what is watched (`--hold`). */
+  /** The node is a partial replica (`--hold`) that may lack watched documents. */
   partial?: true;
 }
 
@@ -62,7 +62,7 @@ export interface WatchOptions {
   after?: string;
   /** A `Query`. A document that stops matching it is reported as deleted. */
   query?: object;
-  /** Only documents whose id begins so. */
+  /** Selects the documents whose id begins with this prefix. */
   prefix?: string;
   /** Ends the watch. */
   signal?: AbortSignal;
@@ -143,7 +143,7 @@ async function firstSync(node: Node, timeoutMs: number, { signal }: Timer): Prom
     return await awaitFirstSync(new api.NodeClient(node), timeoutMs, { signal });
   } catch (error) {
     if (error instanceof Unavailable || !(error instanceof PeatError)) throw error;
-    // The node is of an earlier release, or refuses the caller. The stream reports the latter.
+    // The node runs an earlier release, or refuses the caller. The stream reports the latter.
     return "FIRST_SYNC_DONE";
   }
 }
@@ -151,9 +151,9 @@ async function firstSync(node: Node, timeoutMs: number, { signal }: Timer): Prom
 /** What the reader of a watch knows. */
 class Reader {
   snapshot = 0;
-  /** The node could not resume, and no snapshot after its first sync has shown yet what is gone. */
+  /** The node could not resume, and no snapshot after its initial sync has shown yet what is gone. */
   isDoubtful = false;
-  /** The present stream began before the first sync, so its snapshot may lack documents. */
+  /** The present stream began before the initial sync, so its snapshot may lack documents. */
   isEarly = false;
   /** Its documents, each with the number of the last snapshot that had it. */
   readonly #known = new Map<string, { collection: string; id: string; snapshot: number }>();

@@ -47,7 +47,7 @@ test("a misspelt option is refused", async () => {
     client.sendCommand({ target: "*", type: "restart", ttl: 1 }),
     next(client.list("t", { where: {} })),
     next(client.watch(["t"], { where: {} })),
-  ].map((call) => assert.rejects(call, /(ifNotExists|ttl|where) is none of the options/))) {
+  ].map((call) => assert.rejects(call, /(ifNotExists|ttl|where) is not one of the options/))) {
     await call;
   }
 });

@@ -113,7 +113,7 @@ test("an update is made whole or refused", async (t) => {
 });
 
 test("an address is refused", async () => {
-  for (const api of CASES["refused addresses"]) await assertRefused("is none of", async () => new peat.Client({ api }));
+  for (const api of CASES["refused addresses"]) await assertRefused("is not one of", async () => new peat.Client({ api }));
 });
 
 test("a heartbeat is stored or refused", async (t) => {

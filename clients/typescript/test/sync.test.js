@@ -136,8 +136,8 @@ test("merge rules keep the rest of the policy", async (t) => {
     assert.deepEqual(effective, before.effective);
     assert.deepEqual(config.mergeRules, [{ path: "/at", kind: "MERGE_RULE_KIND_WHOLE" }]);
   }
-  await assert.rejects(client.setMergeRules("t", { at: "sum" }), /at: sum is none of the rules/);
-  await assert.rejects(client.update("t", "a", { increments: { count: 1 } }), /increments is none of the options/);
+  await assert.rejects(client.setMergeRules("t", { at: "sum" }), /at: sum is not one of the rules/);
+  await assert.rejects(client.update("t", "a", { increments: { count: 1 } }), /increments is not one of the options/);
 });
 
 test("the sync state has the writes that the hub lacks", async (t) => {
@@ -177,7 +177,7 @@ test("a node that holds less says so", async (t) => {
   while (!state?.isPartial) state = await next(view);
   assert.equal(state.documents.length, 1);
   for (const _ of [1, 2]) assert.equal((await all(client.list("logs"))).length, 1);
-  assert.equal(warn.mock.calls.filter((call) => call.arguments[0].includes("holds only a part")).length, 1);
+  assert.equal(warn.mock.calls.filter((call) => call.arguments[0].includes("is a partial replica")).length, 1);
   await waitFor("a covering peer", async () => (await client.syncState()).isCovered);
   assert.deepEqual((await client.syncState()).hold, ["*:aurora"]);
 });

@@ -1,4 +1,4 @@
-# A volume for the store of the mesh. The cluster of the demo has no StorageClass that would make one.
+# A volume for the store of the mesh. The cluster of the demo has no StorageClass that would provision one.
 apiVersion: v1
 kind: PersistentVolume
 metadata:

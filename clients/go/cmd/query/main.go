@@ -1,4 +1,4 @@
-// Command query prints the agents of the mesh as a node knows them.
+// Command query prints the agents of the mesh from a node's replica.
 package main
 
 import (
@@ -16,7 +16,7 @@ import (
 
 func main() {
 	node := program.NodeFlag()
-	program.Main("[FLAGS]\n\nPrints the agents of the mesh and their deployments, as a node knows them.", 0, func(ctx context.Context, _ []string) error {
+	program.Main("[FLAGS]\n\nPrints the agents of the mesh and their deployments, from a node's replica.", 0, func(ctx context.Context, _ []string) error {
 		client, err := peat.New(peat.Config{Address: *node})
 		if err != nil {
 			return err

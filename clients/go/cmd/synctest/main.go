@@ -1,4 +1,4 @@
-// Command synctest checks that documents cross between two nodes, both ways.
+// Command synctest checks that documents replicate between two nodes, in both directions.
 package main
 
 import (
@@ -14,7 +14,7 @@ import (
 const collection = "synctest"
 
 func main() {
-	program.Main("[FLAGS] ADDRESS ADDRESS\n\nChecks that documents cross between two nodes, both ways.", 2, func(ctx context.Context, addresses []string) error {
+	program.Main("[FLAGS] ADDRESS ADDRESS\n\nChecks that documents replicate between two nodes, in both directions.", 2, func(ctx context.Context, addresses []string) error {
 		var clients [2]*peat.Client
 		for i, address := range addresses {
 			var err error

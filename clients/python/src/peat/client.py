@@ -29,10 +29,10 @@ class Client:
     """A client of the node beside your program. Threads may share it.
 
     `api` is `http://HOST:PORT`, `https://HOST:PORT` or `unix:///PATH`. `ca`, `cert`, `key` and `token_file` name files:
-    the authority of the node's certificate, a certificate to present, its key, and a token to send. What you leave out
-    comes from the variables `PEAT_NODE_API`, `PEAT_NODE_API_CA`, `_CERT`, `_KEY` and `_TOKEN_FILE`.
+    the CA of the node's certificate, a certificate to present, its key, and a token to send. Omitted settings come from
+    the environment variables `PEAT_NODE_API`, `PEAT_NODE_API_CA`, `_CERT`, `_KEY` and `_TOKEN_FILE`.
 
-    A call takes up to `timeout` seconds, in which it waits for a node that is starting. `node` and `sidecar` have
+    A call times out after `timeout` seconds. Until then it waits for a node that is starting. `node` and `sidecar` have
     every call of the API.
     """
 
@@ -63,7 +63,7 @@ class Client:
     def get_many(self, collection: str, ids: Iterable[str]) -> Sequence[Document | None]:
         """Reads any number of documents in few calls. The result has None for each id without a document."""
         if isinstance(ids, str):
-            raise TypeError("get_many takes a list of ids, not a text")
+            raise TypeError("get_many takes a list of ids, not a string")
         return documents.read(self.node, collection, [*ids])
 
     def merge(
@@ -81,10 +81,10 @@ class Client:
         """Sets some fields of a document and removes those that are None. Creates the document if there is none.
 
         Returns the new version. Raises `Aborted` if the document exists (`if_absent`) or has another version
-        (`if_version`). The document expires after `ttl` seconds unless it is written again. `stored_by` waits until so
-        many peers have stored it too.
+        (`if_version`). The document expires after `ttl` seconds unless it is written again. `stored_by` waits until
+        this number of peers have stored it too.
 
-        `as_default` writes a document that loses against whatever was written or deleted under its id, on any node.
+        `as_default` writes a default document: any write or delete of the same id, on any node, takes precedence.
         If this node knows of such a write, nothing happens and the version is empty.
         """
         edit = Merge(collection, id, fields, as_default=as_default, if_absent=if_absent, if_version=if_version, ttl=ttl)
@@ -102,7 +102,7 @@ class Client:
         ttl: float = 0,
         stored_by: int = 0,
     ) -> str:
-        """Creates a document from a dict or dataclass, or replaces it: also what others have just written.
+        """Creates a document from a dict or dataclass, or replaces it, including concurrent changes.
 
         Has the options of `merge`.
         """
@@ -124,7 +124,7 @@ class Client:
         """Merges fields, adds to counters and appends an element to lists: all or none, and without a read.
 
         Fields are named as for `field`. A counter needs its rule from `set_merge_rules`. The update is sent only once:
-        after `Unavailable` it may have been made or not.
+        after `Unavailable` it may or may not have been applied.
         """
         edit = Update(collection, id, merge=merge, increment=increment, append=append, if_version=if_version, ttl=ttl)
         return self._write(edit, stored_by)
@@ -140,7 +140,7 @@ class Client:
         return result
 
     def write_many(self, edits: Iterable[Edit], *, stored_by: int = 0) -> Sequence[str]:
-        """Makes any number of edits in few calls, and returns their versions.
+        """Applies any number of edits in few calls, and returns their versions.
 
         Not atomic: an edit that fails does not stop the others. `BatchError` then has the result of each.
         """
@@ -154,26 +154,26 @@ class Client:
         return [result for result in results if isinstance(result, str)]
 
     def set_merge_rules(self, collection: str, rules: Mapping[str, MergeRule]) -> None:
-        """Replaces the merge rules of a collection on every node, and keeps the rest of its policy.
+        """Replaces the merge rules of a collection on every node, and keeps its other settings.
 
-        Fields are named as for `field`, with `*` for any one name. Call `wait_first_sync` before: a new node does not
-        have the policy of the mesh yet, and would replace it.
+        Fields are named as for `field`, with `*` for any one name. Call `wait_first_sync` first: a new node does not
+        have the collection's settings yet, and would overwrite them.
         """
         merges.set_rules(self.sidecar, collection, rules)
 
     def conflicts(self, collection: str, id: str) -> Sequence[Conflict]:
-        """Reads the concurrent writes that lost in a document. The next write of a field settles its conflicts."""
+        """Reads the concurrent writes that lost in a document. The next write of a field resolves its conflicts."""
         return merges.conflicts(self.node, collection, id)
 
     def wait_first_sync(self, timeout: float) -> bool:
-        """Waits until a new node has the documents of the mesh. Returns False if it has not after `timeout` seconds.
+        """Waits until a new node has the documents of the mesh. Returns False after `timeout` seconds.
 
-        A node without peers never has.
+        A node without peers never completes its initial sync.
         """
         return sync.await_first_sync(self.node, timeout) == "FIRST_SYNC_DONE"
 
     def sync_state(self) -> SyncState:
-        """Reads what the node has not sent yet, and whether its peers are up to date."""
+        """Reports the node's unsent writes, and whether its peers are up to date."""
         return sync.sync_state(self.node)
 
     def list(
@@ -203,7 +203,7 @@ class Client:
         descending: bool = False,
         limit: int | None = None,
     ) -> View:
-        """Follows the result of `list`."""
+        """Yields the result of `list`, and again whenever it changes."""
         selection = Selection(collection, prefix, query, order_by, descending, limit)
         return View(self.watch(collection, prefix=prefix, query=query, connection_events=True), selection)
 
@@ -230,7 +230,7 @@ class Client:
     def watch(
         self, *collections: str, after: str = "", query: Any = None, prefix: str = "", connection_events: bool = False
     ) -> Watch[Any]:
-        """Follows some collections, or all.
+        """Watches some collections, or all.
 
         `after` is the token of an earlier event to continue from. `query` and `prefix` select documents; one that stops
         matching is reported as deleted. `connection_events` adds `Connected` and `Lost`; without it, the watch logs a
@@ -262,7 +262,7 @@ class Client:
 
         `content` is bytes, a path, an open binary file or an iterable of bytes. If it fails, or does not have the hash
         `sha256`, nothing is stored. `priority` is `bulk`, `low`, `routine`, `priority` or `critical`. The nodes in
-        `targets` fetch the file unasked. It expires after `ttl` seconds.
+        `targets` fetch the file in advance. It expires after `ttl` seconds.
         """
         query = {"priority": priority, "to": targets, "ttl": documents.seconds(ttl) or "", "sha256": sha256}
         return files.put(self._node, name, content, content_type, query)
@@ -280,7 +280,7 @@ class Client:
         """Waits until the node has the whole file, and yields its bytes, or at most `length` from `offset` on.
 
         `progress` is called about once a second while the node fetches the file, and when it has it. Raises
-        `Unavailable` if no bytes come for `timeout` seconds. A transfer that breaks off continues where it stopped.
+        `Unavailable` if no bytes come for `timeout` seconds. An interrupted transfer resumes where it stopped.
         Raises `Aborted` if the file was replaced meanwhile, or does not have the hash `sha256`.
         """
         return files.get(self._node, name, offset, length, sha256, progress, timeout)
@@ -320,7 +320,7 @@ class Client:
         `target` is the name of an agent, `*` for all, or `label:KEY=VALUE`. Agents that receive the command more than
         five minutes after `ttl` seconds do not execute it. With 0 it does not expire.
         """
-        # A site that holds only its part gets the ids that begin with its name, and those without a `:`.
+        # A site that is a partial replica receives the ids that begin with its name, and those without a `:`.
         prefix = "" if target in ("*", "") or target.startswith("label:") else target.split(":")[0] + ":"
         id, now, ttl = id or prefix + str(uuid.uuid4()), int(time.time()), documents.seconds(ttl)
         command = {
@@ -334,7 +334,7 @@ class Client:
         return id
 
     def result(self, agent: str, id: str) -> Result:
-        """Reads what became of a command on an agent. Raises `NotFound` if the agent has not begun."""
+        """Reads the outcome of a command on an agent. Raises `NotFound` if the agent has not begun."""
         result = self.get(RESULTS, f"{agent}:{id}").value
         return Result(result.get("state", ""), result.get("reason", ""), result.get("output"))
 
@@ -355,4 +355,4 @@ class Client:
                 result = None
             yield result if result and result.state not in ("PENDING", "EXECUTING") else None
             if time.monotonic() >= deadline:
-                raise Error("DEADLINE_EXCEEDED", f"{agent} has not ended the command {id} within {timeout} s")
+                raise Error("DEADLINE_EXCEEDED", f"{agent} has not finished the command {id} within {timeout} s")

@@ -192,7 +192,7 @@ class CommandLoop:
         """Writes the state also into a command that is for this agent alone, where its sender may look."""
         if command.target != self._agent:
             return
-        # A write without it would end the expiry.
+        # A write without it would cancel the expiry.
         ttl = min(max(command.expires_at + KEPT - int(time.time()), 1), MAX_TTL) if command.expires_at > 0 else 0
         try:
             # Without the condition, the write would bring back a command that was deleted meanwhile.
@@ -211,7 +211,7 @@ class CommandLoop:
         return f"{self._agent}:{command}"
 
     def _insist(self, call: Callable[[], T], waits_for_space: bool = True) -> T:
-        """Makes a call, however long the node is away or its disk is full."""
+        """Makes a call, however long the node is offline or its disk is full."""
         tries, has_failed = pauses(longest=10), False
         while True:
             try:

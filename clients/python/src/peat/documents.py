@@ -97,7 +97,7 @@ Edit = Put | Merge | Update | Delete
 def seconds(ttl: float) -> int:
     """Rounds up, since 0 means no expiry."""
     if not 0 <= ttl < math.inf:
-        raise Error("INVALID_ARGUMENT", f"ttl: {ttl} is no number of seconds from 0")
+        raise Error("INVALID_ARGUMENT", f"ttl: {ttl} is not a non-negative number of seconds")
     return math.ceil(ttl)
 
 
@@ -130,7 +130,7 @@ def update_message(edit: Update) -> api.Update:
         result["mergeJson"] = encode(edit.merge)
     for name, by in (edit.increment or {}).items():
         if type(by) is not int or not -(2**63) <= by < 2**63:
-            raise InvalidValue("INVALID_ARGUMENT", f"{pointer(name)}: the increment {by!r} is no integer of 64 bits")
+            raise InvalidValue("INVALID_ARGUMENT", f"{pointer(name)}: the increment {by!r} is not a 64-bit integer")
         result["increments"].append({"path": pointer(name), "by": str(by)})
     for name, element in (edit.append or {}).items():
         result["appends"].append({"path": pointer(name), "json": encode(plain(element, (pointer(name)[1:],)))})

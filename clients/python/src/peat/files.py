@@ -100,7 +100,7 @@ def get(
     timeout: float,
 ) -> Generator[bytes, None, None]:
     if offset < 0 or (length is not None and length < 1):
-        raise Error("INVALID_ARGUMENT", "a range needs an offset from 0 and a length from 1")
+        raise Error("INVALID_ARGUMENT", "offset must be at least 0, and length at least 1")
     end, deadline = min(offset + (length or NO_END), NO_END), time.monotonic() + timeout
     while True:
         remaining = max(deadline - time.monotonic(), 0)

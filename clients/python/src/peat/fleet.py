@@ -27,7 +27,7 @@ class FleetMember:
 
 @dataclass(frozen=True)
 class Result:
-    """What became of a command: `state` is `EXECUTING`, `COMPLETED` or `FAILED`, and `reason` says why it failed."""
+    """The outcome of a command: `state` is `EXECUTING`, `COMPLETED` or `FAILED`, and `reason` says why it failed."""
 
     state: str
     reason: str
@@ -35,7 +35,7 @@ class Result:
 
 
 def members(platforms: Iterable[Document], deployments: Iterable[Document]) -> list[FleetMember]:
-    """Leaves out documents in another form."""
+    """Skips malformed documents."""
     now = time.time()
     found: dict[str, FleetMember] = {}
     for document in platforms:

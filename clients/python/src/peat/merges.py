@@ -50,7 +50,7 @@ def set_rules(sidecar: api.PeatSidecarClient, collection: str, rules: Mapping[st
     wanted: list[api.MergeRule] = []
     for name, rule in rules.items():
         if rule not in KINDS:
-            raise Error("INVALID_ARGUMENT", f"{name}: {rule} is none of the rules {', '.join(KINDS)}")
+            raise Error("INVALID_ARGUMENT", f"{name}: {rule} is not one of the rules {', '.join(KINDS)}")
         wanted.append({"path": pointer(name), "kind": KINDS[rule]})
     config = policy(sidecar, collection)
     present = config.get("mergeRules", [])
@@ -59,7 +59,7 @@ def set_rules(sidecar: api.PeatSidecarClient, collection: str, rules: Mapping[st
     config["mergeRules"] = wanted
     sidecar.set_collection_config({"config": config})
     if wanted and "mergeRules" not in policy(sidecar, collection):
-        raise Error("UNIMPLEMENTED", "the node is of an earlier release, which has no merge rules")
+        raise Error("UNIMPLEMENTED", "the node runs an earlier release, which has no merge rules")
 
 
 def policy(sidecar: api.PeatSidecarClient, collection: str) -> api.CollectionConfig:

@@ -49,8 +49,8 @@ class Node:
         self._timeout = timeout
         match = ADDRESS.fullmatch(self._api)
         if not match or int(match[3] or 0) > 65535:
-            forms = "http://HOST:PORT, https://HOST:PORT and unix:///PATH"
-            raise Error("INVALID_ARGUMENT", f"api: {self._api!r} is none of {forms}")
+            forms = "http://HOST:PORT, https://HOST:PORT or unix:///PATH"
+            raise Error("INVALID_ARGUMENT", f"api: {self._api!r} is not one of {forms}")
         scheme, host, port, self._path = match.groups()
         self._host, self._port = (host or "localhost").strip("[]"), int(port or 0)
         self._is_tls = scheme == "https"
@@ -212,9 +212,9 @@ class Node:
         return {"authorization": f"Bearer {token}"}
 
     def _tls(self) -> ssl.SSLContext:
-        """Trusts only the authorities of the file. All files may change at any time."""
+        """Trusts only the CAs in the file. All files may change at any time."""
         if not self._ca:
-            reason = "needed with https://: the certificate of the authority that signed the node's, PEM"
+            reason = "needed with https://: name the PEM file of the CA that signed the node's certificate"
             raise Error("INVALID_ARGUMENT", f"ca: {reason}")
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         with file_errors("ca", self._ca):

@@ -40,7 +40,7 @@ class Query:
 
 @dataclass(frozen=True)
 class Field:
-    """A field of documents. `lt`, `le`, `gt` and `ge` compare two numbers or two texts, and match nothing else."""
+    """A field of documents. `lt`, `le`, `gt` and `ge` compare two numbers or two strings, and match nothing else."""
 
     path: str
 
@@ -61,7 +61,7 @@ class Field:
 
     def is_in(self, values: Iterable[Any]) -> Query:
         if isinstance(values, str):
-            raise TypeError("is_in takes a list of values, not a text")
+            raise TypeError("is_in takes a list of values, not a string")
         return Query({"in": {"path": self.path, "values": [encode(value) for value in values]}})
 
     def exists(self) -> Query:
@@ -86,7 +86,7 @@ class Selection:
 
     def __post_init__(self) -> None:
         if self.limit is not None and not (isinstance(self.limit, int) and self.limit >= 0):
-            raise Error("INVALID_ARGUMENT", f"limit: {self.limit} is no integer from 0")
+            raise Error("INVALID_ARGUMENT", f"limit: {self.limit} is not a non-negative integer")
         if not isinstance(self.query, Query | None):
             raise Error("INVALID_ARGUMENT", "query: build it with `peat.field`")
 
@@ -107,13 +107,13 @@ def select(node: api.NodeClient, selection: Selection) -> Generator[Document, No
         if documents and "scanned" not in page and any(choice.values()):
             raise Error("UNIMPLEMENTED", "this node ignores prefix, query and order: upgrade it")
         if "leftOut" in page and remaining != size:
-            raise Error("OUT_OF_RANGE", f"a node orders at most {MAX_ITEMS} documents, and more match: set a limit")
+            raise Error("OUT_OF_RANGE", f"a node sorts at most {MAX_ITEMS} documents, and more match: set a limit")
         if "undecrypted" in page:
             log.warning("%s: the node cannot decrypt %s documents for the query", collection, page["undecrypted"])
         if "partial" in page and not has_warned_of_part.is_set():
             has_warned_of_part.set()
             log.warning(
-                "%s: the node holds only a part of the mesh (--hold), so this list and others may lack documents",
+                "%s: the node is a partial replica (--hold), so this list and others may lack documents",
                 collection,
             )
         for document in documents:

@@ -1,4 +1,4 @@
-"""The first sync of a node, and the state of its sync."""
+"""The initial sync of a node, and the state of its sync."""
 
 import time
 from collections.abc import Sequence
@@ -15,7 +15,7 @@ MAX_WAIT = 5
 
 @dataclass(frozen=True)
 class Peer:
-    """Another node. `name` is its `--node-id`, or empty. `has_clone`: two nodes have its key."""
+    """Another node. `name` is its `--node-id`, or empty. `has_clone` is true if two nodes use its key."""
 
     name: str
     endpoint_id: str
@@ -42,12 +42,12 @@ class SyncState:
     """`first_sync` is `ALONE`, `WAITING`, `RUNNING` or `DONE`.
 
     `unsent` counts the documents written here that no peer has confirmed, the oldest `unsent_age` seconds ago.
-    `hold` has the entries of `--hold`, and none if the node holds everything. `is_covered`: a connected peer holds all
-    of that.
+    `hold` has the entries of `--hold`, and is empty for a full replica. `is_covered` is true if a connected peer
+    replicates all documents that this node replicates.
 
     `unsent_reason` is `IN_TRANSIT`, `OFFLINE`, `SYNC_OFF`, `REFUSED_BY_POLICY`, `NOT_HELD`, `PEER_DISK_FULL`,
     `PEER_DISK_FAILED`, `CLOCK` or `EARLIER_RELEASE`. It is None without unsent documents, or if the node reports none.
-    `not_at_hub` is None if the node is in no site, or is of an earlier release.
+    `not_at_hub` is None if the node is not in a site, or runs an earlier release.
     """
 
     first_sync: str
@@ -61,7 +61,7 @@ class SyncState:
 
 
 def await_first_sync(node: api.NodeClient, timeout: float) -> api.FirstSync:
-    """The state once it is done, or after `timeout` seconds. Until then it also waits for a node that is away."""
+    """The state after the initial sync, or after `timeout` seconds. It also waits for a node that is offline."""
     deadline = time.monotonic() + timeout
     while True:
         wait = min(max(deadline - time.monotonic(), 0), MAX_WAIT)
@@ -77,7 +77,7 @@ def await_first_sync(node: api.NodeClient, timeout: float) -> api.FirstSync:
 def sync_state(node: api.NodeClient) -> SyncState:
     answer = node.peers()
     if "firstSync" not in answer:
-        raise Error("UNIMPLEMENTED", "the node is of an earlier release, which does not know the state of its sync")
+        raise Error("UNIMPLEMENTED", "the node runs an earlier release, which does not report its sync state")
     return SyncState(
         first_sync=answer["firstSync"].removeprefix("FIRST_SYNC_"),
         unsent=int(answer.get("unsentDocuments", 0)),

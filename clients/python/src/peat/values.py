@@ -49,7 +49,7 @@ def plain(value: Any, path: tuple[object, ...]) -> Any:
     if isinstance(value, Mapping):
         fields = {str(plain(key, path)): plain(each, (*path, key)) for key, each in value.items() if is_key(key)}
         if len(fields) < len(value):
-            raise invalid(path, "keys must be distinct texts or numbers")
+            raise invalid(path, "keys must be distinct strings or numbers")
         return fields
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return {each.name: plain(getattr(value, each.name), (*path, each.name)) for each in dataclasses.fields(value)}

@@ -16,7 +16,7 @@ class ViewState:
     documents: Sequence[Document]
     is_current: bool
     is_partial: bool = False
-    """The node holds only a part of what is selected (`--hold`)."""
+    """The node is a partial replica (`--hold`) that may lack selected documents."""
 
 
 class View(Iterator[ViewState]):

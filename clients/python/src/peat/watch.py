@@ -1,4 +1,4 @@
-"""Follows documents over restarts of the node and broken connections."""
+"""Watches documents across restarts of the node and broken connections."""
 
 import logging
 import threading
@@ -43,7 +43,7 @@ class Deleted:
     token: str
     is_unmatched: bool = False
     partial: bool = False
-    """It is gone from the part that the node holds (`--hold`), and may still exist in the mesh."""
+    """The document has left this partial replica (`--hold`), and may still exist in the mesh."""
 
 
 @dataclass(frozen=True)
@@ -52,7 +52,7 @@ class SnapshotComplete:
 
     token: str
     partial: bool = False
-    """The node holds only a part of what is watched (`--hold`)."""
+    """The node is a partial replica (`--hold`) that may lack watched documents."""
 
 
 @dataclass(frozen=True)
@@ -74,10 +74,10 @@ E_co = TypeVar("E_co", bound=Event | ConnectionEvent, covariant=True)
 
 
 class Watch(Iterable[E_co]):
-    """Yields every stored document, then `SnapshotComplete`, then every change, for ever.
+    """Yields every stored document, then `SnapshotComplete`, then every change, until it is closed.
 
     If the node cannot resume, the watch yields all documents again, and those that are gone as deleted. On a node with
-    a new store, the deletes and `SnapshotComplete` wait for the first sync.
+    a new store, the deletes and `SnapshotComplete` wait for the initial sync.
 
     To continue after a restart of your program, save the `token` of the last event that you have handled. If you get
     `SnapshotComplete` then, the node could not resume: forget documents that you have saved and did not get again.
@@ -92,9 +92,9 @@ class Watch(Iterable[E_co]):
         self._known: dict[tuple[str, str], int] = {}
         self._snapshot = 0
         self._is_complete = self._holds_part = False
-        # The node could not resume, and no snapshot after its first sync has shown yet what is gone.
+        # The node could not resume, and no snapshot after its initial sync has shown yet what is gone.
         self._is_doubtful = False
-        # The present stream began before the first sync, so its snapshot may lack documents.
+        # The present stream began before the initial sync, so its snapshot may lack documents.
         self._is_early = False
         self._scope = Scope()
 
@@ -149,7 +149,7 @@ class Watch(Iterable[E_co]):
         self.close()
 
     def _messages(self, has_synced: threading.Event) -> Iterator[api.WatchEvent | None]:
-        """One stream. If it is early, it breaks at the first sync and sets `has_synced` for the next."""
+        """One stream. If it is early, it breaks at the initial sync and sets `has_synced` for the next."""
         must_ask = self._is_doubtful and not has_synced.is_set()
         has_synced.clear()
         self._is_early = must_ask and self._scope.run(lambda: self._first_sync(0)) != "FIRST_SYNC_DONE"
@@ -180,7 +180,7 @@ class Watch(Iterable[E_co]):
         except Error as error:
             if isinstance(error, Unavailable) or error.code == "CANCELLED":
                 raise
-            # The node is of an earlier release, or refuses the caller. The stream reports the latter.
+            # The node runs an earlier release, or refuses the caller. The stream reports the latter.
             return "FIRST_SYNC_DONE"
 
     def _events(self, message: api.WatchEvent) -> Iterator[Event]:
