@@ -1,5 +1,5 @@
 # The few commands a newcomer needs. Every other job is a subcommand of `cargo xtask` (see `cargo xtask help`).
-.PHONY: demo demo-down test test-kind test-long test-disks test-release image lint docs check
+.PHONY: demo demo-down test test-kind test-long test-disks test-cgroup2 test-release image lint docs check
 
 demo: ## two real clusters and a machine that share documents through an outage
 	@sh xtask/src/prerequisites.sh demo
@@ -41,6 +41,7 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	PEAT_SITE_FAULTS=1 cargo xtask test --only pods --filter site_faults::
 	PEAT_SITES=$(SITES) cargo xtask test --only control-plane --filter all_sites_are_back
 	PEAT_KUBERNETES=compiled cargo xtask test --only pods --only chart --only control-plane
+	$(MAKE) test-cgroup2
 	$(MAKE) test-kind
 	$(MAKE) test-kind PEAT_KIND_VERSION=1.33.4
 	$(MAKE) test-release
@@ -61,6 +62,9 @@ test-disks: ## random faults of four nodes, whose disks are removed whenever `dr
 	  cd target/f2beaf90 && cargo build --locked --package peat-node --target-dir target --config profile.dev.debug=false; }
 	# Not by xtask, which would run a failed test again and report lost data as flaky.
 	cargo test --locked --workspace --features peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods --test mesh_faults removed_disks:: -- --show-output
+
+test-cgroup2: ## sidecar injection and the agent on cgroup v2, in an emulated virtual machine
+	cargo xtask cgroup2
 
 test-release: export PEAT_RELEASE = $(CURDIR)/target/test-release
 test-release: export PEAT_EARLIER ?= $(CURDIR)/target/4a55359

@@ -2,6 +2,7 @@
 
 mod bench;
 mod cargo;
+mod cgroup2;
 mod cluster;
 mod demo;
 mod generate;
@@ -34,6 +35,8 @@ enum Job {
     Cluster(cluster::Command),
     /// Runs every check and test that this machine can run, and prints a summary.
     Test(test::Args),
+    /// Runs sidecar injection and the agent on cgroup v2, in a virtual machine; needs root.
+    Cgroup2,
     /// Starts a local cluster with the chart, a mesh and pods that exchange documents; the cluster keeps running.
     Demo,
     /// Removes the cluster of the demo.
@@ -71,6 +74,7 @@ async fn main() -> Result<()> {
     match Args::parse().job {
         Job::Cluster(command) => cluster::run(command).await,
         Job::Test(args) => test::run(args).await,
+        Job::Cgroup2 => cgroup2::run().await,
         Job::Demo => demo::run().await,
         Job::DemoDown => demo::down().await,
         Job::Image(args) => image::run(args).await,

@@ -9,6 +9,7 @@ mod fleet;
 mod headquarters;
 mod init;
 mod kills;
+mod limits;
 mod podman;
 mod projects;
 mod registry;
