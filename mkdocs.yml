@@ -107,6 +107,7 @@ nav:
       - docs/reference/nodes.md
       - docs/reference/security.md
       - docs/reference/workloads.md
+      - docs/reference/images.md
       - docs/reference/orders.md
       - docs/reference/compatibility.md
       - Migration: docs/reference/migration.md

@@ -4,12 +4,14 @@ use super::CommandError;
 use super::manifest::Sources;
 use crate::runtime::compose::sender::service_images;
 use crate::runtime::mesh::{FILES, packing};
+use connectrpc::ErrorCode;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::spec::{MeshImage, Spec};
 use peat_cli::output::size;
 use peat_client::Client;
 use peat_client::files::PutOptions;
-use peat_images::{Archive, Reference, Version};
+use peat_client::images::{ImageOptions, Manifest};
+use peat_images::{Archive, Reference, Version, platform};
 use peat_proto::agent::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
 use peat_proto::agent::persys::agent::v1::ApplyWorkloadRequest;
 use peat_serve::shutdown::{AbortOn, on_signals};
@@ -30,7 +32,7 @@ pub(super) async fn put(
     // Fail before the long part if the node stores no files. Any other node refuses this put only for its hash.
     let wrong_hash = PutOptions { sha256: Some("0".repeat(64)), ..PutOptions::default() };
     let refusal = client.put_file(&format!("{FILES}probe"), &wrong_hash, futures::stream::empty()).await.err();
-    if let Some(error) = refusal.filter(|error| error.code != connectrpc::ErrorCode::InvalidArgument) {
+    if let Some(error) = refusal.filter(|error| error.code != ErrorCode::InvalidArgument) {
         return Err(error.into());
     }
 
@@ -121,10 +123,8 @@ impl Images<'_> {
         }
         let reference: Reference = name.parse().map_err(failed(name))?;
         let (label, digest) = match &reference.version {
-            // Any node can move a tag of the mesh, but no digest.
-            Version::Digest(hex) if !self.client.list_files(&(reference.path() + hex)).await?.is_empty() => {
-                ("sha256", hex.clone())
-            }
+            // A tag of the mesh may move, but no digest.
+            Version::Digest(hex) if self.pin(&reference).await? => ("sha256", hex.clone()),
             Version::Digest(_) => ("sha256", self.put_saved(name, platform, &reference).await?),
             Version::Tag(tag) => (tag.as_str(), self.put_saved(name, platform, &reference).await?),
         };
@@ -132,51 +132,79 @@ impl Images<'_> {
         Ok(self.done.entry(key).or_insert(in_mesh).clone())
     }
 
+    /// Keeps `image prune` from deleting an image of the mesh. False if the mesh does not have it.
+    async fn pin(&self, image: &Reference) -> Result<bool, CommandError> {
+        let name = image.to_string();
+        let pin = async { self.client.put_manifest(&name, self.client.get_manifest(&name).await?, &pinned()).await };
+        match pin.await {
+            Err(error) if error.code == ErrorCode::NotFound => return Ok(false),
+            // Such as a site that may give orders, and only read images.
+            Err(error) => {
+                note(format_args!("warning: cannot pin {name}, so it stays only while it has a tag: {error}"))
+            }
+            Ok(()) => {}
+        }
+        Ok(true)
+    }
+
     /// Returns the hash of the manifest.
     async fn put_saved(&self, name: &str, platform: &str, reference: &Reference) -> Result<String, CommandError> {
         let (id, platform) = local_image(name, platform).map_err(failed(name))?;
         note(format_args!("compressing {name} for {platform}"));
         let mut archive = save(&id, self.temporary).map_err(failed(name))?;
-        let image =
-            archive.images().map_err(failed(name))?.pop().ok_or_else(|| failed(name)("Docker has saved no image"))?;
-        let pinned = reference.with_digest(&image.manifest.sha256);
-        let known = self.client.list_files(&pinned.path()).await?.into_iter().filter(|file| file.state == "here");
-        let known: BTreeSet<_> = known.map(|file| file.sha256).collect();
-        for (file, blob) in image.files(reference).filter(|(_, blob)| !known.contains(&blob.sha256)) {
-            let (sha256, content_type) = (Some(blob.sha256.clone()), Some(blob.media_type.clone()));
-            let options = PutOptions { size: Some(blob.size), sha256, content_type, ..PutOptions::default() };
-            let content = packing::stream(File::open(&blob.path).map_err(failed(name))?);
-            self.client.put_file(&file, &options, content).await?;
+        // Docker's containerd store saves all platforms that it has of a name.
+        let image = archive.images().map_err(failed(name))?.pop().and_then(|image| image.for_platform(&platform));
+        let image = image.ok_or_else(|| failed(name)(lacks(&platform)))?;
+        let (repository, blobs) = (reference.repository.as_str(), image.blobs());
+        for blob in &blobs {
+            if !self.client.has_blob(repository, &blob.sha256).await? {
+                let content = packing::stream(File::open(&blob.path).map_err(failed(name))?);
+                self.client.put_blob(repository, (&blob.sha256, blob.size), content).await?;
+            }
         }
-        note(format_args!("put {pinned} into the mesh, {}", size(image.blobs.iter().map(|blob| blob.size).sum())));
-        Ok(image.manifest.sha256)
+        let bytes = std::fs::read(&image.manifest.path).map_err(failed(name))?.into();
+        let by_digest = reference.with_digest(&image.manifest.sha256).to_string();
+        let manifest = Manifest { media_type: image.manifest.media_type.clone(), bytes };
+        self.client.put_manifest(&by_digest, manifest, &pinned()).await?;
+        note(format_args!("put {by_digest} into the mesh, {}", size(blobs.iter().map(|blob| blob.size).sum())));
+        Ok(image.manifest.sha256.clone())
     }
 }
 
-/// The id and the platform of an image. It is pulled unless Docker has it for the platform that is asked for.
+fn pinned() -> ImageOptions {
+    ImageOptions { pin: true, ..ImageOptions::default() }
+}
+
+/// The id of an image, and the platform to take of it. It is pulled unless Docker shows it with that platform.
 fn local_image(name: &str, platform: &str) -> io::Result<(String, String)> {
     let default = std::env::var("DOCKER_DEFAULT_PLATFORM").unwrap_or_default();
-    let platform = if platform.is_empty() { &default } else { platform };
+    let platform = match if platform.is_empty() { &default } else { platform } {
+        architecture if !architecture.is_empty() && !architecture.contains('/') => format!("linux/{architecture}"),
+        platform => platform.to_owned(),
+    };
     let inspect = || {
         let format = "--format={{.Id}} {{.Os}}/{{.Architecture}}";
         let output = Command::new("docker").args(["image", "inspect", format, name]).output().map_err(no_docker)?;
         let text = String::from_utf8_lossy(&output.stdout);
-        let found = text.trim().split_once(' ').map(|(id, platform)| (id.to_owned(), platform.to_owned()));
-        let is_right =
-            |found: &str| platform.split('/').nth(1).is_none_or(|wanted| found.ends_with(&format!("/{wanted}")));
-        io::Result::Ok(found.filter(|(_, found)| is_right(found)))
+        io::Result::Ok(text.trim().split_once(' ').map(|(id, platform)| (id.to_owned(), platform.to_owned())))
     };
-    if let Some(found) = inspect()? {
-        return Ok(found);
+    let mut found = inspect()?;
+    if !found.as_ref().is_some_and(|(_, shown)| platform.is_empty() || platform::matches(shown, &platform)) {
+        let daemon = Command::new("docker").arg("version").stdout(Stdio::null()).status().map_err(no_docker)?;
+        if !daemon.success() {
+            return Err(no_docker(io::Error::other("its daemon does not answer")));
+        }
+        let flag = (!platform.is_empty()).then(|| format!("--platform={platform}"));
+        Command::new("docker").arg("pull").args(flag).arg(name).stdout(io::stderr()).status().map_err(no_docker)?;
+        // The containerd store goes on showing the platform of its host, so only the saved image tells.
+        found = inspect()?;
     }
-    let daemon = Command::new("docker").arg("version").stdout(Stdio::null()).status().map_err(no_docker)?;
-    if !daemon.success() {
-        return Err(no_docker(io::Error::other("its daemon does not answer")));
-    }
-    let flag = (!platform.is_empty()).then(|| format!("--platform={platform}"));
-    Command::new("docker").arg("pull").args(flag).arg(name).stdout(io::stderr()).status().map_err(no_docker)?;
-    let lacks = format!("nothing was sent: Docker on this machine has no such image {platform}");
-    inspect()?.ok_or_else(|| io::Error::other(lacks.trim_end()))
+    let (id, shown) = found.ok_or_else(|| io::Error::other(lacks(&platform)))?;
+    Ok((id, if platform.is_empty() { shown } else { platform }))
+}
+
+fn lacks(platform: &str) -> String {
+    format!("nothing was sent: Docker on this machine has no such image {platform}").trim_end().to_owned()
 }
 
 fn save(id: &str, temporary: &Path) -> io::Result<Archive> {

@@ -110,10 +110,10 @@ impl MeshSource {
         created.map_err(|error| durable::failure(folder.display(), &error))?;
         let (mut done, mut reported) = (0, None);
         loop {
-            let listed = client.list_files(prefix).await.map_err(refused)?;
+            let listed = client.list_held_files(prefix).await.map_err(refused)?;
             let (mut here, mut rest, mut searching, mut too_large) = (0, 0, None, None);
             let mut undescribed: BTreeSet<_> = missing.keys().cloned().collect();
-            for info in listed.into_iter().filter(|info| undescribed.remove(&info.name)) {
+            for info in listed.files.into_iter().filter(|info| undescribed.remove(&info.name)) {
                 // The node goes on with these by itself, also when space comes free.
                 let is_asked_for = ["fetching", "searching", "no-space"].contains(&info.state.as_str());
                 if !is_asked_for
@@ -133,6 +133,11 @@ impl MeshSource {
             }
             if missing.is_empty() {
                 return Ok(());
+            }
+            if let Some(name) = undescribed.first().filter(|_| listed.complete) {
+                let advice = "put an image that has it, and send the order again";
+                let text = format!("the image was put into the mesh without its {}: {advice}", missing[name].label);
+                return Err(Failure::new(Cause::InvalidSpec, text));
             }
             let obstacle = match (too_large, undescribed.first(), searching) {
                 (Some(name), ..) => {

@@ -20,6 +20,8 @@ use std::time::Duration;
 pub const PATH: &str = "/files";
 /// The header with [`FileInfo::state`].
 pub const STATE_HEADER: &str = "peat-file-state";
+/// The value of that header when the body is the last complete version, and not the newest.
+pub const PREVIOUS: &str = "previous";
 /// The header with [`FileInfo::bytes_here`], `/` and [`FileInfo::size`].
 pub const PROGRESS_HEADER: &str = "peat-file-progress";
 
@@ -62,6 +64,18 @@ pub struct FileInfo {
     pub bytes_here: u64,
     /// Whether it was put on this node, and no node that keeps all files has reported a copy.
     pub unconfirmed: bool,
+    /// The earlier version that this node can still serve, until the newest is here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous: Option<Previous>,
+}
+
+/// The last complete version of a file that has a newer one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Previous {
+    /// Its bytes.
+    pub size: u64,
+    /// Their hash in hexadecimal.
+    pub sha256: String,
 }
 
 /// A page of a list.
@@ -75,6 +89,9 @@ pub struct Page {
     /// Whether the node is a partial replica that may lack files with this prefix.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
+    /// Whether the prefix is the directory of an image, which has no other blobs than those of this list.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub complete: bool,
 }
 
 /// The metadata that a put sends with a file.
@@ -123,6 +140,8 @@ pub struct Download {
     pub sha256: String,
     /// How many bytes follow.
     pub bytes: u64,
+    /// Whether the file has a newer version, which has not arrived.
+    pub is_previous: bool,
     body: Incoming,
 }
 
@@ -156,15 +175,14 @@ impl Client {
         let query = [("priority", &options.priority), ("ttl", &ttl), ("sha256", &options.sha256)].into_iter();
         let query = query.filter_map(|(name, value)| Some((name, value.as_deref()?)));
         let query: Vec<_> = query.chain(options.targets.iter().map(|target| ("to", target.as_str()))).collect();
-        let mut request = self.request(Method::PUT, name, &query);
+        let mut request = self.request(Method::PUT, PATH, name, &query);
         for (header, value) in
             [(CONTENT_LENGTH, options.size.map(|size| size.to_string())), (CONTENT_TYPE, options.content_type.clone())]
         {
             request = value.into_iter().fold(request, |request, value| request.header(&header, value));
         }
-        let frames = content.map_ok(Frame::data).map_err(|error| ConnectError::aborted(error.to_string()));
         // A put has no time limit. Pings find out if the node is gone.
-        self.call(async { json(self.send(request, StreamBody::new(frames).boxed()).await?).await }).await
+        self.call(async { json(self.send(request, body_of(content)).await?).await }).await
     }
 
     /// Makes the node fetch a file, and waits at most `wait` for it. `resume`: the hash of a file that was read in part,
@@ -178,7 +196,31 @@ impl Client {
         wait: Duration,
         resume: Option<(&str, u64)>,
     ) -> Result<Fetched, CallError> {
-        let mut request = self.request(Method::GET, name, &[("wait", &format!("{}ms", wait.as_millis()))]);
+        self.download(name, &[], wait, resume).await
+    }
+
+    /// Like [`Self::get_file`], but if the file is not here after `wait`, gives its last complete version.
+    ///
+    /// # Errors
+    /// As [`Self::get_file`].
+    pub async fn get_file_or_previous(
+        &self,
+        name: &str,
+        wait: Duration,
+        resume: Option<(&str, u64)>,
+    ) -> Result<Fetched, CallError> {
+        self.download(name, &[("stale", "true")], wait, resume).await
+    }
+
+    async fn download(
+        &self,
+        name: &str,
+        query: &[(&str, &str)],
+        wait: Duration,
+        resume: Option<(&str, u64)>,
+    ) -> Result<Fetched, CallError> {
+        let time = format!("{}ms", wait.as_millis());
+        let mut request = self.request(Method::GET, PATH, name, &[query, &[("wait", &time)]].concat());
         if let Some((sha256, offset)) = resume {
             request = request.header(IF_MATCH, format!("\"{sha256}\"")).header(RANGE, format!("bytes={offset}-"));
         }
@@ -191,6 +233,7 @@ impl Client {
             (StatusCode::OK | StatusCode::PARTIAL_CONTENT, Some((_, size))) => Ok(Fetched::Here(Download {
                 sha256: header(ETAG.as_str()).unwrap_or_default().replace('"', ""),
                 bytes: size - resume.map_or(0, |(_, offset)| offset.min(size)),
+                is_previous: header(STATE_HEADER).is_some_and(|state| state == PREVIOUS),
                 body: response.into_body(),
             })),
             (StatusCode::SERVICE_UNAVAILABLE, Some((bytes_here, size))) => {
@@ -215,15 +258,15 @@ impl Client {
     /// # Errors
     /// The node refused the call, or did not answer.
     pub async fn list_held_files(&self, prefix: &str) -> Result<Page, CallError> {
-        let (mut files, mut next, mut partial) = (Vec::new(), Some(String::new()), false);
+        let (mut files, mut next, mut partial, mut complete) = (Vec::new(), Some(String::new()), false, false);
         while let Some(after) = next {
-            let request = self.request(Method::GET, "", &[("prefix", prefix), ("after", &after)]);
+            let request = self.request(Method::GET, PATH, "", &[("prefix", prefix), ("after", &after)]);
             let page = async { json::<Page>(self.send(request, full_body(Bytes::new())).await?).await };
             let page = self.start_stream(page).await?;
             files.extend(page.files);
-            (next, partial) = (page.next, page.partial);
+            (next, partial, complete) = (page.next, page.partial, page.complete);
         }
-        Ok(Page { files, next, partial })
+        Ok(Page { files, next, partial, complete })
     }
 
     /// Deletes a file on all nodes.
@@ -232,32 +275,36 @@ impl Client {
     /// `NotFound` if there is no such file. Also fails if the node refuses the call or does not answer.
     pub async fn delete_file(&self, name: &str) -> Result<(), CallError> {
         let delete = async {
-            let response = self.send(self.request(Method::DELETE, name, &[]), full_body(Bytes::new())).await?;
+            let response = self.send(self.request(Method::DELETE, PATH, name, &[]), full_body(Bytes::new())).await?;
             if response.status().is_success() { Ok(()) } else { Err(error(response).await) }
         };
         self.start_stream(delete).await
     }
 
-    fn request(&self, method: Method, name: &str, query: &[(&str, &str)]) -> Builder {
+    pub(crate) fn request(&self, method: Method, path: &str, name: &str, query: &[(&str, &str)]) -> Builder {
         let escape = |text| utf8_percent_encode(text, ESCAPED);
         let query: Vec<_> = query.iter().map(|(name, value)| format!("{name}={}", escape(value))).collect();
         let base = self.config.base_uri().to_string();
-        let uri = format!("{}{PATH}/{}?{}", base.trim_end_matches('/'), escape(name), query.join("&"));
+        let uri = format!("{}{path}/{}?{}", base.trim_end_matches('/'), escape(name), query.join("&"));
         let request = Request::builder().method(method).uri(uri);
         self.config.default_headers().iter().fold(request, |request, (name, value)| request.header(name, value))
     }
 
-    async fn send(&self, request: Builder, body: ClientBody) -> Result<Response<Incoming>, ConnectError> {
+    pub(crate) async fn send(&self, request: Builder, body: ClientBody) -> Result<Response<Incoming>, ConnectError> {
         let request = request.body(body).map_err(|error| ConnectError::invalid_argument(error.to_string()))?;
         self.connection.send(request).await
     }
 }
 
-async fn json<T: DeserializeOwned>(response: Response<Incoming>) -> Result<T, ConnectError> {
+pub(crate) fn body_of(content: impl Stream<Item = io::Result<Bytes>> + Send + Sync + 'static) -> ClientBody {
+    StreamBody::new(content.map_ok(Frame::data).map_err(|error| ConnectError::aborted(error.to_string()))).boxed()
+}
+
+pub(crate) async fn json<T: DeserializeOwned>(response: Response<Incoming>) -> Result<T, ConnectError> {
     if response.status().is_success() { parse(response).await } else { Err(error(response).await) }
 }
 
-async fn error(response: Response<Incoming>) -> ConnectError {
+pub(crate) async fn error(response: Response<Incoming>) -> ConnectError {
     if response.status() == StatusCode::PRECONDITION_FAILED {
         return ConnectError::aborted("the file was replaced while it was read");
     }
@@ -266,9 +313,12 @@ async fn error(response: Response<Incoming>) -> ConnectError {
 
 async fn parse<T: DeserializeOwned>(response: Response<Incoming>) -> Result<T, ConnectError> {
     let status = response.status();
+    serde_json::from_slice(&bytes(response).await?).map_err(|_| ConnectError::unknown(format!("HTTP error {status}")))
+}
+
+pub(crate) async fn bytes(response: Response<Incoming>) -> Result<Bytes, ConnectError> {
     let body = Limited::new(response.into_body(), crate::MAX_RESPONSE_BYTES).collect().await;
-    let body = body.map_err(|_| ConnectError::unavailable("failed to read response body"))?.to_bytes();
-    serde_json::from_slice(&body).map_err(|_| ConnectError::unknown(format!("HTTP error {status}")))
+    Ok(body.map_err(|_| ConnectError::unavailable("failed to read response body"))?.to_bytes())
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@
 mod address;
 mod error;
 pub mod files;
+pub mod images;
 pub mod lines;
 mod stream;
 mod tls;

@@ -7,7 +7,8 @@ use futures::future::BoxFuture;
 use http::{HeaderValue, Uri};
 use hyper_util::rt::TokioIo;
 use peat_files::tls::read_client_config;
-use peat_files::{FileError, FileSource, text, token};
+use peat_files::token::{self, Scope};
+use peat_files::{FileError, FileSource, text};
 use rustls::ClientConfig;
 use rustls_pki_types::{InvalidDnsNameError, ServerName};
 use std::fs::File;
@@ -18,12 +19,13 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// The `authorization` of every call, from the first token of `--api-token-file`; none without the flag.
+/// The `authorization` of every call, from the first token of `--api-token-file` that is not only for the registry; none without the flag.
 pub(crate) fn authorization(options: &Options) -> Result<Option<HeaderValue>, OptionsError> {
     let Some(path) = given(options.token_file.as_ref()) else { return Ok(None) };
     let wrong = |reason: &str| wrong("api-token-file", path, reason);
     let text = File::open(path).and_then(text::read).map_err(|error| wrong(&format!("cannot be read: {error}")))?;
-    let token = token::parse(&text).next().ok_or_else(|| wrong(token::MISSING))?.map_err(|reason| wrong(&reason))?;
+    let token = token::parse(&text).find(|line| !matches!(line, Ok((_, Scope::Pull | Scope::Push))));
+    let (token, _) = token.ok_or_else(|| wrong("has no token for the API"))?.map_err(|reason| wrong(&reason))?;
     let header = HeaderValue::from_str(&format!("Bearer {token}"));
     let mut header = header.map_err(|error| wrong(&error.to_string()))?;
     header.set_sensitive(true);

@@ -1,17 +1,22 @@
-//! Reads what `docker save` writes, and OCI image layouts.
+//! Reads what `docker save` and `helm package` write, and OCI image layouts.
 //!
 //! Docker saves layers uncompressed, which would more than double their bytes on a link. They are compressed here, always
-//! in the same way, so that two images still share them. Such an image keeps its id and gets a new manifest. Any other
-//! image keeps its digest.
+//! in the same way, so that two images still share them. Such an image keeps its id and gets a new manifest. Anything
+//! else keeps its bytes.
 
-use crate::name::{Reference, digest_hex};
+mod chart;
+mod layout;
+
+use crate::manifest::{MANIFEST_TYPE, MAX_JSON_BYTES};
+use crate::name::Reference;
+use crate::platform;
 use flate2::Compression;
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read};
 use std::path::{Path, PathBuf};
@@ -20,12 +25,6 @@ use tempfile::TempDir;
 const OCI: &str = "application/vnd.oci.image";
 const GZIP: &[u8] = b"\x1f\x8b";
 const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
-
-/// The largest manifest, as registries have it.
-pub const MAX_JSON_BYTES: u64 = 4 << 20;
-
-/// Most indexes above a manifest.
-pub const MAX_DEPTH: u32 = 3;
 
 /// A layer, configuration or manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,23 +39,54 @@ pub struct Blob {
     pub media_type: String,
 }
 
-/// An image, for one platform or several.
-#[derive(Debug)]
+/// An image for one platform or several, or another artifact.
+#[derive(Debug, Clone)]
 pub struct Image {
-    /// Its names in the archive.
+    /// Its full names in the archive.
     pub names: Vec<Reference>,
+    /// Its tag in a layout.
+    pub tag: Option<String>,
     /// Its manifest or index.
     pub manifest: Blob,
-    /// All that the manifest refers to, as far as the archive has it.
-    pub blobs: Vec<Blob>,
+    /// The platform of a container image.
+    pub platform: Option<String>,
+    /// The platforms that its index names, and the archive lacks.
+    pub lacks: Vec<String>,
+    /// The signatures, attestations and other referrers that are about it.
+    pub attachments: Vec<Self>,
+    /// The hash of the manifest that it is about.
+    subject: Option<String>,
+    /// Its configuration and layers.
+    blobs: Vec<Blob>,
+    /// The manifests of its index.
+    children: Vec<Self>,
 }
 
 impl Image {
-    /// Its blobs with their names in the mesh, in the repository of `name`. The manifest is the last, so that it never
-    /// stands for a part of an image.
-    pub fn files(&self, name: &Reference) -> impl Iterator<Item = (String, &Blob)> + use<'_> {
-        let folder = name.with_digest(&self.manifest.sha256).path();
-        self.blobs.iter().chain([&self.manifest]).map(move |blob| (format!("{folder}{}", blob.sha256), blob))
+    fn new(manifest: Blob) -> Self {
+        let (names, tag, platform, lacks, attachments, subject, blobs, children) = Default::default();
+        Self { names, tag, manifest, platform, lacks, attachments, subject, blobs, children }
+    }
+
+    /// All that its manifest refers to, as far as the archive has it, each blob once.
+    pub fn blobs(&self) -> Vec<&Blob> {
+        let inner = self.children.iter().flat_map(|child| child.blobs().into_iter().chain([&child.manifest]));
+        let mut seen = BTreeSet::new();
+        self.blobs.iter().chain(inner).filter(|blob| seen.insert(&blob.sha256)).collect()
+    }
+
+    /// The image for one platform: this one, or one of its index.
+    pub fn for_platform(self, wanted: &str) -> Option<Self> {
+        if self.children.is_empty() {
+            return self.platform.as_ref().is_none_or(|own| platform::matches(own, wanted)).then_some(self);
+        }
+        let is_candidate = |child: &Self| child.platform.is_some() || !child.children.is_empty();
+        self.children.into_iter().filter(is_candidate).find_map(|child| child.for_platform(wanted))
+    }
+
+    /// The hashes of its manifest, and of those below it.
+    fn hashes(&self) -> Box<dyn Iterator<Item = String> + '_> {
+        Box::new(self.children.iter().flat_map(Self::hashes).chain([self.manifest.sha256.clone()]))
     }
 }
 
@@ -64,6 +94,8 @@ impl Image {
 #[derive(Debug)]
 pub struct Archive {
     root: PathBuf,
+    /// The file that was unpacked, if it is compressed.
+    package: Option<PathBuf>,
     /// For what is unpacked or compressed.
     work: TempDir,
     /// Layers by the path of their uncompressed form.
@@ -91,9 +123,12 @@ impl Archive {
     /// Those of the file system, and of [`Archive::unpack`].
     pub fn open(path: &Path, temporary: &Path) -> io::Result<Self> {
         if !path.is_dir() {
-            return Self::unpack(File::open(path)?, temporary);
+            let mut file = BufReader::new(File::open(path)?);
+            let package = (path.is_file() && file.fill_buf()?.starts_with(GZIP)).then(|| path.to_owned());
+            return Ok(Self { package, ..Self::unpack(file, temporary)? });
         }
-        Ok(Self { root: path.canonicalize()?, work: TempDir::new_in(temporary)?, compressed: BTreeMap::new() })
+        let (root, work) = (path.canonicalize()?, TempDir::new_in(temporary)?);
+        Ok(Self { root, package: None, work, compressed: BTreeMap::new() })
     }
 
     /// Unpacks a tar file, which may be compressed by gzip.
@@ -111,7 +146,7 @@ impl Archive {
             }
             _ => invalid("it is no whole tar file. Unpack any compression but gzip first, as in `zstdcat FILE | …`"),
         })?;
-        Ok(Self { root, work, compressed: BTreeMap::new() })
+        Ok(Self { root, package: None, work, compressed: BTreeMap::new() })
     }
 
     /// All images of the archive.
@@ -119,29 +154,22 @@ impl Archive {
     /// # Errors
     /// If it has none, or one is damaged or lacks a blob.
     pub fn images(&mut self) -> io::Result<Vec<Image>> {
-        let json = |name| self.file(name).and_then(|path| read_json(&path));
-        let index = if self.root.join("index.json").exists() { json("index.json")? } else { Value::Null };
-        if let Some(manifests) = index["manifests"].as_array().filter(|manifests| !manifests.is_empty()) {
-            return manifests.iter().map(|descriptor| self.of_layout(descriptor)).collect();
+        let index = if self.root.join("index.json").exists() { self.json("index.json")? } else { Value::Null };
+        let is_saved = self.root.join("manifest.json").exists();
+        if let Some(entries) = index["manifests"].as_array().filter(|entries| !entries.is_empty()) {
+            let images = self.of_layout(entries)?.into_iter();
+            return images.map(|image| if is_saved { self.with_compressed_layers(image) } else { Ok(image) }).collect();
         }
-        if !self.root.join("manifest.json").exists() {
-            return Err(invalid("it has no image: use the output of `docker save` (not `export`), or an OCI layout"));
+        if !is_saved {
+            let chart = self.package.as_ref().map(|package| self.chart(package)).transpose()?.flatten();
+            let advice = "use the output of `docker save` (not `export`), an OCI layout, or a file of `helm package`";
+            return chart.map(|chart| vec![chart]).ok_or_else(|| invalid(format!("it has no image: {advice}")));
         }
-        let saved = Some(json("manifest.json")?).filter(Value::is_array);
+        let saved = Some(self.json("manifest.json")?).filter(Value::is_array);
         let saved =
             saved.ok_or_else(|| invalid("it is in skopeo's format `dir:`: copy the image to `oci:` instead"))?;
         let saved: Vec<Saved> = serde_json::from_value(saved)?;
         saved.into_iter().map(|saved| self.of_docker(saved)).collect()
-    }
-
-    fn of_layout(&mut self, descriptor: &Value) -> io::Result<Image> {
-        // The second is often only a tag.
-        let names = ["io.containerd.image.name", "org.opencontainers.image.ref.name"];
-        let mut names = names.into_iter().filter_map(|key| descriptor["annotations"][key].as_str());
-        let name = names.find(|name| name.contains([':', '/'])).map(parse_name).transpose()?;
-        let mut blobs = Vec::new();
-        let manifest = self.manifest(self.described(descriptor)?, &mut blobs, 0)?;
-        Ok(Image { names: name.into_iter().collect(), manifest, blobs })
     }
 
     fn of_docker(&mut self, saved: Saved) -> io::Result<Image> {
@@ -155,48 +183,40 @@ impl Archive {
             };
             blobs.push(self.compress(hashed(path, format!("{OCI}.layer.v1.tar{suffix}"))?)?);
         }
-        let descriptors: Vec<_> = blobs.iter().map(|blob| describe(json!({}), blob)).collect();
-        let media_type = format!("{OCI}.manifest.v1+json");
-        let manifest = json!({ "schemaVersion": 2, "mediaType": media_type, "config": descriptors[0], "layers": descriptors[1..] });
         let names = saved.repo_tags.iter().flatten().map(|name| parse_name(name)).collect::<io::Result<_>>()?;
-        Ok(Image { names, manifest: self.write_json(&manifest, media_type)?, blobs })
+        Ok(Image { names, ..self.image_of(blobs)? })
     }
 
-    /// Adds to `blobs` what a manifest or an index refers to. Returns it, with its layers compressed.
-    fn manifest(&mut self, blob: Blob, blobs: &mut Vec<Blob>, depth: u32) -> io::Result<Blob> {
-        let before = read_json(&verified(&blob)?.path)?;
-        let mut after = before.clone();
-        if let Some(manifests) = after.get_mut("manifests").and_then(Value::as_array_mut).filter(|_| depth < MAX_DEPTH)
-        {
-            let (mut has_platform, mut lack) = (false, invalid("an index names no image"));
-            for descriptor in manifests {
-                let mut found = Vec::new();
-                match self.described(descriptor).and_then(|inner| self.manifest(inner, &mut found, depth + 1)) {
-                    Ok(inner) => {
-                        // Attestations have this platform.
-                        has_platform |= descriptor["platform"]["os"] != "unknown";
-                        *descriptor = describe(descriptor.take(), &inner);
-                        blobs.extend(found.into_iter().chain([inner]));
-                    }
-                    // An engine saves only the platforms that it has pulled.
-                    Err(error) if error.kind() == ErrorKind::NotFound => lack = error,
-                    Err(error) => return Err(error),
-                }
-            }
-            if !has_platform {
-                return Err(lack);
-            }
-        } else {
-            blobs.push(self.described(&after["config"])?);
-            let layers = after.get_mut("layers").and_then(Value::as_array_mut).into_iter().flatten();
-            // Clients get a layer with addresses from there.
-            for descriptor in layers.filter(|descriptor| descriptor["urls"].is_null()) {
-                let layer = self.compress(self.described(descriptor)?)?;
-                *descriptor = describe(descriptor.take(), &layer);
-                blobs.push(layer);
+    /// Writes a manifest for a configuration and its layers.
+    fn image_of(&self, blobs: Vec<Blob>) -> io::Result<Image> {
+        let all: Vec<_> = blobs.iter().map(|blob| describe(json!({}), blob)).collect();
+        let manifest = json!({ "schemaVersion": 2, "mediaType": MANIFEST_TYPE, "config": all[0], "layers": all[1..] });
+        let platform = layout::platform_of(&blobs[0]);
+        Ok(Image { blobs, platform, ..Image::new(self.write_json(&manifest, MANIFEST_TYPE.to_owned())?) })
+    }
+
+    /// Compresses the layers of a container image, unless an index or a signature depends on its digest.
+    fn with_compressed_layers(&mut self, mut image: Image) -> io::Result<Image> {
+        if image.platform.is_none() || !image.attachments.is_empty() {
+            return Ok(image);
+        }
+        let mut layers = BTreeMap::new();
+        for blob in &mut image.blobs {
+            let compressed = self.compress(blob.clone())?;
+            if compressed != *blob {
+                layers.insert(format!("sha256:{}", std::mem::replace(blob, compressed.clone()).sha256), compressed);
             }
         }
-        if after == before { Ok(blob) } else { self.write_json(&after, blob.media_type) }
+        if !layers.is_empty() {
+            let mut manifest = read_json(&image.manifest.path)?;
+            for descriptor in manifest["layers"].as_array_mut().into_iter().flatten() {
+                if let Some(layer) = descriptor["digest"].as_str().and_then(|digest| layers.get(digest)) {
+                    *descriptor = describe(descriptor.take(), layer);
+                }
+            }
+            image.manifest = self.write_json(&manifest, image.manifest.media_type)?;
+        }
+        Ok(image)
     }
 
     fn compress(&mut self, layer: Blob) -> io::Result<Blob> {
@@ -222,13 +242,8 @@ impl Archive {
         hashed(path, media_type)
     }
 
-    /// The blob of a descriptor, in a layout.
-    fn described(&self, descriptor: &Value) -> io::Result<Blob> {
-        let fields = descriptor["digest"].as_str().and_then(digest_hex).zip(descriptor["mediaType"].as_str());
-        let (sha256, media_type) =
-            fields.ok_or_else(|| invalid("a manifest lacks a media type or a digest of SHA-256"))?;
-        let path = self.file(&format!("blobs/sha256/{sha256}"))?;
-        Ok(Blob { size: path.metadata()?.len(), path, sha256: sha256.to_owned(), media_type: media_type.to_owned() })
+    fn json(&self, name: &str) -> io::Result<Value> {
+        read_json(&self.file(name)?)
     }
 
     /// A file of the archive. A link must not lead out of it, or a file of this machine would reach the mesh.

@@ -1,7 +1,10 @@
-//! Container images as files of a mesh: their names, and the archives that they come in.
+//! Container images and other OCI artifacts: their names in a mesh, their manifests, and the archives that they come in.
 
 mod archive;
+mod manifest;
 mod name;
+pub mod platform;
 
-pub use archive::{Archive, Blob, Image, MAX_DEPTH, MAX_JSON_BYTES};
+pub use archive::{Archive, Blob, Image};
+pub use manifest::{INDEX_TYPE, Link, LinkKind, MAX_DEPTH, MAX_JSON_BYTES, Manifest, is_manifest_type};
 pub use name::{Entry, FOLDER, Reference, Repository, Version, digest_hex};

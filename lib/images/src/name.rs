@@ -2,11 +2,11 @@
 //!
 //! | file | has |
 //! |---|---|
-//! | `images/REPOSITORY:TAG` | the manifest that the tag stands for |
+//! | `images/REPOSITORY:TAG` | a tag: the manifest that it stands for |
+//! | `images/REPOSITORY@MANIFEST` | a pin: a manifest that stays without a tag |
 //! | `images/REPOSITORY@MANIFEST/BLOB` | each blob of that manifest, and the manifest itself. Both parts are hashes |
-//!
-//! A mesh stores and sends equal content once. So images share layers, and still each can be deleted on its own.
 
+use std::borrow::Borrow;
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
@@ -42,7 +42,7 @@ pub struct Reference {
 pub struct Entry {
     /// The image: by its tag if the file is that tag, and otherwise by its digest.
     pub image: Reference,
-    /// The hash of the blob. None for a tag.
+    /// The hash of the blob. None for a tag or a pin.
     pub blob: Option<String>,
 }
 
@@ -52,7 +52,26 @@ pub fn digest_hex(digest: &str) -> Option<&str> {
     digest.strip_prefix("sha256:").filter(is_hash)
 }
 
+impl Version {
+    /// The hash of the manifest that a tag such as `sha256-HASH.sig` is about. cosign and others name signatures so.
+    pub fn subject(&self) -> Option<String> {
+        let Self::Tag(tag) = self else { return None };
+        digest_hex(&tag.split('.').next()?.replacen('-', ":", 1)).map(str::to_owned)
+    }
+}
+
+impl Borrow<str> for Repository {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
 impl Repository {
+    /// Its name.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
     /// The beginning of the names of its tags.
     pub fn tags(&self) -> String {
         format!("{FOLDER}{self}:")
@@ -125,6 +144,11 @@ impl Reference {
         }
     }
 
+    /// The file of a tag or a pin.
+    pub fn file(&self) -> String {
+        self.path().trim_end_matches('/').to_owned()
+    }
+
     /// The image of the same repository whose manifest has this hash.
     #[must_use]
     pub fn with_digest(&self, hex: &str) -> Self {
@@ -139,12 +163,14 @@ impl Entry {
         let entry = match name.split_once('@') {
             None => Self { image: name.parse().ok()?, blob: None },
             Some((repository, hashes)) => {
-                let (manifest, blob) = hashes.split_once('/')?;
-                let blob = digest_hex(&format!("sha256:{blob}"))?.to_owned();
-                Self { image: format!("{repository}@sha256:{manifest}").parse().ok()?, blob: Some(blob) }
+                let (manifest, blob) = hashes.split_once('/').map_or((hashes, None), |(one, other)| (one, Some(other)));
+                let is_valid = blob.is_none_or(|blob| digest_hex(&format!("sha256:{blob}")).is_some());
+                let image = format!("{repository}@sha256:{manifest}").parse().ok().filter(|_| is_valid)?;
+                Self { image, blob: blob.map(str::to_owned) }
             }
         };
-        (entry.image.path() + entry.blob.as_deref().unwrap_or_default() == file).then_some(entry)
+        (entry.blob.as_ref().map_or_else(|| entry.image.file(), |blob| entry.image.path() + blob) == file)
+            .then_some(entry)
     }
 }
 
@@ -190,8 +216,9 @@ mod tests {
     fn only_files_of_images_are_entries() {
         let (manifest, blob) = ("a".repeat(64), "b".repeat(64));
         let entry = Entry::parse(&format!("images/a/b@{manifest}/{blob}")).unwrap();
-        assert_eq!((entry.image.to_string(), entry.blob), (format!("a/b@sha256:{manifest}"), Some(blob)));
+        assert_eq!((entry.image.to_string(), entry.blob.clone()), (format!("a/b@sha256:{manifest}"), Some(blob)));
         assert_eq!(Entry::parse("images/a/b:1").unwrap().image.to_string(), "a/b:1");
+        assert_eq!(Entry::parse(&format!("images/a/b@{manifest}")), Some(Entry { blob: None, ..entry }));
         for other in ["images/harbour.jpg", "a:1", &format!("images/a@{manifest}/notes")] {
             assert_eq!(Entry::parse(other), None, "{other}");
         }

@@ -154,7 +154,7 @@ pub fn forms() -> impl Iterator<Item = (&'static str, Form)> {
         (Form::OneOf(&FILES_MODE.words), &[FILES_MODE.flag]),
         (Form::OneOf(&LOG_FORMAT.words), &[LOG_FORMAT.flag]),
         (Form::OneOf(&AGENT_STATUS_COLLECTION.words), &[AGENT_STATUS_COLLECTION.flag]),
-        (Boolean, &["auto-sync", "ephemeral", "metered", "registry"]),
+        (Boolean, &["auto-sync", "ephemeral", "metered", "registry", "registry-push", "protect-tags"]),
         (Url, &["relay", "otlp-endpoint", "agent-addr"]),
         (Form::Hold, &["hold"]),
         (File, &FILES),

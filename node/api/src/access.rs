@@ -1,6 +1,6 @@
 //! Authentication of API callers: bearer tokens, client certificates and the TLS of the API.
 //!
-//! Every authenticated caller may use the whole API. The files of [`AccessConfig`] are reloaded while the node runs:
+//! An authenticated caller may use the whole API, unless its token has a [`Scope`]. The files of [`AccessConfig`] are reloaded while the node runs:
 //! - A file that cannot be used changes nothing, and each kind of file is reloaded separately. So a broken certificate
 //!   does not keep a removed token valid.
 //! - New calls are authenticated by the new files. Streams and connections of revoked credentials end.
@@ -15,6 +15,7 @@ mod tokens;
 pub(super) use acceptor::{Acceptor, CallerIdentity};
 pub(super) use caller::{Caller, Refusal};
 pub(super) use metrics::AccessMetrics;
+pub(super) use peat_files::token::Scope;
 
 use crate::AccessConfig;
 use client_ca::ClientCa;
@@ -33,8 +34,8 @@ use tokio_util::sync::CancellationToken;
 pub(super) type Revocation = CancellationToken;
 
 /// Request extension of a call that was authenticated by a credential.
-#[derive(Debug, Clone)]
-pub(super) struct Authenticated(pub(super) Revocation);
+#[derive(Debug, Clone, Default)]
+pub(super) struct Authenticated(pub(super) Revocation, pub(super) Scope);
 
 /// Checks that the files of `config` can be used.
 ///

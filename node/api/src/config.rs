@@ -17,6 +17,8 @@ pub struct ApiConfig {
     pub is_exposed: bool,
     /// Whether the API answers as a registry of images.
     pub has_registry: bool,
+    /// Whether that accepts pushes and deletes.
+    pub accepts_pushes: bool,
     /// Authentication of callers.
     pub access: AccessConfig,
     /// Origins of web pages that may call, as browsers send them, or `*`.

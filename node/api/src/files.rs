@@ -1,6 +1,6 @@
 //! Files over plain HTTP: `PUT`, `GET`, `HEAD` and `DELETE` of `/files/NAME`, and `GET` of `/files/` for a list.
 //!
-//! Errors have the JSON of Connect. Images are also at `/v2/`, as in a [`registry`].
+//! Errors have the JSON of Connect. Images have a [`registry`].
 
 mod conditions;
 mod query;
@@ -8,6 +8,7 @@ pub(super) mod registry;
 mod report;
 
 use super::access::{Authenticated, Refusal};
+use crate::ApiConfig;
 use crate::status::{IntoStatus as _, OrStatus as _};
 use conditions::Answer;
 use connectrpc::{ConnectError, ConnectRpcBody};
@@ -16,17 +17,21 @@ use http::header::{
     ACCEPT_RANGES, ALLOW, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE,
     CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH, X_CONTENT_TYPE_OPTIONS,
 };
+use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Bytes};
-use peat_client::files::{PATH, Page};
-use peat_content::{DescriptionError, Reader, State};
+use peat_client::files::{FileInfo, PATH, Page, Previous};
+use peat_content::{DescriptionError, Reader, State, Upload, View};
 use peat_node_core::ids::FILE_COLLECTION;
 use peat_node_core::ids::Key;
 use peat_node_service::handle::{File, FileError, HandleError, NewFile, NodeHandle, file_key};
 use percent_encoding::percent_decode_str;
 use query::Query;
+use registry::{Refused, Uploads};
+use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -42,6 +47,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Most puts at a time, each with about a MiB of memory. Further ones wait.
 const MAX_PUTS: usize = 32;
 
+/// Most manifests that are read at a time, each with up to 4 MiB.
+const MAX_MANIFESTS: usize = 8;
+
 /// Most files of one page of a list.
 const PAGE: usize = 1000;
 
@@ -50,7 +58,7 @@ type Reply = (Response<ConnectRpcBody>, Option<BoxStream<'static, io::Result<Byt
 
 /// Whether a request is about files.
 pub(super) fn is_for<B>(request: &Request<B>) -> bool {
-    registry::is_for(request) || is_under(request, PATH)
+    registry::is_for(request) || is_under(request, PATH) || is_under(request, peat_client::images::PATH)
 }
 
 /// Whether a request is for `path` or a path below it.
@@ -62,30 +70,46 @@ fn is_under<B>(request: &Request<B>, path: &str) -> bool {
 #[derive(Debug, Clone)]
 pub(super) struct FileApi {
     node: NodeHandle,
-    has_registry: bool,
+    config: Arc<ApiConfig>,
     /// Cancelled when the API stops.
     shutdown: CancellationToken,
     puts: Arc<Semaphore>,
+    manifests: Arc<Semaphore>,
+    uploads: Uploads,
 }
 
 impl FileApi {
-    pub(super) fn new(node: NodeHandle, has_registry: bool, shutdown: CancellationToken) -> Self {
-        Self { node, has_registry, shutdown, puts: Arc::new(Semaphore::new(MAX_PUTS)) }
+    pub(super) fn new(node: NodeHandle, config: Arc<ApiConfig>, shutdown: CancellationToken) -> Self {
+        let [puts, manifests] = [MAX_PUTS, MAX_MANIFESTS].map(|permits| Arc::new(Semaphore::new(permits)));
+        Self { node, config, shutdown, puts, manifests, uploads: Uploads::default() }
+    }
+
+    /// Ends abandoned uploads, until the API stops.
+    pub(super) async fn run(self) {
+        self.shutdown.run_until_cancelled(self.uploads.expire()).await;
     }
 
     /// Answers an authenticated request. It ends early if the API stops or the caller's credential is revoked.
     pub(super) async fn respond(&self, request: Request<impl Body<Data = Bytes> + Unpin>) -> Reply {
-        let revoked = request.extensions().get::<Authenticated>().map(|found| found.0.clone()).unwrap_or_default();
-        let is_pull = registry::is_for(&request);
-        let result = tokio::select! {
-            result = self.route(request, revoked.clone()) => result,
-            () = self.shutdown.cancelled() => Err(HandleError::Stopped.into_status()),
-            () = revoked.cancelled() => Err(Refusal::Revoked.into_status()),
+        let Authenticated(revoked, scope) = request.extensions().get().cloned().unwrap_or_default();
+        let (is_registry, is_read) = (registry::is_for(&request), request.method().is_safe());
+        let route = async {
+            timeout(WAIT, self.node.wait_until_released()).await.map_err(|_| HandleError::Starting).or_status()?;
+            if is_under(&request, PATH) {
+                return Ok(self.route(request, revoked.clone()).await?);
+            }
+            self.registry(request, scope, revoked.clone()).await
+        };
+        let result: Result<Reply, Refused> = tokio::select! {
+            result = route => result,
+            () = self.shutdown.cancelled() => Err(HandleError::Stopped.into_status().into()),
+            () = revoked.cancelled() => Err(Refusal::Revoked.into_status().into()),
         };
         match result {
             Ok(reply) => reply,
-            Err(error) if is_pull => (registry::refuse(&error), None),
-            Err(error) => (error.into_http_response(&HeaderMap::new()), None),
+            Err(refused) if is_registry && is_read => (refused.into_response(), None),
+            Err(refused) if is_registry => (refused.of_push().into_response(), None),
+            Err(refused) => (refused.error.into_http_response(&HeaderMap::new()), None),
         }
     }
 
@@ -94,12 +118,7 @@ impl FileApi {
         request: Request<impl Body<Data = Bytes> + Unpin>,
         revoked: CancellationToken,
     ) -> Result<Reply, ConnectError> {
-        timeout(WAIT, self.node.wait_until_released()).await.map_err(|_| HandleError::Starting).or_status()?;
-        let is_pull = registry::is_for(&request);
         let (request, body) = request.into_parts();
-        if is_pull {
-            return self.pull(&request, revoked).await;
-        }
         let name = percent_decode_str(request.uri.path().get(PATH.len() + 1..).unwrap_or_default()).decode_utf8();
         let name = name.map_err(|_| FileError::Name("is not UTF-8")).or_status()?;
         let (query, headers) = (request.uri.query().unwrap_or_default(), &request.headers);
@@ -112,9 +131,8 @@ impl FileApi {
                 self.list(&Query::parse(query, &["prefix", "after", "limit"])?).await
             }
             Method::GET | Method::HEAD => {
-                let wait = Query::parse(query, &["wait"])?.wait()?;
-                let wait = wait.or_else(|| (request.method == Method::GET).then_some(WAIT));
-                self.get(&file_key(&name).or_status()?, wait, (&request.method, headers), revoked).await
+                self.get(&file_key(&name).or_status()?, &Query::parse(query, &["wait", "stale"])?, &request, revoked)
+                    .await
             }
             Method::PUT => {
                 let new = Query::parse(query, &["priority", "to", "ttl", "sha256"])?.new_file(headers)?;
@@ -136,57 +154,90 @@ impl FileApi {
 
     async fn list(&self, query: &Query) -> Result<Reply, ConnectError> {
         let limit = query.limit()?.unwrap_or(PAGE).min(PAGE);
-        let files = self.node.list_files(query.text("prefix"), query.text("after"), limit + 1).await.or_status()?;
-        let next = files.get(limit).map(|_| files[limit - 1].0.doc_id().to_owned());
-        let files = files.iter().take(limit).map(|(key, file)| report::info(key, file.as_ref().ok())).collect();
-        let partial = self.node.holds_part_of(FILE_COLLECTION, query.text("prefix")).or_status()?;
-        json(&Page { files, next, partial })
+        let (prefix, after) = (query.text("prefix"), query.text("after"));
+        let mut files: BTreeMap<_, _> =
+            self.node.list_files(prefix, after, limit + 1).await.or_status()?.into_iter().collect();
+        let of_image = self.node.files_of_image(prefix).or_status()?;
+        let complete = of_image.is_some();
+        for (key, file) in of_image.into_iter().flatten().filter(|(key, _)| key.doc_id() > after) {
+            files.entry(key).or_insert(Ok(file));
+        }
+        let next = files.keys().nth(limit - 1).filter(|_| files.len() > limit).map(|key| key.doc_id().to_owned());
+        let files = files.iter().take(limit).map(|(key, file)| self.info(key, file.as_ref().ok())).collect();
+        let partial = self.node.holds_part_of(FILE_COLLECTION, prefix).or_status()?;
+        json(&Page { files, next, partial, complete })
     }
 
-    async fn put(
-        &self,
-        key: Key,
-        new: NewFile,
-        mut body: impl Body<Data = Bytes> + Unpin,
-    ) -> Result<Reply, ConnectError> {
+    fn info(&self, key: &Key, file: Option<&File>) -> FileInfo {
+        let previous = self.node.contents().ok().and_then(|contents| contents.superseded(key.doc_id()));
+        let previous = previous.map(|(view, _)| Previous { size: view.size, sha256: view.sha256.to_string() });
+        FileInfo { previous, ..report::info(key, file) }
+    }
+
+    async fn put(&self, key: Key, new: NewFile, body: impl Body<Data = Bytes> + Unpin) -> Result<Reply, ConnectError> {
         if new.sha256.is_some()
             && body.size_hint().exact() == Some(0)
             && let Some(file) = self.node.keep_file(&key, new.clone()).await.or_status()?
         {
             return json(&report::info(&key, Some(&file)));
         }
-        let _permit = self.puts.acquire().await;
-        let mut upload = self.node.upload(body.size_hint().lower()).or_status()?;
-        let stalled =
-            |_| ConnectError::deadline_exceeded(format!("no byte came for {STALL_TIMEOUT:?}: nothing is stored"));
-        let broken = |_| ConnectError::aborted("the request broke off: nothing is stored");
-        while let Some(frame) =
-            timeout(STALL_TIMEOUT, body.frame()).await.map_err(stalled)?.transpose().map_err(broken)?
-        {
-            upload = upload.write(&frame.into_data().unwrap_or_default()).await.map_err(FileError::from).or_status()?;
-        }
+        let upload = self.receive(self.node.upload(body.size_hint().lower()).or_status()?, body).await?;
         json(&report::info(&key, Some(&self.node.put_file(key.clone(), upload, new).await.or_status()?)))
     }
 
-    /// `wait`: None leaves the content where it is.
+    /// Adds the body of a request to an upload.
+    async fn receive(
+        &self,
+        mut upload: Upload,
+        mut body: impl Body<Data = Bytes> + Unpin,
+    ) -> Result<Upload, ConnectError> {
+        let _permit = self.puts.acquire().await;
+        while let Some(bytes) = next_bytes(&mut body).await? {
+            upload = upload.write(&bytes).await.map_err(FileError::from).or_status()?;
+        }
+        Ok(upload)
+    }
+
     async fn get(
         &self,
         key: &Key,
-        wait: Option<Duration>,
-        (method, request): (&Method, &HeaderMap),
+        query: &Query,
+        request: &Parts,
         revoked: CancellationToken,
     ) -> Result<Reply, ConnectError> {
-        let (file, lease) = match wait {
+        let (is_get, allows_stale) = (request.method == Method::GET, query.flag("stale")?);
+        // Without a time to wait, the content stays where it is.
+        let (file, mut lease) = match query.wait()?.or_else(|| is_get.then_some(WAIT)) {
             Some(wait) => self.node.fetch_file(key, wait).await.map(|(file, lease)| (file, Some(lease))).or_status()?,
             None => (self.node.file(key).await.or_status()?, None),
         };
-        if lease.is_some() && file.status.state != State::Here {
-            return Err(report::missing(&file));
+        let (mut headers, size) = (report::progress(file.status, report::size(&file)), report::size(&file));
+        let mut view = file.view.ok_or(FileError::Description(DescriptionError::NoKey)).or_status()?;
+        if file.status.state != State::Here {
+            match self.node.contents().ok().and_then(|contents| contents.superseded(key.doc_id())) {
+                Some(previous) if allows_stale => {
+                    (view, lease) = (previous.0, Some(previous.1));
+                    headers = report::previous(view.size);
+                }
+                _ if lease.is_none() => {}
+                Some(_) => return Err(report::missing_but_previous(file.status, size)),
+                None => return Err(report::missing(file.status, size)),
+            }
         }
-        let mut headers = report::progress(&file);
-        let File { view: Some(view), .. } = file else {
-            return Err(FileError::from(DescriptionError::NoKey).into_status());
-        };
+        let reader = lease.filter(|_| is_get).map(|lease| |view, range| Reader::new(lease, view, range));
+        let mut reply = self.content(view, &request.headers, reader, revoked);
+        reply.0.headers_mut().extend(headers);
+        Ok(reply)
+    }
+
+    /// Answers a read of `view` with the range that `request` asks for. Without a `reader`, the answer has no body.
+    fn content(
+        &self,
+        view: View,
+        request: &HeaderMap,
+        reader: Option<impl FnOnce(View, Range<u64>) -> Reader>,
+        revoked: CancellationToken,
+    ) -> Reply {
         let tag = format!("\"{}\"", view.sha256);
         let (status, range) = match conditions::evaluate(request, &tag, view.size) {
             Answer::Whole => (StatusCode::OK, 0..view.size),
@@ -211,26 +262,31 @@ impl FileApi {
             (CONTENT_SECURITY_POLICY, Some("sandbox; default-src 'none'")),
             (X_CONTENT_TYPE_OPTIONS, Some("nosniff")),
         ];
-        headers
-            .extend(values.into_iter().filter_map(|(name, value)| Some((name, HeaderValue::from_str(value?).ok()?))));
+        let header = |(name, value): (_, Option<&str>)| Some((name, HeaderValue::from_str(value?).ok()?));
+        let mut headers: HeaderMap = values.into_iter().filter_map(header).collect();
         if status.is_success() {
             headers.insert(CONTENT_LENGTH, length.into());
         }
         let mut response = empty(status);
         *response.headers_mut() = headers;
-        let reader = lease.filter(|_| method == Method::GET && length > 0).map(|lease| Reader::new(lease, view, range));
-        Ok((response, reader.map(|reader| self.stream(reader, revoked))))
+        (response, reader.filter(|_| length > 0).map(|reader| self.stream(reader(view, range), revoked)))
     }
 
     fn stream(&self, reader: Reader, revoked: CancellationToken) -> BoxStream<'static, io::Result<Bytes>> {
         let read = async |(mut reader, ends): (Reader, [CancellationToken; 2])| {
-            if ends.iter().any(CancellationToken::is_cancelled) {
-                return Err(io::ErrorKind::ConnectionAborted.into());
-            }
-            Ok(reader.next().await?.map(|bytes| (bytes, (reader, ends))))
+            let next = ends[0].run_until_cancelled(ends[1].run_until_cancelled(reader.next())).await.flatten();
+            Ok(next.ok_or(io::ErrorKind::ConnectionAborted)??.map(|bytes| (bytes, (reader, ends))))
         };
         stream::try_unfold((reader, [revoked, self.shutdown.clone()]), read).boxed()
     }
+}
+
+/// The next bytes of a request. None at its end.
+async fn next_bytes(body: &mut (impl Body<Data = Bytes> + Unpin)) -> Result<Option<Bytes>, ConnectError> {
+    let stalled = |_| ConnectError::deadline_exceeded(format!("no byte came for {STALL_TIMEOUT:?}: nothing is stored"));
+    let broken = |_| ConnectError::aborted("the request broke off: nothing is stored");
+    let frame = timeout(STALL_TIMEOUT, body.frame()).await.map_err(stalled)?.transpose().map_err(broken)?;
+    Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
 }
 
 fn empty(status: StatusCode) -> Response<ConnectRpcBody> {

@@ -92,7 +92,7 @@ fn warn_if_large(method: &str, bytes: usize) {
 
 /// Ends a stream with UNAUTHENTICATED when the credential of its caller is revoked.
 fn until_revoked(body: PayloadStream, authenticated: Option<Authenticated>) -> PayloadStream {
-    let Some(Authenticated(revocation)) = authenticated else { return body };
+    let Some(Authenticated(revocation, _)) = authenticated else { return body };
     Box::pin(stream::unfold(Some(body), move |body| {
         let revocation = revocation.clone();
         async move {
@@ -172,7 +172,7 @@ mod tests {
     async fn revoked_caller_ends_its_stream_with_unauthenticated() {
         let revocation = tokio_util::sync::CancellationToken::new();
         let mut context = RequestContext::default();
-        context.extensions_mut().insert(Authenticated(revocation.clone()));
+        context.extensions_mut().insert(Authenticated(revocation.clone(), Default::default()));
         let inbound: PayloadStream = Box::pin(stream::empty());
         let interceptors = interceptors();
         let response = run_chain_streaming(&interceptors, StreamRequest::new(context), inbound, |_, _| async {

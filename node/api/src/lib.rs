@@ -84,7 +84,8 @@ impl Api {
         metrics.set_exposed(config.is_exposed);
         let shutdown = CancellationToken::new();
         let access = Access::load(&config.access, metrics.access().clone())?;
-        let files = FileApi::new(handle.clone(), config.has_registry, shutdown.clone());
+        let shared = Arc::new(config.clone());
+        let files = FileApi::new(handle.clone(), Arc::clone(&shared), shutdown.clone());
         let gate = StartupGate::new(handle.clone(), shutdown.clone());
         let descriptors = Arc::new(DescriptorPool::decode(DESCRIPTOR_SET).map_err(ReflectionError::from)?);
         let services =
@@ -105,13 +106,14 @@ impl Api {
         let addresses = listeners.iter().map(Listener::address).collect::<Result<_, _>>().map_err(ApiError::Address)?;
         let server = HttpServer {
             service,
-            files,
-            config: Arc::new(config.clone()),
+            files: files.clone(),
+            config: shared,
             metrics,
             memory: MemoryBudget::new(request_limit),
             shutdown: shutdown.clone(),
         };
         let mut tasks = JoinSet::new();
+        tasks.spawn(files.run());
         for (listener, address) in listeners.into_iter().zip(&addresses) {
             let acceptor = Acceptor::new(address, config, access.as_ref().map(|(access, _)| access));
             tasks.spawn(listener.serve(acceptor, server.clone()));

@@ -28,7 +28,7 @@ pub enum Command {
     /// Put, get, list and delete files, such as photos or firmware, on a running node
     #[command(subcommand)]
     File(FileCommand<ClientArgs>),
-    /// Put, list and delete container images, which travel as files
+    /// Put, tag, list and delete container images and other OCI artifacts
     #[command(subcommand)]
     Image(ImageCommand<ClientArgs>),
     /// Print all documents of a running node, one JSON object on each line

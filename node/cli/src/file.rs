@@ -34,6 +34,9 @@ pub enum FileCommand<Api: Args> {
         /// Give up if the node does not have the file after this time, such as `10m` [default: never]
         #[arg(long, value_name = "TIME", value_parser = peat_cli::value::duration)]
         wait: Option<Duration>,
+        /// If a new version of the file has not arrived after --wait, or at once without it, write the last complete one
+        #[arg(long)]
+        allow_stale: bool,
         #[command(flatten)]
         api: Api,
     },
@@ -95,20 +98,40 @@ impl From<&SendArgs> for PutOptions {
 /// `Api`: the flags that reach the node.
 #[derive(Debug, Subcommand)]
 pub enum ImageCommand<Api: Args> {
-    /// Store the images of `docker save` or of an OCI layout. Docker pulls them from any node with `--registry`
+    /// Store the images of `docker save` or of an OCI layout, or a Helm chart. Docker pulls them from any node with
+    /// `--registry`
     #[command(after_help = "Example:\n  docker save app:1.2 | peat-node image put - --to aurora\n  docker pull \
                             127.0.0.1:50051/app:1.2    # on aurora")]
     Put {
-        /// A tar file, also with gzip; a directory; or `-` for standard input
+        /// A tar file, also with gzip; a file of `helm package`; a directory; or `-` for standard input
         archive: PathBuf,
         /// Name in the mesh, such as `app:1.2` [default: those in the archive]
         name: Option<Reference>,
         #[command(flatten)]
         send: SendArgs,
+        /// Also move a tag that another node has set, where --protect-tags refuses that
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         api: Api,
     },
-    /// List the images of the mesh, and how much of each is on this node
+    /// Give an image of the mesh another name, or change where it goes and how long it stays
+    #[command(after_help = "Examples:\n  peat-node image tag app:1.2 app:stable\n  peat-node image tag app:1.2 --to \
+                            aurora    # send an image that was pushed")]
+    Tag {
+        /// Name with a tag or a digest, or the digits that `list` shows
+        source: Reference,
+        /// New name. One with the digest pins the image, so that `prune` keeps it [default: SOURCE]
+        name: Option<Reference>,
+        #[command(flatten)]
+        send: SendArgs,
+        /// Also move a tag that another node has set, where --protect-tags refuses that
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        api: Api,
+    },
+    /// List the images of the mesh, who has set them, and how much of each is on this node
     List {
         #[command(flatten)]
         api: Api,
@@ -119,6 +142,21 @@ pub enum ImageCommand<Api: Args> {
         /// Names with a tag or a digest, or the digits that `list` shows
         #[arg(value_name = "NAME", required = true)]
         names: Vec<Reference>,
+        /// Also delete a tag that another node has set, where --protect-tags refuses that
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        api: Api,
+    },
+    /// Delete, on all nodes, the images that have neither a tag nor a pin, and their signatures
+    #[command(after_help = "Example:\n  peat-node image prune --dry-run")]
+    Prune {
+        /// Only print what would be deleted
+        #[arg(long)]
+        dry_run: bool,
+        /// Spare images that were put within this time. A push that is under way has no tag yet
+        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = peat_cli::value::duration)]
+        older_than: Duration,
         #[command(flatten)]
         api: Api,
     },

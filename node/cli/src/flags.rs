@@ -105,17 +105,22 @@ pub struct ApiFlags {
     /// CA certificates of callers, PEM. Callers with a certificate of theirs are admitted; needs --api-tls-cert
     #[arg(long, value_name = "FILE")]
     pub api_tls_client_ca: Option<String>,
-    /// File of tokens, one on each line. Callers that send one as `authorization: Bearer TOKEN` are admitted
+    /// File of tokens, one on each line. Callers that send one as `authorization: Bearer TOKEN` are admitted. The
+    /// word `pull` or `push` after a token limits it to the registry
     #[arg(long, value_name = "FILE")]
     pub api_token_file: Option<String>,
     /// Origins of web pages that may call the API, such as `https://app.example`; `*`: all pages. Separate several by
     /// commas, or repeat the flag [default: pages of the node itself]
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
     pub api_cors_origin: Vec<String>,
-    /// Let Docker and containerd pull the images of `peat-node image put` from the address of the API. Needs --files,
-    /// and authentication beyond loopback [default: false]
+    /// Serve the images of the mesh as an OCI registry, at the address of the API. Needs --files, and authentication
+    /// beyond loopback [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub registry: Option<String>,
+    /// Let callers push to the registry and delete in it, except those with a `pull` token. Implies --registry
+    /// [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub registry_push: Option<String>,
     /// Deadline in seconds of calls whose caller sets none, 1 to 86400. Streams have none [default: 120]
     #[arg(long, value_name = "SECONDS")]
     pub rpc_default_timeout_secs: Option<String>,
@@ -210,6 +215,14 @@ pub struct FileFlags {
     /// without it [default: no limit]
     #[arg(long, value_name = "BYTES")]
     pub files_rate: Option<String>,
+    /// The platforms whose layers this node needs of an image, such as `linux/arm64`, or `all`. Separate several by
+    /// commas, or repeat the flag [default: that of this machine, and `all` with `--files all`]
+    #[arg(long, value_name = "PLATFORM", value_delimiter = ',')]
+    pub image_platforms: Vec<String>,
+    /// Refuse to move or delete the tags of images that another node has set, unless the command has --force [default:
+    /// false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub protect_tags: Option<String>,
 }
 
 /// Sync and sockets, in every mesh.

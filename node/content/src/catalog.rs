@@ -37,6 +37,15 @@ pub struct Claim {
     pub is_leftover: bool,
 }
 
+/// How a content stays that needs no description for that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Retention {
+    /// Until space is short.
+    Weak,
+    /// Also then.
+    Firm,
+}
+
 /// How much of a content is on disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Held {
@@ -82,6 +91,8 @@ pub(crate) struct Content {
     pub(crate) obstacle: Option<Obstacle>,
     /// Running puts, reads and writes. Leased content stays.
     pub(crate) leases: u32,
+    /// How often it is retained, by [`Retention`].
+    retained: [u32; 2],
     /// When it was last used, or lost a description.
     pub(crate) touched: Duration,
     /// The number of its descriptions by priority, and of those that name this node.
@@ -119,6 +130,10 @@ impl Content {
     /// Whether any file has this content.
     pub(crate) fn is_described(&self) -> bool {
         self.priority().is_some()
+    }
+
+    fn is_orphan(&self) -> bool {
+        !self.is_described() && self.retained == [0; 2]
     }
 
     /// A put has stored it.
@@ -169,10 +184,11 @@ impl Content {
     }
 
     fn is_kept(&self, mode: Mode) -> bool {
-        self.is_described() && (mode == Mode::All || self.targeted > 0 || self.is_unconfirmed)
+        self.retained[Retention::Firm as usize] > 0
+            || self.is_described() && (mode == Mode::All || self.targeted > 0 || self.is_unconfirmed)
     }
 
-    fn may_give_way(&self, mode: Mode) -> bool {
+    pub(crate) fn may_give_way(&self, mode: Mode) -> bool {
         self.held.is_some() && self.leases == 0 && !self.is_wanted(mode) && !self.is_kept(mode)
     }
 }
@@ -193,7 +209,7 @@ pub struct Totals {
 }
 
 /// A [`Claim`] without the size and hashes of its content.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Described {
     id: Id,
     priority: Priority,
@@ -205,7 +221,8 @@ struct Described {
 pub(crate) struct Catalog {
     pub(crate) mode: Mode,
     contents: BTreeMap<Id, Content>,
-    names: BTreeMap<Arc<str>, Described>,
+    /// A tag or a pin has several contents. Its own comes first.
+    names: BTreeMap<Arc<str>, Box<[Described]>>,
     names_by_content: BTreeSet<(Id, Arc<str>)>,
     /// The files whose [`FileCopy`] has changed since the last report.
     unreported: BTreeSet<Arc<str>>,
@@ -218,6 +235,8 @@ pub(crate) struct Catalog {
     kept: u64,
     /// For the exchange: contents that have changed.
     pub(crate) changed: BTreeSet<Id>,
+    /// For the library: contents that have become whole, or are so no longer.
+    pub(crate) flipped: BTreeSet<Id>,
     /// For the shell: contents to remove from the disk.
     pub(crate) removed: Vec<Id>,
 }
@@ -229,9 +248,22 @@ pub(crate) const fn disk_bytes(size: u64) -> u64 {
 
 impl Catalog {
     pub(crate) fn new(mode: Mode, capacity: u64) -> Self {
-        let (contents, names, names_by_content, unreported, changed, removed) = Default::default();
+        let (contents, names, names_by_content, unreported, changed, flipped, removed) = Default::default();
         let (used, freeable, kept) = (0, u64::MAX, 0);
-        Self { mode, contents, names, names_by_content, unreported, capacity, used, freeable, kept, changed, removed }
+        Self {
+            mode,
+            contents,
+            names,
+            names_by_content,
+            unreported,
+            capacity,
+            used,
+            freeable,
+            kept,
+            changed,
+            flipped,
+            removed,
+        }
     }
 
     pub(crate) fn get(&self, id: Id) -> Option<&Content> {
@@ -242,8 +274,11 @@ impl Catalog {
     pub(crate) fn update(&mut self, id: Id, change: impl FnOnce(&mut Content)) {
         let Some(content) = self.contents.get_mut(&id) else { return };
         let bytes = |content: &Content| if content.held.is_some() { disk_bytes(content.spec.size) } else { 0 };
-        let (before, could_give_way) = (bytes(content), content.may_give_way(self.mode));
+        let (before, could_give_way, was_whole) = (bytes(content), content.may_give_way(self.mode), content.is_whole());
         change(content);
+        if was_whole != content.is_whole() {
+            self.flipped.insert(id);
+        }
         self.used = self.used - before + bytes(content);
         content.must_verify &= content.is_whole();
         if content.is_whole() {
@@ -252,7 +287,7 @@ impl Catalog {
         if !could_give_way && content.may_give_way(self.mode) {
             self.freeable = u64::MAX;
         }
-        if content.held.is_none() && content.leases == 0 && !content.is_described() {
+        if content.held.is_none() && content.leases == 0 && content.is_orphan() {
             self.contents.remove(&id);
         }
         self.changed.insert(id);
@@ -274,6 +309,7 @@ impl Catalog {
             waiters: 0,
             obstacle: None,
             leases: 0,
+            retained: [0; 2],
             touched: now,
             descriptions: Default::default(),
             targeted: 0,
@@ -285,30 +321,65 @@ impl Catalog {
     }
 
     /// The file `name` is new, has changed, or is gone.
-    pub(crate) fn describe(&mut self, name: &str, claim: Option<Claim>, now: Duration) {
-        let (name, before) = (Arc::<str>::from(name), self.names.remove(name));
-        let was_reported = before.is_some_and(|before| self.copy(before.id) != FileCopy::NotNeeded);
-        if let Some(before) = before {
-            self.names_by_content.remove(&(before.id, Arc::clone(&name)));
+    pub(crate) fn describe(&mut self, name: &str, claims: impl IntoIterator<Item = Claim>, now: Duration) {
+        let describe = |Claim { spec, priority, is_target, is_leftover }| {
+            (spec, Described { id: spec.id(), priority, is_target, is_leftover })
+        };
+        let (specs, after): (Vec<_>, Vec<_>) = claims.into_iter().map(describe).unzip();
+        if self.names.get(name).map_or(&[][..], |before| before) == after {
+            return specs.into_iter().take(1).for_each(|spec| _ = self.upsert(spec, now, |_| ()));
         }
-        let mut is_reported = false;
-        // The new claim comes first, so that a content that keeps its name is not forgotten in between.
-        if let Some(Claim { spec, priority, is_target, is_leftover }) = claim {
-            let described = Described { id: spec.id(), priority, is_target, is_leftover };
-            self.upsert(spec, now, |content| content.count(&name, described, 1));
-            self.names.insert(Arc::clone(&name), described);
+        let was_reported = self.copy_of(name) != FileCopy::NotNeeded;
+        let (name, before) = (Arc::<str>::from(name), self.names.remove(name).unwrap_or_default());
+        before.iter().for_each(|old| _ = self.names_by_content.remove(&(old.id, Arc::clone(&name))));
+        // The new claims come first, so that a content that keeps its name is not forgotten in between.
+        for (spec, described) in specs.into_iter().zip(&after) {
+            self.upsert(spec, now, |content| content.count(&name, *described, 1));
             self.names_by_content.insert((described.id, Arc::clone(&name)));
-            is_reported = self.copy(described.id) != FileCopy::NotNeeded;
         }
-        if let Some(before) = before {
-            self.update(before.id, |content| {
-                content.count(&name, before, -1);
+        if !after.is_empty() {
+            self.names.insert(Arc::clone(&name), after.into());
+        }
+        for old in before {
+            self.update(old.id, |content| {
+                content.count(&name, old, -1);
                 content.touched = now;
             });
         }
-        if was_reported || is_reported {
+        if was_reported || self.copy_of(&name) != FileCopy::NotNeeded {
             self.unreported.insert(name);
         }
+    }
+
+    /// A content is retained once more (1), or once less (-1).
+    pub(crate) fn retain(&mut self, spec: Spec, retention: Retention, change: i32, now: Duration) {
+        self.upsert(spec, now, |content| {
+            let count = &mut content.retained[retention as usize];
+            *count = count.saturating_add_signed(change);
+        });
+    }
+
+    pub(crate) fn is_whole(&self, spec: &Spec) -> bool {
+        self.get(spec.id()).is_some_and(Content::is_whole)
+    }
+
+    /// The content of a file.
+    pub(crate) fn spec_of(&self, name: &str) -> Option<Spec> {
+        Some(self.get(self.names.get(name)?.first()?.id)?.spec)
+    }
+
+    /// The files that have a content.
+    pub(crate) fn names_of(&self, id: Id) -> impl Iterator<Item = &str> {
+        let names = self.names_by_content.range((id, Arc::default())..).take_while(move |(other, _)| *other == id);
+        names.map(|(_, name)| &**name)
+    }
+
+    /// A file lacks a copy if one of its contents does.
+    fn copy_of(&self, name: &str) -> FileCopy {
+        let copies = self.names.get(name).into_iter().flatten().map(|described| self.copy(described.id));
+        copies
+            .max_by_key(|copy| (*copy == FileCopy::Missing, *copy != FileCopy::NotNeeded))
+            .unwrap_or(FileCopy::NotNeeded)
     }
 
     fn copy(&self, id: Id) -> FileCopy {
@@ -330,8 +401,7 @@ impl Catalog {
     /// The files whose copy has changed since the last call, by the keys of their descriptions.
     pub(crate) fn take_unreported(&mut self) -> Vec<(Key, FileCopy)> {
         let (names, files) = (std::mem::take(&mut self.unreported), Collection::parse(FILE_COLLECTION).ok());
-        let copy = |name: &str| self.names.get(name).map_or(FileCopy::NotNeeded, |it| self.copy(it.id));
-        names.iter().filter_map(|name| Some((Key::new(files.as_ref()?, name).ok()?, copy(name)))).collect()
+        names.iter().filter_map(|name| Some((Key::new(files.as_ref()?, name).ok()?, self.copy_of(name)))).collect()
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
@@ -375,7 +445,7 @@ impl Catalog {
             return;
         }
         let contents = self.contents.iter().filter(|(_, content)| content.may_give_way(self.mode));
-        let mut order: Vec<_> = contents.map(|(id, found)| (found.is_described(), found.touched, *id)).collect();
+        let mut order: Vec<_> = contents.map(|(id, found)| (!found.is_orphan(), found.touched, *id)).collect();
         order.sort_unstable_by(|a, b| b.cmp(a));
         while let Some((.., id)) = order.pop().filter(|_| !fits(self)) {
             self.remove(id);
@@ -415,7 +485,7 @@ impl Catalog {
 
     /// Removes old content without a description, and ends the obstacles that are over.
     pub(crate) fn sweep(&mut self, now: Duration) {
-        let is_old = |found: &Content| !found.is_described() && now >= found.touched + ORPHAN_TIME;
+        let is_old = |found: &Content| found.is_orphan() && now >= found.touched + ORPHAN_TIME;
         for id in self.ids(|content| is_old(content) && content.leases == 0) {
             self.remove(id);
         }

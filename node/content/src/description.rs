@@ -6,6 +6,7 @@ use peat_node_core::docs::Document;
 use peat_node_core::ids::{Key, PeerId};
 use peat_store::encryption::documents::DocumentCipher;
 use serde::{Deserialize, Serialize};
+use std::ops::Not;
 use std::str::FromStr;
 
 /// Fewest digits by which a target names an endpoint id, as logs show it.
@@ -70,6 +71,77 @@ pub struct Description {
     /// The [`View`] of an encrypted file, in an envelope of document encryption.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     encrypted: Option<String>,
+    /// What a tag or a pin says about its image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) image: Option<Box<Image>>,
+    /// Whether it is a blob in the directory of an image, which stays and travels by its tags and pins.
+    #[serde(default, rename = "member", skip_serializing_if = "Not::not")]
+    pub(crate) is_member: bool,
+    /// For a file of an image: the time to live with which it is written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl_secs: Option<u64>,
+}
+
+/// What a tag or a pin says about its image.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Image {
+    /// All blobs but the manifest.
+    pub(crate) parts: Vec<Part>,
+    /// The id of the node that has set it, as that node reports it.
+    pub(crate) set_by: String,
+    /// The manifest that it is about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) subject: Option<Hash>,
+    /// Whether a pin stays until it is deleted, and not only as long as its subject.
+    #[serde(default, rename = "pinned", skip_serializing_if = "Not::not")]
+    pub(crate) is_pinned: bool,
+}
+
+/// One blob of an image. The fields are those of a [`Description`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Part {
+    #[serde(flatten)]
+    pub(crate) content: Spec,
+    #[serde(flatten)]
+    pub(crate) usage: Usage,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    content_type: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    encrypted: Option<String>,
+}
+
+/// What a blob is for in its image.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Usage {
+    /// The platforms that need it. Empty: all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub platforms: Vec<String>,
+    /// Whether it is a layer, and no manifest or configuration.
+    #[serde(rename = "layer", skip_serializing_if = "Not::not")]
+    pub is_layer: bool,
+    /// Whether only an attestation has it.
+    #[serde(rename = "attestation", skip_serializing_if = "Not::not")]
+    pub is_attestation: bool,
+}
+
+impl Part {
+    pub(crate) fn new(
+        name: &Key,
+        view: &View,
+        usage: Usage,
+        cipher: &DocumentCipher,
+    ) -> Result<Self, DescriptionError> {
+        let Description { content, content_type, encrypted, .. } = Description::new(name, view, cipher)?;
+        Ok(Self { content, usage, content_type, encrypted })
+    }
+
+    pub(crate) fn view(&self, name: &Key, cipher: &DocumentCipher) -> Result<View, DescriptionError> {
+        let (content_type, encrypted) = (self.content_type.clone(), self.encrypted.clone());
+        Description { content_type, encrypted, ..Description::of(self.content) }.view(name, cipher)
+    }
 }
 
 /// A file as applications see it.
@@ -100,7 +172,18 @@ impl Description {
         } else {
             (view.content_type.clone(), None)
         };
-        Ok(Self { content: view.content, priority: Priority::default(), targets: Vec::new(), content_type, encrypted })
+        Ok(Self { content_type, encrypted, ..Self::of(view.content) })
+    }
+
+    /// Describes plain content, and says nothing else.
+    pub(crate) fn of(content: Spec) -> Self {
+        let (priority, targets, content_type, encrypted, image, is_member, ttl_secs) = Default::default();
+        Self { content, priority, targets, content_type, encrypted, image, is_member, ttl_secs }
+    }
+
+    /// Whether a reader needs more of it than its content.
+    pub(crate) const fn has_details(&self) -> bool {
+        !self.content_type.is_empty() || self.encrypted.is_some()
     }
 
     /// Reads the JSON of a document. Unknown fields are skipped.
@@ -109,10 +192,16 @@ impl Description {
     /// [`DescriptionError::Invalid`].
     pub fn parse(json: &str) -> Result<Self, DescriptionError> {
         let description: Self = serde_json::from_str(json).map_err(invalid)?;
-        if description.content.size > MAX_CONTENT_BYTES {
+        if description.contents().any(|content| content.size > MAX_CONTENT_BYTES) {
             return Err(invalid("size is over the limit"));
         }
         Ok(description)
+    }
+
+    /// Its own content, and those of its image if it is a tag or a pin.
+    pub fn contents(&self) -> impl Iterator<Item = Spec> {
+        let parts = self.image.iter().flat_map(|image| &image.parts).map(|part| part.content);
+        [self.content].into_iter().chain(parts)
     }
 
     /// The document.

@@ -6,6 +6,7 @@
 //! checked before it is written, so one place only ever gets one plaintext.
 
 pub(crate) mod backup;
+mod versions;
 
 use crate::encryption::{aead, failed};
 use crate::spec::{CHUNK_BYTES, Hash, Hasher, Id, Spec};
@@ -35,6 +36,7 @@ const HEADER_BYTES: usize = SPEC_AT + Spec::BYTES;
 const SEAL: &str = "seal";
 /// Exists if the last process kept all files.
 const KEEPS_ALL: &str = "keeps-all";
+const VERSIONS: &str = "versions";
 const TEMPORARY: &str = "new-";
 
 /// Files that stay open with their chunk lists.
@@ -426,7 +428,7 @@ pub fn has_content(folder: &Path) -> bool {
 }
 
 fn is_content(name: &str) -> bool {
-    ![SEAL, KEEPS_ALL, TEMPORARY].iter().any(|other| name.starts_with(other))
+    ![SEAL, KEEPS_ALL, VERSIONS, TEMPORARY].iter().any(|other| name.starts_with(other))
 }
 
 fn nonce(place: u64) -> Nonce {

@@ -1,13 +1,14 @@
 //! The content of files: how a node stores it, and how it travels between neighbours.
 //!
 //! A file is a document of the collection `peat.files`, its [`Description`], which replicates like any other. The bytes
-//! follow only to nodes that want them. `catalog` and `exchange` decide without I/O, and [`Contents`] runs them.
+//! follow only to nodes that want them. `library`, `catalog` and `exchange` decide without I/O, and [`Contents`] runs them.
 
 mod catalog;
 mod description;
 mod disk;
 mod encryption;
 mod exchange;
+mod library;
 #[cfg(feature = "sim")]
 pub mod memory;
 mod service;
@@ -15,11 +16,12 @@ mod spec;
 mod wire;
 
 pub use catalog::{Claim, Mode, Totals};
-pub use description::{Description, DescriptionError, Priority, View, names_node};
+pub use description::{Description, DescriptionError, Priority, Usage, View, names_node};
 pub use disk::backup::{ContentFolder, restore_content};
 pub use disk::{OpenError, has_content};
 pub use encryption::ContentKey;
 pub use exchange::{Conditions, State, Status, Violation};
+pub use library::{Holder, ImageError, ImageOptions, Listed, NewImage, Plan, Removal, Write};
 pub use service::{Config, Contents, Draining, Lease, Link, PutError, Reader, Upload};
 pub use spec::{Hash, MAX_BYTES, Spec};
 

@@ -58,7 +58,7 @@ impl MemoryContents {
         self.step(|exchange, now| exchange.catalog.upsert(spec, now, Content::set_put));
     }
 
-    /// See [`Contents::describe`](crate::Contents::describe).
+    /// The file `name` is new, has changed, or is gone.
     pub fn describe(&mut self, name: &str, claim: Option<Claim>) {
         self.step(|exchange, now| exchange.catalog.describe(name, claim, now));
     }
@@ -126,6 +126,7 @@ impl MemoryContents {
     fn step<T>(&mut self, step: impl FnOnce(&mut Exchange, Duration) -> T) -> T {
         let Self { exchange, disk, now } = self;
         let result = step(exchange, *now);
+        exchange.catalog.flipped.clear();
         exchange.reconcile(*now);
         while let Some(id) = exchange.unchecked.pop_first() {
             if let Some(content) = exchange.catalog.get(id).filter(|content| content.needs_check()) {

@@ -1,16 +1,20 @@
-//! Runs catalog and exchange with a disk, a clock and connections.
+//! Runs library, catalog and exchange with a disk, a clock and connections.
 
 mod connection;
+mod images;
 mod reader;
+mod space;
 mod upload;
 
 pub use connection::Link;
 pub use reader::Reader;
 pub use upload::{PutError, Upload};
 
-use crate::catalog::{Catalog, Claim, Content, Held, Mode, Totals};
+use crate::catalog::{Catalog, Content, Held, Mode, Totals};
+use crate::description::Description;
 use crate::disk::{Checked, Disk, Found, OpenError};
 use crate::exchange::{Exchange, Status};
+use crate::library::{Holder, Library, Rules};
 use crate::spec::{Id, Spec};
 use connection::Wakers;
 use peat_node_core::DrainFor;
@@ -23,7 +27,7 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -46,9 +50,16 @@ pub struct Config {
     pub max_bytes: Option<u64>,
     /// Most bytes a second in each direction of each link.
     pub rate: Option<NonZeroU64>,
+    /// The platforms whose layers the node needs. Empty: all.
+    pub platforms: Vec<String>,
+    /// Whether it refuses to move and delete what other nodes have tagged.
+    pub protects_tags: bool,
 }
 
 struct State {
+    library: Library,
+    /// Whether a thread saves the library's versions.
+    is_saving: bool,
     exchange: Exchange,
     wakers: BTreeMap<ConnId, Arc<Wakers>>,
     checking: BTreeSet<Id>,
@@ -60,9 +71,11 @@ struct Shared {
     state: Mutex<State>,
     /// Locked while an origin is written.
     origins: Mutex<()>,
+    /// Locked while a version is written.
+    versions: Mutex<()>,
     started: Instant,
     runtime: Handle,
-    /// Notified when a content may have become whole, or has got a description.
+    /// Notified when a content has got a piece or a description, or may have become whole.
     arrivals: Notify,
     reports: Notify,
     sent: AtomicU64,
@@ -79,6 +92,23 @@ impl Shared {
         let origin = state.exchange.catalog.get(id).filter(|content| content.is_whole()).map(|content| content.origin);
         drop(state);
         origin.map_or(Ok(()), |origin| self.disk.set_origin(id, origin))
+    }
+
+    /// Saves the complete version of `name`, or of any name, if it has changed. Returns whether it had.
+    fn save_version(&self, name: Option<&str>) -> bool {
+        let _order = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let unsaved = &mut state.library.unsaved;
+        let Some(found) = (if let Some(name) = name { unsaved.take(name) } else { unsaved.pop_first() }) else {
+            state.is_saving &= name.is_some();
+            return false;
+        };
+        let version = state.library.to_save(&found);
+        drop(state);
+        if let Err(error) = self.disk.save_version(&found, version.as_deref()) {
+            warn!(%error, "cannot record the complete version of a file or tag: a restart would forget it");
+        }
+        true
     }
 }
 
@@ -127,14 +157,15 @@ impl Contents {
     ///
     /// # Errors
     /// [`OpenError`].
-    pub async fn open(folder: PathBuf, keys: StoreKeys, config: Config) -> Result<Self, OpenError> {
+    pub async fn open(folder: PathBuf, keys: StoreKeys, config: Config, holder: Holder) -> Result<Self, OpenError> {
         let keeps_all = config.mode == Mode::All;
         let open = move || {
             let (disk, mut found) = Disk::open(folder, &keys)?;
             disk.record_mode(keeps_all, &mut found)?;
-            Ok::<_, OpenError>((disk, found))
+            let versions = disk.versions()?;
+            Ok::<_, OpenError>((disk, found, versions))
         };
-        let (disk, found) = tokio::task::spawn_blocking(open).await.map_err(io::Error::other)??;
+        let (disk, found, saved) = tokio::task::spawn_blocking(open).await.map_err(io::Error::other)??;
         let mut catalog = Catalog::new(config.mode, 0);
         for Found { spec, is_whole, origin } in found {
             catalog.upsert(spec, Duration::ZERO, |content| {
@@ -142,14 +173,18 @@ impl Contents {
                 content.set_origin(origin);
             });
         }
-        let state = State { exchange: Exchange::new(catalog), wakers: BTreeMap::new(), checking: BTreeSet::new() };
+        let rules = Rules { platforms: config.platforms.clone(), protects_tags: config.protects_tags };
+        let (library, (is_saving, wakers, checking)) =
+            (Library::new(holder, rules, saved, &mut catalog), Default::default());
+        let state = State { library, is_saving, exchange: Exchange::new(catalog), wakers, checking };
         let (state, started, runtime) = (Mutex::new(state), Instant::now(), Handle::current());
-        let (origins, arrivals, reports, sent, received) = Default::default();
+        let (origins, versions, arrivals, reports, sent, received) = Default::default();
         let contents = Self(Arc::new(Shared {
             config,
             disk,
             state,
             origins,
+            versions,
             started,
             runtime,
             arrivals,
@@ -172,7 +207,10 @@ impl Contents {
                 let _ = self.measure_disk().await;
                 self.step(Exchange::tick);
             }
-            self.step(|exchange, now| exchange.catalog.sweep(now));
+            self.with_state(|State { library, exchange, .. }, now| {
+                library.sweep(&mut exchange.catalog, now);
+                exchange.catalog.sweep(now);
+            });
             let files = self.totals().without_space;
             if !std::mem::replace(&mut was_short, files > 0) && files > 0 {
                 warn!(
@@ -183,15 +221,20 @@ impl Contents {
         }
     }
 
-    /// The file `name` is new, has changed, or is gone.
-    pub fn describe(&self, name: &str, claim: Option<Claim>) {
-        self.step(|exchange, now| exchange.catalog.describe(name, claim, now));
+    /// The file `name` is new or has changed at some time, or is gone.
+    pub fn describe(&self, name: &str, new: Option<(Description, SystemTime)>) {
+        self.with_state(|it, now| it.library.describe(name, new, &mut it.exchange.catalog, now));
         self.0.arrivals.notify_waiters();
     }
 
-    /// The names of all files that are described.
+    /// All stored descriptions have been passed on.
+    pub fn set_loaded(&self) {
+        self.with_state(|state, _| state.library.set_loaded());
+    }
+
+    /// The names of all files that are described, or have an earlier version.
     pub fn names(&self) -> BTreeSet<String> {
-        self.step(|exchange, _| exchange.catalog.names().map(str::to_owned).collect())
+        self.with_state(|it, _| it.exchange.catalog.names().chain(it.library.names()).map(str::to_owned).collect())
     }
 
     /// Where a content is.
@@ -250,17 +293,22 @@ impl Contents {
         self.wait_until(spec.id(), Content::is_described, limit).await;
     }
 
-    async fn wait_until(&self, id: Id, holds: fn(&Content) -> bool, limit: Duration) {
+    /// Returns whether the condition holds.
+    async fn wait_until(&self, id: Id, holds: impl Fn(&Content) -> bool, limit: Duration) -> bool {
+        self.wait_for(|state, _| state.exchange.catalog.get(id).is_some_and(&holds), limit).await
+    }
+
+    async fn wait_for(&self, holds: impl Fn(&State, Duration) -> bool, limit: Duration) -> bool {
         let wait = async {
             loop {
                 let changed = self.0.arrivals.notified();
-                if self.step(|exchange, _| exchange.catalog.get(id).is_some_and(holds)) {
+                if self.with_state(|state, now| holds(state, now)) {
                     return;
                 }
                 changed.await;
             }
         };
-        let _ = timeout(limit, wait).await;
+        timeout(limit, wait).await.is_ok()
     }
 
     /// Asks neighbours for a receipt of every content, until the result is dropped.
@@ -315,8 +363,13 @@ impl Contents {
     fn with_state<T>(&self, change: impl FnOnce(&mut State, Duration) -> T) -> T {
         let (mut state, now) = (self.0.state.lock().unwrap_or_else(PoisonError::into_inner), self.0.started.elapsed());
         let result = change(&mut state, now);
-        let State { exchange, wakers, checking } = &mut *state;
+        let State { library, is_saving, exchange, wakers, checking } = &mut *state;
+        library.reconcile(&mut exchange.catalog, now);
         exchange.reconcile(now);
+        if !library.unsaved.is_empty() && !std::mem::replace(is_saving, true) {
+            let shared = Arc::clone(&self.0);
+            self.0.runtime.spawn_blocking(move || while shared.save_version(None) {});
+        }
         // Under the lock, so that a put of the same content comes before or after it.
         for id in exchange.catalog.removed.drain(..) {
             match self.0.disk.remove(id) {

@@ -5,9 +5,8 @@ use crate::changes::{Change, CollectionFilter, FeedError, FeedEvent, FeedSource}
 use crate::drain::report_files;
 use futures::TryStreamExt as _;
 use peat_cli::output::ErrorChain;
-use peat_content::{Claim, Contents, Description};
-use peat_node_core::hold::Hold;
-use peat_node_core::ids::{Collection, FILE_COLLECTION, PeerId};
+use peat_content::{Contents, Description};
+use peat_node_core::ids::{Collection, FILE_COLLECTION};
 use peat_node_messages::Message;
 use peat_store::encryption::documents::DocumentCipher;
 use std::pin::pin;
@@ -18,32 +17,15 @@ use tracing::warn;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// What decides the [`Claim`] of a description.
-#[derive(Debug)]
-pub struct Holder {
-    /// The id of this node.
-    pub node_id: String,
-    /// Its endpoint id.
-    pub endpoint: PeerId,
-    /// What it holds.
-    pub hold: Hold,
-}
-
 /// Follows the descriptions until `stop`. Returns when `contents` and the engine have the stored ones, or the store has
 /// failed.
-pub async fn start(
-    contents: Contents,
-    feed: FeedSource,
-    holder: Holder,
-    messages: mpsc::Sender<Message>,
-    stop: CancellationToken,
-) {
+pub async fn start(contents: Contents, feed: FeedSource, messages: mpsc::Sender<Message>, stop: CancellationToken) {
     let (loaded, ready) = (CancellationToken::new(), CancellationToken::new());
     let is_ready = ready.clone();
     tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
         let follow = async {
             loop {
-                match follow(&contents, feed.clone(), &holder, &loaded).await {
+                match follow(&contents, feed.clone(), &loaded).await {
                     Ok(()) | Err(FeedError::Stopped) => return ready.cancel(),
                     Err(error) => warn!(error = %ErrorChain(&error), "cannot read the descriptions of files"),
                 }
@@ -68,30 +50,22 @@ pub async fn start(
     stop.run_until_cancelled(is_ready.cancelled()).await;
 }
 
-async fn follow(
-    contents: &Contents,
-    feed: FeedSource,
-    Holder { node_id, endpoint, hold }: &Holder,
-    loaded: &CancellationToken,
-) -> Result<(), FeedError> {
+async fn follow(contents: &Contents, feed: FeedSource, loaded: &CancellationToken) -> Result<(), FeedError> {
     let filter = CollectionFilter::new(Collection::parse(FILE_COLLECTION), "");
     let (mut events, mut gone) = (pin!(feed.follow(None, filter, DocumentCipher::default())), contents.names());
     while let Some(event) = events.try_next().await? {
         match event {
-            FeedEvent::Change(Change { key, json, .. }) => {
+            FeedEvent::Change(Change { key, json, written, .. }) => {
                 // Lists and reads report an invalid description.
-                let claim = json.and_then(|json| Description::parse(&json).ok()).map(|description| Claim {
-                    spec: description.content,
-                    priority: description.priority,
-                    // The inbox fetches these, and keeps a copy of its own.
-                    is_target: description.is_for(node_id, endpoint) && !is_attachment(key.doc_id()),
-                    is_leftover: !hold.has(&key),
-                });
-                contents.describe(key.doc_id(), claim);
+                let mut description = json.and_then(|json| Description::parse(&json).ok());
+                // The inbox fetches these, and keeps a copy of its own.
+                description.iter_mut().filter(|_| is_attachment(key.doc_id())).for_each(|it| it.targets.clear());
+                contents.describe(key.doc_id(), description.map(|description| (description, written)));
                 gone.remove(key.doc_id());
             }
             FeedEvent::SnapshotComplete { .. } => {
                 std::mem::take(&mut gone).iter().for_each(|name| contents.describe(name, None));
+                contents.set_loaded();
                 loaded.cancel();
             }
         }

@@ -6,11 +6,13 @@
 
 mod documents;
 mod files;
+mod images;
 mod scan;
 mod sync_state;
 
 pub use documents::{Items, ListedDocument};
 pub use files::{File, FileError, NewFile, file_key};
+pub use images::{ManifestError, NewManifest};
 pub use scan::ScannedDocument;
 
 use crate::budget::{Budget, DiskUse};

@@ -26,12 +26,17 @@ pub(super) fn parse(
         let reason = format!("`{default}` is longer than --rpc-max-timeout-secs ({max}): lower it or raise that");
         return Err(invalid("rpc-default-timeout-secs", reason));
     }
-    let has_registry = boolean("registry", &flags.registry, false)?;
+    let accepts_pushes = boolean("registry-push", &flags.registry_push, false)?;
+    let has_registry = boolean("registry", &flags.registry, accepts_pushes)?;
+    if accepts_pushes && !has_registry {
+        return Err(invalid("registry-push", "needs --registry"));
+    }
     if has_registry && is_exposed(&access, &listen) {
         return Err(invalid("registry", "would be open to the network: listen on loopback, or set --api-token-file"));
     }
     Ok(ApiConfig {
         has_registry,
+        accepts_pushes,
         socket_mode: socket_mode(&flags.socket_mode)?,
         is_exposed: is_exposed(&access, &listen),
         listen,

@@ -1,9 +1,10 @@
 //! The flags of files.
 
 use peat_content::{Config, Mode};
+use peat_images::platform;
 use peat_names::flags::{FILES_MAX_BYTES, FILES_MODE, FILES_RATE};
 use peat_node_cli::FileFlags;
-use peat_node_cli::value::{ConfigError, choice, given, invalid, limit};
+use peat_node_cli::value::{ConfigError, boolean, choice, given, invalid, limit, list};
 use std::num::NonZeroU64;
 
 /// None for `--files none`.
@@ -25,5 +26,21 @@ pub(super) fn parse(
     if mode.is_none() && max_bytes.or(rate).is_some() {
         warnings.push("--files-max-bytes and --files-rate have no effect without `--files wanted` or `all`".to_owned());
     }
-    Ok(mode.map(|mode| Config { mode, max_bytes, rate: rate.and_then(NonZeroU64::new) }))
+    let (platforms, protects_tags) =
+        (platforms(&flags.image_platforms, mode)?, boolean("protect-tags", &flags.protect_tags, false)?);
+    Ok(mode.map(|mode| Config { mode, max_bytes, rate: rate.and_then(NonZeroU64::new), platforms, protects_tags }))
+}
+
+/// Empty: all.
+fn platforms(texts: &[String], mode: Option<Mode>) -> Result<Vec<String>, ConfigError> {
+    let check = |text| {
+        platform::check(text)
+            .map(str::to_owned)
+            .map_err(|reason| invalid("image-platforms", format!("`{text}` {reason}")))
+    };
+    match list(texts).collect::<Vec<_>>()[..] {
+        [] if mode != Some(Mode::All) => Ok(vec![platform::native()]),
+        [] | ["all"] => Ok(Vec::new()),
+        ref named => named.iter().copied().map(check).collect(),
+    }
 }

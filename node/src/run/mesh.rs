@@ -8,7 +8,7 @@ use crate::federation::{self, Federation};
 use crate::membership::Membership;
 use crate::metrics::Metrics;
 use crate::stray_commands;
-use peat_content::Contents;
+use peat_content::{Contents, Holder};
 use peat_federation::{Lineage, Standing, TrustError};
 use peat_node_core::access::AccessPolicy;
 use peat_node_core::docs::compaction::CompactionLimits;
@@ -129,12 +129,7 @@ impl Mesh {
         if let Some(contents) = &contents {
             let (store, committed, recent) = (Arc::clone(&setup.store), committed.clone(), Arc::clone(&recent));
             let feed = FeedSource { store, committed, recent, subscribers: Arc::default() };
-            let holder = files::Holder {
-                node_id: setup.node_id.to_owned(),
-                endpoint: setup.identity.id(),
-                hold: part.hold.clone(),
-            };
-            files::start(contents.clone(), feed, holder, messages.clone(), setup.stop.child_token()).await;
+            files::start(contents.clone(), feed, messages.clone(), setup.stop.child_token()).await;
         }
         // After the descriptions of files. Until then, all content seems free to give way.
         setup.start_reclaimer(&messages, contents.clone(), Arc::clone(&budget)).await;
@@ -301,7 +296,13 @@ impl Setup<'_> {
     async fn open_contents(&self) -> Result<Option<Contents>, RunError> {
         let Some(config) = self.config.files.clone() else { return Ok(None) };
         let path = self.config.data_dir.join(peat_content::FOLDER);
-        let opened = Contents::open(path.clone(), self.config.store_keys.clone(), config).await;
+        let holder = Holder {
+            node_id: self.node_id.to_owned(),
+            endpoint: self.identity.id(),
+            hold: self.config.mesh.part.hold.clone(),
+            cipher: self.config.document_cipher.clone(),
+        };
+        let opened = Contents::open(path.clone(), self.config.store_keys.clone(), config, holder).await;
         opened.map(Some).map_err(|source| RunError::Content { path, source })
     }
 

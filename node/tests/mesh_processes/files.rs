@@ -5,6 +5,7 @@ mod backup;
 mod encryption;
 mod faults;
 mod http;
+mod images;
 mod space;
 
 use peat_cluster::apt;
@@ -76,7 +77,7 @@ async fn wait_for_state(node: &Node, name: &str, state: &str) -> Value {
 /// The files of the contents of a node.
 fn stored(node: &Node) -> Vec<PathBuf> {
     let paths = fs::read_dir(node.data().join("files")).unwrap().map(|entry| entry.unwrap().path());
-    paths.filter(|path| !path.ends_with("seal") && !path.ends_with("keeps-all")).collect()
+    paths.filter(|path| !["seal", "keeps-all", "versions"].iter().any(|other| path.ends_with(other))).collect()
 }
 
 #[tokio::test]

@@ -1,6 +1,8 @@
 use super::*;
 use std::env::temp_dir;
 
+const CONFIG: &str = r#"{"os":"linux","architecture":"amd64"}"#;
+
 /// A layout that is being written.
 struct Layout(TempDir);
 
@@ -19,30 +21,51 @@ impl Layout {
     }
 
     fn image(&self, layer: Value) -> Value {
-        self.add("manifest.v1+json", json!({ "config": self.add("config.v1+json", "{}"), "layers": [layer] }))
+        self.add("manifest.v1+json", json!({ "config": self.add("config.v1+json", CONFIG), "layers": [layer] }))
     }
 
     fn path(&self, descriptor: &Value) -> PathBuf {
         self.0.path().join("blobs").join(descriptor["digest"].as_str().unwrap().replace(':', "/"))
     }
 
-    fn read(&self, root: &Value) -> io::Result<Image> {
-        fs::write(self.0.path().join("index.json"), json!({ "manifests": [root] }).to_string())?;
-        Ok(Archive::open(self.0.path(), &temp_dir())?.images()?.remove(0))
+    fn read_all(&self, entries: &[Value]) -> io::Result<Vec<Image>> {
+        fs::write(self.0.path().join("index.json"), json!({ "manifests": entries }).to_string())?;
+        Archive::open(self.0.path(), &temp_dir())?.images()
     }
+
+    fn read(&self, root: &Value) -> io::Result<Image> {
+        Ok(self.read_all(std::slice::from_ref(root))?.remove(0))
+    }
+
+    /// Makes it look like the output of `docker save`.
+    fn mark_saved(&self) {
+        fs::write(self.0.path().join("manifest.json"), "[]").unwrap();
+    }
+}
+
+fn with(mut descriptor: Value, field: &str, value: Value) -> Value {
+    descriptor[field] = value;
+    descriptor
+}
+
+fn digest(image: &Image) -> Value {
+    json!(format!("sha256:{}", image.manifest.sha256))
 }
 
 #[test]
 fn index_keeps_its_digest_and_may_lack_platforms_but_not_all() {
     let layout = Layout::new();
     let layers = ["amd64", "arm64"].map(|text| layout.add("layer.v1.tar+gzip", text));
-    let mut index =
-        layout.add("index.v1+json", json!({ "manifests": layers.clone().map(|layer| layout.image(layer)) }));
+    let images = [("amd64", &layers[0]), ("arm64", &layers[1])].map(|(architecture, layer)| {
+        with(layout.image(layer.clone()), "platform", json!({ "os": "linux", "architecture": architecture }))
+    });
+    let mut index = layout.add("index.v1+json", json!({ "manifests": images }));
+    assert_eq!(digest(&layout.read(&index).unwrap().for_platform("linux/arm64/v8").unwrap()), images[1]["digest"]);
     index["annotations"] = json!({ "org.opencontainers.image.ref.name": "1.0" });
     fs::remove_file(layout.path(&layers[1])).unwrap();
     let image = layout.read(&index).unwrap();
-    assert_eq!((json!(format!("sha256:{}", image.manifest.sha256)), image.blobs.len()), (index["digest"].clone(), 3));
-    assert!(image.names.is_empty(), "a tag is no name");
+    assert_eq!((digest(&image), image.blobs().len()), (index["digest"].clone(), 3));
+    assert!(image.names.is_empty() && image.lacks == ["linux/arm64"] && image.for_platform("linux/arm64").is_none());
     fs::remove_file(layout.path(&layers[0])).unwrap();
     assert!(layout.read(&index).unwrap_err().to_string().contains("it lacks"));
 }
@@ -51,6 +74,9 @@ fn index_keeps_its_digest_and_may_lack_platforms_but_not_all() {
 fn layer_compresses_equally_from_both_formats() {
     let layout = Layout::new();
     let layer = layout.add("layer.v1.tar", "a layer ".repeat(1000));
+    let plain = layout.image(layer.clone());
+    assert_eq!(digest(&layout.read(&plain).unwrap()), plain["digest"], "only Docker's archives are compressed");
+    layout.mark_saved();
     let from_layout = layout.read(&layout.image(layer.clone())).unwrap().blobs.remove(1);
     assert!(from_layout.size < 200 && from_layout.media_type.ends_with("+gzip"), "{from_layout:?}");
 
@@ -66,6 +92,7 @@ fn damage_links_and_other_files_are_refused() {
     let layout = Layout::new();
     let layer = layout.add("layer.v1.tar", "a layer");
     let (image, outside) = (layout.image(layer.clone()), tempfile::NamedTempFile::new().unwrap());
+    layout.mark_saved();
     fs::write(layout.path(&layer), "another").unwrap();
     assert!(layout.read(&image).unwrap_err().to_string().contains("damaged"));
     fs::remove_file(layout.path(&layer)).unwrap();
@@ -81,4 +108,32 @@ fn damage_links_and_other_files_are_refused() {
     let skopeo = TempDir::new().unwrap();
     fs::write(skopeo.path().join("manifest.json"), r#"{"schemaVersion":2}"#).unwrap();
     assert!(Archive::open(skopeo.path(), &temp_dir()).unwrap().images().unwrap_err().to_string().contains("`oci:`"));
+}
+
+#[test]
+fn signatures_of_all_kinds_go_with_their_image_whose_digest_stays() {
+    let layout = Layout::new();
+    layout.mark_saved();
+    let tagged =
+        |descriptor, tag: &str| with(descriptor, "annotations", json!({ "org.opencontainers.image.ref.name": tag }));
+    let [image, other, sig, att] = ["1", "2", "3", "4"].map(|text| layout.image(layout.add("layer.v1.tar", text)));
+    let about = |subject: &Value| {
+        layout.add("manifest.v1+json", json!({ "config": layout.add("a", "{}"), "subject": subject }))
+    };
+    let (sbom, tag) = (about(&image), image["digest"].as_str().unwrap().replace(':', "-"));
+    let entries = [
+        tagged(image.clone(), "1.0"),
+        about(&sbom),
+        sbom,
+        tagged(sig, &format!("{tag}.sig")),
+        with(att, "annotations", json!({ "kind": "dev.cosignproject.cosign/atts" })),
+        tagged(other, "2.0"),
+    ];
+    let [signed, unsigned] = &layout.read_all(&entries).unwrap()[..] else { unreachable!() };
+    assert_eq!(
+        (digest(signed), unsigned.tag.as_deref(), unsigned.attachments.len()),
+        (image["digest"].clone(), Some("2.0"), 0)
+    );
+    let tags: Vec<_> = signed.attachments.iter().map(|it| it.tag.clone()).collect();
+    assert_eq!(tags, [None, None, Some(format!("{tag}.sig")), Some(format!("{tag}.att"))]);
 }

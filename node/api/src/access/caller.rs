@@ -1,7 +1,7 @@
 //! The identity of the caller of a connection, and the authentication of its calls.
 
 use super::tokens::TokenError;
-use super::{Access, Revocation};
+use super::{Access, Authenticated, Revocation, Scope};
 use connectrpc::ConnectError;
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue};
@@ -114,14 +114,14 @@ impl Caller {
     /// Authenticates a call and removes the token from its headers, so that no later code sees it.
     ///
     /// Returns `None` for an anonymous caller, who has no credential to revoke.
-    pub(crate) fn authenticate(&self, headers: &mut HeaderMap) -> Result<Option<Revocation>, Refusal> {
+    pub(crate) fn authenticate(&self, headers: &mut HeaderMap) -> Result<Option<Authenticated>, Refusal> {
         let result = match self {
             Self::Anonymous => Ok(None),
             Self::Bearer(access) => access.authenticate_token(headers).map(Some),
             Self::Certificate(caller) if caller.revocation.is_cancelled() => {
                 Err(caller.access.count_refusal(Refusal::Revoked))
             }
-            Self::Certificate(caller) => Ok(Some(caller.revocation.clone())),
+            Self::Certificate(caller) => Ok(Some(Authenticated(caller.revocation.clone(), Scope::All))),
         };
         headers.remove(AUTHORIZATION);
         result
@@ -137,7 +137,7 @@ impl Caller {
 }
 
 impl Access {
-    fn authenticate_token(&self, headers: &HeaderMap) -> Result<Revocation, Refusal> {
+    fn authenticate_token(&self, headers: &HeaderMap) -> Result<Authenticated, Refusal> {
         // Always set for a bearer caller: a reload never removes the tokens.
         let tokens = self.credentials.borrow().tokens.clone();
         let result = tokens.ok_or(TokenError::Invalid).and_then(|tokens| tokens.authenticate(headers));

@@ -2,7 +2,7 @@
 //!
 //! Only HMAC tags of the tokens are kept in memory, and a comparison takes the same time for every token.
 
-use super::Revocation;
+use super::{Authenticated, Revocation};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use peat_files::token::{self, MAX_TOKEN_LENGTH};
@@ -29,7 +29,7 @@ pub(super) fn tag_key() -> hmac::Key {
 /// The tokens of a file.
 pub(super) struct Tokens {
     key: hmac::Key,
-    entries: Vec<(hmac::Tag, Revocation)>,
+    entries: Vec<(hmac::Tag, Authenticated)>,
 }
 
 impl std::fmt::Debug for Tokens {
@@ -43,8 +43,9 @@ impl Tokens {
     pub(super) fn parse(source: &FileSource, content: &[u8], key: &hmac::Key) -> Result<Self, FileError> {
         let invalid = |reason: String| FileError::content(source, reason);
         let mut entries = Vec::new();
-        for token in token::parse(source.text(content)?) {
-            entries.push((hmac::sign(key, token.map_err(invalid)?.as_bytes()), Revocation::new()));
+        for line in token::parse(source.text(content)?) {
+            let (token, scope) = line.map_err(invalid)?;
+            entries.push((hmac::sign(key, token.as_bytes()), Authenticated(Revocation::new(), scope)));
         }
         match entries.len() {
             0 => Err(invalid(token::MISSING.to_owned())),
@@ -53,18 +54,18 @@ impl Tokens {
         }
     }
 
-    /// Takes over the revocations of tokens that are in `old` too, and revokes all others of `old`.
+    /// Takes over the revocations of tokens that are in `old` too with the same scope, and revokes all others of `old`.
     pub(super) fn replace(&mut self, old: &Self) {
-        for (tag, revocation) in &old.entries {
-            match self.entries.iter_mut().find(|(new, _)| new.as_ref() == tag.as_ref()) {
-                Some((_, kept)) => kept.clone_from(revocation),
+        for (tag, Authenticated(revocation, scope)) in &old.entries {
+            match self.entries.iter_mut().find(|(new, it)| new.as_ref() == tag.as_ref() && it.1 == *scope) {
+                Some((_, kept)) => kept.0.clone_from(revocation),
                 None => revocation.cancel(),
             }
         }
     }
 
     /// Finds the token of a request.
-    pub(super) fn authenticate(&self, headers: &HeaderMap) -> Result<Revocation, TokenError> {
+    pub(super) fn authenticate(&self, headers: &HeaderMap) -> Result<Authenticated, TokenError> {
         let mut values = headers.get_all(AUTHORIZATION).iter();
         let (first, second) = (values.next().ok_or(TokenError::Missing)?, values.next());
         let token = first.to_str().ok().and_then(bearer_token).filter(|_| second.is_none());
@@ -72,11 +73,11 @@ impl Tokens {
     }
 
     /// Compares with every token, also after a match, so that the time depends only on their number.
-    fn find(&self, token: &str) -> Option<Revocation> {
+    fn find(&self, token: &str) -> Option<Authenticated> {
         let mut found = None;
-        for (tag, revocation) in &self.entries {
+        for (tag, caller) in &self.entries {
             if hmac::verify(&self.key, token.as_bytes(), tag.as_ref()).is_ok() {
-                found = Some(revocation.clone());
+                found = Some(caller.clone());
             }
         }
         found
@@ -127,14 +128,16 @@ mod tests {
     fn only_removed_tokens_are_revoked() {
         let key = tag_key();
         let old = tokens(&key, &format!("{ONE}\n{TWO}\n")).unwrap();
-        let (one, two) = (old.find(ONE).unwrap(), old.find(TWO).unwrap());
+        let (one, two) = (old.find(ONE).unwrap().0, old.find(TWO).unwrap().0);
         let mut new = tokens(&key, &format!("{TWO}\nthree-0123456789abcdef\n")).unwrap();
         new.replace(&old);
         assert_eq!((one.is_cancelled(), two.is_cancelled()), (true, false));
         let mut newest = tokens(&key, ONE).unwrap();
         newest.replace(&new);
         assert!(two.is_cancelled(), "after two replacements");
-        assert!(!newest.find(ONE).unwrap().is_cancelled(), "a token that is added again is a new one");
+        assert!(!newest.find(ONE).unwrap().0.is_cancelled(), "a token that is added again is a new one");
+        tokens(&key, &format!("{ONE} pull")).unwrap().replace(&newest);
+        assert!(newest.find(ONE).unwrap().0.is_cancelled(), "the calls of a token end when it loses rights");
     }
 
     #[test]

@@ -29,14 +29,14 @@ pub(super) fn evaluate(headers: &HeaderMap, tag: &str, size: u64) -> Answer {
     }
 }
 
-/// None for anything but one valid range, which a server may ignore.
+/// None for anything but one range, which a server may ignore.
 fn range(text: &str, size: u64) -> Option<Range<u64>> {
     let (first, last) = text.strip_prefix("bytes=")?.trim().split_once('-')?;
     if first.is_empty() {
         return Some(size.saturating_sub(last.parse().ok()?)..size);
     }
     let (first, last): (u64, u64) = (first.parse().ok()?, if last.is_empty() { u64::MAX } else { last.parse().ok()? });
-    (first <= last).then(|| first..last.saturating_add(1).min(size))
+    Some(first..last.saturating_add(1).min(size))
 }
 
 #[cfg(test)]
@@ -54,7 +54,7 @@ mod tests {
             (&[("range", "bytes=-30")], Answer::Part(0..10)),
             (&[("range", "bytes=10-")], nothing(416)),
             (&[("range", "bytes=-0")], nothing(416)),
-            (&[("range", "bytes=5-4")], Answer::Whole),
+            (&[("range", "bytes=5-4")], nothing(416)),
             (&[("range", "bytes=0-1,4-5")], Answer::Whole),
             (&[("range", "bytes=4-"), ("if-range", "\"a\"")], Answer::Part(4..10)),
             (&[("range", "bytes=4-"), ("if-range", "\"b\"")], Answer::Whole),

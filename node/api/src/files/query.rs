@@ -5,7 +5,7 @@ use connectrpc::ConnectError;
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use peat_cli::value;
-use peat_content::Hash;
+use peat_content::{Hash, ImageOptions};
 use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_service::handle::NewFile;
 use std::num::NonZeroUsize;
@@ -44,23 +44,49 @@ impl Query {
         self.get("limit", |text| text.parse().map(NonZeroUsize::get).map_err(|_| "write a number from 1 on"))
     }
 
-    pub(super) fn new_file(&self, headers: &HeaderMap) -> Result<NewFile, ConnectError> {
+    /// False if the parameter is not set.
+    pub(super) fn flag(&self, name: &str) -> Result<bool, ConnectError> {
+        Ok(self.get(name, value::boolean)?.unwrap_or_default())
+    }
+
+    pub(super) fn older_than(&self) -> Result<Duration, ConnectError> {
+        self.get("older-than", value::duration)?.ok_or_else(|| ConnectError::invalid_argument("older-than is missing"))
+    }
+
+    pub(super) fn image_options(&self) -> Result<ImageOptions, ConnectError> {
+        Ok(ImageOptions {
+            targets: self.0.iter().any(|(name, _)| name == "to").then(|| self.targets()).transpose()?,
+            priority: self.get("priority", str::parse)?,
+            ttl_secs: self.ttl()?.map(|ttl| ttl.duration().as_secs()),
+            is_pinned: self.flag("pin")?,
+            is_forced: self.flag("force")?,
+        })
+    }
+
+    fn ttl(&self) -> Result<Option<Ttl>, ConnectError> {
+        self.get("ttl", |text| Ttl::from_secs(value::seconds(text)?).ok_or("write a time from 1 s to 136 years"))
+    }
+
+    fn targets(&self) -> Result<Vec<String>, ConnectError> {
         let lists: Vec<String> = self.0.iter().filter(|(name, _)| name == "to").map(|(_, list)| list.clone()).collect();
         let targets: Vec<String> = value::list(&lists).map(str::to_owned).collect();
         if targets.len() > MAX_TARGETS || targets.iter().any(|target| target.len() > MAX_TEXT_BYTES) {
             let text = format!("to: at most {MAX_TARGETS} nodes, with names of at most {MAX_TEXT_BYTES} bytes");
             return Err(ConnectError::invalid_argument(text));
         }
+        Ok(targets)
+    }
+
+    pub(super) fn new_file(&self, headers: &HeaderMap) -> Result<NewFile, ConnectError> {
         let content_type = headers.get(CONTENT_TYPE).map_or(Some(""), |value| value.to_str().ok());
         let content_type = content_type.filter(|text| text.len() <= MAX_TEXT_BYTES).ok_or_else(|| {
             ConnectError::invalid_argument(format!("content-type: at most {MAX_TEXT_BYTES} characters of ASCII"))
         })?;
-        let ttl = |text: &str| Ttl::from_secs(value::seconds(text)?).ok_or("write a time from 1 s to 136 years");
         Ok(NewFile {
             content_type: content_type.to_owned(),
             priority: self.get("priority", str::parse)?.unwrap_or_default(),
-            targets,
-            ttl: self.get("ttl", ttl)?,
+            targets: self.targets()?,
+            ttl: self.ttl()?,
             sha256: self.get("sha256", |text| Hash::try_from(text.to_owned()))?,
         })
     }

@@ -4,8 +4,8 @@ use crate::status::IntoStatus;
 use connectrpc::ConnectError;
 use http::header::RETRY_AFTER;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use peat_client::files::{FileInfo, PROGRESS_HEADER, STATE_HEADER};
-use peat_content::{PutError, State};
+use peat_client::files::{FileInfo, PREVIOUS, PROGRESS_HEADER, STATE_HEADER};
+use peat_content::{PutError, State, Status};
 use peat_node_core::ids::Key;
 use peat_node_service::handle::{File, FileError};
 use std::io::ErrorKind;
@@ -25,10 +25,13 @@ const fn explain(state: State) -> (&'static str, &'static str) {
     }
 }
 
-/// The bytes of a file that are here, and all of them.
-fn bytes(file: &File) -> (u64, u64) {
-    let size = file.view.as_ref().map_or(file.description.content.size, |view| view.size);
-    (file.status.bytes_here.min(size), size)
+pub(super) const fn word(state: State) -> &'static str {
+    explain(state).0
+}
+
+/// The bytes of a file, or of its ciphertext if this node cannot decrypt it.
+pub(super) fn size(file: &File) -> u64 {
+    file.view.as_ref().map_or(file.description.content.size, |view| view.size)
 }
 
 /// `file`: None if its description is not valid.
@@ -37,7 +40,7 @@ pub(super) fn info(key: &Key, file: Option<&File>) -> FileInfo {
     let Some(file @ File { description, view, status }) = file else {
         return FileInfo { name, state: explain(State::Invalid).0.to_owned(), ..FileInfo::default() };
     };
-    let (bytes_here, size) = bytes(file);
+    let size = size(file);
     FileInfo {
         name,
         size,
@@ -46,24 +49,40 @@ pub(super) fn info(key: &Key, file: Option<&File>) -> FileInfo {
         priority: format!("{:?}", description.priority).to_lowercase(),
         targets: description.targets.clone(),
         state: explain(status.state).0.to_owned(),
-        bytes_here,
+        bytes_here: status.bytes_here.min(size),
         unconfirmed: status.is_unconfirmed,
+        previous: None,
     }
 }
 
-pub(super) fn progress(file: &File) -> HeaderMap {
-    let (here, size) = bytes(file);
-    let headers =
-        [(STATE_HEADER, explain(file.status.state).0.to_owned()), (PROGRESS_HEADER, format!("{here}/{size}"))];
+pub(super) fn progress(status: Status, size: u64) -> HeaderMap {
+    headers(word(status.state), status.bytes_here.min(size), size)
+}
+
+/// The headers of an answer with the last complete version of a file.
+pub(super) fn previous(size: u64) -> HeaderMap {
+    headers(PREVIOUS, size, size)
+}
+
+fn headers(state: &str, here: u64, size: u64) -> HeaderMap {
+    let headers = [(STATE_HEADER, state.to_owned()), (PROGRESS_HEADER, format!("{here}/{size}"))];
     let header = |(name, value): (_, String)| Some((HeaderName::from_static(name), value.parse().ok()?));
     headers.into_iter().filter_map(header).collect()
 }
 
+/// [`missing`] for a file whose last complete version is here.
+pub(super) fn missing_but_previous(status: Status, size: u64) -> ConnectError {
+    let mut error = missing(status, size);
+    let advice = ". The previous version is here: `file get --allow-stale` and the parameter `stale=true` read it";
+    error.message.iter_mut().for_each(|text| *text += advice);
+    error
+}
+
 /// The error for a file that is not whole on this node.
-pub(super) fn missing(file: &File) -> ConnectError {
-    let ((here, size), mut headers) = (bytes(file), progress(file));
-    let text = format!("{here} of {size} bytes of the file are here; {}", explain(file.status.state).1);
-    match file.status.state {
+pub(super) fn missing(status: Status, size: u64) -> ConnectError {
+    let (here, mut headers) = (status.bytes_here.min(size), progress(status, size));
+    let text = format!("{here} of {size} bytes of the file are here; {}", explain(status.state).1);
+    match status.state {
         State::NoSpace => no_space(text),
         State::Invalid => ConnectError::data_loss(text),
         State::Here | State::Fetching | State::Searching | State::Elsewhere | State::DiskError => {

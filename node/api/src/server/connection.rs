@@ -7,7 +7,7 @@ use super::header_timeout::HeaderTimeout;
 use super::json_lines::{self, JsonLines};
 use super::memory::{BodyMeter, MemoryBudget, SMALL_REQUEST};
 use super::{origin, usage};
-use crate::access::{Authenticated, Caller};
+use crate::access::{Authenticated, Caller, Scope};
 use crate::files::{self, FileApi, registry};
 use crate::metrics::ApiMetrics;
 use crate::{ApiConfig, page};
@@ -202,16 +202,19 @@ impl Responder {
             registry::accept_password(request.headers_mut());
         }
         let error = match self.caller.authenticate(request.headers_mut()) {
-            Ok(revocation) => {
-                if let Some(revocation) = revocation {
-                    request.extensions_mut().insert(Authenticated(revocation));
+            Ok(Some(Authenticated(_, Scope::Pull | Scope::Push))) if !registry::is_for(request) => {
+                ConnectError::permission_denied("this token is only for the registry at /v2/")
+            }
+            Ok(caller) => {
+                if let Some(caller) = caller {
+                    request.extensions_mut().insert(caller);
                 }
                 if files::is_for(request) {
                     return None;
                 }
                 usage::check(request, self.service.dispatcher())?
             }
-            Err(refusal) if registry::is_for(request) => return Some(registry::refuse(&refusal.into_status())),
+            Err(refusal) if registry::is_for(request) => return Some(registry::refuse(refusal.into_status())),
             Err(refusal) => refusal.into_status(),
         };
         Some(error.into_http_response(request.headers()))

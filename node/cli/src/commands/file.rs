@@ -18,7 +18,9 @@ use std::io::{self, Write as _};
 pub(super) async fn run(command: FileCommand<ClientArgs>) -> Result<(), CommandError> {
     match command {
         FileCommand::Put { args, api } => put::run(&args, &api).await,
-        FileCommand::Get { name, destination, wait, api } => get::run(&name, &destination, wait, &api).await,
+        FileCommand::Get { name, destination, wait, allow_stale, api } => {
+            get::run(&name, &destination, wait, allow_stale, &api).await
+        }
         FileCommand::List { prefix, api } => list(prefix.as_deref().unwrap_or_default(), &api).await,
         FileCommand::Delete { names, api } => delete(&names, &api).await,
     }
@@ -106,11 +108,12 @@ async fn list(prefix: &str, api: &ClientArgs) -> Result<(), CommandError> {
 }
 
 fn state(file: &FileInfo) -> String {
-    match file.bytes_here {
+    let state = match file.bytes_here {
         _ if file.unconfirmed => format!("{}, unconfirmed", file.state),
         here if here > 0 && file.state != "here" => format!("{}, {} %", file.state, here * 100 / file.size.max(1)),
         _ => file.state.clone(),
-    }
+    };
+    file.previous.iter().fold(state, |state, old| format!("{state}; the previous version is here, {}", size(old.size)))
 }
 
 /// Checks a name before the request, whose URL could mean another one.

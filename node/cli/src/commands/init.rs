@@ -31,6 +31,7 @@ pub(super) fn run(InitArgs { invitation, shared_key_file, dir }: InitArgs) -> Re
             "Only root and the node's user can open the socket.",
         ),
         ("files", "wanted".to_owned(), "It fetches the files that are read here, or sent to it."),
+        ("protect-tags", "true".to_owned(), "It does not move or delete the tags of images that other nodes have set."),
         (
             "latest-collections",
             peat_names::REPLACED_WHOLE.to_owned(),

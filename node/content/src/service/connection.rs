@@ -233,5 +233,6 @@ impl Contents {
                 }
             }
         });
+        self.0.arrivals.notify_waiters();
     }
 }

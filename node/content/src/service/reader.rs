@@ -1,37 +1,65 @@
 //! Reads a range of a file for a caller.
 
 use super::Lease;
+use crate::catalog::Content;
 use crate::description::View;
 use crate::encryption::ContentKey;
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
+use std::time::Duration;
 
-/// Reads a file whose content is whole on this node. Each chunk is checked.
+/// A read of content that is arriving ends when no byte arrives for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Reads a file. Each chunk is checked.
 #[derive(Debug)]
 pub struct Reader {
     lease: Lease,
     view: View,
     range: Range<u64>,
+    waits: bool,
 }
 
 impl Reader {
-    /// Reads `range` of the file. `lease` is that of its content.
+    /// Reads `range` of a file that is whole on this node. `lease` is that of its content.
     pub const fn new(lease: Lease, view: View, range: Range<u64>) -> Self {
-        Self { lease, view, range }
+        Self { lease, view, range, waits: false }
+    }
+
+    /// Reads `range` of a file as it arrives. The last chunk comes when the whole has the right hash.
+    pub const fn streaming(lease: Lease, view: View, range: Range<u64>) -> Self {
+        Self { lease, view, range, waits: true }
+    }
+
+    async fn wait_for(&self, piece: u32) -> io::Result<()> {
+        let (Lease { contents, id, .. }, spec) = (&self.lease, self.view.content);
+        let has = |content: &Content| content.is_whole() || piece + 1 < spec.pieces() && piece < content.first_pieces();
+        loop {
+            let before = contents.status(&spec).bytes_here;
+            if contents.wait_until(*id, has, STALL_TIMEOUT).await {
+                return Ok(());
+            } else if contents.status(&spec).bytes_here <= before {
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "the rest of the content does not arrive"));
+            }
+        }
     }
 
     /// The next bytes. None at the end of the range.
     ///
     /// # Errors
-    /// If the content is damaged. The node then fetches it again.
+    /// If the content is damaged. The node then fetches it again. Also if it stops arriving.
     pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
         if self.range.is_empty() {
             return Ok(None);
         }
         let chunk_bytes = ContentKey::plain_bytes(self.view.key.as_ref()) as u64;
         let (chunk, start) = ((self.range.start / chunk_bytes) as u32, self.range.start % chunk_bytes);
-        let mut bytes = self.lease.contents.read_piece(self.lease.id, self.view.content.piece_of(chunk)).await?;
+        let piece = self.view.content.piece_of(chunk);
+        if self.waits {
+            self.wait_for(piece).await?;
+        }
+        let mut bytes = self.lease.contents.read_piece(self.lease.id, piece).await?;
         if let Some(key) = &self.view.key {
             bytes = key.decrypt(chunk, bytes)?;
         }

@@ -114,6 +114,11 @@ impl Contents {
 }
 
 impl Upload {
+    /// The bytes so far.
+    pub const fn size(&self) -> u64 {
+        self.size
+    }
+
     /// Adds bytes.
     ///
     /// # Errors

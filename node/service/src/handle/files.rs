@@ -5,10 +5,12 @@ use crate::changes::blocking;
 use peat_content::{
     ContentKey, Contents, Description, DescriptionError, Hash, Lease, Priority, PutError, State, Status, Upload, View,
 };
+use peat_images::{Entry, Version};
 use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_core::event::{Condition, Edit, WriteOptions};
 use peat_node_core::ids::{Collection, FILE_COLLECTION, Key};
 use peat_store::Position;
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -110,7 +112,26 @@ impl NodeHandle {
 
     /// The file as it is now.
     pub async fn file(&self, key: &Key) -> Result<File, FileError> {
-        self.read_file(key, &self.get(key.clone()).await?.ok_or(FileError::NotFound)?.to_json())
+        if let Some(document) = self.get(key.clone()).await? {
+            return self.read_file(key, &document.to_json());
+        }
+        let directory = key.doc_id().rfind('/').map_or("", |at| &key.doc_id()[..=at]);
+        self.files_of_image(directory)?.and_then(|mut files| files.remove(key)).ok_or(FileError::NotFound)
+    }
+
+    /// The files in the directory of an image, as its tags and its pin list them. A concurrent delete may have removed
+    /// their own descriptions. None if `directory` is none, or nothing lists them.
+    pub fn files_of_image(&self, directory: &str) -> Result<Option<BTreeMap<Key, File>>, FileError> {
+        let image = directory.strip_suffix('/').and_then(Entry::parse).filter(|entry| entry.image.path() == directory);
+        let (Some(Entry { image, .. }), Ok(contents)) = (image, self.contents()) else { return Ok(None) };
+        let Version::Digest(digest) = image.version else { return Ok(None) };
+        let file = |(hash, view): (Hash, View)| {
+            let key = file_key(&format!("{directory}{hash}"))?;
+            let description = Description::new(&key, &view, &self.backend()?.document_cipher)?;
+            Ok((key, File { description, status: contents.status(&view.content), view: Some(view) }))
+        };
+        let blobs = Hash::try_from(digest).ok().and_then(|digest| contents.blobs_of(&image.repository, digest));
+        blobs.map(|blobs| blobs.into_iter().map(file).collect()).transpose()
     }
 
     /// Fetches a file, and waits at most `limit` for it. The lease keeps it if it is here.

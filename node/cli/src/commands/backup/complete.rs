@@ -98,8 +98,11 @@ impl Source {
         let counts = backup::read_rows(Tee { backup, archive, piece: Bytes::new() }, &self.keys, |key, view| {
             documents += u64::from(view.is_live() && !is_reserved(key.collection()));
             let text = view.text().filter(|_| key.collection() == FILE_COLLECTION);
-            if let Some(Description { content, .. }) = text.and_then(|text| Description::parse(text).ok()) {
-                described.entry((content.sha256.0, content.root.0, content.size)).or_insert((content, 0)).1 += 1;
+            let description = text.and_then(|text| Description::parse(text).ok());
+            for (index, content) in description.iter().flat_map(Description::contents).enumerate() {
+                let (_, files) =
+                    described.entry((content.sha256.0, content.root.0, content.size)).or_insert((content, 0));
+                *files += u64::from(index == 0);
             }
             Ok(())
         })?;

@@ -30,10 +30,11 @@ pub(super) async fn run(
     name: &str,
     destination: &Path,
     wait: Option<Duration>,
+    allows_stale: bool,
     api: &ClientArgs,
 ) -> Result<(), CommandError> {
     let end = wait.and_then(|wait| Instant::now().checked_add(wait));
-    let getter = Getter { client: connect(api)?, end, output: api.output };
+    let getter = Getter { client: connect(api)?, end, allows_stale, output: api.output };
     let is_output = destination == Path::new("-");
     if name.ends_with('/') && !is_output {
         return getter.folder(name, destination).await;
@@ -51,6 +52,7 @@ pub(super) async fn run(
 struct Getter {
     client: Client,
     end: Option<Instant>,
+    allows_stale: bool,
     output: Format,
 }
 
@@ -95,7 +97,7 @@ impl Getter {
     async fn try_save(&self, name: &str, prefix: &str, folder: &Path) -> Result<Option<Missing>, CommandError> {
         // Another node wrote the name, and it must not lead out of the folder.
         let path = folder.join(checked(name)?.strip_prefix(prefix).unwrap_or(name));
-        match self.client.get_file(name, Duration::ZERO, None).await.map_err(about(name))? {
+        match self.fetch(name, Duration::ZERO, None).await? {
             Fetched::Here(download) => self.save(name, download, &path).await.map(|()| None),
             Fetched::Missing(missing) => Ok(Some(missing)),
         }
@@ -149,12 +151,24 @@ impl Getter {
         }
     }
 
+    /// One request. The last one of a wait may give the previous version.
+    async fn fetch(&self, name: &str, wait: Duration, resume: Option<(&str, u64)>) -> Result<Fetched, CommandError> {
+        if !self.allows_stale || self.end.is_some_and(|end| Instant::now() + wait < end) {
+            return self.client.get_file(name, wait, resume).await.map_err(about(name));
+        }
+        let fetched = self.client.get_file_or_previous(name, wait, resume).await.map_err(about(name))?;
+        if resume.is_none() && matches!(fetched, Fetched::Here(Download { is_previous: true, .. })) {
+            note(&format!("{name} has a newer version, which has not arrived: this is the previous one"));
+        }
+        Ok(fetched)
+    }
+
     /// Waits until the node has the file.
     async fn open(&self, name: &str, resume: Option<(&str, u64)>) -> Result<Download, CommandError> {
         let mut progress = Progress::new(name);
         loop {
             let wait = self.end.map_or(POLL, |end| POLL.min(end.saturating_duration_since(Instant::now())));
-            match self.client.get_file(name, wait, resume).await.map_err(about(name))? {
+            match self.fetch(name, wait, resume).await? {
                 Fetched::Here(download) => return Ok(download),
                 Fetched::Missing(Missing { message, .. }) if wait < POLL => return Err(late(name, &message)),
                 Fetched::Missing(Missing { state, bytes_here, size, .. }) => {

@@ -1,169 +1,133 @@
 //! `peat-node image`.
 
-use super::put::{put, unreadable, warn_of_targets};
-use super::{about, held};
-use crate::commands::output::{Printer, note};
+mod put;
+
+use crate::commands::output::{Printer, note, plural};
+use crate::commands::sync_state::{ago, note_first_sync};
 use crate::commands::{CommandError, connect};
-use crate::{ClientArgs, Format, ImageCommand, SendArgs};
-use peat_cli::output::{size, table_with_gap};
+use crate::{ClientArgs, Format, ImageCommand};
+use peat_cli::output::{printable, size, table_with_gap};
 use peat_client::Client;
-use peat_client::files::{FileInfo, PutOptions};
-use peat_images::{Archive, Blob, Entry, FOLDER, Reference, Version};
+use peat_client::images::{ImageInfo, Removed};
+use peat_images::{Reference, Version};
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, IsTerminal as _, Write as _};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
+use std::time::{Duration, SystemTime};
 
 /// The digits of a digest that a table shows.
 const SHORT: usize = 12;
 
 pub(in crate::commands) async fn run(command: ImageCommand<ClientArgs>) -> Result<(), CommandError> {
     match command {
-        ImageCommand::Put { archive, name, send, api } => put_archive(archive, name, &send, &api).await,
+        ImageCommand::Put { archive, name, send, force, api } => put::archive(archive, name, &send, force, &api).await,
+        ImageCommand::Tag { source, name, send, force, api } => put::tag(&source, name, &send, force, &api).await,
         ImageCommand::List { api } => list(&api).await,
-        ImageCommand::Delete { names, api } => {
+        ImageCommand::Delete { names, force, api } => {
             let client = connect(&api)?;
             for name in names {
-                delete(&client, &name).await?;
+                delete(&client, &name, force).await?;
                 Printer::new(api.output).line(&format!("deleted {name}"), || json!({ "name": name.to_string() }))?;
             }
             Ok(())
         }
+        ImageCommand::Prune { dry_run, older_than, api } => prune(older_than, dry_run, &api).await,
     }
 }
 
-async fn put_archive(
-    path: PathBuf,
-    name: Option<Reference>,
-    send: &SendArgs,
-    api: &ClientArgs,
-) -> Result<(), CommandError> {
+fn short(digest: &str) -> String {
+    digest.trim_start_matches("sha256:").chars().take(SHORT).collect()
+}
+
+async fn list(api: &ClientArgs) -> Result<(), CommandError> {
     let client = connect(api)?;
-    // A node that does not answer is found before the long part.
-    client.list_files(&format!("{FOLDER}:")).await?;
-    warn_of_targets(&client, &send.to, [&*format!("{FOLDER}…")].into_iter()).await;
-    if io::stderr().is_terminal() {
-        let _ = writeln!(io::stderr(), "reading the archive, and compressing its layers");
+    let mut images = client.list_images(None).await?;
+    note_first_sync(&client).await;
+    images.sort_by(|a, b| a.name.cmp(&b.name));
+    if matches!(api.output, Format::Json) {
+        return images.iter().try_for_each(|image| Printer::new(api.output).line("", || json!(image)));
     }
-    // A signal drops this, but does not end the thread that reads.
-    let temporary = tempfile::tempdir()?;
-    let work = temporary.path().to_owned();
-    let read = move || {
-        let archive =
-            if path == Path::new("-") { Archive::unpack(io::stdin(), &work) } else { Archive::open(&path, &work) };
-        archive.and_then(|mut archive| Ok((archive.images()?, archive))).map_err(unreadable(&path))
+    let row = |image: &ImageInfo| {
+        let (share, set_by) = (format!("{} %", image.bytes_here * 100 / image.size.max(1)), printable(&image.set_by));
+        let set_by = if set_by.is_empty() { "-".to_owned() } else { set_by };
+        let set_at = ago(image.set_at_unix_secs, SystemTime::now());
+        [image.name.clone(), short(&image.digest), size(image.size), share, set_by, set_at, state(image)]
     };
-    let (mut images, _archive) = tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??;
-    if let Some(name) = name {
-        if images.iter().any(|image| image.manifest.sha256 != images[0].manifest.sha256) {
-            return Err(CommandError::Usage("the archive has several images, so NAME cannot name one".to_owned()));
-        }
-        images.truncate(1);
-        images.iter_mut().for_each(|image| image.names = vec![name.clone()]);
+    let (head, rows) = (["NAME", "DIGEST", "SIZE", "HERE", "SET BY", "SET", "STATE"], images.iter().map(row));
+    Ok(io::stdout().write_all(table_with_gap(head, &rows.collect::<Vec<_>>(), "  ").as_bytes())?)
+}
+
+fn state(image: &ImageInfo) -> String {
+    let remarks = [
+        Some(image.state.clone()),
+        image.unconfirmed.then(|| "unconfirmed".to_owned()),
+        image.served_digest.as_ref().map(|digest| format!("serves {}", short(digest))),
+        (image.pinned && image.name.contains('@')).then(|| "pinned".to_owned()),
+    ];
+    remarks.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+/// The image that the digits of `list` stand for, or else `name`. They read as the name of a repository.
+async fn resolve(client: &Client, name: &Reference) -> Result<Reference, CommandError> {
+    let digits = name.repository.as_str();
+    if digits.len() < SHORT || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Ok(name.clone());
     }
-    if images.is_empty() || images.iter().any(|image| image.names.is_empty()) {
-        return Err(CommandError::Usage("the archive does not name its image: add a NAME, such as app:1.2".to_owned()));
-    }
-    let put_blob = async |blob: &Blob, name: String| {
-        let (content_type, sha256) = (Some(blob.media_type.clone()), Some(blob.sha256.clone()));
-        put(&client, &blob.path, &name, PutOptions { content_type, sha256, ..send.into() }).await
+    let by_digest = |image: ImageInfo| {
+        let hash = image.digest.strip_prefix("sha256:").filter(|hash| hash.starts_with(digits))?;
+        Some(image.name.parse::<Reference>().ok()?.with_digest(hash))
     };
-    let mut done = BTreeSet::new();
-    for (image, name) in images.iter().flat_map(|image| image.names.iter().map(move |name| (image, name))) {
-        let pinned = name.with_digest(&image.manifest.sha256);
-        if matches!(name.version, Version::Digest(_)) && *name != pinned {
-            return Err(CommandError::Usage(format!("the image is {pinned}, not {name}: give it a NAME with a tag")));
+    let mut found: BTreeSet<_> = client.list_images(None).await?.into_iter().filter_map(by_digest).collect();
+    match (found.pop_first(), found.pop_first()) {
+        (_, Some(other)) => {
+            Err(CommandError::Failed(format!("several images have this digest: name one, such as {other}")))
         }
-        // The tag comes last, so that it never names a part of an image.
-        for (file, blob) in image.files(name).filter(|(file, _)| done.insert(file.clone())) {
-            put_blob(blob, file).await?;
-        }
-        if *name != pinned {
-            let old = client.list_files(&name.path()).await?.into_iter().find(|file| file.name == name.path());
-            put_blob(&image.manifest, name.path()).await?;
-            if let Some(old) = old.filter(|old| old.sha256 != image.manifest.sha256) {
-                note(&format!("{name} named another image, which stays as {}", name.with_digest(&old.sha256)));
-            }
-        }
-        let bytes: u64 = image.blobs.iter().map(|blob| blob.size).sum();
-        let digest = format!("sha256:{}", image.manifest.sha256);
-        let json = || json!({ "name": name.to_string(), "digest": digest, "size": bytes });
-        Printer::new(api.output).line(&format!("put {name}, {}, {digest}", size(bytes)), json)?;
+        (image, None) => Ok(image.unwrap_or_else(|| name.clone())),
+    }
+}
+
+async fn delete(client: &Client, name: &Reference, force: bool) -> Result<(), CommandError> {
+    let name = resolve(client, name).await?;
+    let (text, before) = (name.to_string(), client.list_images(Some(name.repository.as_str())).await?);
+    let Removed { mut tags, images, .. } = match client.delete_image(&text, force).await {
+        Err(error) if error.code == connectrpc::ErrorCode::NotFound => return Err(CommandError::Failed(error.message)),
+        removed => removed?,
+    };
+    tags.retain(|tag| *tag != text);
+    if !tags.is_empty() {
+        note(&format!("the tags of the image are deleted too: {}", tags.join(", ")));
+    }
+    if let Some(deleted) =
+        before.iter().find(|it| it.name == text && images.is_empty() && matches!(name.version, Version::Tag(_)))
+    {
+        let others = before.iter().filter(|other| other.digest == deleted.digest && other.name != text);
+        note(&match others.map(|other| other.name.as_str()).collect::<Vec<_>>().join(", ") {
+            others if others.is_empty() => format!("the image stays as {}@{}", name.repository, deleted.digest),
+            others => format!("the image stays under other tags: {others}"),
+        });
     }
     Ok(())
 }
 
-/// The files of one image.
-#[derive(Default)]
-struct Files {
-    tags: Vec<Reference>,
-    blobs: Vec<FileInfo>,
-}
-
-/// The images whose files begin with `prefix`, by their digests.
-async fn images(client: &Client, prefix: &str) -> Result<BTreeMap<Reference, Files>, CommandError> {
-    let mut images = BTreeMap::<_, Files>::new();
-    for file in held(client, prefix).await? {
-        match Entry::parse(&file.name) {
-            Some(Entry { image, blob: None }) => {
-                images.entry(image.with_digest(&file.sha256)).or_default().tags.push(image)
-            }
-            Some(Entry { image, .. }) => images.entry(image).or_default().blobs.push(file),
-            None => {}
-        }
+async fn prune(age: Duration, is_dry_run: bool, api: &ClientArgs) -> Result<(), CommandError> {
+    let client = connect(api)?;
+    if client.lacks_documents().await? {
+        let reason =
+            "this node has not finished its initial sync, so it may not know all tags: see `peat-node first-sync`";
+        return Err(CommandError::Failed(reason.to_owned()));
     }
-    Ok(images)
-}
-
-async fn list(api: &ClientArgs) -> Result<(), CommandError> {
-    let mut rows = Vec::new();
-    for (image, Files { tags, blobs }) in images(&connect(api)?, FOLDER).await? {
-        let Version::Digest(hash) = &image.version else { continue };
-        let (bytes, here) = blobs.iter().fold((0, 0), |(all, here), blob| (all + blob.size, here + blob.bytes_here));
-        for name in if tags.is_empty() { vec![image.clone()] } else { tags } {
-            let json = json!({ "name": name.to_string(), "digest": format!("sha256:{hash}"), "size": bytes, "bytesHere": here });
-            let share = format!("{} %", here * 100 / bytes.max(1));
-            rows.push(([name.to_string(), hash.chars().take(SHORT).collect(), size(bytes), share], json));
-        }
+    let Removed { tags, images, bytes } = client.prune_images(age, is_dry_run).await?;
+    let verb = if is_dry_run { "would delete" } else { "deleted" };
+    for name in tags.iter().chain(&images) {
+        Printer::new(api.output).line(&format!("{verb} {name}"), || json!({ "name": name, "dryRun": is_dry_run }))?;
     }
-    rows.sort_by(|a, b| a.0.cmp(&b.0));
-    if matches!(api.output, Format::Json) {
-        return rows.into_iter().try_for_each(|(_, json)| Printer::new(api.output).line("", || json));
-    }
-    let rows: Vec<_> = rows.into_iter().map(|(row, _)| row).collect();
-    Ok(io::stdout().write_all(table_with_gap(["NAME", "DIGEST", "SIZE", "HERE"], &rows, "  ").as_bytes())?)
-}
-
-/// Deletes a tag, and its image unless that has another. A digest deletes the image with all its tags.
-async fn delete(client: &Client, name: &Reference) -> Result<(), CommandError> {
-    // The digits that `list` shows read as the name of a repository.
-    let digits = name.repository.to_string();
-    let is_short = digits.len() >= SHORT && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let images = images(client, &format!("{FOLDER}{}", if is_short { "" } else { &digits })).await?;
-    let has_digits =
-        |image: &Reference| is_short && matches!(&image.version, Version::Digest(all) if all.starts_with(&digits));
-    let mut found =
-        images.into_iter().filter(|(image, files)| image == name || has_digits(image) || files.tags.contains(name));
-    let (found, other) = (found.next(), found.next());
-    if let Some((other, _)) = other {
-        return Err(CommandError::Failed(format!("several images have this digest: name one, such as {other}")));
-    }
-    let lacks = || CommandError::Failed(format!("there is no image {name}; `peat-node image list` shows them"));
-    let (_, Files { tags, blobs }) = found.ok_or_else(lacks)?;
-    let others: Vec<String> = tags.iter().filter(|tag| *tag != name).map(ToString::to_string).collect();
-    let is_whole = !tags.contains(name) || tags.len() == 1;
-    let names: Vec<String> = if is_whole {
-        tags.iter().map(Reference::path).chain(blobs.into_iter().map(|blob| blob.name)).collect()
-    } else {
-        vec![name.path()]
-    };
-    for name in names {
-        client.delete_file(&name).await.map_err(about(&name))?;
-    }
-    if !others.is_empty() {
-        let effect =
-            if is_whole { "the tags of the image are deleted too" } else { "the image stays under other tags" };
-        note(&format!("{effect}: {}", others.join(", ")));
-    }
+    let count = plural(images.len() as u64, "image", "images");
+    note(&match images.len() {
+        0 => "nothing to prune: each image has a tag or a pin, or is newer than --older-than".to_owned(),
+        _ => format!(
+            "{verb} {count} with {} of their own. Nodes free the space after an hour, or when they need it",
+            size(bytes)
+        ),
+    });
     Ok(())
 }

@@ -8,8 +8,8 @@ use crate::{ClientArgs, FilePutArgs};
 use bytes::Bytes;
 use peat_cli::output::{printable, size};
 use peat_cli::value::list;
-use peat_client::Client;
 use peat_client::files::{FileInfo, PutOptions};
+use peat_client::{CallError, Client};
 use peat_content::names_node;
 use peat_node_core::hold::Hold;
 use peat_node_core::ids::{Collection, FILE_COLLECTION, Key};
@@ -50,7 +50,10 @@ pub(super) async fn run(args: &FilePutArgs, api: &ClientArgs) -> Result<(), Comm
         let options = PutOptions { content_type: args.content_type.clone(), ..(&args.send).into() };
         let stored = match keep(&client, &path, known.get(&name).filter(|file| file.state == "here"), &options).await {
             Some(kept) => Ok(kept),
-            None => put(&client, &path, &name, options).await,
+            None => {
+                let put = async |size, content| client.put_file(&name, &PutOptions { size, ..options }, content).await;
+                send_file(&path, &name, put).await
+            }
         };
         if let Some(stored) = failures.check(stored)? {
             Printer::new(api.output).line(&format!("put {name}, {}", size(stored.size)), || json!(stored))?;
@@ -105,13 +108,12 @@ async fn keep(client: &Client, path: &Path, known: Option<&FileInfo>, options: &
     client.put_file(&known.name, &options, futures::stream::empty()).await.ok()
 }
 
-/// Puts one file, or standard input if `path` is `-`.
-pub(super) async fn put(
-    client: &Client,
+/// Passes the length and the bytes of a file to `put`, or those of standard input if `path` is `-`.
+pub(super) async fn send_file<T>(
     path: &Path,
     name: &str,
-    options: PutOptions,
-) -> Result<FileInfo, CommandError> {
+    put: impl AsyncFnOnce(Option<u64>, ReceiverStream<io::Result<Bytes>>) -> Result<T, CallError>,
+) -> Result<T, CommandError> {
     let is_input = path == Path::new("-");
     let file = if is_input { io::stdin().as_fd().try_clone_to_owned().map(File::from) } else { File::open(path) };
     let file = file.map_err(unreadable(path))?;
@@ -124,7 +126,7 @@ pub(super) async fn put(
         // A stream that just ends would be stored as a whole file.
         result.inspect_err(|error| drop(sender.blocking_send(Err(error.kind().into()))))
     });
-    let stored = client.put_file(name, &PutOptions { size: length, ..options }, ReceiverStream::new(parts)).await;
+    let stored = put(length, ReceiverStream::new(parts)).await;
     // After a refusal, the reader may wait for input for ever.
     match tokio::time::timeout(READER_TIME, reader).await {
         Ok(Ok(Err(error))) => Err(unreadable(path)(error)),

@@ -1,0 +1,114 @@
+//! Finds the images of an OCI layout, and their signatures and attestations.
+
+use super::{Archive, Blob, Image, invalid, parse_name, read_json, verified};
+use crate::manifest::{LinkKind, MAX_DEPTH, MAX_JSON_BYTES, Manifest};
+use crate::name::{Version, digest_hex};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, ErrorKind};
+
+/// Most manifests that are read. Indexes may name the same ones again and again.
+const MAX_MANIFESTS: usize = 100_000;
+
+impl Archive {
+    /// The images that the `entries` of `index.json` stand for.
+    pub(super) fn of_layout(&self, entries: &[Value]) -> io::Result<Vec<Image>> {
+        let mut budget = MAX_MANIFESTS;
+        let mut all = entries.iter().map(|entry| self.entry(entry, &mut budget)).collect::<io::Result<Vec<_>>>()?;
+        // `cosign save` names its signatures only by their kind.
+        let kinds = entries.iter().map(|entry| entry["annotations"]["kind"].as_str().unwrap_or_default());
+        let signed = all[0].manifest.sha256.clone();
+        for (image, kind) in all.iter_mut().zip(kinds) {
+            match kind.strip_prefix("dev.cosignproject.cosign/") {
+                Some(kind @ ("sigs" | "atts")) => image.tag = Some(format!("sha256-{signed}.{}", &kind[..3])),
+                _ => continue,
+            }
+            image.subject = Some(signed.clone());
+        }
+        // oras also lists the manifests of an index.
+        let inner = all.iter().flat_map(|image| image.children.iter().flat_map(Image::hashes));
+        let (inner, known): (BTreeSet<_>, BTreeSet<_>) =
+            (inner.collect(), all.iter().flat_map(Image::hashes).collect());
+        let is_attached = |image: &Image| image.subject.as_ref().is_some_and(|subject| known.contains(subject));
+        let (mut attached, mut images): (Vec<_>, Vec<_>) = all.into_iter().partition(is_attached);
+        images
+            .retain(|image| image.tag.is_some() || !image.names.is_empty() || !inner.contains(&image.manifest.sha256));
+        // A subject of the specification comes before an index that lists referrers.
+        attached.sort_by_key(|image| image.tag.is_some());
+        for image in &mut images {
+            let (mut subjects, mut rest): (BTreeSet<_>, Vec<_>) = (image.hashes().collect(), attached.iter().collect());
+            while let Some(at) = rest.iter().position(|it| it.subject.as_ref().is_some_and(|it| subjects.contains(it)))
+            {
+                let found = rest.remove(at);
+                subjects.extend(found.hashes());
+                image.attachments.push(found.clone());
+            }
+        }
+        Ok(images)
+    }
+
+    fn entry(&self, entry: &Value, budget: &mut usize) -> io::Result<Image> {
+        let fields = entry["digest"].as_str().and_then(digest_hex).zip(entry["mediaType"].as_str());
+        let (sha256, media_type) =
+            fields.ok_or_else(|| invalid("index.json lacks a media type or a digest of SHA-256"))?;
+        let mut image = self.tree(self.blob(sha256, media_type)?, 0, budget)?;
+        // The second is often only a tag.
+        let keys = ["io.containerd.image.name", "org.opencontainers.image.ref.name"];
+        let texts = || keys.into_iter().filter_map(|key| entry["annotations"][key].as_str());
+        image.names.extend(texts().find(|name| name.contains([':', '/'])).map(parse_name).transpose()?);
+        let versions = image.names.iter().map(|name| name.version.clone()).chain(texts().flat_map(str::parse));
+        if let Some(version @ Version::Tag(tag)) = versions.into_iter().next().as_ref() {
+            (image.tag, image.subject) = (Some(tag.clone()), image.subject.or_else(|| version.subject()));
+        }
+        Ok(image)
+    }
+
+    /// A manifest or an index with all that it refers to.
+    fn tree(&self, manifest: Blob, depth: u32, budget: &mut usize) -> io::Result<Image> {
+        *budget = budget.checked_sub(1).ok_or_else(|| invalid(format!("it has over {MAX_MANIFESTS} manifests")))?;
+        let wrong = |reason: &str| invalid(format!("the manifest {} is not valid: {reason}", manifest.sha256));
+        if manifest.size > MAX_JSON_BYTES || depth > MAX_DEPTH {
+            return Err(wrong("it is larger than 4 MiB, or lies below more than 3 indexes"));
+        }
+        let parsed = Manifest::parse(&fs::read(&verified(&manifest)?.path)?, &manifest.media_type);
+        let Manifest { subject, links, .. } = parsed.map_err(|reason| wrong(&reason))?;
+        let (mut image, mut lack, mut has_child) = (Image { subject, ..Image::new(manifest) }, None, false);
+        for link in links {
+            let blob = self.blob(&link.sha256, &link.media_type);
+            match link.kind {
+                LinkKind::Manifest => match blob.and_then(|blob| self.tree(blob, depth + 1, budget)) {
+                    Ok(child) => {
+                        has_child |= !link.is_attestation;
+                        let platform = link.platform.filter(|_| !link.is_attestation);
+                        image.children.push(Image { platform, ..child });
+                    }
+                    // An engine saves only the platforms that it has pulled.
+                    Err(error) if error.kind() == ErrorKind::NotFound => {
+                        image.lacks.extend(link.platform.filter(|_| !link.is_attestation));
+                        lack = Some(error);
+                    }
+                    Err(error) => return Err(error),
+                },
+                LinkKind::ForeignLayer => image.blobs.extend(blob.ok()),
+                LinkKind::Config | LinkKind::Layer => image.blobs.push(blob?),
+            }
+        }
+        image.platform = image.blobs.first().and_then(platform_of);
+        lack.filter(|_| !has_child).map_or(Ok(image), Err)
+    }
+
+    fn blob(&self, sha256: &str, media_type: &str) -> io::Result<Blob> {
+        let path = self.file(&format!("blobs/sha256/{sha256}"))?;
+        Ok(Blob { size: path.metadata()?.len(), path, sha256: sha256.to_owned(), media_type: media_type.to_owned() })
+    }
+}
+
+/// The platform in the configuration of a container image. None for any other artifact.
+pub(super) fn platform_of(config: &Blob) -> Option<String> {
+    let types = ["application/vnd.oci.image.config.v1+json", "application/vnd.docker.container.image.v1+json"];
+    let config = read_json(&Some(config).filter(|config| types.contains(&config.media_type.as_str()))?.path).ok()?;
+    let text = |field: &str| config[field].as_str().filter(|text| !text.is_empty());
+    let variant = text("variant").map(|variant| format!("/{variant}")).unwrap_or_default();
+    Some(format!("{}/{}{variant}", text("os")?, text("architecture")?))
+}

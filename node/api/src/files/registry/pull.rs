@@ -1,0 +1,141 @@
+//! The requests that read: manifests, blobs, referrers, tags and the catalog.
+
+use super::super::{Reply, json, report};
+use super::{Call, DIGEST_HEADER, Place, Refused, hash, with_headers};
+use crate::access::Scope;
+use connectrpc::ConnectError;
+use futures::stream::{self, StreamExt as _};
+use http::Method;
+use peat_content::{Hash, ImageError, Lease, Reader, State, View};
+use peat_images::{INDEX_TYPE, Version};
+use peat_node_service::handle::ManifestError;
+use serde_json::json;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a request waits for the next version of a tag, or for a referrer, before it is answered without.
+const BRIEF_WAIT: Duration = Duration::from_secs(5);
+
+/// How long a request waits for a node that has a blob. containerd gives up after 30 s without a header.
+const SEARCH_TIME: Duration = Duration::from_secs(25);
+
+/// Most referrers that are read at a time.
+const CONCURRENT_READS: usize = 64;
+
+impl Call<'_> {
+    pub(super) async fn get_manifest(&self, place: &Place<'_>, version: &str) -> Result<Reply, Refused> {
+        let image = place.image(version)?;
+        let view = match &image.version {
+            Version::Digest(_) => self.contents.blob(&place.repository, hash(version)?, true),
+            Version::Tag(_) if self.is_own => self.contents.newest(&image),
+            Version::Tag(_) => self.contents.resolve(&image, BRIEF_WAIT).await,
+        };
+        self.send(view.ok_or(ImageError::NotFound(image))?).await
+    }
+
+    pub(super) async fn get_blob(&self, place: &Place<'_>, digest: Hash, scope: Scope) -> Result<Reply, Refused> {
+        let view = self.contents.blob(&place.repository, digest, false);
+        // Such a caller asks whether it must upload the blob. A copy on another node may be gone when it is needed.
+        let is_probe = self.request.method == Method::HEAD && (self.is_own || self.api.may_push(scope));
+        let view = view.filter(|view| !is_probe || self.contents.status(&view.content).state == State::Here);
+        let lacks = || ConnectError::not_found(format!("the mesh has no blob sha256:{digest} in {}", place.repository));
+        let view = view.ok_or_else(|| Refused::new("BLOB_UNKNOWN", lacks()))?;
+        self.send(View { content_type: String::new(), ..view }).await
+    }
+
+    /// Answers with a blob, and sends its bytes as they arrive.
+    async fn send(&self, view: View) -> Result<Reply, Refused> {
+        let lease = if self.request.method == Method::GET { Some(self.fetch(&view).await?) } else { None };
+        let digest = format!("sha256:{}", view.sha256);
+        let reader = lease.map(|lease| |view, range| Reader::streaming(lease, view, range));
+        Ok(with_headers(
+            self.api.content(view, &self.request.headers, reader, self.revoked.clone()),
+            [(DIGEST_HEADER, digest)],
+        ))
+    }
+
+    /// Returns when the blob is here, or on its way.
+    async fn fetch(&self, view: &View) -> Result<Lease, Refused> {
+        let (lease, start) = (self.contents.request(view.content), Instant::now());
+        loop {
+            let status = self.contents.status(&view.content);
+            match status.state {
+                State::Here => return Ok(lease),
+                // At first, this state only says that neighbours have not answered.
+                State::Fetching if status.bytes_here > 0 || start.elapsed() >= BRIEF_WAIT => return Ok(lease),
+                State::Fetching | State::Searching if start.elapsed() < SEARCH_TIME => {}
+                _ => return Err(report::missing(status, view.size).into()),
+            }
+            self.contents.wait(&lease, Duration::from_millis(200)).await;
+        }
+    }
+
+    pub(super) async fn referrers(&self, place: &Place<'_>, subject: Hash) -> Result<Reply, Refused> {
+        let (views, end) = (self.contents.referrers(&place.repository, subject), Instant::now() + BRIEF_WAIT);
+        let read = async |view: View| {
+            let manifest = self.api.node.read_manifest(&view, end.saturating_duration_since(Instant::now())).await?;
+            Ok::<_, ManifestError>((view, manifest))
+        };
+        let reads: Vec<_> = views.into_iter().map(read).collect();
+        let results: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).collect().await;
+        let (found, mut failed): (Vec<_>, Vec<_>) = results.into_iter().partition(Result::is_ok);
+        // One that is out of reach must not hide the others. An empty list would say that there is no signature.
+        if let Some(Err(error)) = failed.pop().filter(|_| found.is_empty()) {
+            return Err(error.into());
+        }
+        let filter = self.parameter("artifactType").filter(|kind| !kind.is_empty());
+        // Clients do not all escape the `+` of a media type.
+        let filter = filter.map(|kind| kind.replace(' ', "+"));
+        let found = found.into_iter().flatten().filter(|(_, it)| filter.is_none() || it.artifact_type == filter);
+        let descriptors = found.map(|(view, manifest)| {
+            let digest = format!("sha256:{}", view.sha256);
+            let mut descriptor = json!({ "mediaType": manifest.media_type, "digest": digest, "size": view.size });
+            manifest.artifact_type.into_iter().for_each(|kind| descriptor["artifactType"] = json!(kind));
+            if !manifest.annotations.is_empty() {
+                descriptor["annotations"] = json!(manifest.annotations);
+            }
+            descriptor
+        });
+        let index =
+            json!({ "schemaVersion": 2, "mediaType": INDEX_TYPE, "manifests": descriptors.collect::<Vec<_>>() });
+        let applied = filter.map(|_| ("oci-filters-applied", "artifactType".to_owned()));
+        Ok(with_headers(json(&index)?, applied.into_iter().chain([("content-type", INDEX_TYPE.to_owned())])))
+    }
+
+    pub(super) fn tags(&self, place: &Place<'_>) -> Result<Reply, Refused> {
+        let (after, limit) = self.page()?;
+        let lacks = || ConnectError::not_found(format!("the mesh has no repository {}", place.repository));
+        let tags = self.contents.tags(&place.repository, &after, limit.saturating_add(1));
+        let (tags, link) = self.cut(tags.ok_or_else(|| Refused::new("NAME_UNKNOWN", lacks()))?, limit);
+        Ok(with_headers(json(&json!({ "name": place.name, "tags": tags }))?, link))
+    }
+
+    pub(super) fn catalog(&self) -> Result<Reply, Refused> {
+        let (after, limit) = self.page()?;
+        let names = self.contents.repositories(&after, limit.saturating_add(1));
+        let (names, link) = self.cut(names.iter().map(ToString::to_string).collect(), limit);
+        Ok(with_headers(json(&json!({ "repositories": names }))?, link))
+    }
+
+    /// The name after which a page begins, and its length.
+    fn page(&self) -> Result<(String, usize), Refused> {
+        let limit = self.parameter("n").map_or(Ok(usize::MAX), |text| text.parse());
+        let limit = limit.map_err(|_| Refused::invalid("PAGINATION_NUMBER_INVALID", "n: write a number from 0 on"))?;
+        Ok((self.parameter("last").unwrap_or_default(), limit))
+    }
+
+    /// A page, and the header that leads to the next if there are more names.
+    fn cut(&self, mut names: Vec<String>, limit: usize) -> (Vec<String>, Option<(&'static str, String)>) {
+        let has_more = names.len() > limit;
+        names.truncate(limit);
+        let link = names.last().filter(|_| has_more).map(|last| {
+            let mut query = url::form_urlencoded::Serializer::new(String::new());
+            query
+                .append_pair("n", &limit.to_string())
+                .append_pair("last", last)
+                .extend_pairs(self.parameter("ns").map(|ns| ("ns", ns)));
+            ("link", format!("<{}?{}>; rel=\"next\"", self.request.uri.path(), query.finish()))
+        });
+        (names, link)
+    }
+}

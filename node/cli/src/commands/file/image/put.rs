@@ -1,0 +1,158 @@
+//! `peat-node image put` and `peat-node image tag`.
+
+use super::super::put::{send_file, unreadable, warn_of_targets};
+use super::resolve;
+use crate::commands::output::{Printer, note};
+use crate::commands::{CommandError, connect};
+use crate::{ClientArgs, SendArgs};
+use peat_cli::output::size;
+use peat_client::Client;
+use peat_client::images::{ImageInfo, ImageOptions, Manifest};
+use peat_images::{Archive, FOLDER, Image, Reference, Version};
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use std::io::{self, IsTerminal as _, Write as _};
+use std::path::{Path, PathBuf};
+
+fn options(send: &SendArgs, force: bool) -> ImageOptions {
+    let (targets, priority) = (Some(send.to.clone()), Some(send.priority.clone()));
+    ImageOptions { targets, priority, ttl_secs: send.ttl, pin: true, force, from: None }
+}
+
+pub(super) async fn archive(
+    path: PathBuf,
+    name: Option<Reference>,
+    send: &SendArgs,
+    force: bool,
+    api: &ClientArgs,
+) -> Result<(), CommandError> {
+    let client = connect(api)?;
+    // A node that does not answer, or stores no files, is found before the long part.
+    client.list_images(Some("none")).await?;
+    warn_of_targets(&client, &send.to, [&*format!("{FOLDER}…")].into_iter()).await;
+    if io::stderr().is_terminal() {
+        let _ = writeln!(io::stderr(), "reading the archive");
+    }
+    // A signal drops this, but does not end the thread that reads.
+    let temporary = tempfile::tempdir()?;
+    let work = temporary.path().to_owned();
+    let read = move || {
+        let archive =
+            if path == Path::new("-") { Archive::unpack(io::stdin(), &work) } else { Archive::open(&path, &work) };
+        archive.and_then(|mut archive| Ok((archive.images()?, archive))).map_err(unreadable(&path))
+    };
+    let (images, _archive) = tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??;
+    let images = named(images, name)?;
+    for (image, name) in images.iter().flat_map(|image| image.names.iter().map(move |name| (image, name))) {
+        check_digest(name, &image.manifest.sha256)?;
+        // Signatures come first, so that the tag never names an image without them. They go where their subject goes.
+        for attachment in &image.attachments {
+            let tag = attachment.tag.clone().map(Version::Tag).filter(|tag| tag.subject().is_some());
+            let version = tag.unwrap_or_else(|| Version::Digest(attachment.manifest.sha256.clone()));
+            let name = Reference { repository: name.repository.clone(), version };
+            let options = ImageOptions { priority: Some(send.priority.clone()), force, ..ImageOptions::default() };
+            client.put_manifest(&name.to_string(), upload(&client, &name, attachment).await?, &options).await?;
+        }
+        set(&client, name, upload(&client, name, image).await?, &options(send, force)).await?;
+        if !image.lacks.is_empty() {
+            note(&format!("the archive lacks these platforms of {name}: {}", image.lacks.join(", ")));
+        }
+        let bytes: u64 = image.blobs().iter().map(|blob| blob.size).sum();
+        let digest = format!("sha256:{}", image.manifest.sha256);
+        let json = || json!({ "name": name.to_string(), "digest": digest, "size": bytes });
+        Printer::new(api.output).line(&format!("put {name}, {}, {digest}", size(bytes)), json)?;
+    }
+    Ok(())
+}
+
+pub(super) async fn tag(
+    source: &Reference,
+    name: Option<Reference>,
+    send: &SendArgs,
+    force: bool,
+    api: &ClientArgs,
+) -> Result<(), CommandError> {
+    let client = connect(api)?;
+    let source = resolve(&client, source).await?;
+    let (manifest, name) = (client.get_manifest(&source.to_string()).await?, name.unwrap_or_else(|| source.clone()));
+    let hash = hex::encode(Sha256::digest(&manifest.bytes));
+    check_digest(&name, &hash)?;
+    warn_of_targets(&client, &send.to, [&*format!("{FOLDER}…")].into_iter()).await;
+    let options = ImageOptions { from: Some(source.repository.to_string()), ..options(send, force) };
+    set(&client, &name, manifest, &options).await?;
+    if find(&client, &name).await?.is_some_and(|image| image.state != "here") {
+        note("this node does not have all of the image, so the name works only as long as another node has");
+    }
+    let json = || json!({ "name": name.to_string(), "digest": format!("sha256:{hash}") });
+    Printer::new(api.output).line(&format!("tagged {name}, sha256:{hash}"), json)
+}
+
+/// The images to put, each with a name.
+fn named(mut images: Vec<Image>, name: Option<Reference>) -> Result<Vec<Image>, CommandError> {
+    if let Some(name) = name {
+        if images.iter().any(|image| image.manifest.sha256 != images[0].manifest.sha256) {
+            let tags: Vec<_> = images.iter().filter_map(|image| image.tag.clone()).collect();
+            images.retain(|image| match &name.version {
+                Version::Tag(tag) => image.tag.as_ref() == Some(tag),
+                Version::Digest(hash) => image.manifest.sha256 == *hash,
+            });
+            if images.is_empty() || images.iter().any(|image| image.manifest.sha256 != images[0].manifest.sha256) {
+                let advice =
+                    format!("end NAME with the digest of one, or with its tag. The tags are: {}", tags.join(", "));
+                return Err(CommandError::Usage(format!("the archive has several images: {advice}")));
+            }
+        }
+        images.truncate(1);
+        images.iter_mut().for_each(|image| image.names = vec![name.clone()]);
+    }
+    if images.is_empty() || images.iter().any(|image| image.names.is_empty()) {
+        return Err(CommandError::Usage("the archive does not name its image: add a NAME, such as app:1.2".to_owned()));
+    }
+    Ok(images)
+}
+
+fn check_digest(name: &Reference, hash: &str) -> Result<(), CommandError> {
+    let pinned = name.with_digest(hash);
+    if matches!(name.version, Version::Digest(_)) && *name != pinned {
+        return Err(CommandError::Usage(format!("the image is {pinned}, not {name}: give it a NAME with a tag")));
+    }
+    Ok(())
+}
+
+/// Puts the blobs that the node lacks, and returns the manifest.
+async fn upload(client: &Client, name: &Reference, image: &Image) -> Result<Manifest, CommandError> {
+    let repository = name.repository.as_str();
+    for blob in image.blobs() {
+        if !client.has_blob(repository, &blob.sha256).await? {
+            let put = async |_, content| client.put_blob(repository, (&blob.sha256, blob.size), content).await;
+            send_file(&blob.path, &format!("{name}, blob {:.12}", blob.sha256), put).await?;
+        }
+    }
+    let bytes = std::fs::read(&image.manifest.path).map_err(unreadable(&image.manifest.path))?;
+    Ok(Manifest { media_type: image.manifest.media_type.clone(), bytes: bytes.into() })
+}
+
+/// Puts a manifest, and says which image its tag named before.
+async fn set(
+    client: &Client,
+    name: &Reference,
+    manifest: Manifest,
+    options: &ImageOptions,
+) -> Result<(), CommandError> {
+    let digest = format!("sha256:{}", hex::encode(Sha256::digest(&manifest.bytes)));
+    let old = find(client, name).await?.filter(|old| old.digest != digest);
+    client.put_manifest(&name.to_string(), manifest, options).await?;
+    if let Some(ImageInfo { digest, set_by, .. }) = old {
+        let by = if set_by.is_empty() { String::new() } else { format!(", which {set_by} had set") };
+        note(&format!(
+            "{name} named another image{by}. That stays as {}@{digest} until `image prune`",
+            name.repository
+        ));
+    }
+    Ok(())
+}
+
+async fn find(client: &Client, name: &Reference) -> Result<Option<ImageInfo>, CommandError> {
+    let images = client.list_images(Some(name.repository.as_str())).await?;
+    Ok(images.into_iter().find(|image| image.name == name.to_string()))
+}

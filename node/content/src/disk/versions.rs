@@ -1,0 +1,76 @@
+//! The last complete versions of names: one file for each, in the folder `versions`.
+//!
+//! A file has [`MAGIC`], a byte that says whether it is encrypted, a salt of 16 bytes, and the descriptions as JSON.
+
+use super::{Disk, VERSIONS, absent, damaged, nonce};
+use crate::encryption::{aead, failed};
+use crate::library::Document;
+use crate::spec::Hash;
+use peat_store::sync;
+use ring::aead::Aad;
+use std::fs;
+use std::io;
+use std::path::Path;
+use tracing::warn;
+
+/// Begins each file. The last byte is the number of the format.
+const MAGIC: &[u8] = b"PEATVERS\x01";
+
+impl Disk {
+    /// All saved versions. Plain ones are encrypted now if there is a key.
+    pub(crate) fn versions(&self) -> io::Result<Vec<Vec<Document>>> {
+        let entries =
+            fs::read_dir(self.folder.join(VERSIONS)).map(Some).or_else(|error| absent(error).map(|()| None))?;
+        let mut all = Vec::new();
+        for entry in entries.into_iter().flatten().collect::<Result<Vec<_>, _>>()? {
+            let path = entry.path();
+            match self.read_version(&path) {
+                // A crash has left it unfinished.
+                _ if path.extension().is_some() => fs::remove_file(path)?,
+                Ok(version) => {
+                    if let Some(head) =
+                        version.first().filter(|head| *self.version_file(&head.name) != entry.file_name())
+                    {
+                        self.save_version(&head.name, Some(&version))?;
+                        fs::remove_file(path)?;
+                    }
+                    all.push(version);
+                }
+                Err(error) => warn!(path = %path.display(), %error, "skipped an unreadable earlier version of a file"),
+            }
+        }
+        Ok(all)
+    }
+
+    /// Saves the complete version of a name durably, or removes it.
+    pub(crate) fn save_version(&self, name: &str, version: Option<&[Document]>) -> io::Result<()> {
+        let (folder, file) = (self.folder.join(VERSIONS), self.version_file(name));
+        let Some(version) = version else { return fs::remove_file(folder.join(file)).or_else(absent) };
+        let (mut json, salt): (_, [u8; 16]) = (serde_json::to_vec(version)?, rand::random());
+        if let Some(key) = &self.key {
+            aead(key, &salt)?.seal_in_place_append_tag(nonce(0), Aad::empty(), &mut json).map_err(failed)?;
+        }
+        if !folder.exists() {
+            fs::create_dir(&folder).and_then(|()| sync::folder(&self.folder))?;
+        }
+        sync::replace_file(&folder, &file, &[MAGIC, &[self.key.is_some().into()], &salt, &json].concat())
+    }
+
+    fn read_version(&self, path: &Path) -> io::Result<Vec<Document>> {
+        let mut bytes = fs::read(path)?;
+        let (header, json) = bytes.split_at_mut_checked(MAGIC.len() + 17).ok_or_else(damaged)?;
+        let json = match header.strip_prefix(MAGIC).ok_or_else(damaged)? {
+            [0, ..] => json,
+            [_, salt @ ..] => aead(&self.key.ok_or_else(damaged)?, salt)?
+                .open_in_place(nonce(0), Aad::empty(), json)
+                .map_err(failed)?,
+            [] => return Err(damaged()),
+        };
+        Ok(serde_json::from_slice(json)?)
+    }
+
+    /// With a key, the name of the file does not give the name away.
+    fn version_file(&self, name: &str) -> String {
+        Hash::of(&[self.key.as_ref().map_or(&[][..], |key| key), name.as_bytes()].concat()).to_string()
+    }
+}

@@ -1,0 +1,362 @@
+//! Turns descriptions into claims on content, and knows which version of each name is complete here. No I/O.
+//!
+//! A tag or a pin lists all blobs of its image, so that nothing else decides whether they stay or travel. When a name
+//! gets a new version, the node keeps the last complete one until the new one is complete too.
+
+mod changes;
+mod lookup;
+mod version;
+
+pub use changes::{ImageError, ImageOptions, NewImage, Plan, Removal, Write};
+pub use lookup::Listed;
+pub(crate) use version::Document;
+
+use crate::catalog::{Catalog, Claim, Retention};
+use crate::description::{Description, View};
+use peat_images::{FOLDER, Repository};
+use peat_node_core::hold::Hold;
+use peat_node_core::ids::PeerId;
+use peat_store::encryption::documents::DocumentCipher;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use version::{BlobKey, Kind, Known, Need, Version, file_key};
+
+/// How long an uploaded blob waits for its manifest.
+const STAGING_TIME: Duration = Duration::from_secs(6 * 3600);
+
+/// The node whose content this is.
+#[derive(Debug)]
+pub struct Holder {
+    /// Its id.
+    pub node_id: String,
+    /// Its endpoint id.
+    pub endpoint: PeerId,
+    /// What it holds.
+    pub hold: Hold,
+    /// Decrypts descriptions.
+    pub cipher: DocumentCipher,
+}
+
+/// The node's [settings](crate::Config) for images.
+#[derive(Debug)]
+pub(crate) struct Rules {
+    pub(crate) platforms: Vec<String>,
+    pub(crate) protects_tags: bool,
+}
+
+/// The last complete version of a name.
+#[derive(Debug)]
+struct Complete {
+    version: Version,
+    /// Whether the name has a newer one. Only then is its content retained.
+    is_superseded: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Library {
+    holder: Holder,
+    rules: Rules,
+    /// Until all stored descriptions are known, nothing can be said about an image.
+    is_loaded: bool,
+    /// The tags, pins and members of images.
+    images: BTreeMap<String, Arc<Known>>,
+    /// The number of those in each repository.
+    repositories: BTreeMap<Repository, usize>,
+    /// The descriptions that have a blob, also those of superseded versions.
+    holders: BTreeMap<BlobKey, Vec<Arc<Known>>>,
+    /// The names of referrers by their subject.
+    referrers: BTreeSet<(BlobKey, String)>,
+    /// The tags and pins whose referrers this node fetches.
+    followed: BTreeSet<String>,
+    /// Blobs that were uploaded, and when. No manifest names them yet.
+    staged: BTreeMap<BlobKey, (View, Duration)>,
+    /// Descriptions of other files, unless the catalog knows all that a reader needs.
+    details: BTreeMap<String, Description>,
+    /// Of every complete tag, and of other files only while they are superseded.
+    complete: BTreeMap<String, Complete>,
+    /// Names to reconsider.
+    dirty: BTreeSet<String>,
+    /// For the shell: names whose complete version has changed.
+    pub(crate) unsaved: BTreeSet<String>,
+}
+
+impl Library {
+    /// `saved`: the complete versions of the last process.
+    pub(crate) fn new(holder: Holder, rules: Rules, saved: Vec<Vec<Document>>, catalog: &mut Catalog) -> Self {
+        let (images, repositories, holders, referrers, followed, staged, details, complete, dirty, unsaved) =
+            Default::default();
+        let mut library = Self {
+            holder,
+            rules,
+            is_loaded: false,
+            images,
+            repositories,
+            holders,
+            referrers,
+            followed,
+            staged,
+            details,
+            complete,
+            dirty,
+            unsaved,
+        };
+        for documents in saved.into_iter().filter(|documents| !documents.is_empty()) {
+            let version = Version(documents.into_iter().map(|document| library.read(document)).collect());
+            let name = version.head().name().to_owned();
+            library.set_complete(&name, Some(Complete { version, is_superseded: true }), catalog, Duration::ZERO);
+        }
+        library.unsaved.clear();
+        library
+    }
+
+    /// All stored descriptions have been passed on.
+    pub(crate) fn set_loaded(&mut self) {
+        self.is_loaded = true;
+    }
+
+    /// The names that have a complete version.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.complete.keys().map(String::as_str)
+    }
+
+    /// What the shell saves of a name.
+    pub(crate) fn to_save(&self, name: &str) -> Option<Vec<Document>> {
+        Some(self.complete.get(name)?.version.0.iter().map(|known| known.document.clone()).collect())
+    }
+
+    /// The file `name` is new, has changed, or is gone.
+    pub(crate) fn describe(
+        &mut self,
+        name: &str,
+        new: Option<(Description, SystemTime)>,
+        catalog: &mut Catalog,
+        now: Duration,
+    ) {
+        let document = new.map(|(description, written)| Document { name: name.to_owned(), description, written });
+        if let Some(old) = self.images.remove(name) {
+            self.index(&old, false);
+        }
+        let known = document.clone().filter(|_| name.starts_with(FOLDER)).map(|document| self.read(document));
+        let Some(known) = known.filter(|known| known.place.is_some()) else {
+            self.followed.remove(name);
+            return self.describe_file(name, document.map(|document| document.description), catalog, now);
+        };
+        self.index(&known, true);
+        if known.is_reference() {
+            self.dirty.insert(name.to_owned());
+        } else {
+            // The tag or pin says which blobs of its image this node needs.
+            let claim = self.claim(name, &known.document.description);
+            let is_target = claim.is_target && !known.document.description.is_member;
+            catalog.describe(name, [Claim { is_target, ..claim }], now);
+            self.set_complete(name, None, catalog, now);
+        }
+        self.images.insert(name.to_owned(), known);
+    }
+
+    fn describe_file(&mut self, name: &str, new: Option<Description>, catalog: &mut Catalog, now: Duration) {
+        let (details, old) = (self.details.remove(name), catalog.spec_of(name).filter(|spec| catalog.is_whole(spec)));
+        if new.as_ref().is_none_or(|new| catalog.is_whole(&new.content)) {
+            self.set_complete(name, None, catalog, now);
+        } else if let Some(spec) = old {
+            let (description, written) = (details.unwrap_or_else(|| Description::of(spec)), SystemTime::UNIX_EPOCH);
+            let version = Version(vec![self.read(Document { name: name.to_owned(), description, written })]);
+            self.set_complete(name, Some(Complete { version, is_superseded: true }), catalog, now);
+        }
+        catalog.describe(name, new.as_ref().map(|new| self.claim(name, new)), now);
+        self.details.extend(new.filter(Description::has_details).map(|new| (name.to_owned(), new)));
+    }
+
+    /// Follows what has changed here and in the catalog. The shell calls it after every step.
+    pub(crate) fn reconcile(&mut self, catalog: &mut Catalog, now: Duration) {
+        let is_watched = |name: &&str| {
+            self.complete.contains_key(*name) || self.images.get(*name).is_some_and(|it| it.kind() == Some(Kind::Tag))
+        };
+        let flipped = std::mem::take(&mut catalog.flipped);
+        let names: Vec<_> =
+            flipped.into_iter().flat_map(|id| catalog.names_of(id)).filter(is_watched).map(str::to_owned).collect();
+        self.dirty.extend(names);
+        while self.is_loaded
+            && let Some(name) = self.dirty.pop_first()
+        {
+            match self.images.get(&name).filter(|known| known.is_reference()).map(|known| self.version_of(known)) {
+                Some(version) => self.reconcile_image(&name, &version, catalog, now),
+                None if catalog.spec_of(&name).is_some_and(|spec| catalog.is_whole(&spec)) => {
+                    self.set_complete(&name, None, catalog, now)
+                }
+                None => {}
+            }
+        }
+    }
+
+    fn reconcile_image(&mut self, name: &str, version: &Version, catalog: &mut Catalog, now: Duration) {
+        if version.head().kind() == Some(Kind::Tag) {
+            let complete = if self.is_complete(version, catalog) {
+                Some(Complete { version: version.clone(), is_superseded: false })
+            } else {
+                let older = self.complete.get(name).filter(|old| !old.version.specs().eq(version.specs()));
+                older.map(|old| Complete { version: old.version.clone(), is_superseded: true })
+            };
+            self.set_complete(name, complete, catalog, now);
+        }
+        let is_followed = |known: &Arc<Known>| known.name() != name && self.followed.contains(known.name());
+        let subject = version.head().subject().and_then(|subject| self.holders.get(&subject));
+        let (claim, complete) = (self.claim(name, &version.head().document.description), self.complete.get(name));
+        let is_target = claim.is_target
+            || complete.is_some_and(|complete| complete.is_superseded)
+            || subject.is_some_and(|holders| holders.iter().any(is_followed));
+        let blobs = version.blobs(&self.rules.platforms);
+        let claims =
+            blobs.map(|(blob, need)| Claim { spec: blob.spec, is_target: is_target && need > Need::None, ..claim });
+        catalog.describe(name, claims, now);
+        let has_changed = if is_target || complete.is_some() {
+            self.followed.insert(name.to_owned())
+        } else {
+            self.followed.remove(name)
+        };
+        if has_changed {
+            self.touch_referrers(version.head());
+        }
+    }
+
+    /// Keeps a blob that was uploaded, until a manifest names it.
+    pub(crate) fn stage(&mut self, repository: &Repository, view: View, catalog: &mut Catalog, now: Duration) {
+        catalog.retain(view.content, Retention::Firm, 1, now);
+        if let Some((old, _)) = self.staged.insert((repository.clone(), view.sha256), (view, now)) {
+            catalog.retain(old.content, Retention::Firm, -1, now);
+        }
+    }
+
+    /// Gives up the uploaded blobs that are selected by their key and age. Returns their number.
+    pub(crate) fn unstage(
+        &mut self,
+        is_selected: impl Fn(&BlobKey, Duration) -> bool,
+        catalog: &mut Catalog,
+        now: Duration,
+    ) -> usize {
+        let selected = self.staged.extract_if(.., |key, (_, since)| is_selected(key, now.saturating_sub(*since)));
+        selected.map(|(_, (view, _))| catalog.retain(view.content, Retention::Firm, -1, now)).count()
+    }
+
+    /// Forgets old uploads, and the earlier versions of files that have given way.
+    pub(crate) fn sweep(&mut self, catalog: &mut Catalog, now: Duration) {
+        self.unstage(|_, age| age >= STAGING_TIME, catalog, now);
+        let is_gone = |old: &Complete| old.version.head().kind().is_none() && !self.is_complete(&old.version, catalog);
+        let gone: Vec<_> = self.complete.iter().filter(|(_, old)| is_gone(old)).map(|(name, _)| name.clone()).collect();
+        gone.iter().for_each(|name| self.set_complete(name, None, catalog, now));
+    }
+
+    fn read(&self, document: Document) -> Arc<Known> {
+        Arc::new(Known::new(document, &self.holder.cipher))
+    }
+
+    fn claim(&self, name: &str, description: &Description) -> Claim {
+        let Holder { node_id, endpoint, hold, .. } = &self.holder;
+        let is_leftover = !hold.is_all() && file_key(name).is_some_and(|key| !hold.has(&key));
+        Claim {
+            spec: description.content,
+            priority: description.priority,
+            is_target: description.is_for(node_id, endpoint),
+            is_leftover,
+        }
+    }
+
+    fn is_complete(&self, version: &Version, catalog: &Catalog) -> bool {
+        version.has_all_descriptions()
+            && version.required(&self.rules.platforms).all(|blob| catalog.is_whole(&blob.spec))
+    }
+
+    fn version_of(&self, reference: &Arc<Known>) -> Version {
+        let image = reference.image().filter(|_| reference.document.description.image.is_none());
+        Version([reference].into_iter().chain(image.iter().flat_map(|image| self.members(image))).cloned().collect())
+    }
+
+    fn set_complete(&mut self, name: &str, new: Option<Complete>, catalog: &mut Catalog, now: Duration) {
+        let old = self.complete.remove(name);
+        for (complete, change) in [(&new, 1), (&old, -1)] {
+            let Some(Complete { version, is_superseded: true }) = complete else { continue };
+            // A file must not keep its successor out. A tag does, since something may depend on a working image.
+            let retention = if version.head().kind().is_some() { Retention::Firm } else { Retention::Weak };
+            version.specs().for_each(|spec| catalog.retain(spec, retention, change, now));
+            version.0.iter().for_each(|known| self.index_blobs(known, change > 0));
+        }
+        if !old.iter().flat_map(|it| it.version.specs()).eq(new.iter().flat_map(|it| it.version.specs())) {
+            self.unsaved.insert(name.to_owned());
+        }
+        self.complete.extend(new.map(|new| (name.to_owned(), new)));
+    }
+
+    /// Adds a description of an image to the indexes, or removes it.
+    fn index(&mut self, known: &Arc<Known>, is_added: bool) {
+        let Some((kind, name)) = &known.place else { return };
+        let count = self.repositories.entry(name.repository.clone()).or_default();
+        *count = if is_added { *count + 1 } else { *count - 1 };
+        if *count == 0 {
+            self.repositories.remove(&name.repository);
+        }
+        if let Some(entry) = known.subject().map(|subject| (subject, known.name().to_owned())) {
+            _ = if is_added { self.referrers.insert(entry) } else { self.referrers.remove(&entry) };
+        }
+        self.index_blobs(known, is_added);
+        if *kind == Kind::Member {
+            let holders = known.image().and_then(|image| self.holders.get(&image)).into_iter().flatten();
+            let lacks_parts = |it: &&Arc<Known>| it.is_reference() && it.document.description.image.is_none();
+            self.dirty.extend(holders.filter(lacks_parts).map(|tag| tag.name().to_owned()));
+        } else {
+            self.touch_referrers(known);
+        }
+    }
+
+    fn index_blobs(&mut self, known: &Arc<Known>, is_added: bool) {
+        for (key, _) in known.views() {
+            let holders = self.holders.entry(key.clone()).or_default();
+            if is_added {
+                holders.push(Arc::clone(known));
+            } else if let Some(at) = holders.iter().position(|other| Arc::ptr_eq(other, known)) {
+                holders.swap_remove(at);
+            }
+            if holders.is_empty() {
+                self.holders.remove(&key);
+            }
+        }
+    }
+
+    fn touch_referrers(&mut self, known: &Known) {
+        let names: Vec<_> =
+            known.manifests().flat_map(|key| self.referrers_of(key)).map(|it| it.name().to_owned()).collect();
+        self.dirty.extend(names);
+    }
+
+    fn referrers_of(&self, subject: BlobKey) -> impl Iterator<Item = &Arc<Known>> {
+        let entries = self.referrers.range((subject.clone(), String::new())..);
+        entries.take_while(move |(other, _)| *other == subject).filter_map(|(_, name)| self.images.get(name))
+    }
+
+    /// The descriptions of images whose names begin with `prefix`.
+    fn below(&self, prefix: String) -> impl Iterator<Item = &Arc<Known>> {
+        self.images
+            .range(prefix.clone()..)
+            .take_while(move |(name, _)| name.starts_with(&prefix))
+            .map(|(_, known)| known)
+    }
+
+    /// The files in the directory of an image.
+    fn members(&self, (repository, digest): &BlobKey) -> impl Iterator<Item = &Arc<Known>> + use<'_> {
+        self.below(format!("{}{digest}/", repository.blobs()))
+    }
+
+    /// The present tags and pins that have a blob.
+    fn references_with(&self, key: &BlobKey) -> impl Iterator<Item = &Arc<Known>> + use<'_> {
+        let is_present = |known: &&Arc<Known>| self.images.get(known.name()).is_some_and(|it| Arc::ptr_eq(it, known));
+        self.holders.get(key).into_iter().flatten().filter(|known| known.is_reference()).filter(is_present)
+    }
+
+    /// The tags and the pin that stand for an image.
+    fn references_to<'a>(&'a self, image: &'a BlobKey) -> impl Iterator<Item = &'a Arc<Known>> {
+        self.references_with(image).filter(|known| known.view().is_some_and(|view| view.sha256 == image.1))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,268 @@
+//! The writes that put, delete and prune images.
+//!
+//! Besides its tag or pin, an image gets a directory with a file for each blob. That keeps an image whose tag has moved,
+//! and it is all that earlier releases read.
+
+use super::Library;
+use super::lookup::{is_pinned, name_of};
+use super::version::{BlobKey, Kind, Known, digest_of, file_key};
+use crate::description::{Description, DescriptionError, Image, Part, Priority, Usage, View};
+use crate::spec::Hash;
+use peat_images::{Reference, Repository, Version as Name};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+/// Why an image is not changed.
+#[expect(missing_docs, reason = "the messages describe the variants")]
+#[derive(Debug, thiserror::Error)]
+pub enum ImageError {
+    #[error("the mesh has no {0}: see `peat-node image list`")]
+    NotFound(Reference),
+    #[error(
+        "{name} was set by {by}, and this node has --protect-tags: change it there, or add --force to `peat-node image`"
+    )]
+    Protected { name: Reference, by: String },
+    #[error("{name} is a part of {by}: delete that instead")]
+    Needed { name: Reference, by: Reference },
+    #[error(transparent)]
+    Description(#[from] DescriptionError),
+}
+
+/// What a caller says about an image.
+#[derive(Debug, Clone, Default)]
+pub struct ImageOptions {
+    /// The nodes that fetch it unasked. None: those that the name had.
+    pub targets: Option<Vec<String>>,
+    /// Its priority on links. None: the one that the name had.
+    pub priority: Option<Priority>,
+    /// The name expires after so many seconds.
+    pub ttl_secs: Option<u64>,
+    /// Whether an image that is named by its digest stays until it is deleted.
+    pub is_pinned: bool,
+    /// Whether it may replace a tag that another node has set.
+    pub is_forced: bool,
+}
+
+/// An image whose blobs are known.
+#[derive(Debug)]
+pub struct NewImage {
+    /// Its name.
+    pub name: Reference,
+    /// Its manifest or index.
+    pub manifest: View,
+    /// All that the manifest refers to.
+    pub parts: Vec<(View, Usage)>,
+    /// The manifest that it is about.
+    pub subject: Option<Hash>,
+    /// What the caller says about it.
+    pub options: ImageOptions,
+}
+
+/// A description to write, or to delete.
+#[derive(Debug, Clone)]
+pub struct Write {
+    /// The name of its file.
+    pub name: String,
+    /// None deletes it.
+    pub description: Option<Description>,
+}
+
+/// Groups of writes. Each must be durable before the next begins.
+pub type Plan = Vec<Vec<Write>>;
+
+/// What a delete or a prune removes.
+#[derive(Debug, Default)]
+pub struct Removal {
+    /// The tags.
+    pub tags: Vec<Reference>,
+    /// The images, by their digests.
+    pub images: Vec<Reference>,
+    /// The bytes of the blobs that nothing else in their repository has.
+    pub bytes: u64,
+    /// The writes.
+    pub plan: Plan,
+}
+
+/// Tags by their files, and images with their pins and directories.
+#[derive(Debug, Default)]
+struct Selection {
+    tags: BTreeSet<String>,
+    images: BTreeSet<BlobKey>,
+}
+
+impl Library {
+    pub(crate) fn plan_put(&self, image: &NewImage, now: SystemTime) -> Result<Plan, ImageError> {
+        let NewImage { name, manifest, parts, subject, options } = image;
+        let (by_digest, old) = (name.with_digest(&manifest.sha256.to_string()), self.images.get(&name.file()));
+        let is_moved = |old: &Known| old.view().map(|view| view.sha256) != Some(manifest.sha256);
+        if let Some(old) = old.filter(|old| is_moved(old) || options.ttl_secs.is_some()) {
+            self.check_is_own(old, options.is_forced)?;
+        }
+        let old = old.map(|old| &old.document.description);
+        let targets = options.targets.clone().or_else(|| Some(old?.targets.clone())).unwrap_or_default();
+        let priority = options.priority.or_else(|| Some(old?.priority)).unwrap_or_default();
+        let describe = |file: &str, view: &View| {
+            let key = file_key(file).ok_or_else(|| DescriptionError::Invalid("the name is too long".to_owned()))?;
+            let mut description = Description::new(&key, view, &self.holder.cipher)?;
+            (description.targets, description.priority, description.ttl_secs) =
+                (targets.clone(), priority, options.ttl_secs);
+            Ok::<_, DescriptionError>((key, description))
+        };
+        let member = |view: &View| {
+            let file = format!("{}{}", by_digest.path(), view.sha256);
+            let (_, mut description) = describe(&file, view)?;
+            description.is_member = true;
+            self.images.get(&file).into_iter().for_each(|old| keep_what_others_need(&mut description, old, now));
+            Ok::<_, DescriptionError>(Write { name: file, description: Some(description) })
+        };
+        let reference = |file: String, subject: Option<Hash>, is_pinned: bool| {
+            let (key, mut description) = describe(&file, manifest)?;
+            let part = |(view, usage): &(View, Usage)| Part::new(&key, view, usage.clone(), &self.holder.cipher);
+            let (parts, set_by) = (parts.iter().map(part).collect::<Result<_, _>>()?, self.setter(&file, manifest));
+            description.image = Some(Box::new(Image { parts, set_by, subject, is_pinned }));
+            Ok::<_, DescriptionError>(Write { name: file, description: Some(description) })
+        };
+        let mut references = Vec::new();
+        let is_pin = options.is_pinned && *name == by_digest;
+        if is_pin || subject.is_some() {
+            let was_pinned = self.images.get(&by_digest.file()).is_some_and(|pin| is_pinned(pin));
+            references.push(reference(by_digest.file(), *subject, is_pin || was_pinned)?);
+        }
+        if *name != by_digest {
+            references.push(reference(name.file(), None, false)?);
+        }
+        let members = parts.iter().map(|(view, _)| member(view)).collect::<Result<_, _>>()?;
+        Ok(vec![members, vec![member(manifest)?], references])
+    }
+
+    /// Deletes a tag, or an image with its tags. `cascades`: also what nothing needs any more after that.
+    pub(crate) fn plan_delete(&self, name: &Reference, cascades: bool, is_forced: bool) -> Result<Removal, ImageError> {
+        let (mut selection, lacks) = (Selection::default(), || ImageError::NotFound(name.clone()));
+        if let Some(image) = digest_of(name).map(|digest| (name.repository.clone(), digest)) {
+            if let Some(other) = self.references_with(&image).find(|known| known.image().as_ref() != Some(&image)) {
+                return Err(other
+                    .place
+                    .clone()
+                    .map_or_else(lacks, |(_, by)| ImageError::Needed { name: name.clone(), by }));
+            }
+            let tags = self.references_to(&image).filter(|known| known.kind() == Some(Kind::Tag));
+            selection.tags.extend(tags.map(|tag| tag.name().to_owned()));
+            selection.images.insert(image);
+        } else {
+            let image = self.images.get(&name.file()).ok_or_else(lacks)?.image();
+            selection.tags.insert(name.file());
+            let is_last = |image: &BlobKey| self.references_with(image).all(|known| known.name() == name.file());
+            selection.images.extend(image.filter(|image| cascades && is_last(image)));
+        }
+        let selected = self.selected(&selection);
+        selected.iter().filter(|known| known.is_reference()).try_for_each(|it| self.check_is_own(it, is_forced))?;
+        if selected.is_empty() {
+            return Err(lacks());
+        }
+        if cascades {
+            let garbage = |without| self.garbage(&name.repository, without, |_| false);
+            let (before, after) = (garbage(&Selection::default())?, garbage(&selection)?);
+            selection.tags.extend(after.tags.difference(&before.tags).cloned());
+            selection.images.extend(after.images.difference(&before.images).cloned());
+        }
+        Ok(self.removal(&selection))
+    }
+
+    /// Deletes the images of a repository that nothing needs, and that were written before `limit`.
+    pub(crate) fn plan_prune(&self, repository: &Repository, limit: SystemTime) -> Result<Removal, ImageError> {
+        let is_young = |known: &Known| known.document.written > limit;
+        Ok(self.removal(&self.garbage(repository, &Selection::default(), is_young)?))
+    }
+
+    /// The images, and the tags of signatures, that no tag or pin leads to when those in `without` are gone.
+    fn garbage(
+        &self,
+        repository: &Repository,
+        without: &Selection,
+        is_young: impl Fn(&Known) -> bool,
+    ) -> Result<Selection, ImageError> {
+        let tags: Vec<_> = self.below(repository.tags()).filter(|tag| !without.tags.contains(tag.name())).collect();
+        if tags.iter().any(|tag| tag.view().is_none()) {
+            return Err(DescriptionError::NoKey.into());
+        }
+        let images = &self.images_of(repository) - &without.images;
+        let files = |image: &BlobKey| self.images.get(&name_of(image).file()).into_iter().chain(self.members(image));
+        // Signatures may be kept apart from their images, in a repository of their own.
+        let has_subject = |tag: &Known| tag.subject().is_some_and(|subject| self.holders.contains_key(&subject));
+        let staying = images.iter().filter(|image| self.stays(image) || files(image).any(|known| is_young(known)));
+        let roots = tags.iter().copied().filter(|tag| !has_subject(tag) || is_young(tag));
+        let mut rest: Vec<_> = roots.chain(staying.flat_map(files)).collect();
+        let (mut seen, mut live) = (BTreeSet::new(), BTreeSet::new());
+        while let Some(known) = rest.pop() {
+            if without.tags.contains(known.name()) || !seen.insert(known.name()) {
+                continue;
+            }
+            for key in known.manifests().chain(known.image()).filter(|key| live.insert(key.clone())) {
+                rest.extend(files(&key).chain(self.referrers_of(key.clone())));
+            }
+        }
+        let tags = tags.iter().filter(|tag| !seen.contains(tag.name())).map(|tag| tag.name().to_owned());
+        Ok(Selection { tags: tags.collect(), images: &images - &live })
+    }
+
+    /// The descriptions of a selection, tags and pins first.
+    fn selected(&self, Selection { tags, images }: &Selection) -> Vec<&Arc<Known>> {
+        let references = tags.iter().cloned().chain(images.iter().map(|image| name_of(image).file()));
+        references
+            .filter_map(|name| self.images.get(&name))
+            .chain(images.iter().flat_map(|it| self.members(it)))
+            .collect()
+    }
+
+    fn removal(&self, selection: &Selection) -> Removal {
+        let selected = self.selected(selection);
+        let names: BTreeSet<_> = selected.iter().map(|known| known.name()).collect();
+        let blobs: BTreeMap<_, _> = selected.iter().flat_map(|known| known.views()).collect();
+        let is_freed = |key| self.holders.get(key).into_iter().flatten().all(|known| names.contains(known.name()));
+        let deletes = |is_reference| {
+            let group = selected.iter().filter(|known| known.is_reference() == is_reference);
+            group.map(|known| Write { name: known.name().to_owned(), description: None }).collect()
+        };
+        let names_of = selected.iter().filter_map(|known| Some(known.place.as_ref()?.1.clone()));
+        Removal {
+            tags: names_of.filter(|name| matches!(name.version, Name::Tag(_))).collect(),
+            images: selection.images.iter().map(name_of).collect(),
+            bytes: blobs.iter().filter(|(key, _)| is_freed(*key)).map(|(_, view)| view.size).sum(),
+            plan: vec![deletes(true), deletes(false)],
+        }
+    }
+
+    /// A put that moves nothing does not take a tag from the node that has set it.
+    fn setter(&self, file: &str, manifest: &View) -> String {
+        let same = self.images.get(file).filter(|old| old.view().is_some_and(|view| view.sha256 == manifest.sha256));
+        same.and_then(|old| old.document.description.image.as_ref())
+            .map_or(&self.holder.node_id, |it| &it.set_by)
+            .clone()
+    }
+
+    fn check_is_own(&self, reference: &Known, is_forced: bool) -> Result<(), ImageError> {
+        let by = reference.document.description.image.as_ref().map(|image| &image.set_by);
+        match &reference.place {
+            Some((_, name)) if self.rules.protects_tags && !is_forced && by != Some(&self.holder.node_id) => {
+                let by = by.map_or_else(|| "an earlier release".to_owned(), |node| format!("the node {node}"));
+                Err(ImageError::Protected { name: name.clone(), by })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a write has arrived here.
+    pub(crate) fn has(&self, Write { name, description }: &Write) -> bool {
+        self.images.get(name).map(|known| &known.document.description) == description.as_ref()
+    }
+}
+
+/// All names of an image share its directory, so a put never narrows the targets or the life of its files.
+fn keep_what_others_need(new: &mut Description, old: &Known, now: SystemTime) {
+    let (age, old) = (now.duration_since(old.document.written).unwrap_or(Duration::ZERO), &old.document.description);
+    let targets: BTreeSet<_> = new.targets.iter().chain(&old.targets).cloned().collect();
+    (new.targets, new.priority) = (targets.into_iter().collect(), new.priority.max(old.priority));
+    new.ttl_secs = new.ttl_secs.zip(old.ttl_secs).map(|(new, old)| new.max(old.saturating_sub(age.as_secs())));
+    new.is_member = old.is_member;
+}
