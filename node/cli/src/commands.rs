@@ -22,7 +22,7 @@ mod sync_state;
 
 pub use error::CommandError;
 
-use crate::{ClientArgs, Command, DEFAULT_DATA_DIR, DocCommand};
+use crate::{ClientArgs, Command, DEFAULT_DATA_DIR, DocCommand, FileCommand, ImageCommand};
 use peat_cli::value::collections;
 use peat_client::{Client, Options, OptionsError};
 use peat_files::text::given;
@@ -30,6 +30,7 @@ use peat_node_core::ids::Collection;
 use peat_proto::sidecar::peat::node::v1::{ListRequest, ListResponse};
 use std::env;
 use std::ffi::OsString;
+use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -37,11 +38,15 @@ use std::time::Duration;
 /// Longest `--timeout` in seconds. Some clocks cannot represent much later times.
 const MAX_TIMEOUT: u64 = 365 * 24 * 3600;
 
+/// How long a failed command discards its input. The writer may never close it.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Runs `migrate-check` with its arguments. It needs the configuration of the whole node, which this crate lacks.
 pub type MigrateCheck = fn(Vec<OsString>) -> Result<(), CommandError>;
 
 /// Runs a subcommand to its end, and prints errors on standard error.
 pub fn main(command: Command, migrate_check: MigrateCheck) -> ExitCode {
+    let has_input = reads_input(&command) && !io::stdin().is_terminal();
     // The connection has a thread of its own, so that it answers pings while the reader of our output is slow.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let result = match runtime {
@@ -58,7 +63,29 @@ pub fn main(command: Command, migrate_check: MigrateCheck) -> ExitCode {
     if code != ExitCode::SUCCESS {
         peat_cli::output::print_error("peat-node", &error);
     }
+    if has_input && !matches!(error, CommandError::Interrupted) {
+        discard_input();
+    }
     code
+}
+
+/// Whether the command reads data of any size from standard input.
+fn reads_input(command: &Command) -> bool {
+    match command {
+        Command::Import(args) => args.file == "-",
+        Command::Restore(_)
+        | Command::Doc(DocCommand::Put(_) | DocCommand::Merge(_))
+        | Command::File(FileCommand::Put { .. })
+        | Command::Image(ImageCommand::Put { .. }) => env::args_os().any(|arg| arg == "-"),
+        _ => false,
+    }
+}
+
+/// `kubectl exec -i` can hang if the command exits while input is still being sent to it.
+fn discard_input() {
+    let (done, wait) = std::sync::mpsc::channel();
+    std::thread::spawn(move || done.send(io::copy(&mut io::stdin(), &mut io::sink()).is_ok()));
+    let _ = wait.recv_timeout(DISCARD_TIMEOUT);
 }
 
 /// Runs a subcommand until its end or the first SIGTERM or SIGINT. Without a handler, the first process of a container
@@ -105,7 +132,7 @@ async fn run(command: Command, migrate_check: MigrateCheck) -> Result<(), Comman
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, CommandError> + Send + 'static,
 ) -> Result<T, CommandError> {
-    tokio::task::spawn_blocking(work).await.map_err(std::io::Error::other)?
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
 /// A client for the node that the flags name. It connects at the first call.

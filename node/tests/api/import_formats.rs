@@ -19,6 +19,8 @@ async fn import(api: &Api, bytes: impl AsRef<[u8]>, flags: &[&str]) -> Imported 
     static COUNT: AtomicUsize = AtomicUsize::new(0);
     let collection = format!("c{}", COUNT.fetch_add(1, Ordering::Relaxed));
     let mut command = peat_node(&[&["import", "--api", &api.node.api_url(), "-c", &collection], flags].concat());
+    // As in a pod, which has no writable temporary directory.
+    command.env("TMPDIR", api.node.dir().join("absent")).env("PEAT_NODE_DATA_DIR", api.node.data());
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(bytes.as_ref()).unwrap();
     let output = child.wait_with_output().unwrap();
@@ -217,4 +219,12 @@ async fn limit_of_a_document_counts_its_canonical_json() {
     let put = ["doc", "put", "c", "b", &format!("@{}", file.display()), "--api", &api.node.api_url()];
     assert!(peat_node(&put).output().unwrap().status.success());
     expect(&api, spaced(100_000), &[], &json!({"1": {"id": 1}}), "").await;
+}
+
+#[test]
+fn failed_import_reads_the_rest_of_its_input() {
+    let mut child =
+        peat_node(&["import", "-c", "no:name"]).stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let written = child.stdin.take().unwrap().write_all(&b"1,a\n".repeat(100_000));
+    assert_eq!((child.wait().unwrap().code(), written.ok()), (Some(1), Some(())));
 }

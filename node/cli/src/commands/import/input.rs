@@ -134,7 +134,9 @@ fn read_chunk(input: impl Read) -> io::Result<Vec<u8>> {
 fn spool(mut pipe: impl Read) -> io::Result<File> {
     let failed =
         |error| refusal(format!("create a temporary file: {error}; name a file, or set TMPDIR to a directory"));
-    let mut file = tempfile::tempfile().map_err(failed)?;
+    // In a pod, only the data directory is writable.
+    let data = crate::commands::data_dir(std::env::var(peat_names::env::DATA_DIR).ok().as_deref());
+    let mut file = tempfile::tempfile().or_else(|error| tempfile::tempfile_in(data).map_err(|_| failed(error)))?;
     io::copy(&mut pipe, &mut file)?;
     Ok(file)
 }
