@@ -13,10 +13,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt as _;
 use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use peat_archive::{Summary, part};
-use peat_crds::PeatMesh;
 use peat_crds::mesh::PersistenceSpec;
 use peat_crds::names::{annotation, label, secret};
-use peat_federation::{Lineage, Message as _};
+use peat_crds::{PeatMesh, PeatPeer};
+use peat_federation::{Ledger, Lineage, Message as _};
+use peat_operator_core::federation::site;
 use peat_operator_core::mesh::status::condition::DURABLE;
 use serde_json::json;
 
@@ -71,9 +72,7 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
         note("the CA of the mesh is still in the cluster, and is kept");
     }
     store.fill(archive, args.timeout).await?;
-    for peer in &objects.peers {
-        create(cluster, &peer.namespace().unwrap_or_default(), peer, &PostParams::default()).await?;
-    }
+    restore_peers(cluster, &mut objects, &operator).await?;
     let mesh = create(cluster, &key.namespace, &objects.mesh, &PostParams::default()).await?;
     let mesh =
         mesh.ok_or_else(|| Error::No(format!("PeatMesh {key} was created meanwhile: see kubectl peat check")))?;
@@ -84,6 +83,57 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
         patched.map_err(Error::api(format!("change Secret {operator}/{name}")))?;
     }
     print(flags.output, &objects, summary)
+}
+
+/// Creates the PeatPeers, without undoing a revocation that the CA in the cluster has recorded.
+async fn restore_peers(cluster: &Cluster, objects: &mut MeshObjects, operator: &str) -> Result<(), Error> {
+    let present = get::<Secret>(cluster, operator, &objects.authority.name_any()).await?.unwrap_or_default();
+    for name in apply_later_ledger(&mut objects.peers, &ledger(&objects.authority), &ledger(&present)) {
+        note(&format!("site {name} was revoked after the backup, and stays revoked: its PeatPeer is not restored"));
+    }
+    let mut created = Vec::new();
+    for peer in &objects.peers {
+        let new = create(cluster, &peer.namespace().unwrap_or_default(), peer, &PostParams::default()).await?;
+        created.extend(new.map(|peer| peer.name_any()));
+    }
+    if !created.is_empty() {
+        note(&format!(
+            "These PeatPeers are restored. If you deleted or restricted one after {}, check it and repeat that: {}",
+            objects.created.0,
+            created.join(", ")
+        ));
+    }
+    Ok(())
+}
+
+fn ledger(authority: &Secret) -> Ledger {
+    let bytes = authority.data.as_ref().and_then(|data| data.get(secret::LEDGER));
+    bytes.and_then(|bytes| Ledger::decode(&bytes.0[..]).ok()).unwrap_or_default()
+}
+
+/// If `present` is the later ledger, gives the sites its keys and rights. Removes and returns those that it has revoked.
+fn apply_later_ledger(peers: &mut Vec<PeatPeer>, archived: &Ledger, present: &Ledger) -> Vec<String> {
+    let mut revoked = Vec::new();
+    // Each revocation and each change of a key or a right raises the number.
+    if present.hub.number <= archived.hub.number {
+        return revoked;
+    }
+    peers.retain_mut(|peer| {
+        let name = peer.name_any();
+        let (before, now) = (archived.sites.get(&name), present.sites.get(&name));
+        if peer.spec.site.is_none() || before.or(now).is_none() {
+            return true;
+        }
+        let Some(now) = now.filter(|now| !now.is_removed) else {
+            revoked.push(name);
+            return false;
+        };
+        if before.is_none_or(|before| before.terms != now.terms) {
+            peer.spec.site = Some(site::spec(&now.terms));
+        }
+        true
+    });
+    revoked
 }
 
 /// The stores of the archive, as the flags change them.
@@ -223,7 +273,32 @@ async fn restore_documents(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use peat_federation::{SecretKey, Signer as _};
+    use peat_federation::{Issuer, SecretKey, Signer as _, Terms};
+
+    #[test]
+    fn revocations_of_the_kept_authority_outlast_a_restore() {
+        let signer = SecretKey::from_seed(&[0; 32]).unwrap();
+        let lineage = Lineage::new(signer.key());
+        let issuer = Issuer { lineage: &lineage, signer: &signer, lifetime: 1000, now: 1_800_000_000 };
+        let entry = |name: &str, key: u8, may_order: bool| {
+            (name.to_owned(), Terms { admits: vec![key; 32], may_order, ..Terms::default() })
+        };
+        let peer = |(name, terms): &(String, Terms)| -> PeatPeer {
+            let spec = json!({"type": "Site", "meshRef": {"namespace": "a", "name": "b"}, "site": site::spec(terms)});
+            PeatPeer::new(name, serde_json::from_value(spec).unwrap())
+        };
+        let before = [entry("buoy", 1, false), entry("loader", 2, false), entry("office", 3, true)];
+        let after = [entry("buoy", 1, false), entry("office", 3, false)];
+        let mut archived = Ledger::default();
+        archived.set_sites(&before.iter().cloned().collect(), issuer);
+        let mut present = archived.clone();
+        present.set_sites(&after.iter().cloned().collect(), issuer);
+
+        let mut peers: Vec<PeatPeer> = before.iter().map(peer).collect();
+        assert!(apply_later_ledger(&mut peers, &archived, &archived).is_empty());
+        assert_eq!(apply_later_ledger(&mut peers, &archived, &present), ["loader"]);
+        assert_eq!(json!(peers), json!(after.each_ref().map(peer)));
+    }
 
     #[test]
     fn authority_with_the_later_key_wins() {

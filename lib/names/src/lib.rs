@@ -291,6 +291,8 @@ pub mod command {
 pub mod secret {
     /// In the Secret of an authority: all keys that it has had, once it was rotated.
     pub const LINEAGE: &str = "lineage";
+    /// In the Secret of a hub's authority: the ledger of its sites.
+    pub const LEDGER: &str = "sites";
     /// Certificate authority for TLS of webhook and membership server.
     pub const OPERATOR_CA: &str = "peat-operator-ca";
     /// Name prefix of a mesh's certificate authority; the UID of the mesh follows.

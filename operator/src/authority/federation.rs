@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::ByteString;
-use peat_crds::names::secret::LINEAGE;
+use peat_crds::names::secret::{LEDGER, LINEAGE};
 use peat_federation::{Ledger, Lineage, Message, Standing};
 
-const LEDGER: &str = "sites";
 const JOINED: &str = "hub";
 const INVITATION_NAME: &str = "invitation-name";
 /// The keys of the Secret that [`Federation`] owns.

@@ -105,8 +105,8 @@ impl FederationController {
         version: &str,
     ) -> Result<Action, FederationError> {
         let (caches, now) = (&self.context.caches, now());
-        let is_deleted =
-            object.metadata.deletion_timestamp.is_some() || caches.namespace(&mesh.key.namespace).is_terminating;
+        let is_terminating = caches.namespace(&mesh.key.namespace).is_terminating;
+        let is_deleted = object.metadata.deletion_timestamp.is_some() || is_terminating;
         let has_services = mesh.expose.is_some() || object.condition(EXPOSED).is_some();
         let stores = if has_services && !mesh.paused && !is_deleted {
             let authority = self.authorities.get(mesh, Some(version)).await?;
@@ -126,6 +126,13 @@ impl FederationController {
         let update = self.authorities.update(mesh, Some(version), |authority| {
             authority.rotate_for(mesh, now.0)?;
             let joined = apply_join(authority, mesh, invitation.as_ref(), &wanted);
+            let mut wanted = wanted.clone();
+            // The deletion of a namespace deletes its PeatPeers. A restore must not take that for revocations.
+            if is_terminating && let Some(ledger) = &authority.federation.ledger {
+                for (name, site) in ledger.sites.iter().filter(|(_, site)| !site.is_removed) {
+                    wanted.entry(name.clone()).or_insert_with(|| site.terms.clone());
+                }
+            }
             let records = apply_sites(authority, mesh, exposed, &wanted, &now);
             let is_hub = authority.federation.joined.is_none();
             let ledger = authority.federation.ledger.as_ref().filter(|_| is_hub);

@@ -2,7 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use peat_crds::names::annotation;
-use peat_crds::peer::site::{SiteConnection, SiteSpec, SiteStatus, SiteType};
+use peat_crds::peer::site::{InvitationSpec, SiteConnection, SiteSpec, SiteStatus, SiteType};
 use peat_crds::peer::{MeshRef, PeatPeerStatus, PeerPhase, PeerSummary, PeerType};
 use peat_crds::{PeatPeer, PeatPeerSpec};
 use peat_federation::{Certificate, Grants, Message as _, Signed, Site, SiteError, Terms};
@@ -95,6 +95,22 @@ pub fn terms(peer: &PeatPeer, mesh: &ValidatedMesh) -> Result<Terms, Rejection> 
         renewal: site.renewal.unwrap_or(0),
         grants,
     })
+}
+
+/// The inverse of [`terms`].
+pub fn spec(terms: &Terms) -> SiteSpec {
+    let key = hex::encode(&terms.admits);
+    let invitation = terms.invited_until.map(|end| InvitationSpec { public_key: key.clone(), not_after: time(end) });
+    let (read, write) = terms.grants.clone().map(|grants| (grants.read, grants.write)).unzip();
+    SiteSpec {
+        kind: if terms.is_cluster { SiteType::Cluster } else { SiteType::Machine },
+        key: invitation.is_none().then_some(key),
+        renewal: (terms.renewal != 0).then_some(terms.renewal),
+        invitation,
+        may_order: terms.may_order,
+        read,
+        write,
+    }
 }
 
 /// The PeatPeer of a site that has shown a valid `certificate` of `mesh`, and has none.

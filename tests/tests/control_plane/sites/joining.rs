@@ -4,13 +4,17 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context as _, Result};
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Secret, Service};
+use kube::Api;
 use peat_cluster::{wait_for, wait_for_deletion, wait_for_object};
 use peat_crds::PeatMesh;
 use peat_crds::mesh::federation::NotAtHub;
+use peat_crds::names::secret::LEDGER;
+use peat_federation::{Ledger, Message as _};
 use peat_proto::sidecar::peat::node::v1::{PeersRequest, UnsentReason};
 use peat_test_kit::agent::{Machine, SERVE};
 use peat_test_kit::node::{KEY, Node};
+use peat_tests::envtest::operator::NAMESPACE;
 use serde_json::{Value, json};
 
 use super::place::{MESH, Place, TIMEOUT, crosses, invited, refusal, wait_for_document, wait_for_log, wait_for_peers};
@@ -65,7 +69,13 @@ async fn running_clusters_with_equal_ids_share_their_documents_over_one_connecti
     hub.wait_for_site("aurora", "Disconnected").await?;
     hub.patch(json!({ "expose": null })).await?;
     wait_for_deletion(TIMEOUT, &hub.api::<Service>(), "peat-store-coast-0").await?;
-    tokio::try_join!(hub.namespace.delete(), ship.namespace.delete()).map(drop)
+
+    let secrets = Api::<Secret>::namespaced(hub.client.clone(), NAMESPACE);
+    let authority = hub.kubectl(&["get", "peatmesh", MESH, "-o=jsonpath=peat-authority-{.metadata.uid}"]).await?;
+    tokio::try_join!(hub.namespace.delete(), ship.namespace.delete())?;
+    let ledger = Ledger::decode(&secrets.get(&authority).await?.data.unwrap_or_default()[LEDGER].0[..])?;
+    assert!(!ledger.sites["aurora"].is_removed, "the deletion of a namespace revokes no site");
+    Ok(())
 }
 
 /// Whether the API of `node` counts so many documents that the hub lacks, for this reason.
