@@ -6,7 +6,7 @@ use kube::ResourceExt as _;
 use peat_crds::PeatPeer;
 use peat_crds::mesh::federation::{JoinStatus, NotAtHub};
 use peat_operator_core::federation::condition::{HUB_CONNECTED, HUB_STORES_WRITES, JOINED};
-use peat_operator_core::federation::site::{clone_warning, live_connection};
+use peat_operator_core::federation::site::{clone_warning, is_disk_full, live_connection};
 use peat_operator_core::peer::status::condition::READY;
 use serde::Serialize;
 
@@ -80,6 +80,7 @@ fn row(peer: &PeatPeer, now: Timestamp) -> [String; 9] {
     let state = match status.conditions.iter().find(|found| found.type_ == READY) {
         Some(ready) if ready.status != "True" => &ready.reason,
         Some(_) if clone_warning(peer).is_some() => "Cloned",
+        Some(_) if is_disk_full(peer) => "DiskFull",
         Some(_) if live.is_some() => "Connected",
         Some(_) if last.is_some() => "Away",
         Some(_) => "NeverConnected",
@@ -93,7 +94,7 @@ fn row(peer: &PeatPeer, now: Timestamp) -> [String; 9] {
         text(last.map(|last| if live.is_some() { "now".to_owned() } else { ago(&last.last_seen, now) })),
         text(last.and_then(|last| last.last_sync.as_ref()).map(|time| ago(time, now))),
         text(live.map(|live| format!("{} ms", live.round_trip_milliseconds))),
-        text(live.map(|live| live.backlog.to_string())),
+        text(live.map(|live| if is_disk_full(peer) { "unknown".to_owned() } else { live.backlog.to_string() })),
         if spec.may_order { "yes" } else { "no" }.to_owned(),
         text(status.site.map(|site| site.certificate_not_after.0.strftime("%F").to_string())),
     ]

@@ -7,7 +7,7 @@ use peat_crds::names::annotation;
 use peat_crds::{PeatMesh, PeatPeer};
 use peat_operator_core::federation::condition::{HUB_CONNECTED, HUB_STORES_WRITES};
 use peat_operator_core::federation::not_at_hub::reason;
-use peat_operator_core::federation::site::{clone_warning, live_connection};
+use peat_operator_core::federation::site::{clone_warning, is_disk_full, live_connection};
 use peat_operator_core::peer::status::condition::READY;
 
 use super::{Finding, ObjectName, is_overdue};
@@ -87,6 +87,10 @@ fn site(peer: &PeatPeer, now: Timestamp) -> Option<Finding> {
             problem,
             "start each copy with an empty data directory and an invitation of its own",
         );
+    }
+    if is_disk_full(peer) {
+        let hint = "delete documents or files, or enlarge its disk or its budget. It then catches up by itself";
+        return finding("SiteDiskFull", "its disk is full, so it receives no documents", hint);
     }
     if live_connection(peer).is_some() {
         return None;

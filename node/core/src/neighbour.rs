@@ -133,6 +133,8 @@ pub(crate) struct Neighbour {
     paused_comparisons: u32,
     /// Whether the roots were equal at some time on this connection.
     was_equal: bool,
+    /// Whether the local disk was full or has failed since the roots were last equal.
+    may_lack_documents: bool,
     first_sync: first_sync::Progress,
     /// Uptime before which unanswered requests for acknowledgements are not repeated.
     next_ack_repeat: Duration,
@@ -192,6 +194,7 @@ impl Neighbour {
             comparisons: Comparisons::default(),
             paused_comparisons: 0,
             was_equal: false,
+            may_lack_documents: false,
             first_sync: first_sync::Progress::default(),
             next_ack_repeat: Duration::ZERO,
         }

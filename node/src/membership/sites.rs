@@ -4,6 +4,7 @@ use super::hub_link::{HubLinkReports, to_wire};
 use crate::federation::Federation;
 use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _};
 use peat_node_core::access::{Origin, Place};
+use peat_node_core::event::StorageFault;
 use peat_node_identity::site_state::SiteState;
 use peat_node_service::handle::NodeHandle;
 use peat_node_transport::{Exhibit, SiteRequest};
@@ -34,8 +35,8 @@ pub(super) struct SiteSession {
     /// The number of the last exhibit that it has.
     evidence: u64,
     hub_link: HubLinkReports,
-    /// The sites of the last report: whether each has been up to date since the last refresh, and has a clone.
-    sites: Option<BTreeMap<String, (bool, bool)>>,
+    /// The sites of the last report: whether each has been up to date since the last refresh, has a clone, and is full.
+    sites: Option<BTreeMap<String, (bool, bool, bool)>>,
     next_refresh: Instant,
     /// By site: its complete receipts at the last look. Under constant writes, only these show that it keeps up.
     receipts: BTreeMap<String, u64>,
@@ -127,7 +128,8 @@ impl SiteSession {
             let link = peer.link?;
             let Origin::Other { place: Place::Site(name), .. } = link.certificate?.origin else { return None };
             let reported = self.sites.as_ref().and_then(|sites| sites.get(&*name));
-            let was_up_to_date = !is_due && matches!(reported, Some((true, _)));
+            let disk_full = peer.view.disk_fault == Some(StorageFault::DiskFull);
+            let was_up_to_date = !is_due && !disk_full && matches!(reported, Some((true, ..)));
             let has_receipt = peer.view.complete_receipts > earlier.get(&*name).copied().unwrap_or_default();
             self.receipts.insert(name.to_string(), peer.view.complete_receipts);
             Some(SiteLink {
@@ -136,10 +138,16 @@ impl SiteSession {
                 round_trip_ms: link.round_trip.unwrap_or_default().as_millis().try_into().unwrap_or(u32::MAX),
                 backlog: peer.view.backlog as u64,
                 has_clone: peer.has_clone,
+                disk_full,
             })
         });
         let links: BTreeMap<String, SiteLink> = links.map(|link| (link.name.clone(), link)).collect();
-        let sites = Some(links.iter().map(|(name, link)| (name.clone(), (link.up_to_date, link.has_clone))).collect());
+        let sites = Some(
+            links
+                .iter()
+                .map(|(name, link)| (name.clone(), (link.up_to_date, link.has_clone, link.disk_full)))
+                .collect(),
+        );
         if is_due {
             self.next_refresh = Instant::now() + REFRESH_INTERVAL;
         }

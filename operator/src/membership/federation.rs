@@ -90,6 +90,7 @@ pub(super) async fn write_site_links(context: &Context, mesh: &ValidatedMesh, ga
             round_trip: link.round_trip_ms,
             backlog: link.backlog,
             has_clone: link.has_clone,
+            is_disk_full: link.disk_full,
         });
         if let Some(status) = site::reported(&peer.object, gateway, link, &now())
             && let Err(error) = apply_status(&context.client, &peer.object, &status, CONNECTION_MANAGER).await

@@ -330,6 +330,7 @@ mod tests {
             is_leaving: false,
             is_lasting: false,
             is_up_to_date: true,
+            disk_fault: None,
             complete_receipts: 0,
             access: None,
         };

@@ -25,6 +25,7 @@ impl MeshEngine {
         self.local.has_disk_failed = true;
         for neighbour in self.neighbours.values_mut() {
             neighbour.report_disk(self.local.disk_state());
+            neighbour.on_local_disk_change();
             neighbour.resume_unless_full(&self.local);
         }
     }

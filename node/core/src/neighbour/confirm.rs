@@ -128,11 +128,13 @@ impl Neighbour {
     }
 
     /// Whether a neighbour has confirmed all that it should have. It should not have what this node keeps from it.
+    /// False also while this node may lack documents because of its own disk.
     pub(super) fn is_up_to_date(&self, local: &Local) -> bool {
         let ledger = self.ledger(local);
         let is_refused = ledger.refused().is_some_and(|(key, _)| self.flow.may_read(key));
         let lacks_writes = !ledger.is_empty() && (self.flow.is_all() || self.is_hub());
-        self.has_confirmed_all(local.uptime) && !is_refused && !lacks_writes
+        let may_be_behind = self.may_lack_documents || local.disk_state().is_some();
+        self.has_confirmed_all(local.uptime) && !is_refused && !lacks_writes && !may_be_behind
     }
 }
 

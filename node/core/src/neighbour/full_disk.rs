@@ -69,6 +69,11 @@ impl Neighbour {
         1 << self.paused_comparisons.min(MAX_DOUBLINGS)
     }
 
+    /// The peer does not name the documents that it skips, so only equal roots show that none is missing here.
+    pub(crate) const fn on_local_disk_change(&mut self) {
+        self.may_lack_documents = true;
+    }
+
     /// Compares at once if a pause has ended.
     pub(crate) fn resume_unless_full(&mut self, local: &Local) {
         if !self.is_paused(local) && std::mem::take(&mut self.paused_comparisons) > 0 {

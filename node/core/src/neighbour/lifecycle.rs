@@ -69,6 +69,7 @@ impl Neighbour {
             unacknowledged: self.unacknowledged(),
             is_lasting: local.custody.is_lasting(&self.peer),
             is_up_to_date: self.is_up_to_date(local),
+            disk_fault: self.disk_fault(),
             complete_receipts: self.complete_receipts(),
             access: (!self.awaits_terms).then(|| self.flow.access()),
             ..view

@@ -443,6 +443,7 @@ impl PeerTable {
             is_leaving: false,
             is_lasting: false,
             is_up_to_date: false,
+            disk_fault: None,
             complete_receipts: 0,
             access: None,
         })

@@ -1,6 +1,6 @@
 //! Peers as the API shows them.
 
-use crate::event::{Address, Direction, Source};
+use crate::event::{Address, Direction, Source, StorageFault};
 use crate::ids::{ConnId, PeerId};
 use crate::sync::terms::Access;
 use std::collections::BTreeSet;
@@ -51,6 +51,8 @@ pub struct PeerView {
     pub is_lasting: bool,
     /// Whether it is connected, had the same documents on this connection, and has confirmed every later change.
     pub is_up_to_date: bool,
+    /// Why its disk stores nothing, as it reports. The backlog omits the documents that a full peer is not sent.
+    pub disk_fault: Option<StorageFault>,
     /// How often it has confirmed all that was pending when it was asked, on this connection. Under constant writes
     /// this number grows, although the peer is never up to date.
     pub complete_receipts: u64,

@@ -43,11 +43,14 @@ fn peer_of_a_full_node_sends_only_deletes_until_it_has_space() {
     let (bytes, comparisons) = talk(&mut peer, &mut full, 600);
     assert_eq!(["pushed", "edited", "new"].map(|id| full.read(id)), [None, None, None]);
     assert!(bytes < 25_000 && comparisons < 20, "{bytes} bytes and {comparisons} comparisons");
-    assert!(!peer.is_up_to_date());
+    assert!(!peer.is_up_to_date() && !full.is_up_to_date());
 
     full.tell(Input::DiskFull(false));
+    assert!(!full.is_up_to_date(), "it has space, but not the documents");
     talk(&mut peer, &mut full, 2);
     assert_eq!((full.read("new"), full.digest()), (Some(large(1)), peer.digest()));
+    talk(&mut peer, &mut full, 600);
+    assert!(full.is_up_to_date());
 }
 
 #[test]

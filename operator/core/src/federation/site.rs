@@ -21,6 +21,7 @@ const REFRESH: u64 = 9 * 60;
 /// Seconds without such a write after which the site counts as disconnected.
 const STALE: u64 = 25 * 60;
 const CLONED: &str = "Cloned";
+const DISK_FULL: &str = "DiskFull";
 
 /// Why the PeatPeer of a site is not used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -188,6 +189,11 @@ pub fn clone_warning(peer: &PeatPeer) -> Option<&str> {
     old_conditions(peer).iter().find(is_cloned).map(|found| found.message.as_str())
 }
 
+/// Whether the site is connected, and receives no documents because its disk is full.
+pub fn is_disk_full(peer: &PeatPeer) -> bool {
+    old_conditions(peer).iter().any(|found| found.type_ == CONNECTED && found.reason == DISK_FULL)
+}
+
 /// What a gateway reports about a connected site.
 #[derive(Debug, Clone, Copy)]
 pub struct Link {
@@ -199,6 +205,8 @@ pub struct Link {
     pub backlog: u64,
     /// Whether two nodes use its key.
     pub has_clone: bool,
+    /// Whether its disk is full. `backlog` then omits the documents that it lacks.
+    pub is_disk_full: bool,
 }
 
 /// The connection's part of the status after a report of `gateway`. None if it is not worth a write.
@@ -211,7 +219,9 @@ pub fn reported(peer: &PeatPeer, gateway: &str, link: Option<Link>, now: &Time) 
     let is_old = |time: &Time| seconds(now).abs_diff(seconds(time)) >= REFRESH;
     let is_current = |live: &SiteConnection| {
         let has_caught_up = link.is_up_to_date && live.last_sync.as_ref() != Some(&live.last_seen);
-        !is_old(&live.last_seen) && !has_caught_up && link.has_clone == clone_warning(peer).is_some()
+        let has_same_reason = link.has_clone == clone_warning(peer).is_some()
+            && (link.has_clone || link.is_disk_full == is_disk_full(peer));
+        !is_old(&live.last_seen) && !has_caught_up && has_same_reason
     };
     if live.is_some_and(is_current) {
         return None;
@@ -239,6 +249,9 @@ fn with_connection(peer: &PeatPeer, connection: SiteConnection, link: Option<Lin
         Some(Link { has_clone: true, .. }) => {
             NewCondition::met(CONNECTED, CLONED, "two nodes have its key, and take the connection from each other")
         }
+        Some(Link { is_disk_full: true, .. }) => {
+            NewCondition::met(CONNECTED, DISK_FULL, "its disk is full, so it receives no documents")
+        }
         Some(_) => NewCondition::met(CONNECTED, "Connected", ""),
         None => NewCondition::unmet(CONNECTED, "Disconnected", ""),
     };
@@ -260,6 +273,7 @@ mod tests {
                 round_trip: 600,
                 backlog: 1,
                 has_clone: false,
+                is_disk_full: false,
             });
             let status = reported(&peer, gateway, link, &time(second));
             let is_written = status.is_some();
@@ -276,5 +290,11 @@ mod tests {
         assert_eq!(report(602, "one", None), (false, true), "it has moved to another gateway");
         let lost = |is_running, second| abandoned(&peer, |_| is_running, &time(second)).is_some();
         assert_eq!([lost(true, 700), lost(false, 700), lost(true, 700 + STALE)], [false, true, true]);
+        for is_full in [true, false] {
+            let link =
+                Link { is_up_to_date: false, round_trip: 1, backlog: 0, has_clone: false, is_disk_full: is_full };
+            peer.status = reported(&peer, "two", Some(link), &time(603));
+            assert_eq!((live_connection(&peer).is_some(), is_disk_full(&peer)), (true, is_full));
+        }
     }
 }
