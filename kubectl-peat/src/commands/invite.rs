@@ -12,6 +12,7 @@ use peat_crds::peer::{MeshRef, PeerPhase, PeerType};
 use peat_crds::{PeatMesh, PeatPeer, PeatPeerSpec};
 use peat_federation::{Invitation, Message as _, SecretKey, Signed, Signer as _};
 use peat_operator_core::federation::condition::EXPOSED;
+use peat_operator_core::federation::seconds;
 use peat_operator_core::federation::site::MAX_NAME;
 use peat_operator_core::names::{EndpointId, is_dns_subdomain};
 use peat_operator_core::peer::status::condition::READY;
@@ -70,7 +71,9 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     let hub = hub(&mesh).ok_or_else(|| Error::No(format!("PeatMesh {key} is not ready: see kubectl peat check")))?;
     let is_cluster = args.kind == SiteKind::Cluster;
     let SitesSpec { shared, issuers } = mesh.spec.sites.clone().unwrap_or_default();
-    let text = Invitation { hub, name: name.clone(), is_cluster, secret, certificate, hold, issuers }.to_text();
+    let not_after = site.invitation.as_ref().map(|invitation| seconds(&invitation.not_after));
+    let text =
+        Invitation { hub, name: name.clone(), is_cluster, secret, certificate, hold, issuers, not_after }.to_text();
     let not_after = site.invitation.as_ref().map(|invitation| &invitation.not_after);
     output::print(format, &json!({ "site": name, "invitation": text, "notAfter": not_after }), || text)?;
     let command = if is_cluster { "kubectl peat join FILE" } else { "peat-node init FILE" };

@@ -57,6 +57,9 @@ pub struct Invitation {
     /// Who may sign orders, as lines of a file of issuers.
     #[prost(string, repeated, tag = "7")]
     pub issuers: Vec<String>,
+    /// When the secret expires, in Unix seconds. None without a secret, or if an earlier release wrote the text.
+    #[prost(uint64, optional, tag = "8")]
+    pub not_after: Option<u64>,
 }
 
 impl std::fmt::Debug for Invitation {

@@ -91,6 +91,19 @@ async fn write_that_cancels_an_expiry_says_so() {
 }
 
 #[test]
+fn init_refuses_an_expired_invitation() {
+    let hub = Hub { lineage: Lineage::new(SecretKey::from_seed(&[1; 32]).unwrap().key()), ..Hub::default() };
+    let dir = tempfile::tempdir().unwrap();
+    for (end, is_valid) in [(1, false), (u64::MAX, true)] {
+        let invitation = Invitation { hub: hub.clone(), not_after: Some(end), ..Invitation::default() };
+        fs::write(dir.path().join("mail"), invitation.to_text()).unwrap();
+        let (is_done, note) = errors(peat_node(&["init", "mail", "--dir", "."]).current_dir(dir.path()));
+        assert_eq!((is_done, dir.path().join("invite").exists()), (is_valid, is_valid), "{note}");
+        assert_eq!(note.contains("by this machine's clock"), !is_valid, "{note}");
+    }
+}
+
+#[test]
 fn reset_site_renames_only_an_invitation_of_the_old_hub() {
     let hub =
         |seed: u8| Hub { lineage: Lineage::new(SecretKey::from_seed(&[seed; 32]).unwrap().key()), ..Hub::default() };

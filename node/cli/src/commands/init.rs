@@ -2,6 +2,7 @@
 
 use super::CommandError;
 use super::output::note;
+use super::sync_state::seconds_ago;
 use crate::InitArgs;
 use peat_cli::setup::Folders;
 use peat_federation::Invitation;
@@ -10,6 +11,7 @@ use peat_node_identity::site_state::SiteState;
 use peat_node_identity::{SharedKey, SharedKeys};
 use std::fs::File;
 use std::io::{self, Write as _};
+use std::time::UNIX_EPOCH;
 
 /// The socket of the service. Its unit has the folder.
 const SOCKET: &str = "/run/peat-node/api.sock";
@@ -101,11 +103,19 @@ fn read_invitation(file: &str, folders: &Folders) -> Result<Invitation, CommandE
     let key_dir = folders.setting("key-dir").or_else(|| folders.setting("data-dir")).map(Into::into);
     let saved = SiteState::load(&key_dir.unwrap_or_else(|| folders.state.clone())).ok().flatten();
     let saved = saved.map(|state| state.standing).filter(|saved| saved.site().is_some());
+    let has_joined = saved.as_ref().and_then(|saved| saved.site()).is_some_and(|site| site.name == invitation.name);
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     if invitation.is_cluster {
         Err(CommandError::Usage(format!("{file} invites a cluster: use `kubectl peat join`, or invite a machine")))
     } else if saved.is_some_and(|saved| saved.hub.lineage.first != invitation.hub.lineage.first) {
         let advice = "To move it, and give all its documents to the new hub, stop it and run `peat-node reset site`";
         Err(CommandError::Failed(format!("this node is a site of another hub. {advice}")))
+    } else if let Some(end) = invitation.not_after.filter(|end| *end < now && !has_joined) {
+        let advice = "Run `kubectl peat invite` at the hub again, or correct the clock if `date` is wrong";
+        Err(CommandError::Failed(format!(
+            "{file} expired {} by this machine's clock. {advice}",
+            seconds_ago(now - end)
+        )))
     } else {
         Ok(invitation)
     }

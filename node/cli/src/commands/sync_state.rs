@@ -67,7 +67,7 @@ pub(super) fn unsent(documents: u64, oldest: Option<&Timestamp>, reason: Option<
         Some(UnsentReason::UNSENT_REASON_EARLIER_RELEASE) => " (the peer cannot confirm them: upgrade it)",
         Some(UnsentReason::UNSENT_REASON_UNSPECIFIED) | None => "",
     };
-    format!("{documents}, the oldest written {}{reason}", ago(seconds(oldest), SystemTime::now()))
+    format!("{documents}, the oldest written {}{reason}", ago(oldest, SystemTime::now()))
 }
 
 /// Describes files whose content has no receipt, if there are any.
@@ -98,18 +98,18 @@ pub(super) fn of_peer(peer: &Peer, unsent_files: u64) -> String {
         _ if peer.up_to_date && peer.partial => "up to date in its part".to_owned(),
         _ if peer.up_to_date => "up to date".to_owned(),
         _ if is_reachable => "syncing".to_owned(),
-        Some(time) => format!("last seen {}", ago(seconds(time), SystemTime::now())),
+        Some(time) => format!("last seen {}", ago(time, SystemTime::now())),
         None => "never seen".to_owned(),
     }
 }
 
-fn seconds(time: &Timestamp) -> u64 {
-    u64::try_from(time.seconds).unwrap_or_default()
+fn ago(time: &Timestamp, now: SystemTime) -> String {
+    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    seconds_ago(now.saturating_sub(u64::try_from(time.seconds).unwrap_or_default()))
 }
 
-pub(super) fn ago(unix_secs: u64, now: SystemTime) -> String {
-    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    match now.saturating_sub(unix_secs) {
+pub(super) fn seconds_ago(seconds: u64) -> String {
+    match seconds {
         seconds @ ..120 => format!("{seconds} s ago"),
         seconds @ ..7200 => format!("{} min ago", seconds / 60),
         seconds @ ..172_800 => format!("{} h ago", seconds / 3600),

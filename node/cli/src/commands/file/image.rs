@@ -3,7 +3,7 @@
 mod put;
 
 use crate::commands::output::{Printer, note, plural};
-use crate::commands::sync_state::{ago, note_first_sync};
+use crate::commands::sync_state::{note_first_sync, seconds_ago};
 use crate::commands::{CommandError, connect};
 use crate::{ClientArgs, Format, ImageCommand};
 use peat_cli::output::{printable, size, table_with_gap};
@@ -13,7 +13,7 @@ use peat_images::{Reference, Version};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, UNIX_EPOCH};
 
 /// The digits of a digest that a table shows.
 const SHORT: usize = 12;
@@ -50,7 +50,7 @@ async fn list(api: &ClientArgs) -> Result<(), CommandError> {
     let row = |image: &ImageInfo| {
         let (share, set_by) = (format!("{} %", image.bytes_here * 100 / image.size.max(1)), printable(&image.set_by));
         let set_by = if set_by.is_empty() { "-".to_owned() } else { set_by };
-        let set_at = ago(image.set_at_unix_secs, SystemTime::now());
+        let set_at = seconds_ago(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().saturating_sub(image.set_at_unix_secs));
         [image.name.clone(), short(&image.digest), size(image.size), share, set_by, set_at, state(image)]
     };
     let (head, rows) = (["NAME", "DIGEST", "SIZE", "HERE", "SET BY", "SET", "STATE"], images.iter().map(row));
