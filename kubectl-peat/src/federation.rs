@@ -1,5 +1,6 @@
 //! What the commands for hubs and sites share.
 
+use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -75,8 +76,27 @@ pub(crate) fn write_manifests(path: &Path, objects: &[Value]) -> Result<(), Erro
 
 /// What a site may write and read under the profile, as the rest of a sentence after "write".
 pub(crate) fn site_rights(name: &str, site: &SiteSpec, shared: &[String]) -> String {
-    let list = |entries: &[String]| entries.iter().map(|entry| format!(", {entry}")).collect::<String>();
-    let [written, read] = [&site.write, &site.read].map(|entries| list(entries.as_deref().unwrap_or_default()));
+    let mut seen = BTreeSet::from([format!("*:{name}")]);
+    let mut list = |entries: &[String]| -> String {
+        entries.iter().filter(|entry| seen.insert(String::clone(entry))).map(|entry| format!(", {entry}")).collect()
+    };
+    let written = list(shared) + list(site.write.as_deref().unwrap_or_default()).as_str();
+    let mut read = site.read.clone().unwrap_or_default();
+    read.retain(|entry| entry != "*:all");
     let orders = if site.may_order { ", commands, desired, collection settings" } else { "" };
-    format!("*:{name}{}{written}{orders}, and also read *:all{read}", list(shared))
+    format!("*:{name}{written}{orders}, and also read *:all{}", list(&read))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_right_is_named_once() {
+        let entries = |text: &str| Some(text.split(',').map(str::to_owned).collect::<Vec<_>>());
+        let read = entries("airports,weather,airports,monarchs,*:buoy,*:all");
+        let site = SiteSpec { read, write: entries("monarchs,chat"), ..SiteSpec::default() };
+        let rights = site_rights("buoy", &site, &["chat".to_owned()]);
+        assert_eq!(rights, "*:buoy, chat, monarchs, and also read *:all, airports, weather");
+    }
 }
