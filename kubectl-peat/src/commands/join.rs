@@ -43,7 +43,7 @@ pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> 
         }
     }
     // Another text is another Secret, so that the operator notices it in the PeatMesh.
-    let name = format!("peat-invitation-{}", hex::encode(&Sha256::digest(format!("{key} {text}"))[..5]));
+    let name = format!("{}{}", secret::INVITATION_PREFIX, hex::encode(&Sha256::digest(format!("{key} {text}"))[..5]));
     let namespace = cluster.operator_namespace().await?;
     let metadata = json!({"name": name, "namespace": namespace, "annotations": {annotation::MESH: key.to_string()}});
     let secret =

@@ -297,6 +297,8 @@ pub mod secret {
     pub const OPERATOR_CA: &str = "peat-operator-ca";
     /// Name prefix of a mesh's certificate authority; the UID of the mesh follows.
     pub const AUTHORITY_PREFIX: &str = "peat-authority-";
+    /// Name prefix of the invitations that `kubectl peat join` stores.
+    pub const INVITATION_PREFIX: &str = "peat-invitation-";
     /// Key of the text in the Secret of an invitation.
     pub const INVITATION: &str = "invitation";
 }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
-use kube::api::{Api, DeleteParams};
+use kube::api::{Api, DeleteParams, ListParams};
 use peat_crds::PeatMesh;
 use peat_crds::names::{annotation, label, secret};
 use peat_operator_core::labels;
@@ -155,6 +155,25 @@ impl MeshAuthorities {
     pub async fn invitation(&self, name: &str) -> Result<Option<Secret>, SecretError> {
         let found = self.secrets.get_opt(name).await;
         found.map_err(|source| SecretError::Api { verb: "get", name: name.to_owned(), source })
+    }
+
+    /// Deletes the invitations that `kubectl peat join` has stored for a deleted mesh. If the mesh is created again, its
+    /// authority has what it needs of them.
+    pub async fn delete_invitations(&self, mesh: &NamespacedName) -> Result<(), SecretError> {
+        let (prefix, mesh) = (secret::INVITATION_PREFIX, mesh.to_string());
+        let all = self.secrets.list_metadata(&ListParams::default()).await;
+        for found in all.map_err(|source| SecretError::Api { verb: "list", name: format!("{prefix}*"), source })? {
+            let name = found.name_any();
+            if name.starts_with(prefix) && found.annotations().get(annotation::MESH) == Some(&mesh) {
+                match self.secrets.delete(&name, &DeleteParams::default()).await {
+                    Err(source) if !is_not_found(&source) => {
+                        return Err(SecretError::Api { verb: "delete", name, source });
+                    }
+                    Ok(_) | Err(_) => {}
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns the authority of `mesh`. Restores its Secret from memory if it was deleted, and creates an authority if

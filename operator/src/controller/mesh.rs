@@ -346,7 +346,7 @@ impl MeshController {
         })
     }
 
-    /// Deletes the ConfigMaps and the certificate authority of a deleted mesh. The Secret of the authority is last,
+    /// Deletes the ConfigMaps, the invitations and the CA of a deleted mesh. The Secret of the authority is last,
     /// because it has the only record of the mesh's name.
     async fn clean_up(&self, uid: &str) -> Result<(), MeshError> {
         let uid = MeshUid(uid.to_owned());
@@ -355,6 +355,9 @@ impl MeshController {
             let name = names::mesh_config_map(&key.name, &uid.0);
             for namespace in self.context.caches.namespaces.all() {
                 self.config_maps.delete(&namespace.name, &name).await?;
+            }
+            if !self.context.caches.all_meshes().iter().any(|mesh| mesh.key == key) {
+                self.authorities.delete_invitations(&key).await?;
             }
         }
         self.authorities.delete(&uid).await?;

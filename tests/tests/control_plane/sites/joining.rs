@@ -62,6 +62,7 @@ async fn running_clusters_with_equal_ids_share_their_documents_over_one_connecti
     ship.wait_for_reason("HubStoresWrites", "UpToDate").await?;
     assert_eq!(gateway.list("gossip").await, ["galley"]);
 
+    let stored = ship.api::<PeatMesh>().get(MESH).await?.spec.join.context("no join")?.invitation_secret_name;
     ship.patch(json!({ "join": null })).await?;
     let has_no_count = |mesh: &PeatMesh| mesh.status.as_ref().is_some_and(|status| status.not_at_hub.is_none());
     wait_for_object(TIMEOUT, "the count to go", &ship.api(), MESH, has_no_count).await?;
@@ -75,6 +76,7 @@ async fn running_clusters_with_equal_ids_share_their_documents_over_one_connecti
     tokio::try_join!(hub.namespace.delete(), ship.namespace.delete())?;
     let ledger = Ledger::decode(&secrets.get(&authority).await?.data.unwrap_or_default()[LEDGER].0[..])?;
     assert!(!ledger.sites["aurora"].is_removed, "the deletion of a namespace revokes no site");
+    wait_for_deletion(TIMEOUT, &secrets, &stored).await?;
     Ok(())
 }
 
