@@ -119,8 +119,10 @@ fn reset_site_renames_only_an_invitation_of_the_old_hub() {
         fs::create_dir_all(data.join("store")).unwrap();
         SiteState::save(Some(&state), &data).unwrap();
 
-        let (is_done, note) = command("reset site --config config.yaml");
-        assert!(is_done && note.contains("invite.old") == is_renamed, "{note}");
+        let output = peat_node(&["reset", "site", "--config", "config.yaml"]).current_dir(dir.path()).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.success() && text.contains("invite.old") == is_renamed, "{text}");
+        assert!(!text.contains("would join"), "{text}");
         assert_eq!(dir.path().join("invite").exists(), !is_renamed);
         assert!(command("init --dir .").1.contains("name an invitation"));
         assert!(command("init mail --dir .").0);

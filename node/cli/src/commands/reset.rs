@@ -11,6 +11,8 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+const REJOINS: &str = "with its old invitation, the node would join its old hub again";
+
 pub(super) fn run(
     ResetArgs { what, join_file, folders: KeyArgs { data_dir: data, key_dir } }: ResetArgs,
 ) -> Result<(), CommandError> {
@@ -30,8 +32,8 @@ pub(super) fn run(
         Resettable::Site => (
             vec![keys.join(site_state::FILE)],
             "the node is no site",
-            "The node has forgotten its hub. With its old invitation it would join that again, so give it the new one before \
-             it starts, as by `peat-node init FILE`. The new hub gets its documents.",
+            "The node has forgotten its hub. Give it the new invitation before it starts, as by `peat-node init FILE`. The \
+             new hub gets its documents.",
         ),
         Resettable::FirstSync => (
             vec![data.join(FIRST_SYNC_FILE)],
@@ -48,14 +50,17 @@ pub(super) fn run(
     if paths.is_empty() {
         return Ok(writeln!(io::stderr(), "nothing was changed in {}: {missing}", data.display())?);
     }
-    if what == Resettable::Site
-        && let Some(file) = join_file.as_deref().and_then(given).map(Path::new)
+    let invitation = join_file.as_deref().and_then(given).map(Path::new);
+    if what == Resettable::Site && invitation.is_none() {
+        note(REJOINS);
+    } else if what == Resettable::Site
+        && let Some(file) = invitation
         && is_of_present_hub(file, &keys)
     {
         let old = file.with_added_extension("old");
         note(&match fs::rename(file, &old) {
             Ok(()) => format!("the old invitation is now {}: the node needs a new one to start", old.display()),
-            Err(error) => format!("cannot rename the old invitation {}: {error}", file.display()),
+            Err(error) => format!("cannot rename the old invitation {}: {error}; {REJOINS}", file.display()),
         });
     }
     for path in paths {
