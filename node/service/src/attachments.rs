@@ -4,11 +4,13 @@
 //! learns its status from the receipts that each [`inbox`] writes. [`documents`] has what they store.
 
 mod config;
+mod copies;
 mod documents;
 mod folders;
 mod inbox;
 mod ledger;
 mod outbox;
+mod record;
 mod request;
 mod sender;
 
@@ -20,6 +22,7 @@ pub use request::{AttachmentError, FileRequest, Request, Scope};
 pub use sender::Sender;
 
 use crate::handle::{FileError, HandleError, NodeHandle};
+use folders::Folders;
 use peat_cli::output::ErrorChain;
 use std::path::Path;
 use std::time::Duration;
@@ -38,7 +41,8 @@ pub fn start(
 ) {
     if let Some(folder) = config.inbox.clone() {
         let (node, node_id, interval) = (node.clone(), node_id.to_owned(), config.inbox_interval);
-        spawn("inbox", stop, move || inbox::run(node.clone(), node_id.clone(), folder.clone(), interval));
+        let folders = Folders { inbox: folder, contents: data_dir.join(peat_content::FOLDER) };
+        spawn("inbox", stop, move || inbox::run(node.clone(), node_id.clone(), folders.clone(), interval));
     }
     let Some(sender) = sender else { return };
     if config.outbox_interval.is_some() {

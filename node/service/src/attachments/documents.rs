@@ -32,6 +32,12 @@ pub(crate) fn is_attachment(name: &str) -> bool {
     name.starts_with(FOLDER)
 }
 
+/// Whether `text` has the form of [`Distribution::id`].
+pub(super) fn is_distribution_id(text: &str) -> bool {
+    let is_hex = |part: &str, digits| part.len() == digits && part.bytes().all(|byte| byte.is_ascii_hexdigit());
+    text.split_once('-').is_some_and(|(sender, number)| is_hex(sender, 10) && is_hex(number, 16))
+}
+
 /// The status of a distribution, or of one of its receivers.
 #[expect(missing_docs, reason = "the variants are those of `DistributionStatus` in the API")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,17 +2,57 @@
 //!
 //! All functions block.
 
+use super::documents::is_distribution_id;
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, openat, renameat};
+use nix::fcntl::{OFlag, openat, posix_fallocate, renameat};
 use nix::sys::stat::{Mode, mkdirat};
+use nix::sys::statvfs::statvfs;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
-use std::path::{Component, Path};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Component, Path, PathBuf};
 
 /// Without `O_NONBLOCK`, opening a named pipe would wait for its other end.
 const FLAGS: OFlag = OFlag::O_NOFOLLOW.union(OFlag::O_NONBLOCK).union(OFlag::O_CLOEXEC);
+
+/// Begins the name of a file in the inbox until it is whole.
+const TEMPORARY: &str = ".peat-";
+
+/// The directories in which a receiver writes.
+#[derive(Debug, Clone)]
+pub(super) struct Folders {
+    pub(super) inbox: PathBuf,
+    pub(super) contents: PathBuf,
+}
+
+impl Folders {
+    /// Whether both take their space from one disk. Subvolumes and overlays have device numbers of their own, but
+    /// report the same free space.
+    pub(super) fn share_disk(&self) -> bool {
+        let measure = |folder: &Path| {
+            let (device, disk) = (fs::metadata(folder).ok()?.dev(), statvfs(folder).ok()?);
+            Some((device, u128::from(disk.blocks_available()) * u128::from(disk.fragment_size())))
+        };
+        let both = measure(&self.inbox).zip(measure(&self.contents));
+        both.is_some_and(|(inbox, contents)| inbox.0 == contents.0 || inbox.1.abs_diff(contents.1) < 1 << 20)
+    }
+
+    /// Removes the incomplete files that a killed node has left in the inbox.
+    pub(super) fn remove_temporaries(&self) {
+        let mut folders = vec![self.inbox.clone()];
+        while let Some(folder) = folders.pop() {
+            for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+                if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                    folders.push(entry.path());
+                } else if entry.file_name().to_string_lossy().strip_prefix(TEMPORARY).is_some_and(is_distribution_id) {
+                    let _ = fs::remove_file(entry.path());
+                }
+            }
+        }
+    }
+}
 
 /// Opens a regular file for reading. Links may lead to other places below `root`.
 pub(super) fn open_below(root: &Path, path: &str) -> io::Result<File> {
@@ -40,7 +80,7 @@ impl Place {
         if openat(&folder, name, FLAGS | OFlag::O_DIRECTORY, Mode::empty()).is_ok() {
             return Err(io::Error::other("a directory has its name: move that out of the inbox"));
         }
-        Ok(Self { folder, name: name.to_owned(), temporary: format!(".peat-{id}") })
+        Ok(Self { folder, name: name.to_owned(), temporary: format!("{TEMPORARY}{id}") })
     }
 
     /// The file that is there now.
@@ -48,18 +88,26 @@ impl Place {
         open_regular(&self.folder, &self.name).ok()
     }
 
-    /// Replaces what is there by what `fill` writes, at once and durably.
-    pub(super) fn write(&self, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
+    /// Replaces what is there by the `size` bytes that `fill` writes, at once and durably.
+    pub(super) fn write(&self, size: u64, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
         let temporary = self.temporary.as_str();
         let remove = || unlinkat(&self.folder, temporary, UnlinkatFlags::NoRemoveDir);
         // A node that was killed may have left one.
         let _ = remove();
         let flags = FLAGS | OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL;
         let mut file = File::from(openat(&self.folder, temporary, flags, Mode::from_bits_truncate(0o666))?);
-        let written = fill(&mut file).and_then(|()| file.sync_all());
+        let written = allocate(&file, size).and_then(|()| fill(&mut file)).and_then(|()| file.sync_all());
         let renamed = written.and_then(|()| Ok(renameat(&self.folder, temporary, &self.folder, &*self.name)?));
         renamed.inspect_err(|_| _ = remove())?;
         self.folder.sync_all()
+    }
+}
+
+/// Takes the space at once, where the file system supports that.
+fn allocate(file: &File, size: u64) -> io::Result<()> {
+    match posix_fallocate(file, 0, i64::try_from(size).map_err(io::Error::other)?) {
+        Err(error @ (Errno::ENOSPC | Errno::EDQUOT)) => Err(error.into()),
+        Ok(()) | Err(_) => Ok(()),
     }
 }
 

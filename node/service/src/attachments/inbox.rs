@@ -1,7 +1,8 @@
 //! Fetches the distributions that name this node, writes them into its inbox, and reports that by receipts.
 
+use super::copies::{self, TRIM_INTERVAL};
 use super::documents::{LIFETIME, Receipt, Status, Subject, follow, short};
-use super::folders::Place;
+use super::folders::{Folders, Place};
 use crate::changes::{Change, FeedEvent};
 use crate::handle::{FileError, HandleError, NodeHandle};
 use futures::TryStreamExt as _;
@@ -9,13 +10,12 @@ use peat_cli::output::ErrorChain;
 use peat_content::{Description, DescriptionError, Lease, Reader, Spec, State, View};
 use peat_node_core::ids::Key;
 use sha2::{Digest as _, Sha256};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tracing::{info, warn};
 
 /// How often the inbox is announced, well within [`LIFETIME`].
@@ -27,6 +27,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a distribution waits after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
+/// Time between two attempts to write the receipt of a delivered file.
+const RECEIPT_PAUSE: Duration = Duration::from_secs(5);
+
 /// Why a file is not in the inbox.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
@@ -36,6 +39,8 @@ enum Failure {
     File(#[from] FileError),
     #[error("{0}")]
     Content(&'static str),
+    #[error("the inbox shares its disk with the data directory, and needs twice the file's size there: free that disk")]
+    SharedDisk,
 }
 
 /// A distribution that names this node.
@@ -66,24 +71,36 @@ struct Inbox {
     node: NodeHandle,
     node_id: String,
     endpoint: String,
-    folder: PathBuf,
+    folders: Folders,
     /// By the id of the distribution, as are the receipts of this node.
     offers: BTreeMap<String, Offer>,
     receipts: BTreeMap<String, Receipt>,
+    /// The distributions that other inboxes are fetching, possibly from this node, with their endpoint ids.
+    fetched_by_others: BTreeSet<(String, String)>,
 }
 
-/// Delivers into `folder`, and looks for arrivals once in a `period`.
-pub(super) async fn run(node: NodeHandle, node_id: String, folder: PathBuf, period: Duration) -> Result<(), FileError> {
-    if let Err(error) = tokio::fs::create_dir_all(&folder).await {
-        warn!(%error, folder = %folder.display(), "cannot create --attachment-inbox: deliveries fail until it exists");
+/// Delivers into the inbox, and looks for arrivals once in a `period`.
+pub(super) async fn run(
+    node: NodeHandle,
+    node_id: String,
+    folders: Folders,
+    period: Duration,
+) -> Result<(), FileError> {
+    if let Err(error) = tokio::fs::create_dir_all(&folders.inbox).await {
+        let folder = folders.inbox.display();
+        warn!(%error, %folder, "cannot create --attachment-inbox: deliveries fail until it exists");
     }
+    let cleaned = folders.clone();
+    spawn_blocking(move || cleaned.remove_temporaries()).await.map_err(|_| HandleError::Stopped)?;
     let (endpoint, mut events) = (node.status().endpoint.to_string(), follow(&node)?);
-    let mut inbox = Inbox { node, node_id, endpoint, folder, offers: BTreeMap::new(), receipts: BTreeMap::new() };
+    let (offers, receipts, fetched_by_others) = Default::default();
+    let mut inbox = Inbox { node, node_id, endpoint, folders, offers, receipts, fetched_by_others };
     while let FeedEvent::Change(change) = events.try_next().await?.ok_or(HandleError::Stopped)? {
         inbox.apply(change);
     }
-    let [mut polls, mut announcements] = [period, ANNOUNCE_INTERVAL].map(interval);
+    let [mut polls, mut trims, mut announcements] = [period, TRIM_INTERVAL, ANNOUNCE_INTERVAL].map(interval);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    trims.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             event = events.try_next() => match event? {
@@ -91,6 +108,7 @@ pub(super) async fn run(node: NodeHandle, node_id: String, folder: PathBuf, peri
                 Some(FeedEvent::SnapshotComplete { .. }) | None => return Ok(()),
             },
             _ = polls.tick() => inbox.reconcile().await?,
+            _ = trims.tick() => inbox.trim()?,
             _ = announcements.tick() => {
                 let announcement = Receipt::new(&inbox.node_id, Status::Pending, 0);
                 Subject::Inbox { endpoint: &inbox.endpoint }.write(&inbox.node, &announcement, LIFETIME).await?;
@@ -113,18 +131,49 @@ impl Inbox {
                     let (key, path) = (key.clone(), path.to_owned());
                     self.offers
                         .insert(id.to_owned(), Offer { key, path, written, content, fetch: None, reported: None });
+                } else if let Some(offer) = self.offers.remove(id)
+                    && self.is_done(id)
+                    && let Ok(contents) = self.node.contents()
+                {
+                    contents.discard(&offer.content);
+                }
+            }
+            (Some(Subject::Receipt { id, endpoint }), json) if endpoint != self.endpoint => {
+                let receipt = json.and_then(|json| serde_json::from_str::<Receipt>(&json).ok());
+                let fetch = (id.to_owned(), endpoint.to_owned());
+                if receipt.is_some_and(|receipt| receipt.status == Status::InProgress) {
+                    self.fetched_by_others.insert(fetch);
                 } else {
-                    self.offers.remove(id);
+                    self.fetched_by_others.remove(&fetch);
                 }
             }
             // The feed repeats the receipts that this process has written, also outdated ones.
-            (Some(Subject::Receipt { id, endpoint }), Some(json))
-                if endpoint == self.endpoint && !self.receipts.contains_key(id) =>
-            {
+            (Some(Subject::Receipt { id, .. }), Some(json)) if !self.receipts.contains_key(id) => {
                 self.receipts.extend(serde_json::from_str(&json).ok().map(|receipt| (id.to_owned(), receipt)));
             }
             _ => {}
         }
+    }
+
+    fn is_done(&self, id: &str) -> bool {
+        self.receipts.get(id).is_some_and(Receipt::is_done)
+    }
+
+    /// Discards the oldest copies of delivered files that exceed [`copies::limit`].
+    fn trim(&self) -> Result<(), FileError> {
+        let in_use: BTreeSet<_> = self.fetched_by_others.iter().map(|(id, _)| id).collect();
+        let spare = self.offers.iter().filter(|(id, _)| self.is_done(id) && !in_use.contains(id));
+        let mut spare: Vec<_> = spare.map(|(_, offer)| offer).collect();
+        if spare.is_empty() {
+            return Ok(());
+        }
+        // A copy that is gone counts too, but only older ones go because of it.
+        spare.sort_unstable_by_key(|offer| offer.written);
+        let contents = self.node.contents()?;
+        for offer in copies::excess(&spare, |offer| offer.content.size, copies::limit(contents.room())) {
+            contents.discard(&offer.content);
+        }
+        Ok(())
     }
 
     async fn reconcile(&mut self) -> Result<(), FileError> {
@@ -133,7 +182,7 @@ impl Inbox {
             self.node.delete(Subject::Receipt { id: &id, endpoint: &self.endpoint }.key()?).await?;
             self.receipts.remove(&id);
         }
-        if self.offers.keys().all(|id| self.receipts.get(id).is_some_and(Receipt::is_done)) {
+        if self.offers.keys().all(|id| self.is_done(id)) {
             return Ok(());
         }
         let mut order: Vec<_> =
@@ -164,7 +213,7 @@ impl Inbox {
                 Some(other) if other != id => Turn::Wait,
                 _ => Turn::Deliver,
             };
-            if !self.receipts.get(id).is_some_and(Receipt::is_done) {
+            if !self.is_done(id) {
                 self.advance(id, turn).await?;
             }
             under_way = under_way.or_else(|| self.offers[id].fetch.as_ref().map(|_| id));
@@ -177,28 +226,30 @@ impl Inbox {
 
     /// Takes one distribution a step further, and writes its receipt if that has news.
     async fn advance(&mut self, id: &str, turn: Turn) -> Result<(), FileError> {
-        let (Some(offer), before) = (self.offers.get_mut(id), self.receipts.get(id)) else { return Ok(()) };
+        let Some(offer) = self.offers.get_mut(id) else { return Ok(()) };
         let is_within = |time| offer.reported.is_some_and(|reported| reported.elapsed() < time);
         let (is_recent, has_failed) =
-            (is_within(PROGRESS_INTERVAL), before.is_some_and(|it| it.status == Status::Failed));
-        let failed = |error: String| Receipt { error: Some(error), ..Receipt::new(&self.node_id, Status::Failed, 0) };
+            (is_within(PROGRESS_INTERVAL), self.receipts.get(id).is_some_and(|it| it.status == Status::Failed));
+        let node_id = self.node_id.clone();
+        let failed = |error: String| Receipt { error: Some(error), ..Receipt::new(&node_id, Status::Failed, 0) };
         let receipt = match turn {
             Turn::Wait => {
                 offer.fetch = None;
                 return Ok(());
             }
             Turn::Deliver if offer.fetch.is_none() && has_failed && is_within(RETRY_PAUSE) => return Ok(()),
-            Turn::Deliver => match offer.deliver(&self.node, &self.folder, id).await {
-                Ok((status, bytes)) => Receipt::new(&self.node_id, status, bytes),
+            Turn::Deliver => match self.deliver(id, has_failed).await {
+                Ok((status, bytes)) => Receipt::new(&node_id, status, bytes),
                 // It was cancelled, as the feed will show.
                 Err(Failure::File(FileError::NotFound)) => return Ok(()),
                 Err(failure) => failed(ErrorChain(&failure).to_string()),
             },
-            Turn::Delivered => Receipt::new(&self.node_id, Status::Completed, offer.content.size),
+            Turn::Delivered => Receipt::new(&node_id, Status::Completed, offer.content.size),
             Turn::Replaced => {
                 Receipt { replaced: true, ..failed("a later file of the same name has arrived first".to_owned()) }
             }
         };
+        let (Some(offer), before) = (self.offers.get_mut(id), self.receipts.get(id)) else { return Ok(()) };
         let tenth = offer.fetch.as_ref().map_or(0, |(view, _)| view.size / 10);
         if receipt.status.is_final() {
             (offer.fetch, offer.reported) = (None, Some(Instant::now()));
@@ -220,29 +271,53 @@ impl Inbox {
             Some(_) | None => {}
         }
         offer.reported = Some(Instant::now());
+        self.store(id, receipt).await
+    }
+
+    /// Writes a receipt. That of a delivered file is retried here, or the file would be delivered at each attempt.
+    async fn store(&mut self, id: &str, receipt: Receipt) -> Result<(), FileError> {
+        let subject = Subject::Receipt { id, endpoint: &self.endpoint };
         // It outlasts the description, or the file would be delivered again.
-        Subject::Receipt { id, endpoint: &self.endpoint }.write(&self.node, &receipt, 2 * LIFETIME).await?;
+        while let Err(error) = subject.write(&self.node, &receipt, 2 * LIFETIME).await {
+            if receipt.status != Status::Completed || matches!(error, FileError::Node(HandleError::Stopped)) {
+                return Err(error);
+            }
+            warn!(error = %ErrorChain(&error), "cannot write the receipt of an attachment; the node tries again");
+            // Their space may be what the store lacks.
+            self.offers.values_mut().for_each(|offer| offer.fetch = None);
+            sleep(RECEIPT_PAUSE).await;
+        }
         self.receipts.insert(id.to_owned(), receipt);
         Ok(())
     }
-}
 
-impl Offer {
-    /// Begins to fetch the file, or writes it if it has arrived. Returns the status and the bytes that are here.
-    async fn deliver(&mut self, node: &NodeHandle, inbox: &Path, id: &str) -> Result<(Status, u64), Failure> {
-        let place = || {
-            let (inbox, path, id) = (inbox.to_owned(), self.path.clone(), id.to_owned());
+    /// Begins to fetch a file, or writes it if it has arrived. Returns the status and the bytes that are here.
+    async fn deliver(&mut self, id: &str, is_retry: bool) -> Result<(Status, u64), Failure> {
+        let (node, folders) = (self.node.clone(), self.folders.clone());
+        let offer = self.offers.get_mut(id).ok_or(FileError::NotFound)?;
+        let place = {
+            let (inbox, path, id) = (folders.inbox.clone(), offer.path.clone(), id.to_owned());
             move || Place::new(&inbox, &path, &id)
         };
-        let (view, lease) = match self.fetch.take() {
+        let shares_disk = move || Ok(folders.share_disk());
+        let (view, lease) = match offer.fetch.take() {
             Some(fetch) => fetch,
             None => {
-                let view = node.file(&self.key).await?.view.ok_or(FileError::Description(DescriptionError::NoKey))?;
-                let (place, expected) = (place(), view.clone());
+                let view = node.file(&offer.key).await?.view.ok_or(FileError::Description(DescriptionError::NoKey))?;
+                let (place, expected) = (place.clone(), view.clone());
                 if blocking(move || has_content(&place()?, &expected)).await? {
                     return Ok((Status::Completed, view.size));
                 }
-                let lease = node.contents()?.request_while_leased(view.content);
+                // Or files that do not fit would evict each other, and cross the link again each minute.
+                let contents = node.contents()?;
+                if is_retry
+                    && contents.status(&view.content).state != State::Here
+                    && blocking(shares_disk.clone()).await?
+                    && contents.room_on_disk().await? / 2 < view.size
+                {
+                    return Err(Failure::SharedDisk);
+                }
+                let lease = contents.request_while_leased(view.content);
                 (view, lease)
             }
         };
@@ -252,20 +327,27 @@ impl Offer {
             State::NoSpace => return Err(Failure::Content("it does not fit: see --files-max-bytes, and the disk")),
             State::Invalid => return Err(Failure::Content("its content does not have the hash of its description")),
             State::Fetching | State::Searching | State::Elsewhere | State::DiskError => {
-                self.fetch = Some((view, lease));
+                offer.fetch = Some((view, lease));
                 return Ok((Status::InProgress, status.bytes_here.min(size)));
             }
         }
         // Fails if the sender has cancelled it meanwhile.
-        node.file(&self.key).await?;
-        let (place, mut reader, runtime) = (place(), Reader::new(lease, view, 0..size), Handle::current());
+        node.file(&offer.key).await?;
+        if blocking(shares_disk).await? && !node.contents()?.make_room_on_disk(size).await? {
+            // The copies of other arrivals give way too, or they could block each other. They are requested again.
+            self.offers.values_mut().for_each(|offer| offer.fetch = None);
+            if !node.contents()?.make_room_on_disk(size).await? {
+                return Err(Failure::SharedDisk);
+            }
+        }
+        let (mut reader, runtime) = (Reader::new(lease, view, 0..size), Handle::current());
         let copy = move |file: &mut std::fs::File| {
             while let Some(bytes) = runtime.block_on(reader.next())? {
                 file.write_all(&bytes)?;
             }
             Ok(())
         };
-        blocking(move || place()?.write(copy)).await?;
+        blocking(move || place()?.write(size, copy)).await?;
         Ok((Status::Completed, size))
     }
 }

@@ -2,7 +2,8 @@
 
 use super::documents::{Bundle, Distribution, Receipt, Status, Subject, short};
 use peat_content::names_node;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 /// Receipts by the endpoint id of their writer.
 type Receipts = BTreeMap<String, Receipt>;
@@ -43,8 +44,8 @@ pub(super) struct Ledger {
     /// Seconds after a send in which a node may still turn up.
     grace: u64,
     pub(super) bundles: BTreeMap<String, Bundle>,
-    /// The distributions that have a description.
-    pub(super) described: BTreeSet<String>,
+    /// The distributions that have a description, with its timestamp once the feed has reported that.
+    pub(super) described: BTreeMap<String, Option<SystemTime>>,
     /// By distribution.
     receipts: BTreeMap<String, Receipts>,
     inboxes: Receipts,
@@ -58,7 +59,7 @@ impl Ledger {
     }
 
     /// A document has changed, or is gone. Returns whether that concerns this sender.
-    pub(super) fn apply(&mut self, subject: Subject<'_>, json: Option<&str>) -> bool {
+    pub(super) fn apply(&mut self, subject: Subject<'_>, json: Option<&str>, written: SystemTime) -> bool {
         let own = short(&self.endpoint);
         let set = |receipts: &mut Receipts, endpoint: &str| match json.and_then(|json| serde_json::from_str(json).ok())
         {
@@ -66,8 +67,10 @@ impl Ledger {
             None => drop(receipts.remove(endpoint)),
         };
         match subject {
-            Subject::File { id, .. } if id.starts_with(own) && json.is_some() => _ = self.described.insert(id.into()),
-            Subject::File { id, .. } => return self.described.remove(id),
+            Subject::File { id, .. } if id.starts_with(own) && json.is_some() => {
+                self.described.insert(id.into(), Some(written));
+            }
+            Subject::File { id, .. } => return self.described.remove(id).is_some(),
             Subject::Receipt { id, endpoint } if id.starts_with(own) => {
                 let receipts = self.receipts.entry(id.to_owned()).or_default();
                 set(receipts, endpoint);
@@ -101,7 +104,7 @@ impl Ledger {
     pub(super) fn report(&self, bundle: &Bundle, file: &Distribution, now: u64) -> Report {
         let mut report = self.assess(bundle, file, now);
         // Receipts go with the file, so an inbox without one may well have it.
-        if file.end.is_some() && !self.described.contains(&file.id) {
+        if file.end.is_some() && !self.described.contains_key(&file.id) {
             report.nodes.retain(|node| node.status != Status::Pending);
         }
         match file.end {
@@ -143,17 +146,32 @@ impl Ledger {
         due.filter(|(_, (.., bundle))| !is_needed(bundle)).map(|(_, (_, id, _))| (*id).clone()).collect()
     }
 
-    /// The file that ended first among those that are still offered, although all known inboxes are done with them.
-    pub(super) fn oldest_delivered(&self, now: u64) -> Option<&Distribution> {
+    /// The files that are still offered. Their content is on this node.
+    pub(super) fn offered(&self) -> impl Iterator<Item = (&Bundle, &Distribution)> {
         let files = self.bundles.values().flat_map(|bundle| bundle.files.iter().map(move |file| (bundle, file)));
-        let has_receipts =
-            |file: &Distribution| self.described.contains(&file.id) && self.receipts.contains_key(&file.id);
-        let delivered = files.filter(|(bundle, file)| has_receipts(file) && !self.is_needed(bundle, file, now));
-        Some(delivered.filter_map(|(_, file)| Some((file.end?.1, file))).min_by_key(|(at, _)| *at)?.1)
+        files.filter(|(_, file)| self.described.contains_key(&file.id))
+    }
+
+    /// The offered files that no known inbox needs, the oldest first. Either all are done with such a file, or it has a
+    /// later version and none is fetching it.
+    pub(super) fn spare(&self, now: u64) -> Vec<Distribution> {
+        let mut files: Vec<_> =
+            self.offered().filter_map(|(bundle, file)| Some((self.described[&file.id]?, bundle, file))).collect();
+        // As in an inbox.
+        files.sort_unstable_by_key(|&(written, _, file)| (written, &file.id));
+        let latest: BTreeMap<_, _> =
+            files.iter().map(|&(_, bundle, file)| ((&file.path, &bundle.targets), file.sha256)).collect();
+        let is_spare = |bundle: &Bundle, file: &Distribution| {
+            let receipts = self.receipts.get(&file.id);
+            let is_fetched = receipts.into_iter().flatten().any(|(_, receipt)| receipt.status == Status::InProgress);
+            let is_replaced = latest[&(&file.path, &bundle.targets)] != file.sha256;
+            is_replaced && !is_fetched || file.end.is_some() && receipts.is_some() && !self.is_needed(bundle, file, now)
+        };
+        files.iter().filter(|(_, bundle, file)| is_spare(bundle, file)).map(|&(.., file)| file.clone()).collect()
     }
 
     fn is_needed(&self, bundle: &Bundle, file: &Distribution, now: u64) -> bool {
-        self.described.contains(&file.id) && self.nodes(bundle, file, now).iter().any(|node| !node.is_done)
+        self.described.contains_key(&file.id) && self.nodes(bundle, file, now).iter().any(|node| !node.is_done)
     }
 
     /// The state that the receipts show.
@@ -163,7 +181,7 @@ impl Ledger {
         // All nodes are those in reach: an inbox that is silent may be gone for good.
         let skips_silent = is_for_all(bundle) && now > bundle.sent + self.grace && has(Status::Completed);
         let counted: Vec<_> = nodes.iter().filter(|node| !skips_silent || node.status != Status::Pending).collect();
-        let is_described = self.described.contains(&file.id);
+        let is_described = self.described.contains_key(&file.id);
         let is_open = counted.is_empty() || counted.iter().any(|node| !node.status.is_final());
         let status = match (is_open && is_described, has(Status::Completed)) {
             (true, _) if nodes.iter().all(|node| node.status == Status::Pending) => Status::Pending,

@@ -1,5 +1,6 @@
 //! Sends bundles, and keeps their [`Ledger`] in step with the store.
 
+use super::copies::{self, TRIM_INTERVAL};
 use super::documents::{Bundle, Distribution, LIFETIME, Status, Subject, follow, now, short};
 use super::folders::open_below;
 use super::ledger::{Ledger, Report, ended};
@@ -132,7 +133,7 @@ impl Sender {
             if bundle.files[index].end.is_some() {
                 return Ok(false);
             }
-            sender.0.node.delete(bundle.files[index].key()?).await?;
+            sender.withdraw(&bundle.files[index]).await?;
             bundle.files[index].end = Some((Status::Cancelled, now()));
             sender.store(id, bundle).await?;
             Ok(true)
@@ -143,17 +144,20 @@ impl Sender {
     /// Loads the ledger and follows the store. Records what has ended, and forgets old bundles.
     pub(super) async fn run(self) -> Result<(), FileError> {
         let Shared { node, endpoint, config, ledger, changing, .. } = &*self.0;
-        let apply = |ledger: &mut Ledger, Change { key, json, .. }: Change| {
-            Subject::of(&key).is_some_and(|subject| ledger.apply(subject, json.as_deref()))
+        let apply = |ledger: &mut Ledger, Change { key, json, written, .. }: Change| {
+            Subject::of(&key).is_some_and(|subject| ledger.apply(subject, json.as_deref(), written))
         };
         let (guard, mut events) = (changing.lock().await, follow(node)?);
         let mut loaded = Ledger::new(endpoint.clone(), config.grace.as_secs());
         while let FeedEvent::Change(change) = events.try_next().await?.ok_or(HandleError::Stopped)? {
             apply(&mut loaded, change);
         }
-        loaded.is_loaded = true;
         ledger.send_replace(loaded);
+        // A bundle that a crash has left without its files must fail before a repeated request finds it.
+        let stored = self.store_ends(&guard).await;
+        ledger.send_modify(|ledger| ledger.is_loaded = true);
         drop(guard);
+        stored?;
         let follow = async {
             while let Some(event) = events.try_next().await? {
                 if let FeedEvent::Change(change) = event {
@@ -165,6 +169,7 @@ impl Sender {
         tokio::select! {
             result = follow => result,
             result = self.reconcile() => result,
+            result = self.trim() => result,
         }
     }
 
@@ -180,6 +185,22 @@ impl Sender {
             drop(changing);
             sleep(PAUSES.0).await;
             let _ = timeout(PAUSES.1, changes.changed()).await;
+        }
+    }
+
+    /// Withdraws the spare files that exceed [`copies::limit`]. Their status stays.
+    async fn trim(&self) -> Result<(), FileError> {
+        loop {
+            sleep(TRIM_INTERVAL).await;
+            let offered: u64 = self.0.ledger.borrow().offered().map(|(_, file)| file.size).sum();
+            if offered == 0 {
+                continue;
+            }
+            let limit = copies::limit(self.0.node.contents()?.room());
+            let spare = if offered > limit { self.0.ledger.borrow().spare(now()) } else { Vec::new() };
+            for file in copies::excess(&spare, |file| file.size, limit) {
+                self.withdraw(file).await?;
+            }
         }
     }
 
@@ -236,20 +257,32 @@ impl Sender {
         })
     }
 
-    /// Begins a put. Where space lacks, files that have been delivered give way. Their status stays.
+    /// Begins a put. Where space lacks, spare files give way.
     async fn upload(&self, size: u64) -> Result<Upload, FileError> {
-        let Shared { node, ledger, .. } = &*self.0;
+        let mut spare = None;
         loop {
-            let upload = node.upload(size);
-            let lacks_space = matches!(upload, Err(FileError::Put(PutError::NoSpace(_))));
-            let delivered = lacks_space.then(|| ledger.borrow().oldest_delivered(now()).cloned()).flatten();
-            let Some(file) = delivered else { return upload };
-            let key = file.key()?;
-            node.delete(key.clone()).await?;
-            // The feeds will say the same, but later.
-            node.contents()?.describe(key.doc_id(), None);
-            ledger.send_modify(|ledger| _ = ledger.described.remove(&file.id));
+            let upload = self.0.node.upload(size);
+            if !matches!(upload, Err(FileError::Put(PutError::NoSpace(_)))) {
+                return upload;
+            }
+            let oldest = spare.get_or_insert_with(|| self.0.ledger.borrow().spare(now()).into_iter()).next();
+            let Some(file) = oldest else { return upload };
+            self.withdraw(&file).await?;
         }
+    }
+
+    /// Deletes the description of a file, and its content unless another file needs that.
+    async fn withdraw(&self, file: &Distribution) -> Result<(), FileError> {
+        let (node, key) = (&self.0.node, file.key()?);
+        let content = node.file(&key).await.ok().map(|file| file.description.content);
+        node.delete(key.clone()).await?;
+        // The feeds will say the same, but later.
+        node.contents()?.describe(key.doc_id(), None);
+        self.0.ledger.send_modify(|ledger| _ = ledger.described.remove(&file.id));
+        if let Some(content) = content {
+            node.contents()?.discard(&content);
+        }
+        Ok(())
     }
 
     /// Writes the bundle first, so that no file travels without a handle.
@@ -264,7 +297,7 @@ impl Sender {
                 sha256: None,
             };
             self.0.node.describe_file(file.key()?, view.clone(), new).await?;
-            self.0.ledger.send_modify(|ledger| _ = ledger.described.insert(file.id.clone()));
+            self.0.ledger.send_modify(|ledger| _ = ledger.described.entry(file.id.clone()).or_default());
         }
         Ok(())
     }
@@ -287,7 +320,7 @@ impl Sender {
     async fn forget(&self, id: &str) -> Result<(), FileError> {
         let Some(bundle) = self.0.ledger.borrow().bundles.get(id).cloned() else { return Ok(()) };
         for file in &bundle.files {
-            self.0.node.delete(file.key()?).await?;
+            self.withdraw(file).await?;
         }
         self.0.node.delete(self.subject(id).key()?).await?;
         self.0.ledger.send_modify(|ledger| drop(ledger.bundles.remove(id)));

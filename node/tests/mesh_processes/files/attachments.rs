@@ -5,13 +5,18 @@ use connectrpc::{ConnectError, ErrorCode};
 use peat_cluster::apt;
 use peat_proto::sidecar::peat::sidecar::v1::SubscribeAttachmentBundleRequest;
 use peat_test_kit::node::{KEY, Node, wait_for, wait_until};
+use peat_test_kit::run;
 use peat_test_kit::shell::{self, Shell};
 use serde_json::{Value, from_value, json};
 use sha2::{Digest as _, Sha256};
 use std::fs;
 use std::net::TcpListener;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, UNIX_EPOCH};
+
+const WATCH: [&str; 2] = ["--attachment-outbox-watch", "--attachment-outbox-poll-secs=0"];
 
 /// A node with the folders `out` and `in`.
 async fn site(peers: &[&Node], flags: &[&str]) -> Node {
@@ -239,6 +244,128 @@ async fn outbox_sends_each_version_once_and_waits_for_an_inbox_that_is_away() {
     wait_until("the clean-up", async || (count("peat.files").await, count("peat.receipts").await) == (0, 3)).await;
     let names = |node: &Node| fs::read_dir(node.dir().join("in")).unwrap().count();
     assert_eq!((names(&near), names(&ship), delivered(&ship, "sub/a")), (2, 3, Some(b"2".into())));
+}
+
+/// Writes a file in place, with the fixed time of a reproducible build.
+fn write_dated(path: &Path, bytes: &[u8]) {
+    fs::write(path, bytes).unwrap();
+    fs::File::open(path).unwrap().set_modified(UNIX_EPOCH + Duration::new(1_700_000_000, 5)).unwrap();
+}
+
+/// Waits until the outbox has dealt with its present files. Returns how many distributions `path` has then.
+async fn versions(sender: &Node, path: &str) -> usize {
+    let count = async |path: &str| {
+        sender.list("peat.files").await.iter().filter(|name| name.ends_with(&format!("/{path}"))).count()
+    };
+    // The second marker is sent by a later scan than the first, which may be sent before other files.
+    for _ in 0..2 {
+        let before = count("marker").await;
+        let out = sender.dir().join("out");
+        fs::write(out.join(".marker"), before.to_string()).unwrap();
+        fs::rename(out.join(".marker"), out.join("marker")).unwrap();
+        wait_until("the marker", async || count("marker").await > before).await;
+    }
+    count(path).await
+}
+
+#[tokio::test]
+async fn outbox_knows_a_version_by_its_content() {
+    let mut sender = site(&[], &WATCH).await;
+    let [out, away] = ["out", "away"].map(|name| sender.dir().join(name));
+    let (file, new) = (out.join("a"), out.join(".new"));
+    for (count, bytes) in [(1, b"A"), (2, b"B")] {
+        write_dated(&new, bytes);
+        fs::rename(&new, &file).unwrap();
+        assert_eq!(versions(&sender, "a").await, count, "renamed, with the same size and time");
+    }
+    let mut open = fs::File::options().write(true).open(&file).unwrap();
+    let modified = open.metadata().unwrap().modified().unwrap();
+    std::io::Write::write_all(&mut open, b"A").unwrap();
+    open.set_modified(modified).unwrap();
+    assert_eq!(versions(&sender, "a").await, 3, "the first content again, in place");
+    open.set_modified(UNIX_EPOCH).unwrap();
+    open.set_permissions(fs::Permissions::from_mode(0o600)).unwrap();
+    assert_eq!(versions(&sender, "a").await, 3, "touched");
+
+    fs::rename(&out, &away).unwrap();
+    fs::create_dir(&out).unwrap();
+    versions(&sender, "a").await;
+    sender.kill();
+    sender.start(&[]).await;
+    versions(&sender, "a").await;
+    run(Command::new("cp").arg("-a").arg(away.join("a")).arg(&new));
+    fs::rename(&new, &file).unwrap();
+    assert_eq!(versions(&sender, "a").await, 3, "restored after an outage and a restart");
+}
+
+#[tokio::test]
+async fn record_of_release_f2beaf90_keeps_its_effect_and_a_later_one_is_left_alone() {
+    let mut sender = site(&[], &[]).await;
+    let (record, file) = (sender.data().join("outbox-sent"), sender.dir().join("out/a"));
+    write_dated(&file, b"A");
+    sender.kill();
+    fs::write(&record, "{\"format\":3}\n").unwrap();
+    sender.start(&WATCH).await;
+    wait_until("the refusal", async || sender.log().contains("outbox-sent: it has format 3")).await;
+    sender.kill();
+    assert_eq!(fs::read_to_string(&record).unwrap(), "{\"format\":3}\n");
+    fs::write(&record, hex::encode(Sha256::digest("outbox/a/1/1700000000.5")) + "\n").unwrap();
+    sender.start(&WATCH).await;
+    assert_eq!(versions(&sender, "a").await, 0);
+    write_dated(&sender.dir().join("out/.new"), b"B");
+    fs::rename(sender.dir().join("out/.new"), &file).unwrap();
+    assert_eq!(versions(&sender, "a").await, 1);
+}
+
+#[tokio::test]
+async fn copies_give_way_to_an_inbox_on_the_same_disk() {
+    const SIZE: usize = 18_000_000;
+    let sender = site(&[], &[]).await;
+    let mut ids = Vec::new();
+    // Their copies fit on the disk together, but then no file fits in the inbox.
+    for seed in 0..3 {
+        ids.extend(send(&sender, &to_all(&[&offer(&sender, &seed.to_string(), &content(SIZE, seed))])).await.unwrap());
+    }
+    let mut ship = Node::prepare_on_disk(&["--shared-key", KEY, "--peer", &sender.address()], "64m");
+    ship.add_flags(&[&format!("--attachment-inbox={}/in", ship.data().display())]);
+    ship.start(&[]).await;
+    let inbox = ship.data_on_disk().join("in");
+    for _ in &ids {
+        let arrived = async || (0..3).find(|seed: &u64| inbox.join(seed.to_string()).exists());
+        let seed = wait_for("a file", arrived).await;
+        let bytes = fs::read(inbox.join(seed.to_string())).unwrap();
+        fs::remove_file(inbox.join(seed.to_string())).unwrap();
+        assert!(bytes == content(SIZE, seed));
+    }
+    let copies = || fs::read_dir(ship.data_on_disk().join("files")).unwrap().count();
+    wait_until("the copies to go", async || copies() == 0).await;
+}
+
+#[tokio::test]
+async fn sender_keeps_few_copies_of_replaced_and_delivered_files() {
+    let sender = site(&[], &[&WATCH[..], &[&format!("--files-max-bytes={}", 7 * CHUNK)]].concat()).await;
+    for seed in 0..5 {
+        offer(&sender, ".new", &content(2 * CHUNK, seed));
+        fs::rename(sender.dir().join("out/.new"), sender.dir().join("out/chart")).unwrap();
+        wait_until("the version", async || sender.log().matches("is on its way").count() as u64 > seed).await;
+    }
+    wait_until("only the latest version", async || super::stored(&sender).len() == 1).await;
+    let receiver = site(&[&sender], &[]).await;
+    wait_for_file(&receiver, "chart", &content(2 * CHUNK, 4)).await;
+    wait_until("no copy", async || super::stored(&sender).is_empty() && super::stored(&receiver).is_empty()).await;
+}
+
+#[tokio::test]
+async fn incomplete_files_of_a_killed_node_leave_the_inbox() {
+    let mut node = site(&[], &[]).await;
+    node.kill();
+    let [left, other] =
+        [".peat-0123456789-0123456789abcdef", ".peat-notes"].map(|it| node.dir().join("in/sub").join(it));
+    fs::create_dir_all(node.dir().join("in/sub")).unwrap();
+    [&left, &other].into_iter().for_each(|path| fs::write(path, "x").unwrap());
+    node.start(&[]).await;
+    wait_until("the clean-up", async || !left.exists()).await;
+    assert!(other.exists());
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 use super::*;
 use Status::{Completed, Failed, InProgress, Partial, Pending};
 use peat_content::Hash;
+use std::time::{Duration, UNIX_EPOCH};
 
 const SENT: u64 = 1000;
 const LATE: u64 = SENT + 31;
@@ -13,14 +14,14 @@ fn ledger(targets: &[&str], nodes: &[(char, Status)]) -> Ledger {
     for (letter, status) in nodes.iter().chain(&[('0', Pending)]) {
         let json =
             |status, bytes| serde_json::to_string(&Receipt::new(&format!("ship-{letter}"), status, bytes)).unwrap();
-        ledger.apply(Subject::Inbox { endpoint: &endpoint(*letter) }, Some(&json(Pending, 0)));
+        ledger.apply(Subject::Inbox { endpoint: &endpoint(*letter) }, Some(&json(Pending, 0)), UNIX_EPOCH);
         let receipt = (*status != Pending).then(|| json(*status, if *status == Completed { 100 } else { 20 }));
-        ledger.apply(Subject::Receipt { id: ID, endpoint: &endpoint(*letter) }, receipt.as_deref());
+        ledger.apply(Subject::Receipt { id: ID, endpoint: &endpoint(*letter) }, receipt.as_deref(), UNIX_EPOCH);
     }
     let file = Distribution { id: ID.into(), path: "a".into(), size: 100, sha256: Hash([0; 32]), end: None };
     let targets = targets.iter().map(|target| (*target).to_owned()).collect();
     ledger.bundles.insert("b".into(), Bundle { identity: Hash([0; 32]), targets, sent: SENT, files: vec![file] });
-    ledger.apply(Subject::File { id: ID, path: "a" }, Some("{}"));
+    ledger.apply(Subject::File { id: ID, path: "a" }, Some("{}"), UNIX_EPOCH);
     ledger
 }
 
@@ -57,7 +58,7 @@ fn end_is_reported_once_it_is_stored_and_then_stays() {
     assert_eq!(ledger.report(&ledger.bundles["b"], &ledger.bundles["b"].files[0], SENT).status, InProgress);
     assert_eq!((ledger.unfinished(), report(&mut ledger, SENT).status, ledger.unfinished()), (1, Completed, 0));
     let late = serde_json::to_string(&Receipt::new("late", InProgress, 1)).unwrap();
-    ledger.apply(Subject::Receipt { id: ID, endpoint: "cccc" }, Some(&late));
+    ledger.apply(Subject::Receipt { id: ID, endpoint: "cccc" }, Some(&late), UNIX_EPOCH);
     let Report { status, bytes, nodes, .. } = report(&mut ledger, LATE);
     assert_eq!((status, bytes, nodes[1].status), (Completed, 100, InProgress));
 }
@@ -66,7 +67,7 @@ fn end_is_reported_once_it_is_stored_and_then_stays() {
 fn file_that_is_gone_ends_its_distribution() {
     for (first, status) in [(Completed, Partial), (InProgress, Failed)] {
         let mut ledger = ledger(&["ship-a", "ship-b"], &[('a', first), ('b', Pending)]);
-        ledger.apply(Subject::File { id: ID, path: "a" }, None);
+        ledger.apply(Subject::File { id: ID, path: "a" }, None, UNIX_EPOCH);
         let report = report(&mut ledger, SENT);
         assert!(report.status == status && report.error.as_ref().unwrap().contains("deleted"), "{report:?}");
     }
@@ -80,5 +81,30 @@ fn bundle_is_forgotten_after_its_retention_unless_an_inbox_lacks_it() {
         let count = |limit, now| ledger.obsolete(60, limit, now).len();
         let expected = usize::from(is_forgotten);
         assert_eq!([count(1, LATE + 60), count(1, LATE + 61), count(0, LATE)], [0, expected, expected], "{other:?}");
+    }
+}
+
+#[test]
+fn file_is_spare_if_all_inboxes_have_it_or_would_skip_it() {
+    for (other, later, is_spare) in [
+        (Completed, None, true),
+        (Pending, None, false),
+        (Pending, Some(("*", 1)), true),
+        (Pending, Some(("*", 0)), false),
+        (Pending, Some(("ship-a", 1)), false),
+        (InProgress, Some(("*", 1)), false),
+    ] {
+        let mut ledger = ledger(&["*"], &[('a', Completed), ('b', other)]);
+        report(&mut ledger, LATE);
+        if let Some((target, content)) = later {
+            let (id, first) = ("0000000000-0", &ledger.bundles["b"]);
+            let file = Distribution { id: id.into(), sha256: Hash([content; 32]), end: None, ..first.files[0].clone() };
+            // The wall clock has gone back.
+            let bundle = Bundle { targets: vec![target.into()], sent: 0, files: vec![file], ..first.clone() };
+            ledger.bundles.insert("a".into(), bundle);
+            ledger.apply(Subject::File { id, path: "a" }, Some("{}"), UNIX_EPOCH + Duration::from_secs(1));
+        }
+        let spare: Vec<_> = ledger.spare(LATE).into_iter().map(|file| file.id).collect();
+        assert_eq!(spare, Vec::from_iter(is_spare.then_some(ID)), "{other:?} {later:?}");
     }
 }
