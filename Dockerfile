@@ -1,4 +1,4 @@
-# All images, from source. It needs BuildKit, the default since Docker 23. Those of a release come from `cargo xtask release`.
+# All images, from source. It needs Docker 23 or newer with buildx. Those of a release come from `cargo xtask release`.
 #   docker build --target operator -t peat-operator:0.1.0 .
 #   docker build --target node     -t peat-node:0.1.0 .
 #   docker build --target agent    -t peat-agent:0.1.0 .

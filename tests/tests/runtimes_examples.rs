@@ -1,13 +1,15 @@
-//! The compose files of `examples` and the README's two nodes, by the commands that they show.
+//! The compose files of `examples`, and the README's two nodes and installation, by the commands that they show.
 //!
-//! With `PEAT_RELEASE`, the images are those of that release.
+//! With `PEAT_RELEASE`, the images of the compose files are those of that release.
 #![allow(clippy::unwrap_used, reason = "a test suite")]
 
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
+use peat_cluster::binaries::{Binary, BinaryCache};
 use peat_cluster::image::{self, Image};
-use peat_cluster::{apt, or_skip, packages};
+use peat_cluster::{Cluster, EnvtestOptions, apt, or_skip, packages};
 use peat_test_kit::daemons::{BUSYBOX, Docker, Sandbox};
 use peat_test_kit::shell::{self, Shell};
 use peat_test_kit::{program, run, wait_for};
@@ -99,4 +101,78 @@ async fn two_nodes_share_a_document_and_take_the_request_of_the_readme() {
     let start = request.output[0].split_inclusive("\":\"").next().unwrap();
     assert!(shell.run(&request.command).contains(start));
     assert!(shell.run("peat-node doc get sightings aurora").contains("59.9"));
+}
+
+/// Checks that the packages are in the build context, and puts their binaries where cargo would.
+const MOCK_CARGO: &str = r#"#!/bin/sh -ex
+test "$1 $2 $3" = "build --release --locked"
+test -f Cargo.lock
+shift 3
+while test $# -gt 0; do
+  test "$1" = --package
+  grep -rqx --include=Cargo.toml "name = \"$2\"" .
+  install -D -t target/release "/built/$2"
+  shift 2
+done
+"#;
+
+/// Writes a stand-in for the Dockerfile's base image to `base.tar`: this host's tools, and mocks of cargo and apt-get.
+async fn write_base_image(folder: &Path) {
+    let dockerfile = shell::read("Dockerfile");
+    let name = dockerfile.lines().find_map(|line| line.strip_prefix("FROM ")?.strip_suffix(" AS build")).unwrap();
+    std::fs::write(folder.join("cargo"), MOCK_CARGO).unwrap();
+    let mut image = Image::new(name).root().file("/bin/cargo", &folder.join("cargo")).link("/bin/apt-get", "true");
+    for tool in ["bash", "chmod", "cp", "grep", "install", "ldd", "mkdir", "rm", "sh", "sort", "true", "xargs"] {
+        image = image.file(&format!("/bin/{tool}"), &apt::tool(tool).await.unwrap());
+    }
+    for binary in ["kubectl-peat", "peat-agent", "peat-node", "peat-operator"] {
+        run(Command::new("strip").arg("-o").arg(folder.join(binary)).arg(program(binary)));
+        image = image.file(&format!("/built/{binary}"), &folder.join(binary));
+    }
+    image.write(&folder.join("base.tar")).await.unwrap();
+}
+
+/// Docker, BuildKit, the registry, helm and the API server are real. The Rust base image is not, because tests pull no
+/// images and a release build takes an hour. Its `apt-get` does nothing, and its `cargo` copies this build's binaries.
+/// So the compilation inside the image is untested.
+#[tokio::test]
+async fn readme_builds_pushes_and_installs_images_that_start() {
+    // The daemon pushes and pulls in a network of its own, so the port is free.
+    const REGISTRY: &str = "127.0.0.1:5000";
+    let Some(docker) = Docker::own().await else { return };
+    let debian = apt::unpack("buildx-registry", "trixie", &["docker-buildx", "docker-registry"]).await;
+    let Some(debian) = or_skip(debian) else { return };
+    let (home, debian) = (docker.sandbox.folder(), debian.display());
+    write_base_image(home).await;
+
+    let config =
+        format!(r#"{{version: 0.1, http: {{addr: "{REGISTRY}"}}, storage: {{filesystem: {{rootdirectory: .}}}}}}"#);
+    let mut inside = Shell::start(docker.sandbox.command("bash").env("HOME", home));
+    inside.run(&format!("cd && echo '{config}' > registry.yaml"));
+    inside.run(&format!("{debian}/usr/bin/docker-registry serve registry.yaml &> registry.log &"));
+    wait_for("the registry", async || docker.sandbox.in_network(|| TcpStream::connect(REGISTRY))).await;
+
+    // The reader's shell is outside the sandbox, like the API server. It inherits no settings of docker or helm.
+    let cluster = Cluster::envtest(EnvtestOptions::default()).await.unwrap();
+    let helm = BinaryCache::from_env().unwrap().ensure(&[Binary::Helm]).await.unwrap().path(Binary::Helm);
+    let mut bash = Command::new("bash");
+    bash.env_clear().env("PATH", &docker.path).env("HOME", home).env("REGISTRY", REGISTRY);
+    let mut shell = Shell::start(bash.env("DOCKER_HOST", docker.host()).env("KUBECONFIG", cluster.kubeconfig()));
+    shell.run(&format!("mkdir ~/.docker && ln -s {debian}/usr/libexec/docker/cli-plugins ~/.docker"));
+    shell.run(&format!("hash -p {} helm && docker load --input ~/base.tar && cd {EXAMPLES}/..", helm.display()));
+    for step in shell::steps(&shell::read("README.md"), "## Install in a cluster") {
+        shell.follow(&step).await;
+    }
+
+    let version = env!("CARGO_PKG_VERSION");
+    let sidecar = r#"env[?(@.name=="PEAT_OPERATOR_SIDECAR_IMAGE")].value"#;
+    for (name, field) in [("peat-operator", "image"), ("peat-node", sidecar)] {
+        let output = format!("--output=jsonpath={{.spec.template.spec.containers[*].{field}}}");
+        let get = ["get", "deployment/peat-operator", "--namespace=peat-system", &output];
+        let image = cluster.kubectl(get).await.unwrap();
+        assert_eq!(image, format!("{REGISTRY}/{name}:{version}"));
+        shell.run(&format!("docker rmi {image} && docker pull {image}"));
+        assert_eq!(shell.run(&format!("docker inspect --format '{{{{.Config.User}}}}' {image}")), "65532:65532\n");
+        assert_eq!(shell.run(&format!("docker run --rm {image} --version")), format!("{name} {version}\n"));
+    }
 }
