@@ -1,4 +1,4 @@
-//! Real clients pull images from a node, which has them from another.
+//! Container engines push images to a node, and pull them from another.
 
 use peat_cluster::apt;
 use peat_test_kit::daemons::{BUSYBOX, Docker};
@@ -17,7 +17,8 @@ async fn start(docker: &Docker, ship_flags: &str) -> Shell {
     let mut bash = Shell::start(bash.env("PEAT_NODE_SHARED_KEY", KEY).env("PEAT_NODE_FILES", "wanted"));
     bash.run(&format!("cd && PATH={}:$PATH && set -o pipefail", program("peat-node").with_file_name("").display()));
     bash.run("echo 0123456789abcdef0123456789abcdef > token && HARBOUR=$(peat-node id --data-dir harbour)");
-    bash.run("peat-node --data-dir harbour --listen tcp://127.0.0.1:50052 --iroh-udp-port 11204 &> harbour.log &");
+    let harbour = "--data-dir harbour --listen tcp://127.0.0.1:50052 --iroh-udp-port 11204 --registry-push";
+    bash.run(&format!("peat-node {harbour} &> harbour.log &"));
     let ship = "--data-dir ship --peer $HARBOUR@127.0.0.1:11204 --admin-listen 127.0.0.1:11205 --registry";
     bash.run(&format!("peat-node {ship} {ship_flags} &> ship.log &"));
     wait_for("the nodes", async || bash.try_run(&format!("peat-node peers --api {HARBOUR} | grep ."))).await;
@@ -29,6 +30,12 @@ fn build(bash: &mut Shell, from: &str, to: &str) {
     let script = format!("echo {to} > /version && head -c 1000000 /dev/urandom > /{}", to.replace(':', "-"));
     bash.run(&format!("docker run --name build --network none {from} sh -c '{script}'"));
     bash.run(&format!("docker commit --change 'CMD cat /version' build {to} && docker rm build"));
+}
+
+/// Waits until the ship has all descriptions of the harbour.
+async fn wait_for_sync(bash: &mut Shell) {
+    let compare = format!("diff <(peat-node doc list peat.files) <(peat-node doc list peat.files --api {HARBOUR})");
+    wait_for("all files", async || bash.try_run(&compare)).await;
 }
 
 fn received(bash: &mut Shell) -> u64 {
@@ -48,7 +55,7 @@ async fn docker_runs_an_image_by_tag_and_digest_and_a_second_version_moves_one_l
     bash.follow(&shell::steps(&page, "## Put an image")[0]).await;
     let digest = bash.run("docker save app:1.3 | gzip | peat-node image put - | grep -o 'sha256:.*'");
     bash.run("unset PEAT_NODE_API && docker image prune --all --force");
-    wait_for("all files", async || bash.try_run("test $(peat-node doc list peat.files | wc -l) = 11")).await;
+    wait_for_sync(&mut bash).await;
     assert_eq!(received(&mut bash), 0);
 
     let pulled: Vec<_> = shell::steps(&page, "--registry`:").iter().map(|step| bash.run(&step.command)).collect();
@@ -63,7 +70,7 @@ async fn docker_runs_an_image_by_tag_and_digest_and_a_second_version_moves_one_l
     bash.run("peat-node image delete app:1.2");
     assert!(refusal(&mut bash, "docker pull 127.0.0.1:50051/app:1.2").contains("the mesh has no app:1.2"));
     bash.run("docker image prune --all --force && docker pull 127.0.0.1:50051/app:1.3");
-    assert!(refusal(&mut bash, "docker push 127.0.0.1:50051/app:1.3").contains("peat-node image put"));
+    assert!(refusal(&mut bash, "docker push 127.0.0.1:50051/app:1.3").contains("--registry-push"));
     let said = bash.run("peat-node image list | awk '$1 == \"app:1.3\" { print $2 }' | xargs peat-node image delete");
     assert!(said.contains("are deleted too: app:1.3"), "{said}");
     assert!(!bash.run("peat-node image list").contains("app:1.3"));
@@ -74,6 +81,21 @@ async fn docker_runs_an_image_by_tag_and_digest_and_a_second_version_moves_one_l
 }
 
 #[tokio::test]
+async fn docker_pushes_to_one_node_and_runs_the_same_digest_from_another() {
+    let Some(docker) = Docker::own().await else { return };
+    let mut bash = start(&docker, "").await;
+    build(&mut bash, BUSYBOX, "app:1");
+    let mut push = |name: &str| bash.run(&format!("docker tag app:1 {name} && docker push {name}"));
+    let (first, second) = (push("127.0.0.1:50052/app:1"), push("127.0.0.1:50052/team/app:1"));
+    assert_eq!(second.matches("Mounted from app").count(), 2, "{second}");
+    let digest = first.split_whitespace().find(|word| word.starts_with("sha256:")).unwrap();
+    bash.run("docker image prune --all --force");
+    wait_for_sync(&mut bash).await;
+    let ran = bash.run("docker run --rm --network none 127.0.0.1:50051/team/app:1");
+    assert!(ran.contains(digest) && ran.ends_with("app:1\n"), "{ran}");
+}
+
+#[tokio::test]
 async fn containerd_pulls_through_a_mirror_and_skopeo_keeps_a_digest() {
     let Some(docker) = Docker::own().await else { return };
     apt::tool("skopeo").await.unwrap();
@@ -81,7 +103,7 @@ async fn containerd_pulls_through_a_mirror_and_skopeo_keeps_a_digest() {
     bash.run(&format!("docker save {BUSYBOX} > saved.tar && skopeo copy docker-archive:saved.tar oci:layout:1"));
     assert!(bash.try_run("peat-node image put layout").unwrap_err().contains("add a NAME"));
     bash.run(&format!("peat-node image put layout registry.example/tools/box:1 --api {HARBOUR}"));
-    wait_for("all files", async || bash.try_run("test $(peat-node doc list peat.files | wc -l) = 4")).await;
+    wait_for_sync(&mut bash).await;
     let inspect = "skopeo inspect --tls-verify=false --format '{{.Digest}}'";
     let pulled = bash.run(&format!("{inspect} docker://127.0.0.1:50051/registry.example/tools/box:1"));
     assert_eq!(pulled, bash.run(&format!("{inspect} oci:layout:1")));
@@ -98,7 +120,7 @@ async fn containerd_pulls_through_a_mirror_and_skopeo_keeps_a_digest() {
     // A file that only has the name of a blob is not served as that.
     let hash = "a".repeat(64);
     bash.run(&format!("peat-node file put token images/box@{hash}/{hash}"));
-    assert!(bash.run(&format!("curl -sS http://127.0.0.1:50051/v2/box/blobs/sha256:{hash}")).contains("has no box@"));
+    assert!(bash.run(&format!("curl -sS http://127.0.0.1:50051/v2/box/blobs/sha256:{hash}")).contains("BLOB_UNKNOWN"));
 }
 
 #[tokio::test]

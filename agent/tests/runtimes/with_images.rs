@@ -10,6 +10,24 @@ use peat_test_kit::{program, wait_for};
 use std::process::Command;
 use std::time::Duration;
 
+/// Writes `layout`, with an index of three platforms. The variables `amd64`, `arm64`, `s390x` and `index` get the hashes.
+const LAYOUT: &str = r#"
+mkdir -p layout/blobs/sha256 && echo '{"imageLayoutVersion":"1.0.0"}' > layout/oci-layout
+blob() {
+  hash=$(sha256sum < blob | cut -c1-64) && cp blob layout/blobs/sha256/$hash
+  fields='"mediaType":"application/vnd.oci.image.'$1'","digest":"sha256:'$hash'","size":'$(wc -c < blob)
+}
+for arch in amd64 arm64 s390x; do
+  platform='"os":"linux","architecture":"'$arch'"'
+  echo $arch > arch && tar -cf blob arch && blob layer.v1.tar && layer=$fields
+  echo '{'$platform',"rootfs":{"type":"layers","diff_ids":["sha256:'$hash'"]}}' > blob && blob config.v1+json
+  echo '{"schemaVersion":2,"config":{'$fields'},"layers":[{'$layer'}]}' > blob && blob manifest.v1+json
+  declare $arch=$hash && entries+=',{'$fields',"platform":{'$platform'}}'
+done
+echo '{"schemaVersion":2,"manifests":['${entries#,}']}' > blob && blob index.v1+json && index=$hash
+name='"annotations":{"io.containerd.image.name":"127.0.0.1:1/multi:1"}'
+echo '{"schemaVersion":2,"manifests":[{'$fields,$name'}]}' > layout/index.json"#;
+
 /// A shell with `docker`, `peat-agent` and `peat-node`, which reach `docker` and `node`. It is in the folder of that node.
 fn shell_at(docker: &Docker, node: &Node) -> Shell {
     let mut bash = Command::new("bash");
@@ -101,22 +119,54 @@ async fn status_names_a_missing_layer_or_platform_and_a_digest_of_the_mesh_needs
     let refusal = bash.try_run(&format!("{order} --wait")).unwrap_err();
     assert!(refusal.contains("other:latest: it is for linux/s390x, and this machine needs linux/"), "{refusal}");
 
-    let digest = bash.run("docker save app:1 | peat-node image put - | grep -o 'sha256:.*'");
-    let layer = bash.run("peat-node file list images/app@ | awk '$3 == \"kB\" && $2 > 199 && $2 < 210 { print $1 }'");
-    bash.run(&format!("peat-node file get {0} layer && peat-node file delete {0}", layer.trim()));
+    // An engine saves an index with only the platforms that it has pulled.
+    bash.run(LAYOUT);
+    bash.run("rm layout/blobs/sha256/{$amd64,$arm64} && peat-node image put layout multi:1");
+    let index = bash.run("echo $index");
+    manifest(&mut bash, &format!("multi@sha256:{}", index.trim()));
+    let refusal = bash.try_run(&format!("{order} --wait --timeout 60s")).unwrap_err();
+    assert!(refusal.contains("FAILED") && refusal.contains("without its manifest for linux/"), "{refusal}");
+
+    // Earlier releases describe each blob on its own, so that a description can be missing.
+    bash.run("mkdir saved && docker save app:1 | tar -xC saved");
+    let digest = bash.run("grep -o 'sha256:[0-9a-f]*' saved/index.json");
+    let folder = format!("images/app@{}", digest.trim().trim_start_matches("sha256:"));
+    let layer = format!("{folder}/{}", bash.run("find saved/blobs -size +190k -size -220k -printf %f"));
+    bash.run(&format!("mv saved/blobs/sha256/$(basename {layer}) layer"));
+    // Only the type of the manifest matters.
+    let put = "peat-node file put --content-type application/vnd.oci.image.manifest.v1+json";
+    bash.run(&format!("ls saved/blobs/sha256 | xargs -I% {put} saved/blobs/sha256/% {folder}/%"));
     manifest(&mut bash, &format!("app@{}", digest.trim()));
     bash.run(&format!("DOCKER_HOST=unix:///none {order}"));
     let missing = format!("the mesh has no layer {:.12} yet", layer.rsplit('/').next().unwrap());
     machine.wait_until("web", |status| status.is_some_and(|status| status.message.contains(&missing))).await;
     wait_for("the report", async || bash.try_run(&format!("peat-agent fleet | grep '{missing}'"))).await;
 
-    bash.run(&format!("peat-node file put web.yaml {}", layer.trim()));
+    bash.run(&format!("peat-node file put web.yaml {layer}"));
     let is_refused = |status: &peat_proto::agent::persys::agent::v1::WorkloadStatus| {
         format!("{status:?}").contains("not the content")
     };
     machine.wait_until("web", |status| status.is_some_and(is_refused)).await;
-    bash.run(&format!("peat-node file put layer {}", layer.trim()));
+    bash.run(&format!("peat-node file put layer {layer}"));
     machine.wait_until("web", |status| status.is_some_and(|status| status.metadata["reason"] == "running")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn order_takes_one_platform_of_the_containerd_store() {
+    let Some(mut docker) = Docker::own().await else { return };
+    let settings = r#"{"features": {"containerd-snapshotter": true}}"#;
+    std::fs::write(docker.sandbox.folder().join("daemon.json"), settings).unwrap();
+    docker.signal("TERM");
+    docker.restart().await;
+    let node = node(&[]).await;
+    let mut bash = shell_at(&docker, &node);
+    bash.run(LAYOUT);
+    bash.run("docker info | grep io.containerd.snapshotter && tar -cC layout . | docker load");
+    manifest(&mut bash, "127.0.0.1:1/multi:1");
+    bash.run("DOCKER_DEFAULT_PLATFORM=linux/arm64 peat-agent order -f web.yaml --to aurora --with-images");
+    let (images, arm64) = (bash.run("peat-node image list -o json"), bash.run("echo $arm64"));
+    assert!(images.lines().count() == 1 && images.contains(arm64.trim()), "{images}");
+    assert_eq!(bash.run("ls data/files | grep -cE '^[0-9a-f]{32}'"), "3\n", "a manifest, a configuration and a layer");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,5 @@
-//! Third-party clients against a real node: Python's grpcio, connect-go, connect-es, grpc-web, grpcurl, curl and
-//! Chromium.
+//! Third-party clients against a real node: Python's grpcio, connect-go, connect-es, grpc-web, grpcurl, curl,
+//! Chromium, and the clients of OCI registries.
 //!
 //! Each language has a folder with a client program and its pinned packages, which are cached between runs. Client code
 //! is generated from the protos during the test. Without the language, its test is skipped.
@@ -13,6 +13,7 @@ mod go_module;
 mod javascript;
 mod packages;
 mod python;
+mod registry_tools;
 
 use peat_cluster::packages::Packages;
 use peat_test_kit::node::Node;

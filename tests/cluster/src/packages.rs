@@ -37,6 +37,11 @@ pub async fn cosign_and_syft() -> Result<PathBuf> {
     conda("conda-release", &["cosign=3.0.4", "syft=1.44.0"]).await
 }
 
+/// The folder of crane, oras, cosign and helm, from conda-forge.
+pub async fn registry_tools() -> Result<PathBuf> {
+    conda("conda-registry-tools", &["crane=0.21.6", "oras=1.2.3", "cosign=3.0.4", "kubernetes-helm=4.2.0"]).await
+}
+
 /// The command of Compose 2 or newer, which is installed if Docker has none.
 pub async fn compose() -> Result<String> {
     if Run::new("docker").args(["compose", "version"]).output().await.is_ok() {
