@@ -262,8 +262,10 @@ pub struct OrderArgs {
     /// Only pull the images of the manifests, so that a later order needs no registry
     #[arg(long, requires = "filename", conflicts_with = "action")]
     pub prefetch: bool,
-    /// Send the images through the mesh too, so that the machines need no registry. They come from this machine's Docker,
-    /// which pulls or builds them if need be. Also sends large project directories, and disks with a relative path
+    /// Send the images through the mesh too, so that the machines need no registry
+    ///
+    /// They come from this machine's Docker, which pulls or builds them if need be. Also sends large project
+    /// directories, and disks with a relative path
     #[arg(long, requires = "filename", conflicts_with = "action")]
     pub with_images: bool,
     /// Name of an agent, `*` for all, or `label:NAME=VALUE` for those with a label. Separate several by commas, or

@@ -25,7 +25,7 @@ const FETCH_TIME: Duration = Duration::from_secs(30);
 pub struct ImageInfo {
     /// Its name, with its tag or its digest.
     pub name: String,
-    /// The digest of its newest version.
+    /// The digest of its newest version. Empty if the node cannot decrypt the tag.
     pub digest: String,
     /// The bytes of that version which the node's platforms need.
     pub size: u64,
@@ -38,7 +38,13 @@ pub struct ImageInfo {
     /// The digest of the earlier version that the node serves until the newest is complete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub served_digest: Option<String>,
-    /// The platforms of its index that the mesh has.
+    /// The node's platform, if the newest version lacks it and the earlier one is served for that reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lacks_platform: Option<String>,
+    /// The name expires so many seconds after it was set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ttl_secs: Option<u64>,
+    /// Its platforms that the mesh has.
     pub platforms: Vec<String>,
     /// The nodes that fetch it unasked.
     pub targets: Vec<String>,
@@ -152,8 +158,20 @@ impl Client {
     /// # Errors
     /// `NotFound`, another refusal of the node, or why it did not answer.
     pub async fn get_manifest(&self, name: &str) -> Result<Manifest, CallError> {
+        self.get_json(&manifest_path(name)).await
+    }
+
+    /// An index of the manifests whose subject has the hash `sha256`.
+    ///
+    /// # Errors
+    /// The node's refusal, or why it did not answer.
+    pub async fn get_referrers(&self, repository: &str, sha256: &str) -> Result<Manifest, CallError> {
+        self.get_json(&format!("{repository}/referrers/sha256:{sha256}")).await
+    }
+
+    async fn get_json(&self, path: &str) -> Result<Manifest, CallError> {
         let get = async {
-            let request = self.request(Method::GET, PATH, &manifest_path(name), &[]);
+            let request = self.request(Method::GET, PATH, path, &[]);
             let response = checked(self.send(request, full_body(Bytes::new())).await?).await?;
             let media_type = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
             Ok(Manifest { media_type: media_type.unwrap_or_default().to_owned(), bytes: bytes(response).await? })

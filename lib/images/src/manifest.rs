@@ -136,9 +136,7 @@ fn link(descriptor: &Descriptor, kind: LinkKind) -> Result<Link, String> {
 
 fn platform(descriptor: &Descriptor) -> Option<String> {
     let found = descriptor.platform().as_ref()?;
-    let variant = found.variant().as_ref().filter(|it| !it.is_empty()).map(|it| format!("/{it}")).unwrap_or_default();
-    let text = format!("{}/{}{variant}", found.os(), found.architecture());
-    (text.len() <= 64 && crate::platform::check(&text).is_ok()).then_some(text)
+    crate::platform::join(&found.os().to_string(), &found.architecture().to_string(), found.variant().as_deref())
 }
 
 #[cfg(test)]

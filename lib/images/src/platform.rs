@@ -1,8 +1,28 @@
 //! Platforms, written as `OS/ARCHITECTURE` or `OS/ARCHITECTURE/VARIANT`.
 
+use crate::manifest::MAX_JSON_BYTES;
+use serde_json::Value;
+
 /// The platform of this machine.
 pub fn native() -> String {
     format!("linux/{}", oci_spec::image::Arch::default())
+}
+
+/// Whether a blob is the configuration of a container image, and small enough to be read.
+pub fn is_config(media_type: &str, size: u64) -> bool {
+    let types = ["application/vnd.oci.image.config.v1+json", "application/vnd.docker.container.image.v1+json"];
+    types.contains(&media_type) && size <= MAX_JSON_BYTES
+}
+
+/// The platform in such a configuration.
+pub fn of_config(bytes: &[u8]) -> Option<String> {
+    let config: Value = serde_json::from_slice(bytes).ok()?;
+    join(config["os"].as_str()?, config["architecture"].as_str()?, config["variant"].as_str())
+}
+
+pub(crate) fn join(os: &str, architecture: &str, variant: Option<&str>) -> Option<String> {
+    let parts: Vec<_> = [os, architecture].into_iter().chain(variant.filter(|text| !text.is_empty())).collect();
+    Some(parts.join("/")).filter(|text| text.len() <= 64 && check(text).is_ok())
 }
 
 /// Checks a platform that a user has written.

@@ -135,6 +135,12 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
+/// Creates a temporary file or directory in the usual place, or else in the data directory. In a pod, only that is writable.
+fn temporary<T>(create: impl Fn(PathBuf) -> io::Result<T>) -> io::Result<T> {
+    let data = data_dir(env::var(peat_names::env::DATA_DIR).ok().as_deref());
+    create(env::temp_dir()).or_else(|error| create(data).map_err(|_| error))
+}
+
 /// A client for the node that the flags name. It connects at the first call.
 fn connect(args: &ClientArgs) -> Result<Client, CommandError> {
     let ClientArgs { api, api_ca, api_cert, api_key, api_token_file, output: _, timeout } = args;

@@ -81,9 +81,9 @@ pub struct SendArgs {
     /// by commas, or repeat the flag
     #[arg(long, value_name = "NODE")]
     pub to: Vec<String>,
-    /// Nodes fetch higher ones first
-    #[arg(long, value_name = "LEVEL", default_value = "routine", value_parser = ["bulk", "low", "routine", "priority", "critical"])]
-    pub priority: String,
+    /// Nodes fetch higher ones first [default: routine]
+    #[arg(long, value_name = "LEVEL", value_parser = ["bulk", "low", "routine", "priority", "critical"])]
+    pub priority: Option<String>,
     /// Delete it on all nodes after this time, such as `30d`
     #[arg(long, value_name = "TIME", value_parser = peat_cli::value::seconds)]
     pub ttl: Option<u64>,
@@ -91,7 +91,7 @@ pub struct SendArgs {
 
 impl From<&SendArgs> for PutOptions {
     fn from(SendArgs { to, priority, ttl }: &SendArgs) -> Self {
-        Self { priority: Some(priority.clone()), targets: to.clone(), ttl_secs: *ttl, ..Self::default() }
+        Self { priority: priority.clone(), targets: to.clone(), ttl_secs: *ttl, ..Self::default() }
     }
 }
 
@@ -115,7 +115,8 @@ pub enum ImageCommand<Api: Args> {
         #[command(flatten)]
         api: Api,
     },
-    /// Give an image of the mesh another name, or change where it goes and how long it stays
+    /// Give an image of the mesh another name, or change where it goes and how long it stays. A name keeps its --to and
+    /// --priority unless you give others; `--to ''` names no node
     #[command(after_help = "Examples:\n  peat-node image tag app:1.2 app:stable\n  peat-node image tag app:1.2 --to \
                             aurora    # send an image that was pushed")]
     Tag {

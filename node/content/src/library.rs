@@ -4,6 +4,8 @@
 //! gets a new version, the node keeps the last complete one until the new one is complete too.
 
 mod changes;
+mod complete;
+mod index;
 mod lookup;
 mod version;
 
@@ -13,6 +15,7 @@ pub(crate) use version::Document;
 
 use crate::catalog::{Catalog, Claim, Retention};
 use crate::description::{Description, View};
+use complete::Complete;
 use peat_images::{FOLDER, Repository};
 use peat_node_core::hold::Hold;
 use peat_node_core::ids::PeerId;
@@ -43,14 +46,6 @@ pub struct Holder {
 pub(crate) struct Rules {
     pub(crate) platforms: Vec<String>,
     pub(crate) protects_tags: bool,
-}
-
-/// The last complete version of a name.
-#[derive(Debug)]
-struct Complete {
-    version: Version,
-    /// Whether the name has a newer one. Only then is its content retained.
-    is_superseded: bool,
 }
 
 #[derive(Debug)]
@@ -101,12 +96,7 @@ impl Library {
             dirty,
             unsaved,
         };
-        for documents in saved.into_iter().filter(|documents| !documents.is_empty()) {
-            let version = Version(documents.into_iter().map(|document| library.read(document)).collect());
-            let name = version.head().name().to_owned();
-            library.set_complete(&name, Some(Complete { version, is_superseded: true }), catalog, Duration::ZERO);
-        }
-        library.unsaved.clear();
+        saved.into_iter().for_each(|documents| library.load(documents, catalog));
         library
     }
 
@@ -120,11 +110,6 @@ impl Library {
         self.complete.keys().map(String::as_str)
     }
 
-    /// What the shell saves of a name.
-    pub(crate) fn to_save(&self, name: &str) -> Option<Vec<Document>> {
-        Some(self.complete.get(name)?.version.0.iter().map(|known| known.document.clone()).collect())
-    }
-
     /// The file `name` is new, has changed, or is gone.
     pub(crate) fn describe(
         &mut self,
@@ -136,6 +121,9 @@ impl Library {
         let document = new.map(|(description, written)| Document { name: name.to_owned(), description, written });
         if let Some(old) = self.images.remove(name) {
             self.index(&old, false);
+            if document.is_none() {
+                self.keep_deleted_referrer(&old, catalog, now);
+            }
         }
         let known = document.clone().filter(|_| name.starts_with(FOLDER)).map(|document| self.read(document));
         let Some(known) = known.filter(|known| known.place.is_some()) else {
@@ -162,7 +150,7 @@ impl Library {
         } else if let Some(spec) = old {
             let (description, written) = (details.unwrap_or_else(|| Description::of(spec)), SystemTime::UNIX_EPOCH);
             let version = Version(vec![self.read(Document { name: name.to_owned(), description, written })]);
-            self.set_complete(name, Some(Complete { version, is_superseded: true }), catalog, now);
+            self.set_complete(name, Some(Complete::superseded(version)), catalog, now);
         }
         catalog.describe(name, new.as_ref().map(|new| self.claim(name, new)), now);
         self.details.extend(new.filter(Description::has_details).map(|new| (name.to_owned(), new)));
@@ -192,13 +180,7 @@ impl Library {
 
     fn reconcile_image(&mut self, name: &str, version: &Version, catalog: &mut Catalog, now: Duration) {
         if version.head().kind() == Some(Kind::Tag) {
-            let complete = if self.is_complete(version, catalog) {
-                Some(Complete { version: version.clone(), is_superseded: false })
-            } else {
-                let older = self.complete.get(name).filter(|old| !old.version.specs().eq(version.specs()));
-                older.map(|old| Complete { version: old.version.clone(), is_superseded: true })
-            };
-            self.set_complete(name, complete, catalog, now);
+            self.update_complete(version, catalog, now);
         }
         let is_followed = |known: &Arc<Known>| known.name() != name && self.followed.contains(known.name());
         let subject = version.head().subject().and_then(|subject| self.holders.get(&subject));
@@ -207,8 +189,9 @@ impl Library {
             || complete.is_some_and(|complete| complete.is_superseded)
             || subject.is_some_and(|holders| holders.iter().any(is_followed));
         let blobs = version.blobs(&self.rules.platforms);
+        let is_fetched = is_target && self.lost_platform(version).is_none();
         let claims =
-            blobs.map(|(blob, need)| Claim { spec: blob.spec, is_target: is_target && need > Need::None, ..claim });
+            blobs.map(|(blob, need)| Claim { spec: blob.spec, is_target: is_fetched && need > Need::None, ..claim });
         catalog.describe(name, claims, now);
         let has_changed = if is_target || complete.is_some() {
             self.followed.insert(name.to_owned())
@@ -239,12 +222,10 @@ impl Library {
         selected.map(|(_, (view, _))| catalog.retain(view.content, Retention::Firm, -1, now)).count()
     }
 
-    /// Forgets old uploads, and the earlier versions of files that have given way.
+    /// Forgets old uploads, and what earlier versions no longer need.
     pub(crate) fn sweep(&mut self, catalog: &mut Catalog, now: Duration) {
         self.unstage(|_, age| age >= STAGING_TIME, catalog, now);
-        let is_gone = |old: &Complete| old.version.head().kind().is_none() && !self.is_complete(&old.version, catalog);
-        let gone: Vec<_> = self.complete.iter().filter(|(_, old)| is_gone(old)).map(|(name, _)| name.clone()).collect();
-        gone.iter().for_each(|name| self.set_complete(name, None, catalog, now));
+        self.sweep_complete(catalog, now);
     }
 
     fn read(&self, document: Document) -> Arc<Known> {
@@ -262,99 +243,9 @@ impl Library {
         }
     }
 
-    fn is_complete(&self, version: &Version, catalog: &Catalog) -> bool {
-        version.has_all_descriptions()
-            && version.required(&self.rules.platforms).all(|blob| catalog.is_whole(&blob.spec))
-    }
-
     fn version_of(&self, reference: &Arc<Known>) -> Version {
         let image = reference.image().filter(|_| reference.document.description.image.is_none());
         Version([reference].into_iter().chain(image.iter().flat_map(|image| self.members(image))).cloned().collect())
-    }
-
-    fn set_complete(&mut self, name: &str, new: Option<Complete>, catalog: &mut Catalog, now: Duration) {
-        let old = self.complete.remove(name);
-        for (complete, change) in [(&new, 1), (&old, -1)] {
-            let Some(Complete { version, is_superseded: true }) = complete else { continue };
-            // A file must not keep its successor out. A tag does, since something may depend on a working image.
-            let retention = if version.head().kind().is_some() { Retention::Firm } else { Retention::Weak };
-            version.specs().for_each(|spec| catalog.retain(spec, retention, change, now));
-            version.0.iter().for_each(|known| self.index_blobs(known, change > 0));
-        }
-        if !old.iter().flat_map(|it| it.version.specs()).eq(new.iter().flat_map(|it| it.version.specs())) {
-            self.unsaved.insert(name.to_owned());
-        }
-        self.complete.extend(new.map(|new| (name.to_owned(), new)));
-    }
-
-    /// Adds a description of an image to the indexes, or removes it.
-    fn index(&mut self, known: &Arc<Known>, is_added: bool) {
-        let Some((kind, name)) = &known.place else { return };
-        let count = self.repositories.entry(name.repository.clone()).or_default();
-        *count = if is_added { *count + 1 } else { *count - 1 };
-        if *count == 0 {
-            self.repositories.remove(&name.repository);
-        }
-        if let Some(entry) = known.subject().map(|subject| (subject, known.name().to_owned())) {
-            _ = if is_added { self.referrers.insert(entry) } else { self.referrers.remove(&entry) };
-        }
-        self.index_blobs(known, is_added);
-        if *kind == Kind::Member {
-            let holders = known.image().and_then(|image| self.holders.get(&image)).into_iter().flatten();
-            let lacks_parts = |it: &&Arc<Known>| it.is_reference() && it.document.description.image.is_none();
-            self.dirty.extend(holders.filter(lacks_parts).map(|tag| tag.name().to_owned()));
-        } else {
-            self.touch_referrers(known);
-        }
-    }
-
-    fn index_blobs(&mut self, known: &Arc<Known>, is_added: bool) {
-        for (key, _) in known.views() {
-            let holders = self.holders.entry(key.clone()).or_default();
-            if is_added {
-                holders.push(Arc::clone(known));
-            } else if let Some(at) = holders.iter().position(|other| Arc::ptr_eq(other, known)) {
-                holders.swap_remove(at);
-            }
-            if holders.is_empty() {
-                self.holders.remove(&key);
-            }
-        }
-    }
-
-    fn touch_referrers(&mut self, known: &Known) {
-        let names: Vec<_> =
-            known.manifests().flat_map(|key| self.referrers_of(key)).map(|it| it.name().to_owned()).collect();
-        self.dirty.extend(names);
-    }
-
-    fn referrers_of(&self, subject: BlobKey) -> impl Iterator<Item = &Arc<Known>> {
-        let entries = self.referrers.range((subject.clone(), String::new())..);
-        entries.take_while(move |(other, _)| *other == subject).filter_map(|(_, name)| self.images.get(name))
-    }
-
-    /// The descriptions of images whose names begin with `prefix`.
-    fn below(&self, prefix: String) -> impl Iterator<Item = &Arc<Known>> {
-        self.images
-            .range(prefix.clone()..)
-            .take_while(move |(name, _)| name.starts_with(&prefix))
-            .map(|(_, known)| known)
-    }
-
-    /// The files in the directory of an image.
-    fn members(&self, (repository, digest): &BlobKey) -> impl Iterator<Item = &Arc<Known>> + use<'_> {
-        self.below(format!("{}{digest}/", repository.blobs()))
-    }
-
-    /// The present tags and pins that have a blob.
-    fn references_with(&self, key: &BlobKey) -> impl Iterator<Item = &Arc<Known>> + use<'_> {
-        let is_present = |known: &&Arc<Known>| self.images.get(known.name()).is_some_and(|it| Arc::ptr_eq(it, known));
-        self.holders.get(key).into_iter().flatten().filter(|known| known.is_reference()).filter(is_present)
-    }
-
-    /// The tags and the pin that stand for an image.
-    fn references_to<'a>(&'a self, image: &'a BlobKey) -> impl Iterator<Item = &'a Arc<Known>> {
-        self.references_with(image).filter(|known| known.view().is_some_and(|view| view.sha256 == image.1))
     }
 }
 

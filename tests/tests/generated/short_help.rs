@@ -18,3 +18,19 @@ fn short_help_fits_a_screen_and_agrees_with_the_long_one() {
         }
     }
 }
+
+#[test]
+fn short_help_of_every_subcommand_fits_a_screen() {
+    let mut rest: Vec<_> = ["peat-node", "peat-agent", "kubectl-peat"].map(|name| vec![name.to_owned()]).into();
+    let mut count = 0;
+    while let Some(path) = rest.pop() {
+        let [short, long] =
+            ["-h", "--help"].map(|flag| run(Command::new(program(&path[0])).args(&path[1..]).arg(flag)));
+        assert!(short.lines().count() <= 50, "{path:?} -h has {} lines", short.lines().count());
+        let commands = long.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+        let names = commands.filter(|line| !line.starts_with("   ")).filter_map(|line| line.split_whitespace().next());
+        rest.extend(names.filter(|name| *name != "help").map(|name| [&path[..], &[name.to_owned()]].concat()));
+        count += 1;
+    }
+    assert!(count > 60, "only {count} commands were found");
+}

@@ -1,8 +1,9 @@
 //! Finds the images of an OCI layout, and their signatures and attestations.
 
-use super::{Archive, Blob, Image, invalid, parse_name, read_json, verified};
+use super::{Archive, Blob, Image, invalid, parse_name, verified};
 use crate::manifest::{LinkKind, MAX_DEPTH, MAX_JSON_BYTES, Manifest};
 use crate::name::{Version, digest_hex};
+use crate::platform;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
@@ -106,9 +107,6 @@ impl Archive {
 
 /// The platform in the configuration of a container image. None for any other artifact.
 pub(super) fn platform_of(config: &Blob) -> Option<String> {
-    let types = ["application/vnd.oci.image.config.v1+json", "application/vnd.docker.container.image.v1+json"];
-    let config = read_json(&Some(config).filter(|config| types.contains(&config.media_type.as_str()))?.path).ok()?;
-    let text = |field: &str| config[field].as_str().filter(|text| !text.is_empty());
-    let variant = text("variant").map(|variant| format!("/{variant}")).unwrap_or_default();
-    Some(format!("{}/{}{variant}", text("os")?, text("architecture")?))
+    let config = Some(config).filter(|config| platform::is_config(&config.media_type, config.size))?;
+    platform::of_config(&fs::read(&config.path).ok()?)
 }

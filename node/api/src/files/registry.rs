@@ -206,7 +206,8 @@ fn status(status: StatusCode) -> Reply {
 
 fn with_headers(mut reply: Reply, headers: impl IntoIterator<Item = (&'static str, String)>) -> Reply {
     let header = |(name, value): (_, String)| Some((HeaderName::from_static(name), HeaderValue::try_from(value).ok()?));
-    reply.0.headers_mut().extend(headers.into_iter().filter_map(header));
+    // A map replaces the values that the reply has.
+    reply.0.headers_mut().extend(headers.into_iter().filter_map(header).collect::<HeaderMap>());
     reply
 }
 

@@ -86,7 +86,8 @@ impl HttpServer {
             tokio::select! {
                 result = batch_writes(connection.as_mut(), &activity) => {
                     match result {
-                        Err(error) if error.downcast_ref().is_some_and(hyper::Error::is_parse) => tracing::info!(
+                        // Clients of a registry try TLS first.
+                        Err(error) if !config.has_registry && error.downcast_ref().is_some_and(hyper::Error::is_parse) => tracing::info!(
                             %error, "an API client did not send HTTP: if its URL begins with https, it must be http"
                         ),
                         Err(error) => tracing::debug!(%error, "an API connection ended with an error"),

@@ -7,6 +7,7 @@ use connectrpc::ConnectError;
 use futures::stream::StreamExt as _;
 use peat_node_core::docs::Kind;
 use peat_node_core::docs::full::Conflict;
+use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_service::changes::blocking;
 use peat_node_service::handle::{HandleError, NodeHandle};
 use peat_proto::sidecar::peat::node::v1 as proto;
@@ -93,7 +94,7 @@ impl BatchReader {
             return Err(self.full_error());
         }
         // The longest time never ends. Documents that were created only if absent have it.
-        let ttl_secs = ttl.map(|ttl| ttl.duration().as_secs()).filter(|seconds| *seconds < u32::MAX.into());
+        let ttl_secs = ttl.filter(|ttl| *ttl < Ttl::LONGEST).map(|ttl| ttl.duration().as_secs());
         let (version, ttl_secs) = (version.to_vec(), ttl_secs.unwrap_or_default());
         Ok(proto::ReadResult { found: true, json_data, version, conflicts, ttl_secs, ..Default::default() })
     }

@@ -1,6 +1,6 @@
 //! Copies the folder of the content into a backup, and out of one. Its files stay as they are, encrypted or not.
 
-use super::{Disk, KEEPS_ALL, OpenError, SEAL, absent};
+use super::{Disk, KEEPS_ALL, OpenError, SEAL, VERSIONS, absent};
 use crate::spec::Spec;
 use peat_store::encryption::at_rest::{self, StoreKeys};
 use std::fs::{self, File};
@@ -37,6 +37,21 @@ impl ContentFolder {
         Some((SEAL, self.seal.as_deref()?))
     }
 
+    /// The name, the bytes and the contents of each record of a complete version.
+    ///
+    /// # Errors
+    /// Their folder cannot be read.
+    pub fn versions(&self) -> io::Result<impl Iterator<Item = (String, Vec<u8>, Vec<Spec>)>> {
+        let files = self.disk.version_files()?.into_iter().filter(|entry| entry.path().extension().is_none());
+        // The node may remove one meanwhile.
+        Ok(files.filter_map(|entry| {
+            let bytes = fs::read(entry.path()).ok()?;
+            let documents = self.disk.parse_version(bytes.clone()).ok()?;
+            let contents = documents.iter().flat_map(|document| document.description.contents()).collect();
+            Some((format!("{VERSIONS}{}", entry.file_name().to_str()?), bytes, contents))
+        }))
+    }
+
     /// The name and the file of a content, if all of it is there and has the right hash.
     ///
     /// # Errors
@@ -62,6 +77,11 @@ pub fn restore_content(folder: &Path, name: &str, mut data: impl Read) -> io::Re
         fs::create_dir_all(folder)?;
         // These may be the last copies, so none may give way before another node has confirmed it.
         File::create(folder.join(KEEPS_ALL))?;
+    }
+    if let Some(name) = name.strip_prefix(VERSIONS) {
+        let mut bytes = Vec::new();
+        data.read_to_end(&mut bytes).and_then(|_| fs::create_dir_all(folder.join(VERSIONS)))?;
+        return peat_store::sync::replace_file(&folder.join(VERSIONS), name, &bytes);
     }
     let mut file = io::BufWriter::with_capacity(crate::spec::CHUNK_BYTES, File::create_new(folder.join(name))?);
     io::copy(&mut data, &mut file)?;

@@ -10,7 +10,6 @@ use peat_store::sync;
 use ring::aead::Aad;
 use std::fs;
 use std::io;
-use std::path::Path;
 use tracing::warn;
 
 /// Begins each file. The last byte is the number of the format.
@@ -19,12 +18,10 @@ const MAGIC: &[u8] = b"PEATVERS\x01";
 impl Disk {
     /// All saved versions. Plain ones are encrypted now if there is a key.
     pub(crate) fn versions(&self) -> io::Result<Vec<Vec<Document>>> {
-        let entries =
-            fs::read_dir(self.folder.join(VERSIONS)).map(Some).or_else(|error| absent(error).map(|()| None))?;
         let mut all = Vec::new();
-        for entry in entries.into_iter().flatten().collect::<Result<Vec<_>, _>>()? {
+        for entry in self.version_files()? {
             let path = entry.path();
-            match self.read_version(&path) {
+            match fs::read(&path).and_then(|bytes| self.parse_version(bytes)) {
                 // A crash has left it unfinished.
                 _ if path.extension().is_some() => fs::remove_file(path)?,
                 Ok(version) => {
@@ -56,8 +53,12 @@ impl Disk {
         sync::replace_file(&folder, &file, &[MAGIC, &[self.key.is_some().into()], &salt, &json].concat())
     }
 
-    fn read_version(&self, path: &Path) -> io::Result<Vec<Document>> {
-        let mut bytes = fs::read(path)?;
+    pub(super) fn version_files(&self) -> io::Result<Vec<fs::DirEntry>> {
+        let entries = fs::read_dir(self.folder.join(VERSIONS)).and_then(Iterator::collect);
+        entries.or_else(|error| absent(error).map(|()| Vec::new()))
+    }
+
+    pub(super) fn parse_version(&self, mut bytes: Vec<u8>) -> io::Result<Vec<Document>> {
         let (header, json) = bytes.split_at_mut_checked(MAGIC.len() + 17).ok_or_else(damaged)?;
         let json = match header.strip_prefix(MAGIC).ok_or_else(damaged)? {
             [0, ..] => json,

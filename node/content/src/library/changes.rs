@@ -162,7 +162,7 @@ impl Library {
         }
         if cascades {
             let garbage = |without| self.garbage(&name.repository, without, |_| false);
-            let (before, after) = (garbage(&Selection::default())?, garbage(&selection)?);
+            let (before, after) = (garbage(&Selection::default()), garbage(&selection));
             selection.tags.extend(after.tags.difference(&before.tags).cloned());
             selection.images.extend(after.images.difference(&before.images).cloned());
         }
@@ -170,27 +170,24 @@ impl Library {
     }
 
     /// Deletes the images of a repository that nothing needs, and that were written before `limit`.
-    pub(crate) fn plan_prune(&self, repository: &Repository, limit: SystemTime) -> Result<Removal, ImageError> {
+    pub(crate) fn plan_prune(&self, repository: &Repository, limit: SystemTime) -> Removal {
         let is_young = |known: &Known| known.document.written > limit;
-        Ok(self.removal(&self.garbage(repository, &Selection::default(), is_young)?))
+        self.removal(&self.garbage(repository, &Selection::default(), is_young))
     }
 
     /// The images, and the tags of signatures, that no tag or pin leads to when those in `without` are gone.
-    fn garbage(
-        &self,
-        repository: &Repository,
-        without: &Selection,
-        is_young: impl Fn(&Known) -> bool,
-    ) -> Result<Selection, ImageError> {
+    fn garbage(&self, repository: &Repository, without: &Selection, is_young: impl Fn(&Known) -> bool) -> Selection {
         let tags: Vec<_> = self.below(repository.tags()).filter(|tag| !without.tags.contains(tag.name())).collect();
-        if tags.iter().any(|tag| tag.view().is_none()) {
-            return Err(DescriptionError::NoKey.into());
-        }
+        // A tag that this node cannot decrypt still shows its content.
+        let unreadable: BTreeSet<_> =
+            tags.iter().filter(|tag| tag.view().is_none()).map(|tag| tag.blobs[0].spec.id()).collect();
+        let is_spared =
+            |known: &Known| is_young(known) || !unreadable.is_empty() && unreadable.contains(&known.blobs[0].spec.id());
         let images = &self.images_of(repository) - &without.images;
         let files = |image: &BlobKey| self.images.get(&name_of(image).file()).into_iter().chain(self.members(image));
         // Signatures may be kept apart from their images, in a repository of their own.
         let has_subject = |tag: &Known| tag.subject().is_some_and(|subject| self.holders.contains_key(&subject));
-        let staying = images.iter().filter(|image| self.stays(image) || files(image).any(|known| is_young(known)));
+        let staying = images.iter().filter(|image| self.stays(image) || files(image).any(|known| is_spared(known)));
         let roots = tags.iter().copied().filter(|tag| !has_subject(tag) || is_young(tag));
         let mut rest: Vec<_> = roots.chain(staying.flat_map(files)).collect();
         let (mut seen, mut live) = (BTreeSet::new(), BTreeSet::new());
@@ -203,7 +200,7 @@ impl Library {
             }
         }
         let tags = tags.iter().filter(|tag| !seen.contains(tag.name())).map(|tag| tag.name().to_owned());
-        Ok(Selection { tags: tags.collect(), images: &images - &live })
+        Selection { tags: tags.collect(), images: &images - &live }
     }
 
     /// The descriptions of a selection, tags and pins first.

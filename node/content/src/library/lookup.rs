@@ -5,7 +5,7 @@ use super::version::{BlobKey, Kind, Known, Version};
 use crate::catalog::Catalog;
 use crate::description::View;
 use crate::spec::{Hash, Spec};
-use peat_images::{Reference, Repository, Version as Name, is_manifest_type};
+use peat_images::{Entry, Reference, Repository, Version as Name, is_manifest_type};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -16,13 +16,17 @@ use std::time::SystemTime;
 pub struct Listed {
     /// Its name.
     pub name: Reference,
-    /// The hash of its newest manifest.
-    pub digest: Hash,
+    /// The hash of its newest manifest. None if this node cannot decrypt the tag.
+    pub digest: Option<Hash>,
     /// The contents of that version which this node needs for a pull.
     pub required: Vec<Spec>,
     /// The hash of the earlier manifest that this node serves meanwhile.
     pub served: Option<Hash>,
-    /// The platforms that it has, if it is an index.
+    /// The platform that the newest version lacks, so that this node does not switch to it.
+    pub lacks: Option<String>,
+    /// The name expires so many seconds after it was set.
+    pub ttl_secs: Option<u64>,
+    /// The platforms that it has.
     pub platforms: BTreeSet<String>,
     /// The nodes that fetch it unasked.
     pub targets: Vec<String>,
@@ -43,7 +47,17 @@ impl Library {
 
     /// The manifest that this node serves for a tag: the newest complete one, or else the newest.
     pub(crate) fn served(&self, name: &str, catalog: &Catalog) -> Option<&View> {
-        self.superseded(name, catalog).or_else(|| self.newest(name))
+        let deleted = || {
+            let tag = Entry::parse(name)?.image;
+            let subject = (tag.repository, Hash::try_from(tag.version.subject()?).ok()?);
+            self.deleted_referrers(&subject).into_iter().find(|known| known.name() == name)?.view()
+        };
+        self.superseded(name, catalog).or_else(|| self.newest(name)).or_else(deleted)
+    }
+
+    /// Whether a tag exists, and this node cannot decrypt it.
+    pub(crate) fn lacks_key(&self, name: &str) -> bool {
+        self.images.get(name).is_some_and(|tag| tag.view().is_none())
     }
 
     /// The content of a tag, pin or member.
@@ -86,10 +100,9 @@ impl Library {
 
     /// The manifests whose subject is a manifest.
     pub(crate) fn referrers(&self, subject: BlobKey) -> Vec<View> {
-        self.referrers_of(subject)
-            .filter(|it| it.kind() == Some(Kind::Pin))
-            .filter_map(|it| it.view().cloned())
-            .collect()
+        let all = self.deleted_referrers(&subject).into_iter().chain(self.referrers_of(subject));
+        let views = all.filter(|known| known.kind() == Some(Kind::Pin)).filter_map(|known| known.view());
+        views.map(|view| (view.sha256, view.clone())).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
     /// The repositories after a name, in byte order.
@@ -109,7 +122,7 @@ impl Library {
     pub(crate) fn list(&self, repository: &Repository, catalog: &Catalog) -> Vec<Listed> {
         let mut listed: Vec<_> =
             self.below(repository.tags()).filter_map(|tag| self.listed(&self.version_of(tag), catalog)).collect();
-        let tagged: BTreeSet<_> = listed.iter().map(|tag| tag.digest).collect();
+        let tagged: BTreeSet<_> = listed.iter().filter_map(|tag| tag.digest).collect();
         for image in self.images_of(repository).into_iter().filter(|(_, digest)| !tagged.contains(digest)) {
             let pin = self.images.get(&name_of(&image).file());
             let is_other = |known: &Arc<Known>| known.image().as_ref() != Some(&image);
@@ -137,24 +150,24 @@ impl Library {
 
     fn listed(&self, version: &Version, catalog: &Catalog) -> Option<Listed> {
         let head = version.head();
-        let (image, description) = (head.image()?, &head.document.description);
+        let (image, description) = (head.image(), &head.document.description);
         let required: BTreeMap<_, _> =
             version.required(&self.rules.platforms).map(|it| (it.spec.id(), it.spec)).collect();
         Some(Listed {
             name: head.place.as_ref()?.1.clone(),
-            digest: image.1,
+            digest: image.as_ref().map(|(_, digest)| *digest),
+            lacks: self.lost_platform(version).cloned(),
+            ttl_secs: description.ttl_secs,
             required: required.into_values().collect(),
-            served: self.superseded(head.name(), catalog).map(|view| view.sha256).filter(|old| *old != image.1),
-            platforms: head
-                .blobs
-                .iter()
-                .filter(|it| !it.usage.is_attestation)
-                .flat_map(|it| it.usage.platforms.clone())
-                .collect(),
+            served: self
+                .superseded(head.name(), catalog)
+                .map(|view| view.sha256)
+                .filter(|old| image.as_ref().is_none_or(|it| it.1 != *old)),
+            platforms: version.platforms().cloned().collect(),
             targets: description.targets.clone(),
             set_by: description.image.as_ref().map(|image| image.set_by.clone()).unwrap_or_default(),
             set_at: head.document.written,
-            is_pinned: self.stays(&image),
+            is_pinned: image.is_some_and(|image| self.stays(&image)),
         })
     }
 }

@@ -158,7 +158,7 @@ impl Node {
 
     fn prune(&mut self, now: Duration) {
         let removal = self.library.plan_prune(&"app".parse().unwrap(), SystemTime::UNIX_EPOCH + now);
-        self.apply(removal.unwrap().plan, now);
+        self.apply(removal.plan, now);
     }
 
     /// Expires descriptions, and collects content.
@@ -389,4 +389,51 @@ fn short_life_of_one_name_does_not_shorten_the_files_that_earlier_releases_read(
     hub.pass_time(at(10));
     let live: Vec<_> = hub.rows.values().filter_map(|(_, description)| description.as_ref()).collect();
     assert!(live.len() == 5 && live.iter().all(|description| description.targets == ["*"]), "{live:?}");
+}
+
+#[test]
+fn served_version_keeps_its_signature_in_any_order_of_deletes_but_not_one_that_was_withdrawn() {
+    let has_signature = |ship: &Node| {
+        let referrers = ship.library.referrers(("app".parse().unwrap(), Hash([1; 32])));
+        referrers.iter().any(|view| ship.catalog.is_whole(&view.content))
+    };
+    for (is_reversed, is_withdrawn) in [(false, false), (true, false), (false, true)] {
+        let [mut hub, mut ship, _] = [0, 1, 2].map(Node::new);
+        [image("app:1", 1, to_all()), signature(1)].iter().for_each(|image| hub.put(image, at(1)));
+        ship.sync(&hub, at(2));
+        if is_withdrawn {
+            hub.delete(&by_digest(201), true, at(3));
+            ship.sync(&hub, at(4));
+            assert!(!has_signature(&ship));
+            ship.pass_time(at(900));
+        }
+        hub.put(&image("app:1", 2, to_all()), at(1000));
+        hub.prune(at(1001));
+        let mut rows: Vec<_> = hub.rows.clone().into_iter().collect();
+        if is_reversed {
+            rows.reverse();
+        }
+        rows.into_iter().for_each(|(name, (written, description))| ship.merge(name, written, description, at(1002)));
+        ship.restart(at(1003));
+        ship.pass_time(at(90_000));
+        assert_eq!((ship.pull("app:1"), has_signature(&ship)), (Some(1), !is_withdrawn));
+        ship.sync(&hub, at(90_001));
+        ship.pass_time(at(99_000));
+        assert_eq!(ship.numbers(), [2, 50, 102].into());
+    }
+}
+
+#[test]
+fn version_without_the_platform_of_a_node_does_not_replace_one_that_has_it() {
+    let mut nodes = [0, 1, 2].map(Node::new);
+    nodes[0].put(&image("app:1", 1, to_all()), at(1));
+    sync_all(&mut nodes, at(2));
+    let mut only_arm = image("app:1", 2, to_all());
+    only_arm.parts.retain(|(_, usage)| usage.platforms != [AMD]);
+    only_arm.parts.iter_mut().for_each(|(_, usage)| usage.platforms = vec![ARM.to_owned()]);
+    nodes[0].put(&only_arm, at(3));
+    sync_all(&mut nodes, at(4));
+    let [_, amd, arm] = &nodes;
+    assert_eq!((amd.pull("app:1"), arm.pull("app:1"), amd.numbers()), (Some(1), Some(2), [1, 51, 101].into()));
+    assert_eq!(amd.library.list(&"app".parse().unwrap(), &amd.catalog)[0].lacks.as_deref(), Some(AMD));
 }

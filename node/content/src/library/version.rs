@@ -146,6 +146,11 @@ impl Version {
         self.0.iter().flat_map(|known| &known.blobs).map(|blob| blob.spec)
     }
 
+    /// The platforms that it has, each as often as it has blobs.
+    pub(super) fn platforms(&self) -> impl Iterator<Item = &String> {
+        self.head().blobs.iter().filter(|blob| !blob.usage.is_attestation).flat_map(|blob| &blob.usage.platforms)
+    }
+
     /// Its blobs for a node with these platforms. If the image has none of them, the node needs all.
     pub(super) fn blobs<'a>(&'a self, platforms: &'a [String]) -> impl Iterator<Item = (&'a Blob, Need)> {
         let blobs = || self.0.iter().flat_map(|known| &known.blobs);

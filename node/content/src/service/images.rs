@@ -42,6 +42,11 @@ impl Contents {
         self.with_state(|it, _| it.library.newest(&tag.file()).cloned())
     }
 
+    /// Whether a tag exists, and this node cannot decrypt it.
+    pub fn lacks_key(&self, tag: &Reference) -> bool {
+        self.with_state(|it, _| it.library.lacks_key(&tag.file()))
+    }
+
     /// A blob of a repository. `is_manifest`: only if it is a manifest or an index.
     pub fn blob(&self, repository: &Repository, digest: Hash, is_manifest: bool) -> Option<View> {
         let key = (repository.clone(), digest);
@@ -123,10 +128,7 @@ impl Contents {
     }
 
     /// The writes that delete the images of a repository which nothing needs, and which were written before `limit`.
-    ///
-    /// # Errors
-    /// [`ImageError`].
-    pub fn plan_prune(&self, repository: &Repository, limit: SystemTime) -> Result<Removal, ImageError> {
+    pub fn plan_prune(&self, repository: &Repository, limit: SystemTime) -> Removal {
         self.with_state(|it, _| it.library.plan_prune(repository, limit))
     }
 

@@ -13,7 +13,8 @@ use std::time::Duration;
 pub struct Ttl(NonZeroU32);
 
 impl Ttl {
-    pub(crate) const LONGEST: Self = Self(NonZeroU32::MAX);
+    /// Documents with this time never expire.
+    pub const LONGEST: Self = Self(NonZeroU32::MAX);
 
     /// `seconds` must be between one and some 136 years; none otherwise.
     pub fn from_secs(seconds: u64) -> Option<Self> {

@@ -4,7 +4,9 @@ use super::files::file_key;
 use super::{FileError, NodeHandle};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use peat_content::{Hash, ImageError, ImageOptions, Lease, NewImage, Plan, Reader, State, Usage, View, Write};
-use peat_images::{FOLDER, Link, LinkKind, MAX_DEPTH, MAX_JSON_BYTES, Manifest, Reference, Repository, Version};
+use peat_images::{
+    FOLDER, Link, LinkKind, MAX_DEPTH, MAX_JSON_BYTES, Manifest, Reference, Repository, Version, platform,
+};
 use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_core::event::{Condition, Edit, WriteOptions};
 use sha2::{Digest as _, Sha256};
@@ -97,6 +99,11 @@ impl NodeHandle {
         if view.size > MAX_JSON_BYTES {
             return Err(ManifestError::Invalid(format!("sha256:{} is larger than 4 MiB", view.sha256)));
         }
+        Manifest::parse(&self.read_blob(view, limit).await?, &view.content_type)
+            .map_err(|reason| ManifestError::Invalid(format!("sha256:{}: {reason}", view.sha256)))
+    }
+
+    async fn read_blob(&self, view: &View, limit: Duration) -> Result<Vec<u8>, ManifestError> {
         let contents = self.contents()?;
         let lease = contents.request(view.content);
         let state = || contents.status(&view.content).state;
@@ -109,11 +116,14 @@ impl NodeHandle {
         {
             bytes.extend(chunk);
         }
-        if bytes.len() as u64 != view.size {
-            return Err(ManifestError::NotHere(view.sha256));
-        }
-        Manifest::parse(&bytes, &view.content_type)
-            .map_err(|reason| ManifestError::Invalid(format!("sha256:{}: {reason}", view.sha256)))
+        if bytes.len() as u64 == view.size { Ok(bytes) } else { Err(ManifestError::NotHere(view.sha256)) }
+    }
+
+    /// The platform of an image that is no index, if its configuration is in reach.
+    async fn platform_of(&self, manifest: &Manifest, repository: &Repository) -> Option<String> {
+        let config = manifest.links.first().filter(|link| platform::is_config(&link.media_type, link.size))?;
+        let view = self.contents().ok()?.blob(repository, Hash::try_from(config.sha256.clone()).ok()?, false);
+        platform::of_config(&self.read_blob(&view.filter(|view| view.size == config.size)?, FETCH_TIME).await.ok()?)
     }
 
     /// Carries out the writes of a plan. Returns when they are durable, and lookups show them.
@@ -134,7 +144,10 @@ impl NodeHandle {
 
     async fn parts_of(&self, manifest: &Manifest, new: &NewManifest<'_>) -> Result<Parts, ManifestError> {
         let (mut parts, mut seen, mut lacking) = (Parts::default(), BTreeSet::new(), None);
-        let mut rest: Vec<(Link, u32)> = manifest.links.iter().map(|link| (link.clone(), 1)).collect();
+        let platform = self.platform_of(manifest, &new.from).await;
+        let with_platform =
+            |link: &Link| Link { platform: platform.clone().or_else(|| link.platform.clone()), ..link.clone() };
+        let mut rest: Vec<(Link, u32)> = manifest.links.iter().map(|link| (with_platform(link), 1)).collect();
         while let Some((link, depth)) = rest.pop() {
             if !seen.insert((
                 link.sha256.clone(),

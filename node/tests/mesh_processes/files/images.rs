@@ -2,7 +2,7 @@
 
 use super::{CHUNK, content, file, info, node, put, refusal, stored, wait_for_state};
 use peat_cluster::apt;
-use peat_test_kit::node::{Node, peat_node, wait_for, wait_until};
+use peat_test_kit::node::{Node, OTHER_KEY, peat_node, wait_for, wait_until};
 use peat_test_kit::run;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -63,7 +63,7 @@ async fn pull(node: &Node, tag: &str) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn encrypted_tag_and_file_stay_whole_through_an_outage_a_prune_and_a_restart() {
+async fn encrypted_tag_and_file_stay_whole_through_an_outage_a_prune_and_a_restore() {
     let key = tempfile::NamedTempFile::new().unwrap();
     fs::write(&key, "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=\n").unwrap();
     let key = key.path().to_str().unwrap();
@@ -95,7 +95,12 @@ async fn encrypted_tag_and_file_stay_whole_through_an_outage_a_prune_and_a_resta
     assert!(second["servedDigest"] == first["digest"] && second["setBy"] == "harbour", "{second}");
     wait_until("the new chart", async || info(&ship, "chart").unwrap()["previous"]["size"] == 1000).await;
     hub.kill();
+    let (data, archive) = (ship.data(), ship.dir().join("archive"));
+    let keys = ["--data-dir", data.to_str().unwrap(), "--store-key-file", key];
+    run(peat_node(&["backup", "--complete", "--api", &ship.api_url()]).arg(&archive).args(keys));
     ship.kill();
+    fs::remove_dir_all(&data).unwrap();
+    run(peat_node(&["restore"]).arg(&archive).args(keys));
     ship.start(&[]).await;
     assert!(pull(&ship, "stable").await == old);
     assert!(refusal(file(&ship, &["get", "chart", "out", "--wait", "0"])).contains("--allow-stale"));
@@ -138,6 +143,8 @@ async fn site_fetches_only_its_platform_and_keeps_it_when_another_tag_expires() 
         blob(&hub, "application/vnd.oci.image.index.v1+json", json!({ "manifests": images }).to_string().as_bytes());
     run(&mut put_image(&hub, &index, &["app:1.0"]));
     run(&mut image(&hub, &["tag", "app:1.0", "--to", "*"]));
+    run(&mut image(&hub, &["tag", "app:1.0", "--priority", "low"]));
+    assert_eq!(list(&hub)[0]["targets"], json!(["*"]));
     run(&mut image(&hub, &["tag", "app:1.0", "app:preview", "--ttl", "1s"]));
     wait_until("the expiry", async || list(&hub).len() == 1).await;
     let listed = wait_for_image(&ship, |image| image["name"] == "app:1.0" && image["state"] == "here").await;
@@ -168,4 +175,31 @@ async fn node_with_protected_tags_moves_only_its_own_unless_it_is_forced() {
     }
     run(&mut put_image(&ship, &trials[0], &["app:stable", "--force"]));
     wait_for_image(&hub, |image| image["name"] == "app:stable" && image["digest"] == trials[0]["digest"]).await;
+}
+
+#[tokio::test]
+async fn tag_carries_signatures_into_another_repository_and_over_a_change_of_the_key() {
+    let (keys, new_key) = (tempfile::NamedTempFile::new().unwrap(), format!("{}=\n", "A".repeat(43)));
+    fs::write(&keys, OTHER_KEY).unwrap();
+    let mut hub = node("all", &[], &["--registry", "--encryption-key-file", keys.path().to_str().unwrap()]).await;
+    let signed = manifest(&hub, b"release");
+    let signature = json!({ "config": blob(&hub, "a/signature", b"{}"), "subject": signed }).to_string();
+    let signature = blob(&hub, MANIFEST, signature.as_bytes());
+    run(&mut put_image(&hub, &manifest(&hub, b"forgotten"), &["app:old"]));
+    fs::write(hub.dir().join("layout/index.json"), json!({ "manifests": [signed, signature] }).to_string()).unwrap();
+    run(&mut image(&hub, &["put", "layout", "staging:1"]));
+    for (content, args) in
+        [(format!("{new_key}{OTHER_KEY}"), &["tag", "staging:1", "app:1"][..]), (new_key, &["delete", "staging:1"])]
+    {
+        hub.kill();
+        fs::write(&keys, content).unwrap();
+        hub.start(&[]).await;
+        run(&mut image(&hub, args));
+    }
+    assert_eq!(run(&mut image(&hub, &["prune", "--older-than", "0s"])), "");
+    let referrers = run(&mut curl(&hub, &format!("referrers/{}", signed["digest"].as_str().unwrap())).await);
+    assert!(referrers.contains(signature["digest"].as_str().unwrap()) && pull(&hub, "1").await == b"release");
+    assert!(run(&mut image(&hub, &["list"])).contains("encrypted with another key"));
+    run(&mut image(&hub, &["delete", "app:old"]));
+    assert_eq!(list(&hub).iter().map(|image| &image["name"]).collect::<Vec<_>>(), ["app:1"]);
 }

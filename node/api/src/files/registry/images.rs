@@ -30,7 +30,9 @@ impl Call<'_> {
         let state = order.into_iter().find(|state| statuses.iter().any(|status| status.state == *state));
         ImageInfo {
             name: image.name.to_string(),
-            digest: format!("sha256:{}", image.digest),
+            digest: image.digest.map(|hash| format!("sha256:{hash}")).unwrap_or_default(),
+            lacks_platform: image.lacks,
+            ttl_secs: image.ttl_secs,
             size: image.required.iter().map(|spec| spec.size).sum(),
             bytes_here: statuses.iter().map(|status| status.bytes_here).sum(),
             state: report::word(state.unwrap_or(State::Here)).to_owned(),
@@ -49,7 +51,7 @@ impl Call<'_> {
         let (age, is_dry_run) = (query.older_than()?, query.flag("dry-run")?);
         let (limit, mut removals) = (SystemTime::now().checked_sub(age).unwrap_or(UNIX_EPOCH), Vec::new());
         for repository in self.contents.repositories("", usize::MAX) {
-            let removal = self.contents.plan_prune(&repository, limit)?;
+            let removal = self.contents.plan_prune(&repository, limit);
             if !is_dry_run {
                 self.api.node.apply(&removal.plan).await?;
             }

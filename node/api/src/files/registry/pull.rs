@@ -6,7 +6,7 @@ use crate::access::Scope;
 use connectrpc::ConnectError;
 use futures::stream::{self, StreamExt as _};
 use http::Method;
-use peat_content::{Hash, ImageError, Lease, Reader, State, View};
+use peat_content::{DescriptionError, Hash, ImageError, Lease, Reader, State, View};
 use peat_images::{INDEX_TYPE, Version};
 use peat_node_service::handle::ManifestError;
 use serde_json::json;
@@ -30,6 +30,9 @@ impl Call<'_> {
             Version::Tag(_) if self.is_own => self.contents.newest(&image),
             Version::Tag(_) => self.contents.resolve(&image, BRIEF_WAIT).await,
         };
+        if view.is_none() && self.contents.lacks_key(&image) {
+            return Err(ImageError::Description(DescriptionError::NoKey).into());
+        }
         self.send(view.ok_or(ImageError::NotFound(image))?).await
     }
 

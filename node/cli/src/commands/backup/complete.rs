@@ -47,9 +47,14 @@ impl Source {
         let contents = ContentFolder::open(self.data_dir.join(peat_content::FOLDER), &self.keys);
         let contents = contents.map_err(|error| self.unreadable(io::Error::other(error)))?;
         let mut archive = Writer::new(out, key).map_err(failed)?;
-        let (mut summary, described) = self.write_store(&mut archive)?;
+        let (mut summary, mut described) = self.write_store(&mut archive)?;
         if let Some((name, seal)) = contents.seal() {
             archive.append(&format!("{}{name}", part::FILES), seal).map_err(failed)?;
+        }
+        // A node may still serve a version that no description names.
+        for (name, bytes, specs) in contents.versions().map_err(|error| self.unreadable(error))? {
+            archive.append(&format!("{}{name}", part::FILES), &bytes[..]).map_err(failed)?;
+            specs.into_iter().for_each(|spec| add(&mut described, spec, 0));
         }
         for (spec, files) in described.into_values() {
             let Some((name, file)) = contents.whole(&spec).map_err(|error| self.unreadable(error))? else {
@@ -100,9 +105,7 @@ impl Source {
             let text = view.text().filter(|_| key.collection() == FILE_COLLECTION);
             let description = text.and_then(|text| Description::parse(text).ok());
             for (index, content) in description.iter().flat_map(Description::contents).enumerate() {
-                let (_, files) =
-                    described.entry((content.sha256.0, content.root.0, content.size)).or_insert((content, 0));
-                *files += u64::from(index == 0);
+                add(&mut described, content, u64::from(index == 0));
             }
             Ok(())
         })?;
@@ -118,6 +121,10 @@ impl Source {
 }
 
 type Described = BTreeMap<([u8; 32], [u8; 32], u64), (Spec, u64)>;
+
+fn add(described: &mut Described, content: Spec, files: u64) {
+    described.entry((content.sha256.0, content.root.0, content.size)).or_insert((content, 0)).1 += files;
+}
 
 fn json_of(summary: Summary) -> String {
     serde_json::json!(summary).to_string()

@@ -50,7 +50,8 @@ async fn list(api: &ClientArgs) -> Result<(), CommandError> {
     let row = |image: &ImageInfo| {
         let (share, set_by) = (format!("{} %", image.bytes_here * 100 / image.size.max(1)), printable(&image.set_by));
         let set_by = if set_by.is_empty() { "-".to_owned() } else { set_by };
-        let set_at = seconds_ago(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().saturating_sub(image.set_at_unix_secs));
+        let set_at =
+            seconds_ago(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().saturating_sub(image.set_at_unix_secs));
         [image.name.clone(), short(&image.digest), size(image.size), share, set_by, set_at, state(image)]
     };
     let (head, rows) = (["NAME", "DIGEST", "SIZE", "HERE", "SET BY", "SET", "STATE"], images.iter().map(row));
@@ -59,7 +60,8 @@ async fn list(api: &ClientArgs) -> Result<(), CommandError> {
 
 fn state(image: &ImageInfo) -> String {
     let remarks = [
-        Some(image.state.clone()),
+        Some(if image.digest.is_empty() { "encrypted with another key".to_owned() } else { image.state.clone() }),
+        image.lacks_platform.as_ref().map(|platform| format!("lacks {platform}")),
         image.unconfirmed.then(|| "unconfirmed".to_owned()),
         image.served_digest.as_ref().map(|digest| format!("serves {}", short(digest))),
         (image.pinned && image.name.contains('@')).then(|| "pinned".to_owned()),
@@ -97,9 +99,9 @@ async fn delete(client: &Client, name: &Reference, force: bool) -> Result<(), Co
     if !tags.is_empty() {
         note(&format!("the tags of the image are deleted too: {}", tags.join(", ")));
     }
-    if let Some(deleted) =
-        before.iter().find(|it| it.name == text && images.is_empty() && matches!(name.version, Version::Tag(_)))
-    {
+    if let Some(deleted) = before.iter().find(|it| {
+        it.name == text && !it.digest.is_empty() && images.is_empty() && matches!(name.version, Version::Tag(_))
+    }) {
         let others = before.iter().filter(|other| other.digest == deleted.digest && other.name != text);
         note(&match others.map(|other| other.name.as_str()).collect::<Vec<_>>().join(", ") {
             others if others.is_empty() => format!("the image stays as {}@{}", name.repository, deleted.digest),

@@ -134,9 +134,7 @@ fn read_chunk(input: impl Read) -> io::Result<Vec<u8>> {
 fn spool(mut pipe: impl Read) -> io::Result<File> {
     let failed =
         |error| refusal(format!("create a temporary file: {error}; name a file, or set TMPDIR to a directory"));
-    // In a pod, only the data directory is writable.
-    let data = crate::commands::data_dir(std::env::var(peat_names::env::DATA_DIR).ok().as_deref());
-    let mut file = tempfile::tempfile().or_else(|error| tempfile::tempfile_in(data).map_err(|_| failed(error)))?;
+    let mut file = crate::commands::temporary(tempfile::tempfile_in).map_err(failed)?;
     io::copy(&mut pipe, &mut file)?;
     Ok(file)
 }

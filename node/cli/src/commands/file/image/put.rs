@@ -8,14 +8,15 @@ use crate::{ClientArgs, SendArgs};
 use peat_cli::output::size;
 use peat_client::Client;
 use peat_client::images::{ImageInfo, ImageOptions, Manifest};
-use peat_images::{Archive, FOLDER, Image, Reference, Version};
+use peat_images::{Archive, FOLDER, Image, LinkKind, Reference, Repository, Version};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
 fn options(send: &SendArgs, force: bool) -> ImageOptions {
-    let (targets, priority) = (Some(send.to.clone()), Some(send.priority.clone()));
+    let (targets, priority) = (Some(send.to.clone()).filter(|to| !to.is_empty()), send.priority.clone());
     ImageOptions { targets, priority, ttl_secs: send.ttl, pin: true, force, from: None }
 }
 
@@ -34,7 +35,7 @@ pub(super) async fn archive(
         let _ = writeln!(io::stderr(), "reading the archive");
     }
     // A signal drops this, but does not end the thread that reads.
-    let temporary = tempfile::tempdir()?;
+    let temporary = crate::commands::temporary(tempfile::tempdir_in)?;
     let work = temporary.path().to_owned();
     let read = move || {
         let archive =
@@ -50,7 +51,7 @@ pub(super) async fn archive(
             let tag = attachment.tag.clone().map(Version::Tag).filter(|tag| tag.subject().is_some());
             let version = tag.unwrap_or_else(|| Version::Digest(attachment.manifest.sha256.clone()));
             let name = Reference { repository: name.repository.clone(), version };
-            let options = ImageOptions { priority: Some(send.priority.clone()), force, ..ImageOptions::default() };
+            let options = ImageOptions { priority: send.priority.clone(), force, ..ImageOptions::default() };
             client.put_manifest(&name.to_string(), upload(&client, &name, attachment).await?, &options).await?;
         }
         set(&client, name, upload(&client, name, image).await?, &options(send, force)).await?;
@@ -75,10 +76,11 @@ pub(super) async fn tag(
     let client = connect(api)?;
     let source = resolve(&client, source).await?;
     let (manifest, name) = (client.get_manifest(&source.to_string()).await?, name.unwrap_or_else(|| source.clone()));
-    let hash = hex::encode(Sha256::digest(&manifest.bytes));
+    let hash = hash_of(&manifest);
     check_digest(&name, &hash)?;
     warn_of_targets(&client, &send.to, [&*format!("{FOLDER}…")].into_iter()).await;
     let options = ImageOptions { from: Some(source.repository.to_string()), ..options(send, force) };
+    copy_attachments(&client, &source.with_digest(&hash), &manifest, &name.repository, force).await?;
     set(&client, &name, manifest, &options).await?;
     if find(&client, &name).await?.is_some_and(|image| image.state != "here") {
         note("this node does not have all of the image, so the name works only as long as another node has");
@@ -87,19 +89,61 @@ pub(super) async fn tag(
     Printer::new(api.output).line(&format!("tagged {name}, sha256:{hash}"), json)
 }
 
+/// Puts the signatures and other referrers of an image into a repository. In its own, that gives them the present key.
+async fn copy_attachments(
+    client: &Client,
+    image: &Reference,
+    manifest: &Manifest,
+    to: &Repository,
+    force: bool,
+) -> Result<(), CommandError> {
+    let from = image.repository.as_str();
+    let options = ImageOptions { from: Some(from.to_owned()), force, ..ImageOptions::default() };
+    let listed = client.list_images(Some(from)).await?;
+    let tags: Vec<_> = listed.iter().filter_map(|it| it.name.parse::<Reference>().ok()).map(|it| it.version).collect();
+    let named_in = |manifest: &Manifest| {
+        let links = peat_images::Manifest::parse(&manifest.bytes, &manifest.media_type).map(|it| it.links);
+        links.into_iter().flatten().filter(|link| link.kind == LinkKind::Manifest).map(|link| link.sha256)
+    };
+    let (mut subjects, mut seen): (Vec<_>, _) =
+        (named_in(manifest).chain([hash_of(manifest)]).collect(), BTreeSet::new());
+    while let Some(subject) = subjects.pop() {
+        let referrers = client.get_referrers(from, &subject).await?;
+        let tagged = tags.iter().filter(|tag| tag.subject().as_ref() == Some(&subject)).cloned();
+        for version in named_in(&referrers).map(Version::Digest).chain(tagged).filter(|it| seen.insert(it.clone())) {
+            let name = |repository: &Repository| {
+                Reference { repository: repository.clone(), version: version.clone() }.to_string()
+            };
+            let attachment = client.get_manifest(&name(&image.repository)).await?;
+            subjects.push(hash_of(&attachment));
+            client.put_manifest(&name(to), attachment, &options).await?;
+        }
+    }
+    Ok(())
+}
+
+fn hash_of(manifest: &Manifest) -> String {
+    hex::encode(Sha256::digest(&manifest.bytes))
+}
+
 /// The images to put, each with a name.
 fn named(mut images: Vec<Image>, name: Option<Reference>) -> Result<Vec<Image>, CommandError> {
     if let Some(name) = name {
         if images.iter().any(|image| image.manifest.sha256 != images[0].manifest.sha256) {
-            let tags: Vec<_> = images.iter().filter_map(|image| image.tag.clone()).collect();
+            let labels = |image: &Image| image.tag.clone().or_else(|| Some(image.names.first()?.to_string()));
+            let labels: Vec<_> = images
+                .iter()
+                .map(|it| labels(it).unwrap_or_else(|| format!("sha256:{}", it.manifest.sha256)))
+                .collect();
+            let has_name = images.iter().any(|image| image.names.contains(&name));
             images.retain(|image| match &name.version {
+                _ if has_name => image.names.contains(&name),
                 Version::Tag(tag) => image.tag.as_ref() == Some(tag),
                 Version::Digest(hash) => image.manifest.sha256 == *hash,
             });
             if images.is_empty() || images.iter().any(|image| image.manifest.sha256 != images[0].manifest.sha256) {
-                let advice =
-                    format!("end NAME with the digest of one, or with its tag. The tags are: {}", tags.join(", "));
-                return Err(CommandError::Usage(format!("the archive has several images: {advice}")));
+                let advice = format!("NAME must be, or end with, one of these: {}", labels.join(", "));
+                return Err(CommandError::Usage(format!("the archive has several images. {advice}")));
             }
         }
         images.truncate(1);
@@ -139,10 +183,13 @@ async fn set(
     manifest: Manifest,
     options: &ImageOptions,
 ) -> Result<(), CommandError> {
-    let digest = format!("sha256:{}", hex::encode(Sha256::digest(&manifest.bytes)));
-    let old = find(client, name).await?.filter(|old| old.digest != digest);
+    let digest = format!("sha256:{}", hash_of(&manifest));
+    let old = find(client, name).await?;
     client.put_manifest(&name.to_string(), manifest, options).await?;
-    if let Some(ImageInfo { digest, set_by, .. }) = old {
+    if old.as_ref().is_some_and(|old| old.ttl_secs.is_some()) && options.ttl_secs.is_none() {
+        note(&format!("{name} no longer expires: repeat --ttl if it should"));
+    }
+    if let Some(ImageInfo { digest, set_by, .. }) = old.filter(|old| old.digest != digest && !old.digest.is_empty()) {
         let by = if set_by.is_empty() { String::new() } else { format!(", which {set_by} had set") };
         note(&format!(
             "{name} named another image{by}. That stays as {}@{digest} until `image prune`",
