@@ -89,7 +89,8 @@ impl Library {
         for mut complete in versions {
             complete.deleted_referrers.retain(|(other, _)| other.name() != referrer.name());
             complete.deleted_referrers.push((Arc::clone(referrer), now));
-            self.set_complete(&complete.version.head().name().to_owned(), Some(complete), catalog, now);
+            let name = complete.version.head().name().to_owned();
+            self.set_complete(&name, Some(complete), catalog, now);
         }
     }
 

@@ -203,3 +203,17 @@ async fn tag_carries_signatures_into_another_repository_and_over_a_change_of_the
     run(&mut image(&hub, &["delete", "app:old"]));
     assert_eq!(list(&hub).iter().map(|image| &image["name"]).collect::<Vec<_>>(), ["app:1"]);
 }
+
+#[tokio::test]
+async fn blob_that_a_push_has_found_outlasts_the_delete_of_its_image() {
+    let hub = node("all", &[], &["--registry-push"]).await;
+    let pushed = manifest(&hub, b"layer");
+    run(&mut put_image(&hub, &pushed, &["app:1"]));
+    for blob in [&b"layer"[..], b"{}"] {
+        run(curl(&hub, &format!("blobs/{}", digest(blob))).await.arg("--head"));
+    }
+    run(&mut image(&hub, &["delete", "app:1"]));
+    let path = hub.dir().join("layout/blobs").join(pushed["digest"].as_str().unwrap().replace(':', "/"));
+    run(curl(&hub, "manifests/2").await.arg("--upload-file").arg(path));
+    assert_eq!(pull(&hub, "2").await, b"layer");
+}

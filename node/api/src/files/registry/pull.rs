@@ -38,12 +38,14 @@ impl Call<'_> {
 
     pub(super) async fn get_blob(&self, place: &Place<'_>, digest: Hash, scope: Scope) -> Result<Reply, Refused> {
         let view = self.contents.blob(&place.repository, digest, false);
-        // Such a caller asks whether it must upload the blob. A copy on another node may be gone when it is needed.
+        let view = view.map(|view| View { content_type: String::new(), ..view });
+        // Such a caller asks whether it must upload the blob. The answer must hold until its manifest comes, whatever
+        // is deleted meanwhile.
         let is_probe = self.request.method == Method::HEAD && (self.is_own || self.api.may_push(scope));
-        let view = view.filter(|view| !is_probe || self.contents.status(&view.content).state == State::Here);
+        let view = view.filter(|view| !is_probe || self.contents.stage(&place.repository, view.clone()));
         let lacks = || ConnectError::not_found(format!("the mesh has no blob sha256:{digest} in {}", place.repository));
         let view = view.ok_or_else(|| Refused::new("BLOB_UNKNOWN", lacks()))?;
-        self.send(View { content_type: String::new(), ..view }).await
+        self.send(view).await
     }
 
     /// Answers with a blob, and sends its bytes as they arrive.
