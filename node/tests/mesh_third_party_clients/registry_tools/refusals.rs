@@ -23,7 +23,7 @@ impl Caller<'_> {
         curl.args(["-q", "-sS", "--noproxy", "*", "-X", method]).arg(format!("http://{}{path}", self.0.api_address()));
         let media_type = if path.contains("/manifests/") { "vnd.oci.image.manifest.v1+json" } else { "json" };
         curl.args(["-H", &format!("content-type: application/{media_type}")]);
-        curl.args((!self.1.is_empty()).then(|| ["--oauth2-bearer", self.1]).into_iter().flatten());
+        curl.args((!self.1.is_empty()).then_some(["--oauth2-bearer", self.1]).into_iter().flatten());
         curl
     }
 
@@ -39,7 +39,7 @@ impl Caller<'_> {
         let output = run(&mut curl);
         let (body, status) = output.rsplit_once('\n').unwrap();
         let body: Value = serde_json::from_str(body).unwrap_or_default();
-        let code = body["errors"][0]["code"].as_str().or(body["code"].as_str());
+        let code = body["errors"][0]["code"].as_str().or_else(|| body["code"].as_str());
         code.map_or_else(|| status.to_owned(), |code| format!("{status} {code}"))
     }
 
