@@ -45,7 +45,7 @@ pub(super) struct Known {
     /// None for a file that is no part of an image.
     pub(super) place: Option<(Kind, Reference)>,
     /// Its own content, and then its parts.
-    pub(super) blobs: Vec<Blob>,
+    pub(super) blobs: Box<[Blob]>,
 }
 
 pub(super) fn file_key(name: &str) -> Option<Key> {

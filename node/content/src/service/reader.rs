@@ -4,10 +4,13 @@ use super::Lease;
 use crate::catalog::Content;
 use crate::description::View;
 use crate::encryption::ContentKey;
+use crate::exchange::State;
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinHandle;
 
 /// A read of content that is arriving ends when no byte arrives for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -15,25 +18,27 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Reads a file. Each chunk is checked.
 #[derive(Debug)]
 pub struct Reader {
-    lease: Lease,
+    lease: Arc<Lease>,
     view: View,
     range: Range<u64>,
     waits: bool,
+    /// Reads and checks the next chunk, while the caller handles the last.
+    ahead: Option<JoinHandle<io::Result<Vec<u8>>>>,
 }
 
 impl Reader {
     /// Reads `range` of a file that is whole on this node. `lease` is that of its content.
-    pub const fn new(lease: Lease, view: View, range: Range<u64>) -> Self {
-        Self { lease, view, range, waits: false }
+    pub fn new(lease: Lease, view: View, range: Range<u64>) -> Self {
+        Self { lease: Arc::new(lease), view, range, waits: false, ahead: None }
     }
 
     /// Reads `range` of a file as it arrives. The last chunk comes when the whole has the right hash.
-    pub const fn streaming(lease: Lease, view: View, range: Range<u64>) -> Self {
-        Self { lease, view, range, waits: true }
+    pub fn streaming(lease: Lease, view: View, range: Range<u64>) -> Self {
+        Self { waits: true, ..Self::new(lease, view, range) }
     }
 
     async fn wait_for(&self, piece: u32) -> io::Result<()> {
-        let (Lease { contents, id, .. }, spec) = (&self.lease, self.view.content);
+        let (Lease { contents, id, .. }, spec) = (&*self.lease, self.view.content);
         let has = |content: &Content| content.is_whole() || piece + 1 < spec.pieces() && piece < content.first_pieces();
         loop {
             let before = contents.status(&spec).bytes_here;
@@ -59,7 +64,10 @@ impl Reader {
         if self.waits {
             self.wait_for(piece).await?;
         }
-        let mut bytes = self.lease.contents.read_piece(self.lease.id, piece).await?;
+        let mut bytes = match self.ahead.take() {
+            Some(read) => read.await.map_err(io::Error::other)??,
+            None => self.lease.contents.read_piece(self.lease.id, piece).await?,
+        };
         if let Some(key) = &self.view.key {
             bytes = key.decrypt(chunk, bytes)?;
         }
@@ -68,6 +76,10 @@ impl Reader {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the content is shorter than its description says"));
         }
         self.range.start += length;
+        if !self.range.is_empty() && self.lease.contents.status(&self.view.content).state == State::Here {
+            let lease = Arc::clone(&self.lease);
+            self.ahead = Some(tokio::spawn(async move { lease.contents.read_piece(lease.id, piece + 1).await }));
+        }
         Ok(Some(Bytes::from(bytes).slice(start as usize..(start + length) as usize)))
     }
 }
