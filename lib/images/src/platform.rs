@@ -1,7 +1,9 @@
 //! Platforms, written as `OS/ARCHITECTURE` or `OS/ARCHITECTURE/VARIANT`.
 
-use crate::manifest::MAX_JSON_BYTES;
 use serde_json::Value;
+
+/// The largest configuration that is read for its platform.
+const MAX_CONFIG_BYTES: u64 = 4 << 20;
 
 /// The platform of this machine.
 pub fn native() -> String {
@@ -11,7 +13,7 @@ pub fn native() -> String {
 /// Whether a blob is the configuration of a container image, and small enough to be read.
 pub fn is_config(media_type: &str, size: u64) -> bool {
     let types = ["application/vnd.oci.image.config.v1+json", "application/vnd.docker.container.image.v1+json"];
-    types.contains(&media_type) && size <= MAX_JSON_BYTES
+    types.contains(&media_type) && size <= MAX_CONFIG_BYTES
 }
 
 /// The platform in such a configuration.

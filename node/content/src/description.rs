@@ -8,6 +8,7 @@ use peat_store::encryption::documents::DocumentCipher;
 use serde::{Deserialize, Serialize};
 use std::ops::Not;
 use std::str::FromStr;
+use std::time::SystemTime;
 
 /// Fewest digits by which a target names an endpoint id, as logs show it.
 const SHORT_ID: usize = 10;
@@ -80,6 +81,14 @@ pub struct Description {
     /// For a file of an image: the time to live with which it is written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_secs: Option<u64>,
+}
+
+/// A description with its name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) name: String,
+    pub(crate) description: Description,
+    pub(crate) written: SystemTime,
 }
 
 /// What a tag or a pin says about its image.

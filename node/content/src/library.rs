@@ -11,10 +11,9 @@ mod version;
 
 pub use changes::{ImageError, ImageOptions, NewImage, Plan, Removal, Write};
 pub use lookup::Listed;
-pub(crate) use version::Document;
 
 use crate::catalog::{Catalog, Claim, Retention};
-use crate::description::{Description, View};
+use crate::description::{Description, Record, View};
 use complete::Complete;
 use peat_images::{FOLDER, Repository};
 use peat_node_core::hold::Hold;
@@ -78,7 +77,7 @@ pub(crate) struct Library {
 
 impl Library {
     /// `saved`: the complete versions of the last process.
-    pub(crate) fn new(holder: Holder, rules: Rules, saved: Vec<Vec<Document>>, catalog: &mut Catalog) -> Self {
+    pub(crate) fn new(holder: Holder, rules: Rules, saved: Vec<Vec<Record>>, catalog: &mut Catalog) -> Self {
         let (images, repositories, holders, referrers, followed, staged, details, complete, dirty, unsaved) =
             Default::default();
         let mut library = Self {
@@ -118,7 +117,7 @@ impl Library {
         catalog: &mut Catalog,
         now: Duration,
     ) {
-        let document = new.map(|(description, written)| Document { name: name.to_owned(), description, written });
+        let document = new.map(|(description, written)| Record { name: name.to_owned(), description, written });
         if let Some(old) = self.images.remove(name) {
             self.index(&old, false);
             if document.is_none() {
@@ -149,7 +148,7 @@ impl Library {
             self.set_complete(name, None, catalog, now);
         } else if let Some(spec) = old {
             let (description, written) = (details.unwrap_or_else(|| Description::of(spec)), SystemTime::UNIX_EPOCH);
-            let version = Version(vec![self.read(Document { name: name.to_owned(), description, written })]);
+            let version = Version(vec![self.read(Record { name: name.to_owned(), description, written })]);
             self.set_complete(name, Some(Complete::superseded(version)), catalog, now);
         }
         catalog.describe(name, new.as_ref().map(|new| self.claim(name, new)), now);
@@ -228,7 +227,7 @@ impl Library {
         self.sweep_complete(catalog, now);
     }
 
-    fn read(&self, document: Document) -> Arc<Known> {
+    fn read(&self, document: Record) -> Arc<Known> {
         Arc::new(Known::new(document, &self.holder.cipher))
     }
 

@@ -425,7 +425,12 @@ impl Contents {
 
     /// Reads a piece. If that fails, the content is checked, and what is damaged is fetched again.
     async fn read_piece(&self, id: Id, piece: u32) -> io::Result<Vec<u8>> {
-        let read = self.blocking(move |disk| disk.blob(id)?.read(piece)).await;
+        let contents = self.clone();
+        self.blocking(move |_| contents.read_piece_blocking(id, piece)).await
+    }
+
+    fn read_piece_blocking(&self, id: Id, piece: u32) -> io::Result<Vec<u8>> {
+        let read = self.0.disk.blob(id).and_then(|blob| blob.read(piece));
         read.inspect_err(|error| {
             warn!(%id, piece, %error, "cannot read the content of a file; the node fetches what is damaged");
             self.step(|exchange, _| exchange.damaged(id));

@@ -3,8 +3,8 @@
 //! A file has [`MAGIC`], a byte that says whether it is encrypted, a salt of 16 bytes, and the descriptions as JSON.
 
 use super::{Disk, VERSIONS, absent, damaged, nonce};
+use crate::description::Record;
 use crate::encryption::{aead, failed};
-use crate::library::Document;
 use crate::spec::Hash;
 use peat_store::sync;
 use ring::aead::Aad;
@@ -17,7 +17,7 @@ const MAGIC: &[u8] = b"PEATVERS\x01";
 
 impl Disk {
     /// All saved versions. Plain ones are encrypted now if there is a key.
-    pub(crate) fn versions(&self) -> io::Result<Vec<Vec<Document>>> {
+    pub(crate) fn versions(&self) -> io::Result<Vec<Vec<Record>>> {
         let mut all = Vec::new();
         for entry in self.version_files()? {
             let path = entry.path();
@@ -40,7 +40,7 @@ impl Disk {
     }
 
     /// Saves the complete version of a name durably, or removes it.
-    pub(crate) fn save_version(&self, name: &str, version: Option<&[Document]>) -> io::Result<()> {
+    pub(crate) fn save_version(&self, name: &str, version: Option<&[Record]>) -> io::Result<()> {
         let (folder, file) = (self.folder.join(VERSIONS), self.version_file(name));
         let Some(version) = version else { return fs::remove_file(folder.join(file)).or_else(absent) };
         let (mut json, salt): (_, [u8; 16]) = (serde_json::to_vec(version)?, rand::random());
@@ -58,7 +58,7 @@ impl Disk {
         entries.or_else(|error| absent(error).map(|()| Vec::new()))
     }
 
-    pub(super) fn parse_version(&self, mut bytes: Vec<u8>) -> io::Result<Vec<Document>> {
+    pub(super) fn parse_version(&self, mut bytes: Vec<u8>) -> io::Result<Vec<Record>> {
         let (header, json) = bytes.split_at_mut_checked(MAGIC.len() + 17).ok_or_else(damaged)?;
         let json = match header.strip_prefix(MAGIC).ok_or_else(damaged)? {
             [0, ..] => json,

@@ -1,8 +1,9 @@
 //! The last complete version of each name, which a node serves until the next one is complete.
 
 use super::Library;
-use super::version::{BlobKey, Document, Kind, Known, Version};
+use super::version::{BlobKey, Kind, Known, Version};
 use crate::catalog::{Catalog, Retention};
+use crate::description::Record;
 use crate::spec::Spec;
 use peat_images::platform;
 use std::sync::Arc;
@@ -36,12 +37,12 @@ impl Complete {
 
 impl Library {
     /// What the shell saves of a name.
-    pub(crate) fn to_save(&self, name: &str) -> Option<Vec<Document>> {
+    pub(crate) fn to_save(&self, name: &str) -> Option<Vec<Record>> {
         Some(self.complete.get(name)?.descriptions().map(|known| known.document.clone()).collect())
     }
 
     /// Takes over what the last process has saved of a name.
-    pub(super) fn load(&mut self, saved: Vec<Document>, catalog: &mut Catalog) {
+    pub(super) fn load(&mut self, saved: Vec<Record>, catalog: &mut Catalog) {
         let mut all = saved.into_iter().map(|document| self.read(document));
         let Some(head) = all.next() else { return };
         let (referrers, members): (Vec<_>, Vec<_>) = all.partition(|known| known.is_reference());

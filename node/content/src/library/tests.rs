@@ -65,7 +65,7 @@ struct Node {
     catalog: Catalog,
     /// Each description or tombstone, with the time of its write.
     rows: BTreeMap<String, (Duration, Option<Description>)>,
-    saved: BTreeMap<String, Vec<Document>>,
+    saved: BTreeMap<String, Vec<Record>>,
 }
 
 impl Node {
@@ -78,7 +78,7 @@ impl Node {
         id: u8,
         disk: &[Spec],
         rows: BTreeMap<String, (Duration, Option<Description>)>,
-        saved: BTreeMap<String, Vec<Document>>,
+        saved: BTreeMap<String, Vec<Record>>,
         now: Duration,
     ) -> Self {
         let mut catalog = Catalog::new(if id == 0 { Mode::All } else { Mode::Wanted }, u64::MAX / 2);

@@ -1,21 +1,11 @@
 //! The descriptions that make up one version of a file or an image.
 
-use crate::description::{Description, Usage, View};
+use crate::description::{Record, Usage, View};
 use crate::spec::{Hash, Spec};
 use peat_images::{Entry, Reference, Repository, Version as Name, is_manifest_type, platform};
 use peat_node_core::ids::{Collection, FILE_COLLECTION, Key};
 use peat_store::encryption::documents::DocumentCipher;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::time::SystemTime;
-
-/// A description with its name.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Document {
-    pub(crate) name: String,
-    pub(crate) description: Description,
-    pub(crate) written: SystemTime,
-}
 
 /// A manifest or another blob, in a repository.
 pub(super) type BlobKey = (Repository, Hash);
@@ -41,7 +31,7 @@ pub(super) enum Kind {
 /// A description that has been read.
 #[derive(Debug)]
 pub(super) struct Known {
-    pub(super) document: Document,
+    pub(super) document: Record,
     /// None for a file that is no part of an image.
     pub(super) place: Option<(Kind, Reference)>,
     /// Its own content, and then its parts.
@@ -58,7 +48,7 @@ pub(super) fn digest_of(image: &Reference) -> Option<Hash> {
 }
 
 impl Known {
-    pub(super) fn new(document: Document, cipher: &DocumentCipher) -> Self {
+    pub(super) fn new(document: Record, cipher: &DocumentCipher) -> Self {
         let (description, key) = (&document.description, file_key(&document.name));
         let view = key.as_ref().and_then(|key| description.view(key, cipher).ok());
         // A file that only has the name of a blob is not that blob.

@@ -6,11 +6,15 @@ use crate::description::View;
 use crate::encryption::ContentKey;
 use crate::exchange::State;
 use bytes::Bytes;
+use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_blocking};
+
+/// Most chunks that are read at a time. Hashing them takes longer than sending them.
+const READ_AHEAD: u64 = 4;
 
 /// A read of content that is arriving ends when no byte arrives for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -22,14 +26,14 @@ pub struct Reader {
     view: View,
     range: Range<u64>,
     waits: bool,
-    /// Reads and checks the next chunk, while the caller handles the last.
-    ahead: Option<JoinHandle<io::Result<Vec<u8>>>>,
+    /// The reads of the next chunks, which are checked while the caller handles the last.
+    ahead: VecDeque<JoinHandle<io::Result<Vec<u8>>>>,
 }
 
 impl Reader {
     /// Reads `range` of a file that is whole on this node. `lease` is that of its content.
     pub fn new(lease: Lease, view: View, range: Range<u64>) -> Self {
-        Self { lease: Arc::new(lease), view, range, waits: false, ahead: None }
+        Self { lease: Arc::new(lease), view, range, waits: false, ahead: VecDeque::new() }
     }
 
     /// Reads `range` of a file as it arrives. The last chunk comes when the whole has the right hash.
@@ -50,7 +54,7 @@ impl Reader {
         }
     }
 
-    /// The next bytes. None at the end of the range.
+    /// The next bytes. None at the end of the range. No call may follow an error.
     ///
     /// # Errors
     /// If the content is damaged. The node then fetches it again. Also if it stops arriving.
@@ -61,13 +65,17 @@ impl Reader {
         let chunk_bytes = ContentKey::plain_bytes(self.view.key.as_ref()) as u64;
         let (chunk, start) = ((self.range.start / chunk_bytes) as u32, self.range.start % chunk_bytes);
         let piece = self.view.content.piece_of(chunk);
-        if self.waits {
+        if self.waits && self.ahead.is_empty() {
             self.wait_for(piece).await?;
         }
-        let mut bytes = match self.ahead.take() {
-            Some(read) => read.await.map_err(io::Error::other)??,
-            None => self.lease.contents.read_piece(self.lease.id, piece).await?,
-        };
+        let is_whole = self.lease.contents.status(&self.view.content).state == State::Here;
+        let left = self.range.end.div_ceil(chunk_bytes) - u64::from(chunk);
+        while (self.ahead.len() as u64) < if is_whole { left.min(READ_AHEAD) } else { 1 } {
+            let (lease, piece) = (Arc::clone(&self.lease), piece + self.ahead.len() as u32);
+            self.ahead.push_back(spawn_blocking(move || lease.contents.read_piece_blocking(lease.id, piece)));
+        }
+        let mut bytes =
+            self.ahead.pop_front().ok_or(io::ErrorKind::UnexpectedEof)?.await.map_err(io::Error::other)??;
         if let Some(key) = &self.view.key {
             bytes = key.decrypt(chunk, bytes)?;
         }
@@ -76,10 +84,6 @@ impl Reader {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the content is shorter than its description says"));
         }
         self.range.start += length;
-        if !self.range.is_empty() && self.lease.contents.status(&self.view.content).state == State::Here {
-            let lease = Arc::clone(&self.lease);
-            self.ahead = Some(tokio::spawn(async move { lease.contents.read_piece(lease.id, piece + 1).await }));
-        }
         Ok(Some(Bytes::from(bytes).slice(start as usize..(start + length) as usize)))
     }
 }
