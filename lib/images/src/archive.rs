@@ -26,6 +26,9 @@ const OCI: &str = "application/vnd.oci.image";
 const GZIP: &[u8] = b"\x1f\x8b";
 const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
 
+/// Helm itself refuses larger charts.
+const MAX_CHART_BYTES: u64 = 100 << 20;
+
 /// A layer, configuration or manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blob {
@@ -94,7 +97,7 @@ impl Image {
 #[derive(Debug)]
 pub struct Archive {
     root: PathBuf,
-    /// The file that was unpacked, if it is compressed.
+    /// A copy of the file that was unpacked, if it may be a chart.
     package: Option<PathBuf>,
     /// For what is unpacked or compressed.
     work: TempDir,
@@ -123,9 +126,7 @@ impl Archive {
     /// Those of the file system, and of [`Archive::unpack`].
     pub fn open(path: &Path, temporary: &Path) -> io::Result<Self> {
         if !path.is_dir() {
-            let mut file = BufReader::new(File::open(path)?);
-            let package = (path.is_file() && file.fill_buf()?.starts_with(GZIP)).then(|| path.to_owned());
-            return Ok(Self { package, ..Self::unpack(file, temporary)? });
+            return Self::unpack(File::open(path)?, temporary);
         }
         let (root, work) = (path.canonicalize()?, TempDir::new_in(temporary)?);
         Ok(Self { root, package: None, work, compressed: BTreeMap::new() })
@@ -138,7 +139,13 @@ impl Archive {
     pub fn unpack(tar: impl Read, temporary: &Path) -> io::Result<Self> {
         let (mut tar, work) = (BufReader::new(tar), TempDir::new_in(temporary)?);
         let is_gzip = tar.fill_buf()?.starts_with(GZIP);
-        let tar: Box<dyn Read> = if is_gzip { Box::new(MultiGzDecoder::new(tar)) } else { Box::new(tar) };
+        let (package, mut copied) = (work.path().join("package"), 0);
+        let tar: Box<dyn Read> = if is_gzip {
+            copied = io::copy(&mut tar.by_ref().take(MAX_CHART_BYTES), &mut File::create(&package)?)?;
+            Box::new(MultiGzDecoder::new(File::open(&package)?.chain(tar)))
+        } else {
+            Box::new(tar)
+        };
         let root = work.path().canonicalize()?.join("archive");
         tar::Archive::new(tar).unpack(&root).map_err(|error| match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
@@ -146,7 +153,8 @@ impl Archive {
             }
             _ => invalid("it is no whole tar file. Unpack any compression but gzip first, as in `zstdcat FILE | …`"),
         })?;
-        Ok(Self { root, package: None, work, compressed: BTreeMap::new() })
+        let package = (is_gzip && copied < MAX_CHART_BYTES).then_some(package);
+        Ok(Self { root, package, work, compressed: BTreeMap::new() })
     }
 
     /// All images of the archive.

@@ -137,3 +137,19 @@ fn signatures_of_all_kinds_go_with_their_image_whose_digest_stays() {
     let tags: Vec<_> = signed.attachments.iter().map(|it| it.tag.clone()).collect();
     assert_eq!(tags, [None, None, Some(format!("{tag}.sig")), Some(format!("{tag}.att"))]);
 }
+
+#[test]
+fn chart_from_a_pipe_keeps_its_bytes() {
+    let (text, mut header) = (b"name: web\nversion: 1.0.0+2\n", tar::Header::new_gnu());
+    let mut tar = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
+    header.set_size(text.len() as u64);
+    header.set_mode(0o644);
+    tar.append_data(&mut header, "web/Chart.yaml", &text[..]).unwrap();
+    let package = tar.into_inner().unwrap().finish().unwrap();
+    let mut archive = Archive::unpack(&package[..], &temp_dir()).unwrap();
+    let chart = archive.images().unwrap().remove(0);
+    assert_eq!(
+        (chart.names[0].to_string(), fs::read(&chart.blobs[1].path).unwrap()),
+        ("web:1.0.0_2".to_owned(), package)
+    );
+}

@@ -81,7 +81,6 @@ impl NodeHandle {
         if matches!(&new.name.version, Version::Digest(named) if *named != digest.to_string()) {
             return Err(ManifestError::WrongDigest(digest));
         }
-        self.check_may_put_images().await?;
         let manifest = Manifest::parse(new.bytes, new.media_type).map_err(ManifestError::Invalid)?;
         let Parts { found, leases: _leases } = self.parts_of(&manifest, &new).await?;
         let upload = self.upload(new.bytes.len() as u64)?.write(new.bytes).await.map_err(FileError::from)?;

@@ -49,6 +49,9 @@ impl Call<'_> {
     pub(super) async fn prune(&self) -> Result<Reply, Refused> {
         let query = Query::parse(self.query(), &["older-than", "dry-run"])?;
         let (age, is_dry_run) = (query.older_than()?, query.flag("dry-run")?);
+        if !is_dry_run {
+            self.check_may_write().await?;
+        }
         let (limit, mut removals) = (SystemTime::now().checked_sub(age).unwrap_or(UNIX_EPOCH), Vec::new());
         for repository in self.contents.repositories("", usize::MAX) {
             let removal = self.contents.plan_prune(&repository, limit);

@@ -31,7 +31,8 @@ impl Call<'_> {
             Version::Tag(_) => self.contents.resolve(&image, BRIEF_WAIT).await,
         };
         if view.is_none() && self.contents.lacks_key(&image) {
-            return Err(ImageError::Description(DescriptionError::NoKey).into());
+            // Any other status would keep clients from pushing the tag again.
+            return Err(ConnectError::not_found(format!("{image}: {}", DescriptionError::NoKey)).into());
         }
         self.send(view.ok_or(ImageError::NotFound(image))?).await
     }

@@ -4,7 +4,8 @@ use super::super::query::Query;
 use super::super::{Reply, json, next_bytes};
 use super::uploads::Session;
 use super::{Call, DIGEST_HEADER, Place, Refused, hash, images, repository, status, with_headers};
-use connectrpc::ConnectError;
+use crate::status::OrStatus as _;
+use connectrpc::{ConnectError, ErrorCode};
 use http::header::{CONTENT_RANGE, CONTENT_TYPE};
 use http::{Method, StatusCode};
 use hyper::body::{Body, Bytes};
@@ -13,12 +14,23 @@ use peat_images::MAX_JSON_BYTES;
 use peat_node_service::handle::{FileError, NewManifest};
 
 impl Call<'_> {
+    /// The usual advice for a site, to write below its own name, does not fit an image.
+    pub(super) async fn check_may_write(&self) -> Result<(), ConnectError> {
+        let advice = "do that at the hub, or add `peat.files:all` to spec.site.write in the site's PeatPeer";
+        self.api.node.check_may_put_images().await.or_status().map_err(|error| match error.code {
+            ErrorCode::PermissionDenied => {
+                ConnectError::permission_denied(format!("this site may not change images: {advice}"))
+            }
+            _ => error,
+        })
+    }
+
     pub(super) async fn begin_upload(
         &self,
         place: &Place<'_>,
         body: impl Body<Data = Bytes> + Unpin,
     ) -> Result<Reply, Refused> {
-        self.api.node.check_may_put_images().await?;
+        self.check_may_write().await?;
         let mut session = Session::new(place.repository.clone());
         if let Some(digest) = self.parameter("mount").and_then(|digest| hash(&digest).ok()) {
             let from = self.parameter("from").and_then(|name| repository(&name).ok());
@@ -115,6 +127,7 @@ impl Call<'_> {
             options = query.image_options()?;
             from = self.parameter("from").map_or(Ok(from), |name| repository(&name))?;
         }
+        self.check_may_write().await?;
         let _permit = self.api.manifests.acquire().await;
         let (mut bytes, announced) = (Vec::new(), body.size_hint().lower());
         while announced.max(bytes.len() as u64) <= MAX_JSON_BYTES
@@ -137,6 +150,7 @@ impl Call<'_> {
 
     pub(super) async fn delete_manifest(&self, place: &Place<'_>, version: &str) -> Result<Reply, Refused> {
         let is_forced = self.is_own && Query::parse(self.query(), &["force"])?.flag("force")?;
+        self.check_may_write().await?;
         let removal = self.contents.plan_delete(&place.image(version)?, self.is_own, is_forced)?;
         self.api.node.apply(&removal.plan).await?;
         Ok(if self.is_own { json(&images::removed([removal]))? } else { status(StatusCode::ACCEPTED) })
