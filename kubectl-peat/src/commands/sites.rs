@@ -41,7 +41,8 @@ pub(super) async fn run(cluster: &Cluster, format: Format, name: Option<&str>) -
     let mesh = Mesh {
         mesh: mesh_key(&object).to_string(),
         key: generations(&object).into_iter().next().map(|oldest| oldest.public_key),
-        gateways: status.hub.unwrap_or_default().addresses,
+        // The status keeps the last addresses, which the sites still dial.
+        gateways: status.hub.filter(|_| object.spec.expose.is_some()).unwrap_or_default().addresses,
         sites,
         join: status.join,
         not_at_hub: status.not_at_hub,
@@ -55,6 +56,8 @@ impl Mesh {
         let mut text = format!("{}\n  key       {}\n", self.mesh, self.key.as_deref().unwrap_or("none yet"));
         if !self.gateways.is_empty() {
             text += &format!("  gateways  {}\n", self.gateways.join(", "));
+        } else if !self.sites.is_empty() {
+            text += "  gateways  none: see spec.expose and the condition Exposed of the PeatMesh\n";
         }
         if let Some(JoinStatus { hub, site, certificate_not_after, may_order }) = &self.join {
             let orders = if *may_order { "may" } else { "may not" };

@@ -22,8 +22,22 @@ const ENDS_SOON: SignedDuration = SignedDuration::from_hours(30 * 24);
 pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
     let meshes = objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata));
     let sites = objects.peers.iter().filter(|peer| peer.spec.site.is_some());
-    let of_meshes = meshes.flat_map(|mesh| [hub(mesh, now), blocked_writes(mesh)]).flatten();
+    let of_meshes =
+        meshes.flat_map(|mesh| [hub(mesh, now), blocked_writes(mesh), not_exposed(mesh, objects)]).flatten();
     of_meshes.chain(sites.filter_map(|peer| site(peer, now))).collect()
+}
+
+/// A hub that had gateways, and still has sites.
+fn not_exposed(mesh: &PeatMesh, objects: &Objects) -> Option<Finding> {
+    let had_gateways = !mesh.status.as_ref()?.hub.as_ref()?.addresses.is_empty();
+    let is_own = |peer: &&PeatPeer| {
+        let (reference, own) = (&peer.spec.mesh_ref, &mesh.metadata);
+        (Some(&reference.namespace), Some(&reference.name)) == (own.namespace.as_ref(), own.name.as_ref())
+    };
+    let has_sites = objects.peers.iter().filter(is_own).any(|peer| peer.spec.site.is_some());
+    let (object, hint) = (ObjectName::of("PeatMesh", &mesh.metadata), "set spec.expose again, with the same ports");
+    (had_gateways && has_sites && mesh.spec.expose.is_none())
+        .then(|| Finding::new("HubNotExposed", object, "it has sites, and no gateways that they could reach", hint))
 }
 
 /// Writes that waiting does not bring to the hub.

@@ -336,6 +336,23 @@ fn site_is_reported_when_it_is_long_silent_or_its_certificate_ends() {
 }
 
 #[test]
+fn hub_with_sites_is_reported_when_it_is_no_longer_exposed() {
+    let mut cluster = healthy();
+    let spec = json!({"type": "Site", "meshRef": {"namespace": "harbour", "name": "coast"}, "site": {"key": "ab"}});
+    set(&mut cluster, "/peers/-", json!({"metadata": {"name": "aurora", "namespace": "harbour"}, "spec": spec}));
+    set(
+        &mut cluster,
+        "/meshes/0/status/hub",
+        json!(peat_crds::mesh::federation::HubStatus { addresses: vec!["a:1".into()], ..Default::default() }),
+    );
+    let is_reported =
+        |cluster: &_| sites::find(&parse(cluster), NOW.parse().unwrap()).iter().any(|it| it.reason == "HubNotExposed");
+    assert!(is_reported(&cluster));
+    set(&mut cluster, "/meshes/0/spec/expose", json!({}));
+    assert!(!is_reported(&cluster));
+}
+
+#[test]
 fn blocked_writes_of_a_site_are_a_finding_and_waiting_or_unknown_ones_a_remark() {
     let check = |state: Option<(&str, &str, &str)>| {
         let mut cluster = healthy();
