@@ -1,6 +1,7 @@
 //! Authentication of API callers: bearer tokens, client certificates and the TLS of the API.
 //!
-//! An authenticated caller may use the whole API, unless its token has a [`Scope`]. The files of [`AccessConfig`] are reloaded while the node runs:
+//! An authenticated caller may use the whole API, unless its token has a [`Scope`]. The files of [`AccessConfig`] are
+//! reloaded while the node runs:
 //! - A file that cannot be used changes nothing, and each kind of file is reloaded separately. So a broken certificate
 //!   does not keep a removed token valid.
 //! - New calls are authenticated by the new files. Streams and connections of revoked credentials end.

@@ -1,10 +1,10 @@
 //! Which contents a node knows, has and needs, and which give way when space runs out. No I/O.
 
-use crate::description::Priority;
+use crate::description::{Priority, file_key};
 use crate::disk::Origin;
 use crate::spec::{Id, Spec};
 use peat_node_core::event::FileCopy;
-use peat_node_core::ids::{Collection, ConnId, FILE_COLLECTION, Key, partition_of};
+use peat_node_core::ids::{ConnId, FILE_COLLECTION, Key, partition_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -400,8 +400,8 @@ impl Catalog {
 
     /// The files whose copy has changed since the last call, by the keys of their descriptions.
     pub(crate) fn take_unreported(&mut self) -> Vec<(Key, FileCopy)> {
-        let (names, files) = (std::mem::take(&mut self.unreported), Collection::parse(FILE_COLLECTION).ok());
-        names.iter().filter_map(|name| Some((Key::new(files.as_ref()?, name).ok()?, self.copy_of(name)))).collect()
+        let names = std::mem::take(&mut self.unreported);
+        names.iter().filter_map(|name| Some((file_key(name)?, self.copy_of(name)))).collect()
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {

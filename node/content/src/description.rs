@@ -3,7 +3,7 @@
 use crate::encryption::ContentKey;
 use crate::spec::{Hash, MAX_CONTENT_BYTES, Spec};
 use peat_node_core::docs::Document;
-use peat_node_core::ids::{Key, PeerId};
+use peat_node_core::ids::{Collection, FILE_COLLECTION, Key, PeerId};
 use peat_store::encryption::documents::DocumentCipher;
 use serde::{Deserialize, Serialize};
 use std::ops::Not;
@@ -243,6 +243,11 @@ impl Description {
     }
 }
 
+/// The key of the description of a file. None if no key can have this name.
+pub fn file_key(name: &str) -> Option<Key> {
+    Key::new(&Collection::parse(FILE_COLLECTION).ok()?, name).ok()
+}
+
 /// Whether a target of a description names the node with these ids.
 pub fn names_node(target: &str, node_id: &str, endpoint: &str) -> bool {
     let is_endpoint = target.len() >= SHORT_ID
@@ -257,7 +262,6 @@ fn to_document(value: &impl Serialize) -> Result<Document, DescriptionError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use peat_node_core::ids::Collection;
 
     const CONTENT: Spec = Spec { size: 33, sha256: Hash([1; 32]), root: Hash([2; 32]) };
 

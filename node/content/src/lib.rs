@@ -16,7 +16,7 @@ mod spec;
 mod wire;
 
 pub use catalog::{Claim, Mode, Totals};
-pub use description::{Description, DescriptionError, Priority, Usage, View, names_node};
+pub use description::{Description, DescriptionError, Priority, Usage, View, file_key, names_node};
 pub use disk::backup::{ContentFolder, restore_content};
 pub use disk::{OpenError, has_content};
 pub use encryption::ContentKey;

@@ -13,7 +13,7 @@ pub use changes::{ImageError, ImageOptions, NewImage, Plan, Removal, Write};
 pub use lookup::Listed;
 
 use crate::catalog::{Catalog, Claim, Retention};
-use crate::description::{Description, Record, View};
+use crate::description::{Description, Record, View, file_key};
 use complete::Complete;
 use peat_images::{FOLDER, Repository};
 use peat_node_core::hold::Hold;
@@ -22,7 +22,7 @@ use peat_store::encryption::documents::DocumentCipher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use version::{BlobKey, Kind, Known, Need, Version, file_key};
+use version::{BlobKey, Kind, Known, Need, Version};
 
 /// How long an uploaded blob waits for its manifest.
 const STAGING_TIME: Duration = Duration::from_secs(6 * 3600);

@@ -5,8 +5,8 @@
 
 use super::Library;
 use super::lookup::{is_pinned, name_of};
-use super::version::{BlobKey, Kind, Known, digest_of, file_key};
-use crate::description::{Description, DescriptionError, Image, Part, Priority, Usage, View};
+use super::version::{BlobKey, Kind, Known, digest_of};
+use crate::description::{Description, DescriptionError, Image, Part, Priority, Usage, View, file_key};
 use crate::spec::Hash;
 use peat_images::{Reference, Repository, Version as Name};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,8 @@
 //! The descriptions that make up one version of a file or an image.
 
-use crate::description::{Record, Usage, View};
+use crate::description::{Record, Usage, View, file_key};
 use crate::spec::{Hash, Spec};
 use peat_images::{Entry, Reference, Repository, Version as Name, is_manifest_type, platform};
-use peat_node_core::ids::{Collection, FILE_COLLECTION, Key};
 use peat_store::encryption::documents::DocumentCipher;
 use std::sync::Arc;
 
@@ -36,10 +35,6 @@ pub(super) struct Known {
     pub(super) place: Option<(Kind, Reference)>,
     /// Its own content, and then its parts.
     pub(super) blobs: Box<[Blob]>,
-}
-
-pub(super) fn file_key(name: &str) -> Option<Key> {
-    Key::new(&Collection::parse(FILE_COLLECTION).ok()?, name).ok()
 }
 
 pub(super) fn digest_of(image: &Reference) -> Option<Hash> {

@@ -65,7 +65,7 @@ pub struct File {
 /// The key of the description of a file.
 pub fn file_key(name: &str) -> Result<Key, FileError> {
     peat_client::files::check_name(name).map_err(FileError::Name)?;
-    Key::new(&collection()?, name).map_err(|_| FileError::Name("is not valid"))
+    peat_content::file_key(name).ok_or(FileError::Name("is not valid"))
 }
 
 fn collection() -> Result<Collection, FileError> {

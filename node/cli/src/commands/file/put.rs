@@ -12,7 +12,7 @@ use peat_client::files::{FileInfo, PutOptions};
 use peat_client::{CallError, Client};
 use peat_content::names_node;
 use peat_node_core::hold::Hold;
-use peat_node_core::ids::{Collection, FILE_COLLECTION, Key};
+use peat_node_core::ids::Key;
 use peat_proto::sidecar::peat::node::v1::Peer;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -65,7 +65,7 @@ pub(super) async fn run(args: &FilePutArgs, api: &ClientArgs) -> Result<(), Comm
 /// The key of the description of a file. None if the name is not valid.
 fn file_key(name: &str) -> Option<Key> {
     peat_client::files::check_name(name).ok()?;
-    Key::new(&Collection::parse(FILE_COLLECTION).ok()?, name).ok()
+    peat_content::file_key(name)
 }
 
 /// Warns of unknown targets, and once for each connected one that does not hold a file, and so would never fetch it.

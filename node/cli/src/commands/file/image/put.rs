@@ -80,7 +80,7 @@ pub(super) async fn tag(
     check_digest(&name, &hash)?;
     warn_of_targets(&client, &send.to, [&*format!("{FOLDER}…")].into_iter()).await;
     let options = ImageOptions { from: Some(source.repository.to_string()), ..options(send, force) };
-    copy_attachments(&client, &source.with_digest(&hash), &manifest, &name.repository, force).await?;
+    copy_attachments(&client, &source.repository, &manifest, &name.repository, force).await?;
     set(&client, &name, manifest, &options).await?;
     if find(&client, &name).await?.is_some_and(|image| image.state != "here") {
         note("this node does not have all of the image, so the name works only as long as another node has");
@@ -92,12 +92,12 @@ pub(super) async fn tag(
 /// Puts the signatures and other referrers of an image into a repository. In its own, that gives them the present key.
 async fn copy_attachments(
     client: &Client,
-    image: &Reference,
+    source: &Repository,
     manifest: &Manifest,
     to: &Repository,
     force: bool,
 ) -> Result<(), CommandError> {
-    let from = image.repository.as_str();
+    let from = source.as_str();
     let options = ImageOptions { from: Some(from.to_owned()), force, ..ImageOptions::default() };
     let listed = client.list_images(Some(from)).await?;
     let tags: Vec<_> = listed.iter().filter_map(|it| it.name.parse::<Reference>().ok()).map(|it| it.version).collect();
@@ -114,7 +114,7 @@ async fn copy_attachments(
             let name = |repository: &Repository| {
                 Reference { repository: repository.clone(), version: version.clone() }.to_string()
             };
-            let attachment = client.get_manifest(&name(&image.repository)).await?;
+            let attachment = client.get_manifest(&name(source)).await?;
             subjects.push(hash_of(&attachment));
             client.put_manifest(&name(to), attachment, &options).await?;
         }
