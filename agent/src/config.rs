@@ -4,17 +4,17 @@
 //! agent that it replaces: `--grpc-port` for `PERSYS_GRPC_PORT`.
 
 mod layers;
+mod mesh;
 mod older;
 
 pub use layers::{LAYERS, ignored_variables};
+pub use mesh::MeshConfig;
 
 use crate::runtime::vm::Acceleration;
-use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgAction, Args};
 use peat_cli::config::{Origin, Settings};
 use peat_cli::log::{self, Filter, Program};
 use peat_cli::value;
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -177,49 +177,6 @@ pub struct RuntimesConfig {
     pub reconcile_interval: Duration,
 }
 
-/// The connection to the mesh.
-#[derive(Debug, Clone, Args)]
-pub struct MeshConfig {
-    /// API of the Peat node through which this machine is in the mesh: `http://HOST:PORT`, `https://HOST:PORT` or
-    /// `unix:///PATH` [default: no mesh]
-    #[arg(long, value_name = "URL", value_parser = NonEmptyStringValueParser::new())]
-    pub node_api: Option<String>,
-    /// CA certificates of the node, PEM; required with `https://`
-    #[arg(long, value_name = "FILE")]
-    pub node_api_ca: Option<String>,
-    /// Certificate that the agent presents to the node, PEM
-    #[arg(long, value_name = "FILE")]
-    pub node_api_cert: Option<String>,
-    /// Private key of --node-api-cert, PEM
-    #[arg(long, value_name = "FILE")]
-    pub node_api_key: Option<String>,
-    /// File with a bearer token for the node
-    #[arg(long, value_name = "FILE")]
-    pub node_api_token_file: Option<String>,
-    /// File of those whose orders the agent follows, `NAME PUBLIC-KEY` on each line [default: everybody who may write
-    /// documents of the mesh]
-    #[arg(long, value_name = "FILE")]
-    pub mesh_issuers: Option<PathBuf>,
-    /// For `peat-agent order` on this machine: the default of its --key
-    #[arg(long, value_name = "FILE")]
-    pub order_key: Option<PathBuf>,
-    /// For `peat-agent order` on this machine: the default of its --known-agents
-    #[arg(long, value_name = "FILE")]
-    pub order_agent_keys: Option<PathBuf>,
-    /// Time between two reports without a change. Each is sent to every node of the mesh
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = interval)]
-    pub mesh_heartbeat: Duration,
-    /// Region of this machine, a label by which orders can select it
-    #[arg(long, value_name = "TEXT")]
-    pub node_region: Option<String>,
-    /// Environment of this machine, such as `production`, a label too
-    #[arg(long, value_name = "TEXT")]
-    pub node_env: Option<String>,
-    /// Further labels: `NAME=VALUE`, separated by commas
-    #[arg(long, value_name = "LABEL", value_delimiter = ',', value_parser = label)]
-    pub node_labels: Vec<Option<(String, String)>>,
-}
-
 /// A time between repetitions. Timers cannot wait for much longer than the limit.
 fn interval(text: &str) -> Result<Duration, &'static str> {
     let time = value::duration(text).ok().filter(|time| (1..=u64::from(u32::MAX) * 3600).contains(&time.as_secs()));
@@ -229,12 +186,6 @@ fn interval(text: &str) -> Result<Duration, &'static str> {
 fn host_and_port(text: &str) -> Result<String, &'static str> {
     let has_port = text.parse::<http::uri::Authority>().is_ok_and(|authority| authority.port().is_some());
     if has_port { Ok(text.to_owned()) } else { Err("write a host and a port, such as `scheduler.example:8085`") }
-}
-
-/// None for the empty item beside a spare comma.
-fn label(text: &str) -> Result<Option<(String, String)>, &'static str> {
-    let parts = peat_files::text::given(text).map(|text| text.split_once('=').ok_or("write NAME=VALUE")).transpose()?;
-    Ok(parts.map(|(name, value)| (name.trim().to_owned(), value.trim().to_owned())))
 }
 
 impl Config {
@@ -265,15 +216,6 @@ impl ApiConfig {
     pub fn address(&self) -> SocketAddr {
         let default = if self.tls_enabled { Ipv4Addr::UNSPECIFIED } else { Ipv4Addr::LOCALHOST };
         SocketAddr::new(self.grpc_addr.unwrap_or_else(|| default.into()), self.grpc_port)
-    }
-}
-
-impl MeshConfig {
-    /// The labels of this machine, with its region and environment.
-    pub fn labels(&self) -> BTreeMap<String, String> {
-        let named = [("region", &self.node_region), ("env", &self.node_env)];
-        let named = named.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)));
-        self.node_labels.iter().flatten().cloned().chain(named).collect()
     }
 }
 

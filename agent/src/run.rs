@@ -4,7 +4,7 @@ mod systemd;
 
 use anyhow::Context as _;
 use peat_agent::api::{ApiError, Identity, Listeners};
-use peat_agent::config::{AgentConfig, Config, MeshConfig, RuntimesConfig};
+use peat_agent::config::{AgentConfig, Config, RuntimesConfig};
 use peat_agent::manager::{Manager, Runtimes};
 use peat_agent::mesh;
 use peat_agent::metrics::{Metrics, Monitoring};
@@ -65,7 +65,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     let has_nfs = config.runtimes.storage_nfs_server.is_some();
     let listeners = listeners.registering(Identity { node_id: node_id.clone(), labels: config.mesh.labels(), has_nfs });
     let resync = config.runtimes.resync();
-    let mesh = mesh_config(config.mesh, node_id.clone());
+    let mesh = config.mesh.connection(node_id.clone());
     let source = MeshSource {
         node: mesh.as_ref().map(|mesh| mesh.options.clone()),
         docker_host: config.runtimes.docker_host.clone(),
@@ -175,20 +175,6 @@ fn runtimes(
         );
     }
     Ok(runtimes)
-}
-
-fn mesh_config(config: MeshConfig, agent_id: String) -> Option<mesh::Config> {
-    let labels = config.labels();
-    let options = peat_client::Options {
-        api: Some(config.node_api?),
-        api_source: "--node-api".to_owned(),
-        ca: config.node_api_ca,
-        certificate: config.node_api_cert,
-        key: config.node_api_key,
-        token_file: config.node_api_token_file,
-        ..Default::default()
-    };
-    Some(mesh::Config { options, agent_id, labels, heartbeat: config.mesh_heartbeat, issuers: config.mesh_issuers })
 }
 
 /// The configured name of this machine, or that of its first start: workloads are found again by it.

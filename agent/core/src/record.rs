@@ -99,6 +99,9 @@ pub struct Record {
     /// sees and does not know, so it sees only these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_scheduled: bool,
+    /// Whether a deployment has set its spec, or has removed it. Such a removal keeps all volumes, disks and files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_deployment: bool,
 }
 
 /// Which images a deployment compares with those of the instance. A tag may name another image by now.
@@ -158,6 +161,7 @@ impl Record {
             pull_failure: None,
             must_restart: false,
             is_scheduled: false,
+            follows_deployment: false,
         }
     }
 
