@@ -97,8 +97,6 @@ pub struct ImageOptions {
     pub ttl_secs: Option<u64>,
     /// Whether an image that is named by its digest stays until it is deleted.
     pub pin: bool,
-    /// Whether it may replace a tag that another node has set.
-    pub force: bool,
     /// The repository that has its blobs, if that is another.
     pub from: Option<String>,
 }
@@ -144,7 +142,6 @@ impl Client {
             ("priority", options.priority.clone()),
             ("ttl", options.ttl_secs.map(|seconds| seconds.to_string())),
             ("pin", Some(options.pin.to_string())),
-            ("force", Some(options.force.to_string())),
             ("from", options.from.clone()),
         ];
         let query: Vec<_> = values.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
@@ -196,12 +193,12 @@ impl Client {
         Ok(all)
     }
 
-    /// Deletes a tag, or an image with its tags, and what nothing needs after that. `force`: also another node's tag.
+    /// Deletes a tag, or an image with its tags, and what nothing needs after that.
     ///
     /// # Errors
     /// `NotFound`, another refusal of the node, or why it did not answer.
-    pub async fn delete_image(&self, name: &str, force: bool) -> Result<Removed, CallError> {
-        let request = self.request(Method::DELETE, PATH, &manifest_path(name), &[("force", &force.to_string())]);
+    pub async fn delete_image(&self, name: &str) -> Result<Removed, CallError> {
+        let request = self.request(Method::DELETE, PATH, &manifest_path(name), &[]);
         self.call(async { json(self.send(request, full_body(Bytes::new())).await?).await }).await
     }
 

@@ -205,6 +205,8 @@ pub mod env {
     pub const LATEST_COLLECTIONS: &str = "PEAT_NODE_LATEST_COLLECTIONS";
     /// Set by the profile Production. Images of earlier releases ignore it.
     pub const FIRST_SYNC_WITHOUT_HUB: &str = "PEAT_NODE_FIRST_SYNC_WITHOUT_HUB";
+    /// Set by the profile Production at a site, so that its stores skip other platforms.
+    pub const IMAGE_PLATFORMS: &str = "PEAT_NODE_IMAGE_PLATFORMS";
     /// Which files a node keeps. `spec.sidecar.env` sets it, and stores then keep all.
     pub const FILES: &str = "PEAT_NODE_FILES";
     /// Disk space for files. `spec.sidecar.env` may override it, except in stores.

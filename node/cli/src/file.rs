@@ -109,9 +109,6 @@ pub enum ImageCommand<Api: Args> {
         name: Option<Reference>,
         #[command(flatten)]
         send: SendArgs,
-        /// Also move a tag that another node has set, where --protect-tags refuses that
-        #[arg(long)]
-        force: bool,
         #[command(flatten)]
         api: Api,
     },
@@ -126,9 +123,6 @@ pub enum ImageCommand<Api: Args> {
         name: Option<Reference>,
         #[command(flatten)]
         send: SendArgs,
-        /// Also move a tag that another node has set, where --protect-tags refuses that
-        #[arg(long)]
-        force: bool,
         #[command(flatten)]
         api: Api,
     },
@@ -143,9 +137,6 @@ pub enum ImageCommand<Api: Args> {
         /// Names with a tag or a digest, or the digits that `list` shows
         #[arg(value_name = "NAME", required = true)]
         names: Vec<Reference>,
-        /// Also delete a tag that another node has set, where --protect-tags refuses that
-        #[arg(long)]
-        force: bool,
         #[command(flatten)]
         api: Api,
     },

@@ -215,12 +215,11 @@ pub struct FileFlags {
     /// without it [default: no limit]
     #[arg(long, value_name = "BYTES")]
     pub files_rate: Option<String>,
-    /// The platforms whose layers this node needs of an image, such as `linux/arm64`, or `all`. Separate several by
-    /// commas, or repeat the flag [default: that of this machine, and `all` with `--files all`]
+    /// The platforms whose layers this node needs of an image, such as `linux/arm64`, `native` or `all`. Separate
+    /// several by commas, or repeat the flag [default: `native`, and `all` with `--files all`]
     #[arg(long, value_name = "PLATFORM", value_delimiter = ',')]
     pub image_platforms: Vec<String>,
-    /// Refuse to move or delete the tags of images that another node has set, unless the command has --force [default:
-    /// false]
+    /// Refuse to move or delete the tags of images that another node has set [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub protect_tags: Option<String>,
 }

@@ -35,6 +35,8 @@ pub struct Claim {
     pub is_target: bool,
     /// Whether the description is outside of what this node holds.
     pub is_leftover: bool,
+    /// Whether even a node that keeps all files fetches it only on demand, such as a layer for another platform.
+    pub is_optional: bool,
 }
 
 /// How a content stays that needs no description for that.
@@ -98,6 +100,8 @@ pub(crate) struct Content {
     /// The number of its descriptions by priority, and of those that name this node.
     descriptions: [u32; Priority::ALL.len()],
     targeted: u32,
+    /// The number of those that are not optional.
+    required: u32,
     /// The number of its descriptions by partition.
     partitions: Vec<(Box<str>, u32)>,
 }
@@ -118,6 +122,7 @@ impl Content {
         let add = |count: &mut u32, counts: bool| *count = count.saturating_add_signed(change * i32::from(counts));
         add(&mut self.descriptions[described.priority as usize], true);
         add(&mut self.targeted, described.is_target);
+        add(&mut self.required, !described.is_optional);
         add(&mut self.leftovers, described.is_leftover);
         let partition = partition_of(FILE_COLLECTION, name);
         match self.partitions.binary_search_by(|(other, _)| (**other).cmp(partition)) {
@@ -180,7 +185,12 @@ impl Content {
     }
 
     pub(crate) fn is_wanted(&self, mode: Mode) -> bool {
-        self.is_described() && (mode == Mode::All || self.targeted > 0 || self.is_asked_for())
+        self.is_described() && (mode == Mode::All && self.required > 0 || self.targeted > 0 || self.is_asked_for())
+    }
+
+    /// Whether this node keeps all files, but fetches this content only on demand. Its neighbours do not know that.
+    pub(crate) fn is_skipped(&self, mode: Mode) -> bool {
+        mode == Mode::All && self.required == 0
     }
 
     fn is_kept(&self, mode: Mode) -> bool {
@@ -215,6 +225,7 @@ struct Described {
     priority: Priority,
     is_target: bool,
     is_leftover: bool,
+    is_optional: bool,
 }
 
 #[derive(Debug)]
@@ -313,6 +324,7 @@ impl Catalog {
             touched: now,
             descriptions: Default::default(),
             targeted: 0,
+            required: 0,
             partitions: Vec::new(),
         });
         content.touched = now;
@@ -322,8 +334,8 @@ impl Catalog {
 
     /// The file `name` is new, has changed, or is gone.
     pub(crate) fn describe(&mut self, name: &str, claims: impl IntoIterator<Item = Claim>, now: Duration) {
-        let describe = |Claim { spec, priority, is_target, is_leftover }| {
-            (spec, Described { id: spec.id(), priority, is_target, is_leftover })
+        let describe = |Claim { spec, priority, is_target, is_leftover, is_optional }| {
+            (spec, Described { id: spec.id(), priority, is_target, is_leftover, is_optional })
         };
         let (specs, after): (Vec<_>, Vec<_>) = claims.into_iter().map(describe).unzip();
         if self.names.get(name).map_or(&[][..], |before| before) == after {

@@ -105,6 +105,9 @@ pub(crate) struct Image {
     /// Whether a pin stays until it is deleted, and not only as long as its subject.
     #[serde(default, rename = "pinned", skip_serializing_if = "Not::not")]
     pub(crate) is_pinned: bool,
+    /// Whether it is a referrer that was removed with its subject, and counts only if that still exists.
+    #[serde(default, rename = "collected", skip_serializing_if = "Not::not")]
+    pub(crate) is_collected: bool,
 }
 
 /// One blob of an image. The fields are those of a [`Description`].
@@ -205,6 +208,11 @@ impl Description {
             return Err(invalid("size is over the limit"));
         }
         Ok(description)
+    }
+
+    /// Whether it is a referrer that a prune or a delete has removed together with its subject.
+    pub fn is_collected(&self) -> bool {
+        self.image.as_ref().is_some_and(|image| image.is_collected)
     }
 
     /// Its own content, and those of its image if it is a tag or a pin.

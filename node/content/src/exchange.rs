@@ -196,6 +196,11 @@ impl Exchange {
                 if neighbour.wants.len() > MAX_WANTS {
                     return Err(Violation("too many wants"));
                 }
+                // It has found no source nearby, and expects this node to fetch everything.
+                let content = self.catalog.get(id).filter(|it| it.is_skipped(self.catalog.mode));
+                if hops > 0 && !neighbour.keeps_all && neighbour.may_read(content) {
+                    self.catalog.update(id, |content| content.is_requested = true);
+                }
                 self.on_want(conn, id, is_handoff);
                 self.touch(id);
             }
@@ -318,8 +323,15 @@ impl Exchange {
             Some((distance, !is_under_way, neighbour.conditions.is_thin))
         };
         let is_best = |own| self.neighbours.values().filter_map(rank).all(|other| own <= other);
+        // A neighbour that keeps all files may skip this content too.
+        let may_skip = || {
+            self.catalog.get(id).is_some_and(|content| content.is_skipped(self.catalog.mode))
+                && neighbour.keeps_all
+                && neighbour.asked.get(&id).is_some_and(|asked| asked.hops > 0 && !asked.is_fetch_sent)
+                && self.neighbours.values().chain([neighbour]).all(|other| rank(other).is_none())
+        };
         matches!(self.needs.get(id), Some(Need::Content { .. }))
-            && rank(neighbour).is_some_and(|own| own.1 && is_best(own))
+            && (rank(neighbour).is_some_and(|own| own.1 && is_best(own)) || may_skip())
     }
 
     /// The oldest get of a neighbour.

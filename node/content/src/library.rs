@@ -4,6 +4,7 @@
 //! gets a new version, the node keeps the last complete one until the new one is complete too.
 
 mod changes;
+mod collected;
 mod complete;
 mod index;
 mod lookup;
@@ -12,8 +13,9 @@ mod version;
 pub use changes::{ImageError, ImageOptions, NewImage, Plan, Removal, Write};
 pub use lookup::Listed;
 
-use crate::catalog::{Catalog, Claim, Retention};
+use crate::catalog::{Catalog, Claim, Mode, Retention};
 use crate::description::{Description, Record, View, file_key};
+use collected::Collected;
 use complete::Complete;
 use peat_images::{FOLDER, Repository};
 use peat_node_core::hold::Hold;
@@ -61,6 +63,7 @@ pub(crate) struct Library {
     holders: BTreeMap<BlobKey, Vec<Arc<Known>>>,
     /// The names of referrers by their subject.
     referrers: BTreeSet<(BlobKey, String)>,
+    collected: Collected,
     /// The tags and pins whose referrers this node fetches.
     followed: BTreeSet<String>,
     /// Blobs that were uploaded, and when. No manifest names them yet.
@@ -88,6 +91,7 @@ impl Library {
             repositories,
             holders,
             referrers,
+            collected: Collected::default(),
             followed,
             staged,
             details,
@@ -104,9 +108,9 @@ impl Library {
         self.is_loaded = true;
     }
 
-    /// The names that have a complete version.
+    /// The names that have a complete version, or are collected referrers.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.complete.keys().map(String::as_str)
+        self.complete.keys().chain(self.collected.names()).map(String::as_str)
     }
 
     /// The file `name` is new, has changed, or is gone.
@@ -117,14 +121,17 @@ impl Library {
         catalog: &mut Catalog,
         now: Duration,
     ) {
-        let document = new.map(|(description, written)| Record { name: name.to_owned(), description, written });
+        let mut document = new.map(|(description, written)| Record { name: name.to_owned(), description, written });
+        let mut known = document.clone().filter(|_| name.starts_with(FOLDER)).map(|document| self.read(document));
+        if self.collected.set(name, known.as_deref()).is_some_and(|subject| !self.holders.contains_key(&subject)) {
+            (document, known) = (None, None);
+        }
         if let Some(old) = self.images.remove(name) {
             self.index(&old, false);
             if document.is_none() {
                 self.keep_deleted_referrer(&old, catalog, now);
             }
         }
-        let known = document.clone().filter(|_| name.starts_with(FOLDER)).map(|document| self.read(document));
         let Some(known) = known.filter(|known| known.place.is_some()) else {
             self.followed.remove(name);
             return self.describe_file(name, document.map(|document| document.description), catalog, now);
@@ -135,8 +142,9 @@ impl Library {
         } else {
             // The tag or pin says which blobs of its image this node needs.
             let claim = self.claim(name, &known.document.description);
-            let is_target = claim.is_target && !known.document.description.is_member;
-            catalog.describe(name, [Claim { is_target, ..claim }], now);
+            let is_member = known.document.description.is_member;
+            let (is_target, is_optional) = (claim.is_target && !is_member, is_member && self.skips_platforms(catalog));
+            catalog.describe(name, [Claim { is_target, is_optional, ..claim }], now);
             self.set_complete(name, None, catalog, now);
         }
         self.images.insert(name.to_owned(), known);
@@ -164,9 +172,8 @@ impl Library {
         let names: Vec<_> =
             flipped.into_iter().flat_map(|id| catalog.names_of(id)).filter(is_watched).map(str::to_owned).collect();
         self.dirty.extend(names);
-        while self.is_loaded
-            && let Some(name) = self.dirty.pop_first()
-        {
+        while self.is_loaded && (!self.dirty.is_empty() || self.reconcile_collected(catalog, now)) {
+            let Some(name) = self.dirty.pop_first() else { continue };
             match self.images.get(&name).filter(|known| known.is_reference()).map(|known| self.version_of(known)) {
                 Some(version) => self.reconcile_image(&name, &version, catalog, now),
                 None if catalog.spec_of(&name).is_some_and(|spec| catalog.is_whole(&spec)) => {
@@ -189,8 +196,10 @@ impl Library {
             || subject.is_some_and(|holders| holders.iter().any(is_followed));
         let blobs = version.blobs(&self.rules.platforms);
         let is_fetched = is_target && self.lost_platform(version).is_none();
-        let claims =
-            blobs.map(|(blob, need)| Claim { spec: blob.spec, is_target: is_fetched && need > Need::None, ..claim });
+        let claims = blobs.map(|(blob, need)| {
+            let is_optional = need == Need::None;
+            Claim { spec: blob.spec, is_target: is_fetched && !is_optional, is_optional, ..claim }
+        });
         catalog.describe(name, claims, now);
         let has_changed = if is_target || complete.is_some() {
             self.followed.insert(name.to_owned())
@@ -239,7 +248,13 @@ impl Library {
             priority: description.priority,
             is_target: description.is_for(node_id, endpoint),
             is_leftover,
+            is_optional: false,
         }
+    }
+
+    /// Whether the node keeps all files, but only some platforms of images.
+    fn skips_platforms(&self, catalog: &Catalog) -> bool {
+        catalog.mode == Mode::All && !self.rules.platforms.is_empty()
     }
 
     fn version_of(&self, reference: &Arc<Known>) -> Version {

@@ -34,6 +34,9 @@ pub(super) fn parse(
 /// Empty: all.
 fn platforms(texts: &[String], mode: Option<Mode>) -> Result<Vec<String>, ConfigError> {
     let check = |text| {
+        if text == "native" {
+            return Ok(platform::native());
+        }
         platform::check(text)
             .map(str::to_owned)
             .map_err(|reason| invalid("image-platforms", format!("`{text}` {reason}")))

@@ -59,7 +59,6 @@ impl Query {
             priority: self.get("priority", str::parse)?,
             ttl_secs: self.ttl()?.map(|ttl| ttl.duration().as_secs()),
             is_pinned: self.flag("pin")?,
-            is_forced: self.flag("force")?,
         })
     }
 

@@ -81,7 +81,7 @@ impl World {
         for (number, (node, _)) in self.nodes.iter_mut().enumerate() {
             node.catalog.describe(
                 &spec.id().to_string(),
-                Some(Claim { spec, priority, is_target: false, is_leftover: false }),
+                Some(Claim { spec, priority, is_target: false, is_leftover: false, is_optional: false }),
                 self.now,
             );
             if holders.contains(&number) {
@@ -182,6 +182,27 @@ fn content_takes_one_path_through_nodes_that_did_not_want_it() {
 }
 
 #[test]
+fn stores_that_skip_a_content_fetch_it_only_for_a_node_behind_them() {
+    // A hub, two stores of a site, and a machine.
+    let mut world = World::new(&[Mode::All, Mode::All, Mode::All, Mode::Wanted], &[(0, 1), (1, 2), (2, 3)]);
+    let file = spec(1, 3 * CHUNK_BYTES);
+    world.put(file, Priority::Routine, &[]);
+    for store in [1, 2] {
+        let claim =
+            Claim { spec: file, priority: Priority::Routine, is_target: false, is_leftover: false, is_optional: true };
+        world.nodes[store].0.catalog.describe(&file.id().to_string(), [claim], STEP);
+    }
+    // The hub itself searches far at first.
+    world.run(5);
+    world.nodes[0].0.catalog.update(file.id(), Content::set_put);
+    world.run(10);
+    assert!(world.received.is_empty() && world.state(1, file) == State::Elsewhere);
+    world.request(3, file);
+    world.run(15);
+    assert!(world.state(3, file) == State::Here && world.is_quiet());
+}
+
+#[test]
 fn neighbours_share_the_work_but_a_thin_link_is_spared() {
     let mut world = World::new(&[Mode::All; 4], &[(0, 3), (1, 3)]);
     world.connect(2, 3, Conditions { is_thin: true, ..with(Permissions::ALL) });
@@ -264,7 +285,8 @@ fn site_gets_the_content_of_its_own_partition_only() {
     world.nodes[0].0.set_conditions(conn(1), site);
     let files = [("aurora:a", spec(1, 10)), ("borealis:a", spec(2, 10))];
     for (name, spec) in files {
-        let claim = Claim { spec, priority: Priority::Routine, is_target: false, is_leftover: false };
+        let claim =
+            Claim { spec, priority: Priority::Routine, is_target: false, is_leftover: false, is_optional: false };
         world.nodes.iter_mut().for_each(|(node, _)| node.catalog.describe(name, Some(claim), STEP));
         world.nodes[0].0.catalog.update(spec.id(), Content::set_put);
     }

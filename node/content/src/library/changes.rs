@@ -19,9 +19,7 @@ use std::time::{Duration, SystemTime};
 pub enum ImageError {
     #[error("the mesh has no {0}: see `peat-node image list`")]
     NotFound(Reference),
-    #[error(
-        "{name} was set by {by}, and this node has --protect-tags: change it there, or add --force to `peat-node image`"
-    )]
+    #[error("{name} was set by {by}, and this node has --protect-tags: change it there, or use another tag")]
     Protected { name: Reference, by: String },
     #[error("{name} is a part of {by}: delete that instead")]
     Needed { name: Reference, by: Reference },
@@ -40,8 +38,6 @@ pub struct ImageOptions {
     pub ttl_secs: Option<u64>,
     /// Whether an image that is named by its digest stays until it is deleted.
     pub is_pinned: bool,
-    /// Whether it may replace a tag that another node has set.
-    pub is_forced: bool,
 }
 
 /// An image whose blobs are known.
@@ -97,7 +93,7 @@ impl Library {
         let (by_digest, old) = (name.with_digest(&manifest.sha256.to_string()), self.images.get(&name.file()));
         let is_moved = |old: &Known| old.view().map(|view| view.sha256) != Some(manifest.sha256);
         if let Some(old) = old.filter(|old| is_moved(old) || options.ttl_secs.is_some()) {
-            self.check_is_own(old, options.is_forced)?;
+            self.check_is_own(old)?;
         }
         let old = old.map(|old| &old.document.description);
         let targets = options.targets.clone().or_else(|| Some(old?.targets.clone())).unwrap_or_default();
@@ -120,7 +116,7 @@ impl Library {
             let (key, mut description) = describe(&file, manifest)?;
             let part = |(view, usage): &(View, Usage)| Part::new(&key, view, usage.clone(), &self.holder.cipher);
             let (parts, set_by) = (parts.iter().map(part).collect::<Result<_, _>>()?, self.setter(&file, manifest));
-            description.image = Some(Box::new(Image { parts, set_by, subject, is_pinned }));
+            description.image = Some(Box::new(Image { parts, set_by, subject, is_pinned, is_collected: false }));
             Ok::<_, DescriptionError>(Write { name: file, description: Some(description) })
         };
         let mut references = Vec::new();
@@ -137,7 +133,7 @@ impl Library {
     }
 
     /// Deletes a tag, or an image with its tags. `cascades`: also what nothing needs any more after that.
-    pub(crate) fn plan_delete(&self, name: &Reference, cascades: bool, is_forced: bool) -> Result<Removal, ImageError> {
+    pub(crate) fn plan_delete(&self, name: &Reference, cascades: bool) -> Result<Removal, ImageError> {
         let (mut selection, lacks) = (Selection::default(), || ImageError::NotFound(name.clone()));
         if let Some(image) = digest_of(name).map(|digest| (name.repository.clone(), digest)) {
             if let Some(other) = self.references_with(&image).find(|known| known.image().as_ref() != Some(&image)) {
@@ -156,7 +152,7 @@ impl Library {
             selection.images.extend(image.filter(|image| cascades && is_last(image)));
         }
         let selected = self.selected(&selection);
-        selected.iter().filter(|known| known.is_reference()).try_for_each(|it| self.check_is_own(it, is_forced))?;
+        selected.iter().filter(|known| known.is_reference()).try_for_each(|it| self.check_is_own(it))?;
         if selected.is_empty() {
             return Err(lacks());
         }
@@ -166,13 +162,17 @@ impl Library {
             selection.tags.extend(after.tags.difference(&before.tags).cloned());
             selection.images.extend(after.images.difference(&before.images).cloned());
         }
-        Ok(self.removal(&selection))
+        Ok(self.removal(&selection, Some(name)))
     }
 
     /// Deletes the images of a repository that nothing needs, and that were written before `limit`.
     pub(crate) fn plan_prune(&self, repository: &Repository, limit: SystemTime) -> Removal {
         let is_young = |known: &Known| known.document.written > limit;
-        self.removal(&self.garbage(repository, &Selection::default(), is_young))
+        let mut removal = self.removal(&self.garbage(repository, &Selection::default(), is_young), None);
+        removal
+            .plan
+            .insert(0, self.long_collected(limit).map(|it| Write { name: it.clone(), description: None }).collect());
+        removal
     }
 
     /// The images, and the tags of signatures, that no tag or pin leads to when those in `without` are gone.
@@ -212,14 +212,23 @@ impl Library {
             .collect()
     }
 
-    fn removal(&self, selection: &Selection) -> Removal {
+    /// `named`: what the caller has named. Other referrers go only because their subject does.
+    fn removal(&self, selection: &Selection, named: Option<&Reference>) -> Removal {
         let selected = self.selected(selection);
         let names: BTreeSet<_> = selected.iter().map(|known| known.name()).collect();
         let blobs: BTreeMap<_, _> = selected.iter().flat_map(|known| known.views()).collect();
         let is_freed = |key| self.holders.get(key).into_iter().flatten().all(|known| names.contains(known.name()));
+        let withdrawn = named.and_then(|name| digest_of(name).or_else(|| Some(self.newest(&name.file())?.sha256)));
+        let mark = |known: &Known| {
+            let is_withdrawn = known.view().is_some_and(|view| Some(view.sha256) == withdrawn);
+            let mut description =
+                known.subject().filter(|_| !is_withdrawn).map(|_| known.document.description.clone())?;
+            description.image.as_mut()?.is_collected = true;
+            Some(description)
+        };
         let deletes = |is_reference| {
             let group = selected.iter().filter(|known| known.is_reference() == is_reference);
-            group.map(|known| Write { name: known.name().to_owned(), description: None }).collect()
+            group.map(|known| Write { name: known.name().to_owned(), description: mark(known) }).collect()
         };
         let names_of = selected.iter().filter_map(|known| Some(known.place.as_ref()?.1.clone()));
         Removal {
@@ -238,10 +247,10 @@ impl Library {
             .clone()
     }
 
-    fn check_is_own(&self, reference: &Known, is_forced: bool) -> Result<(), ImageError> {
+    fn check_is_own(&self, reference: &Known) -> Result<(), ImageError> {
         let by = reference.document.description.image.as_ref().map(|image| &image.set_by);
         match &reference.place {
-            Some((_, name)) if self.rules.protects_tags && !is_forced && by != Some(&self.holder.node_id) => {
+            Some((_, name)) if self.rules.protects_tags && by != Some(&self.holder.node_id) => {
                 let by = by.map_or_else(|| "an earlier release".to_owned(), |node| format!("the node {node}"));
                 Err(ImageError::Protected { name: name.clone(), by })
             }
@@ -251,7 +260,10 @@ impl Library {
 
     /// Whether a write has arrived here.
     pub(crate) fn has(&self, Write { name, description }: &Write) -> bool {
-        self.images.get(name).map(|known| &known.document.description) == description.as_ref()
+        match self.images.get(name) {
+            Some(known) => Some(&known.document.description) == description.as_ref(),
+            None => description.as_ref().is_none_or(Description::is_collected),
+        }
     }
 }
 

@@ -34,6 +34,9 @@ impl Library {
             } else if let Some(at) = holders.iter().position(|other| Arc::ptr_eq(other, known)) {
                 holders.swap_remove(at);
             }
+            if holders.len() == usize::from(is_added) {
+                self.collected.touch(&key);
+            }
             if holders.is_empty() {
                 self.holders.remove(&key);
             }

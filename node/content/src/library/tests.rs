@@ -152,7 +152,7 @@ impl Node {
     }
 
     fn delete(&mut self, name: &str, cascades: bool, now: Duration) {
-        let removal = self.library.plan_delete(&name.parse().unwrap(), cascades, false);
+        let removal = self.library.plan_delete(&name.parse().unwrap(), cascades);
         self.apply(removal.map(|removal| removal.plan).unwrap_or_default(), now);
     }
 
@@ -337,6 +337,45 @@ fn tag_survives_the_concurrent_delete_of_its_image_and_brings_its_platform_and_s
     office.pass_time(at(20_000));
     ship.sync(&office, at(20_001));
     assert_eq!((ship.pull("app:stable"), ship.numbers()), (Some(1), [1, 51, 151, 201].into()));
+}
+
+#[test]
+fn signature_survives_the_concurrent_prune_of_its_image_and_goes_with_its_last_tag() {
+    for (tagged, pruned) in [(3, 4), (4, 3)] {
+        let [mut hub, mut office, mut ship] = [0, 1, 2].map(Node::new);
+        [image("app:1", 1, to_all()), signature(1)].iter().for_each(|image| hub.put(image, at(1)));
+        office.sync(&hub, at(2));
+        office.put(&image("app:stable", 1, to_all()), at(tagged));
+        hub.delete("app:1", false, at(pruned));
+        hub.prune(at(pruned));
+        hub.restart(at(10));
+        hub.pass_time(at(9000));
+        assert_eq!(hub.numbers(), BTreeSet::new());
+        office.sync(&hub, at(9001));
+        office.restart(at(9002));
+        office.pass_time(at(20_000));
+        hub.sync(&office, at(20_001));
+        ship.sync(&hub, at(20_002));
+        assert_eq!((ship.pull("app:stable"), ship.numbers()), (Some(1), [1, 51, 151, 201].into()));
+        assert_eq!(ship.library.referrers(("app".parse().unwrap(), Hash([1; 32]))).len(), 1);
+        hub.delete("app:stable", true, at(20_003));
+        hub.pass_time(at(30_000));
+        hub.prune(at(400 * 86_400));
+        assert!(hub.numbers().is_empty() && hub.rows.values().all(|(_, description)| description.is_none()));
+    }
+}
+
+#[test]
+fn node_that_keeps_all_files_fetches_only_its_platforms() {
+    let (mut hub, mut store) = (Node::new(0), Node::new(2));
+    store.catalog.mode = Mode::All;
+    [image("app:1", 1, ImageOptions::default()), signature(1)].iter().for_each(|image| hub.put(image, at(1)));
+    let mut members = hub.rows.clone();
+    members.retain(|_, (_, description)| description.as_ref().is_some_and(|it| it.is_member));
+    members.into_iter().for_each(|(name, (written, description))| store.merge(name, written, description, at(2)));
+    assert_eq!(store.wanted_from(&hub), []);
+    store.sync(&hub, at(3));
+    assert_eq!((store.pull("app:1"), store.numbers()), (Some(1), [1, 51, 151, 201].into()));
 }
 
 #[test]

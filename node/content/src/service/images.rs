@@ -123,8 +123,8 @@ impl Contents {
     ///
     /// # Errors
     /// [`ImageError`].
-    pub fn plan_delete(&self, name: &Reference, cascades: bool, is_forced: bool) -> Result<Removal, ImageError> {
-        self.with_state(|it, _| it.library.plan_delete(name, cascades, is_forced))
+    pub fn plan_delete(&self, name: &Reference, cascades: bool) -> Result<Removal, ImageError> {
+        self.with_state(|it, _| it.library.plan_delete(name, cascades))
     }
 
     /// The writes that delete the images of a repository which nothing needs, and which were written before `limit`.

@@ -167,7 +167,10 @@ impl NodeHandle {
             while let Some(position) = rest.take().filter(|_| files.len() < limit) {
                 let scan = node.scan(&position, |found| {
                     let file = |key: Key| (key.clone(), node.read_file(&key, found.json));
-                    files.extend(Key::decode(found.key).map(file));
+                    let is_collected = |file: &File| file.description.is_collected();
+                    files.extend(
+                        Key::decode(found.key).ok().map(file).filter(|(_, it)| !it.as_ref().is_ok_and(is_collected)),
+                    );
                     if files.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
                 })?;
                 rest = scan.rest;

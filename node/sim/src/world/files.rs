@@ -103,6 +103,7 @@ impl World {
                     priority: Priority::Routine,
                     is_target: false,
                     is_leftover: !here.hold.has(key),
+                    is_optional: false,
                 };
                 files.contents.describe(key.doc_id(), is_stored.then_some(claim));
             }

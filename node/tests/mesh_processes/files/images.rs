@@ -134,6 +134,7 @@ async fn layer_is_sent_while_it_arrives() {
 async fn site_fetches_only_its_platform_and_keeps_it_when_another_tag_expires() {
     let hub = node("all", &[], &[]).await;
     let ship = node("wanted", &[&hub], &["--image-platforms", "linux/arm64"]).await;
+    let store = node("all", &[&hub], &["--image-platforms", "linux/arm64"]).await;
     let images = [("amd64", 3), ("arm64", 1)].map(|(architecture, chunks)| {
         let mut image = manifest(&hub, &content(chunks * CHUNK, 1));
         image["platform"] = json!({ "os": "linux", "architecture": architecture });
@@ -149,14 +150,17 @@ async fn site_fetches_only_its_platform_and_keeps_it_when_another_tag_expires() 
     wait_until("the expiry", async || list(&hub).len() == 1).await;
     let listed = wait_for_image(&ship, |image| image["name"] == "app:1.0" && image["state"] == "here").await;
     assert_eq!(listed["platforms"], json!(["linux/amd64", "linux/arm64"]));
-    let largest = stored(&ship).iter().map(|path| path.metadata().unwrap().len() as usize).max().unwrap();
-    assert!((CHUNK..2 * CHUNK).contains(&largest) && hub.list("peat.files").await.len() == 7, "{largest}");
+    wait_for_image(&store, |image| image["name"] == "app:1.0" && image["state"] == "here").await;
+    for node in [&ship, &store] {
+        let largest = stored(node).iter().map(|path| path.metadata().unwrap().len() as usize).max().unwrap();
+        assert!((CHUNK..2 * CHUNK).contains(&largest) && hub.list("peat.files").await.len() == 7, "{largest}");
+    }
     run(&mut image(&hub, &["delete", "app:1.0"]));
     assert_eq!(hub.list("peat.files").await, [""; 0]);
 }
 
 #[tokio::test]
-async fn node_with_protected_tags_moves_only_its_own_unless_it_is_forced() {
+async fn node_with_protected_tags_moves_only_its_own() {
     let hub = node("all", &[], &["--node-id", "harbour"]).await;
     let ship = node("wanted", &[&hub], &["--protect-tags"]).await;
     run(&mut put_image(&hub, &manifest(&hub, b"release"), &["app:stable"]));
@@ -173,8 +177,8 @@ async fn node_with_protected_tags_moves_only_its_own_unless_it_is_forced() {
     ] {
         assert!(refusal(command).contains("app:stable was set by the node harbour"));
     }
-    run(&mut put_image(&ship, &trials[0], &["app:stable", "--force"]));
-    wait_for_image(&hub, |image| image["name"] == "app:stable" && image["digest"] == trials[0]["digest"]).await;
+    wait_for_image(&hub, |image| image["name"] == "app:own" && image["digest"] == trials[1]["digest"]).await;
+    assert!(list(&hub).iter().any(|image| image["name"] == "app:stable" && image["digest"] == release));
 }
 
 #[tokio::test]

@@ -752,3 +752,20 @@ fn pods_learn_the_limit_of_their_volume_and_stores_keep_all_files() {
         );
     }
 }
+
+#[test]
+fn only_the_stores_of_a_production_site_skip_other_platforms() {
+    let own = "sidecar: {env: [{name: PEAT_NODE_IMAGE_PLATFORMS, value: all}]}";
+    for (spec, expected) in [
+        ("profile: Production, join: {invitationSecretName: hub}".to_owned(), Some("native")),
+        (format!("profile: Production, join: {{invitationSecretName: hub}}, {own}"), Some("all")),
+        ("profile: Production".to_owned(), None),
+        ("join: {invitationSecretName: hub}".to_owned(), None),
+    ] {
+        let text = format!("{{metadata: {{name: a, namespace: b, uid: a-0000-uid}}, spec: {{{spec}}}}}");
+        let (mesh, config) = (validate(&serde_yaml::from_str(&text).unwrap()).unwrap(), config());
+        let variables = SidecarTemplate::for_store(&mesh, &config, 1).unwrap().0.env.unwrap();
+        let platforms = variables.into_iter().find(|var| var.name == "PEAT_NODE_IMAGE_PLATFORMS");
+        assert_eq!(platforms.and_then(|var| var.value).as_deref(), expected, "{spec}");
+    }
+}

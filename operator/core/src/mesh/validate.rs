@@ -260,7 +260,8 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
         .ok()
         .filter(|k| (1..=16).contains(k))
         .ok_or(ValidateError::PeersPerNode(discovery.peers_per_node))?;
-    let sidecar_spec = &if mesh.spec.is_production() { for_production(sidecar_spec) } else { sidecar_spec.clone() };
+    let sidecar_spec =
+        &if mesh.spec.is_production() { for_production(sidecar_spec, join.is_some()) } else { sidecar_spec.clone() };
     let sidecar = parse_sidecar(sidecar_spec)?;
     Ok(ValidatedMesh {
         key: NamespacedName { namespace, name },
@@ -286,11 +287,14 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
 }
 
 /// Adds what the profile sets, where `spec` does not.
-fn for_production(spec: &SidecarSpec) -> SidecarSpec {
+fn for_production(spec: &SidecarSpec, is_site: bool) -> SidecarSpec {
     let mut spec = spec.clone();
     spec.first_sync_timeout.get_or_insert_with(|| "24h".to_owned());
     let merging = (env::LATEST_COLLECTIONS, peat_crds::names::REPLACED_WHOLE);
-    for (name, value) in [(env::FILES, "wanted"), (env::FIRST_SYNC_WITHOUT_HUB, "true"), merging] {
+    let platforms = is_site.then_some((env::IMAGE_PLATFORMS, "native"));
+    for (name, value) in
+        [(env::FILES, "wanted"), (env::FIRST_SYNC_WITHOUT_HUB, "true"), merging].into_iter().chain(platforms)
+    {
         if spec.env.iter().all(|var| var.name != name) {
             spec.env.push(mesh::EnvVar { name: name.to_owned(), value: value.to_owned(), value_from: None });
         }

@@ -123,7 +123,7 @@ impl Call<'_> {
     ) -> Result<Reply, Refused> {
         let (name, mut from, mut options) = (place.image(version)?, place.repository.clone(), ImageOptions::default());
         if self.is_own {
-            let query = Query::parse(self.query(), &["priority", "to", "ttl", "pin", "force", "from"])?;
+            let query = Query::parse(self.query(), &["priority", "to", "ttl", "pin", "from"])?;
             options = query.image_options()?;
             from = self.parameter("from").map_or(Ok(from), |name| repository(&name))?;
         }
@@ -149,9 +149,8 @@ impl Call<'_> {
     }
 
     pub(super) async fn delete_manifest(&self, place: &Place<'_>, version: &str) -> Result<Reply, Refused> {
-        let is_forced = self.is_own && Query::parse(self.query(), &["force"])?.flag("force")?;
         self.check_may_write().await?;
-        let removal = self.contents.plan_delete(&place.image(version)?, self.is_own, is_forced)?;
+        let removal = self.contents.plan_delete(&place.image(version)?, self.is_own)?;
         self.api.node.apply(&removal.plan).await?;
         Ok(if self.is_own { json(&images::removed([removal]))? } else { status(StatusCode::ACCEPTED) })
     }

@@ -20,13 +20,13 @@ const SHORT: usize = 12;
 
 pub(in crate::commands) async fn run(command: ImageCommand<ClientArgs>) -> Result<(), CommandError> {
     match command {
-        ImageCommand::Put { archive, name, send, force, api } => put::archive(archive, name, &send, force, &api).await,
-        ImageCommand::Tag { source, name, send, force, api } => put::tag(&source, name, &send, force, &api).await,
+        ImageCommand::Put { archive, name, send, api } => put::archive(archive, name, &send, &api).await,
+        ImageCommand::Tag { source, name, send, api } => put::tag(&source, name, &send, &api).await,
         ImageCommand::List { api } => list(&api).await,
-        ImageCommand::Delete { names, force, api } => {
+        ImageCommand::Delete { names, api } => {
             let client = connect(&api)?;
             for name in names {
-                delete(&client, &name, force).await?;
+                delete(&client, &name).await?;
                 Printer::new(api.output).line(&format!("deleted {name}"), || json!({ "name": name.to_string() }))?;
             }
             Ok(())
@@ -88,10 +88,10 @@ async fn resolve(client: &Client, name: &Reference) -> Result<Reference, Command
     }
 }
 
-async fn delete(client: &Client, name: &Reference, force: bool) -> Result<(), CommandError> {
+async fn delete(client: &Client, name: &Reference) -> Result<(), CommandError> {
     let name = resolve(client, name).await?;
     let (text, before) = (name.to_string(), client.list_images(Some(name.repository.as_str())).await?);
-    let Removed { mut tags, images, .. } = match client.delete_image(&text, force).await {
+    let Removed { mut tags, images, .. } = match client.delete_image(&text).await {
         Err(error) if error.code == connectrpc::ErrorCode::NotFound => return Err(CommandError::Failed(error.message)),
         removed => removed?,
     };

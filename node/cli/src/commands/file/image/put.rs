@@ -15,16 +15,15 @@ use std::collections::BTreeSet;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
-fn options(send: &SendArgs, force: bool) -> ImageOptions {
+fn options(send: &SendArgs) -> ImageOptions {
     let (targets, priority) = (Some(send.to.clone()).filter(|to| !to.is_empty()), send.priority.clone());
-    ImageOptions { targets, priority, ttl_secs: send.ttl, pin: true, force, from: None }
+    ImageOptions { targets, priority, ttl_secs: send.ttl, pin: true, from: None }
 }
 
 pub(super) async fn archive(
     path: PathBuf,
     name: Option<Reference>,
     send: &SendArgs,
-    force: bool,
     api: &ClientArgs,
 ) -> Result<(), CommandError> {
     let client = connect(api)?;
@@ -51,10 +50,10 @@ pub(super) async fn archive(
             let tag = attachment.tag.clone().map(Version::Tag).filter(|tag| tag.subject().is_some());
             let version = tag.unwrap_or_else(|| Version::Digest(attachment.manifest.sha256.clone()));
             let name = Reference { repository: name.repository.clone(), version };
-            let options = ImageOptions { priority: send.priority.clone(), force, ..ImageOptions::default() };
+            let options = ImageOptions { priority: send.priority.clone(), ..ImageOptions::default() };
             client.put_manifest(&name.to_string(), upload(&client, &name, attachment).await?, &options).await?;
         }
-        set(&client, name, upload(&client, name, image).await?, &options(send, force)).await?;
+        set(&client, name, upload(&client, name, image).await?, &options(send)).await?;
         if !image.lacks.is_empty() {
             note(&format!("the archive lacks these platforms of {name}: {}", image.lacks.join(", ")));
         }
@@ -70,7 +69,6 @@ pub(super) async fn tag(
     source: &Reference,
     name: Option<Reference>,
     send: &SendArgs,
-    force: bool,
     api: &ClientArgs,
 ) -> Result<(), CommandError> {
     let client = connect(api)?;
@@ -79,8 +77,8 @@ pub(super) async fn tag(
     let hash = hash_of(&manifest);
     check_digest(&name, &hash)?;
     warn_of_targets(&client, &send.to, [&*format!("{FOLDER}…")].into_iter()).await;
-    let options = ImageOptions { from: Some(source.repository.to_string()), ..options(send, force) };
-    copy_attachments(&client, &source.repository, &manifest, &name.repository, force).await?;
+    let options = ImageOptions { from: Some(source.repository.to_string()), ..options(send) };
+    copy_attachments(&client, &source.repository, &manifest, &name.repository).await?;
     set(&client, &name, manifest, &options).await?;
     if find(&client, &name).await?.is_some_and(|image| image.state != "here") {
         note("this node does not have all of the image, so the name works only as long as another node has");
@@ -95,10 +93,9 @@ async fn copy_attachments(
     source: &Repository,
     manifest: &Manifest,
     to: &Repository,
-    force: bool,
 ) -> Result<(), CommandError> {
     let from = source.as_str();
-    let options = ImageOptions { from: Some(from.to_owned()), force, ..ImageOptions::default() };
+    let options = ImageOptions { from: Some(from.to_owned()), ..ImageOptions::default() };
     let listed = client.list_images(Some(from)).await?;
     let tags: Vec<_> = listed.iter().filter_map(|it| it.name.parse::<Reference>().ok()).map(|it| it.version).collect();
     let named_in = |manifest: &Manifest| {
