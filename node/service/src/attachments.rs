@@ -41,7 +41,8 @@ pub fn start(
 ) {
     if let Some(folder) = config.inbox.clone() {
         let (node, node_id, interval) = (node.clone(), node_id.to_owned(), config.inbox_interval);
-        let folders = Folders { inbox: folder, contents: data_dir.join(peat_content::FOLDER) };
+        let (contents, journal) = (data_dir.join(peat_content::FOLDER), data_dir.join("inbox-last"));
+        let folders = Folders { inbox: folder, contents, journal };
         spawn("inbox", stop, move || inbox::run(node.clone(), node_id.clone(), folders.clone(), interval));
     }
     let Some(sender) = sender else { return };

@@ -10,7 +10,7 @@ use nix::sys::statvfs::statvfs;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
@@ -25,6 +25,8 @@ const TEMPORARY: &str = ".peat-";
 pub(super) struct Folders {
     pub(super) inbox: PathBuf,
     pub(super) contents: PathBuf,
+    /// The file with the id of the last distribution that was about to get its name in the inbox.
+    pub(super) journal: PathBuf,
 }
 
 impl Folders {
@@ -39,18 +41,30 @@ impl Folders {
         both.is_some_and(|(inbox, contents)| inbox.0 == contents.0 || inbox.1.abs_diff(contents.1) < 1 << 20)
     }
 
-    /// Removes the incomplete files that a killed node has left in the inbox.
-    pub(super) fn remove_temporaries(&self) {
+    /// Removes the incomplete files that a killed node has left in the inbox. Returns the id of the last distribution
+    /// that was delivered: it may lack its receipt, and an application may have taken the file meanwhile.
+    pub(super) fn recover(&self) -> Option<String> {
+        let mut last = fs::read_to_string(&self.journal).ok().map(|id| id.trim_end().to_owned());
         let mut folders = vec![self.inbox.clone()];
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
                 if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                     folders.push(entry.path());
-                } else if entry.file_name().to_string_lossy().strip_prefix(TEMPORARY).is_some_and(is_distribution_id) {
+                } else if let Some(id) = entry.file_name().to_string_lossy().strip_prefix(TEMPORARY)
+                    && is_distribution_id(id)
+                    && (last.take_if(|last| last == id).is_none() || self.record("").is_ok())
+                {
                     let _ = fs::remove_file(entry.path());
                 }
             }
         }
+        last
+    }
+
+    /// Overwrites the journal in place, which needs no space on a disk that has filled up since.
+    fn record(&self, id: &str) -> io::Result<()> {
+        let mut file = File::options().create(true).write(true).truncate(false).open(&self.journal)?;
+        file.write_all(format!("{id:128}").as_bytes()).and_then(|()| file.sync_data())
     }
 }
 
@@ -68,8 +82,8 @@ pub(super) fn open_below(root: &Path, path: &str) -> io::Result<File> {
 pub(super) struct Place {
     folder: File,
     name: OsString,
-    /// The name of the file until it is whole.
-    temporary: String,
+    /// That of its distribution, which names the file until it is whole.
+    id: String,
 }
 
 impl Place {
@@ -80,7 +94,7 @@ impl Place {
         if openat(&folder, name, FLAGS | OFlag::O_DIRECTORY, Mode::empty()).is_ok() {
             return Err(io::Error::other("a directory has its name: move that out of the inbox"));
         }
-        Ok(Self { folder, name: name.to_owned(), temporary: format!("{TEMPORARY}{id}") })
+        Ok(Self { folder, name: name.to_owned(), id: id.to_owned() })
     }
 
     /// The file that is there now.
@@ -89,16 +103,31 @@ impl Place {
     }
 
     /// Replaces what is there by the `size` bytes that `fill` writes, at once and durably.
-    pub(super) fn write(&self, size: u64, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
-        let temporary = self.temporary.as_str();
+    ///
+    /// Once the journal has its id, only the temporary file shows that it was not delivered.
+    pub(super) fn write(
+        &self,
+        folders: &Folders,
+        size: u64,
+        fill: impl FnOnce(&mut File) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let temporary = &*format!("{TEMPORARY}{}", self.id);
         let remove = || unlinkat(&self.folder, temporary, UnlinkatFlags::NoRemoveDir);
         // A node that was killed may have left one.
         let _ = remove();
         let flags = FLAGS | OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL;
         let mut file = File::from(openat(&self.folder, temporary, flags, Mode::from_bits_truncate(0o666))?);
         let written = allocate(&file, size).and_then(|()| fill(&mut file)).and_then(|()| file.sync_all());
-        let renamed = written.and_then(|()| Ok(renameat(&self.folder, temporary, &self.folder, &*self.name)?));
-        renamed.inspect_err(|_| _ = remove())?;
+        written.and_then(|()| self.folder.sync_all()).inspect_err(|_| _ = remove())?;
+        let renamed =
+            folders.record(&self.id).and_then(|()| Ok(renameat(&self.folder, temporary, &self.folder, &*self.name)?));
+        // Without a journal, nothing says that it was delivered.
+        let is_cleared = || {
+            folders.record("").is_ok()
+                || fs::read(&folders.journal).is_ok_and(|id| id.is_empty())
+                || !folders.journal.exists()
+        };
+        renamed.inspect_err(|_| _ = is_cleared().then(remove))?;
         self.folder.sync_all()
     }
 }
@@ -141,4 +170,25 @@ fn exists(error: Errno) -> Result<bool, Errno> {
 fn open_regular(folder: &File, name: &OsStr) -> io::Result<File> {
     let file = File::from(openat(folder, name, FLAGS, Mode::empty())?);
     if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is not a regular file")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_counts_as_delivered_once_it_has_had_its_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let [inbox, contents, journal] = ["inbox", "files", "journal"].map(|name| folder.path().join(name));
+        let (folders, id) = (Folders { inbox, contents, journal }, "0123456789-0123456789abcdef");
+        assert!(is_distribution_id(id));
+        Place::new(&folders.inbox, "a/b", id).unwrap().write(&folders, 1, |file| file.write_all(b"x")).unwrap();
+        let taken = folder.path().join("taken");
+        fs::rename(folders.inbox.join("a/b"), &taken).unwrap();
+        assert_eq!(folders.recover().as_deref(), Some(id));
+        // As after a kill just before the rename.
+        fs::rename(taken, folders.inbox.join(format!("a/{TEMPORARY}{id}"))).unwrap();
+        assert_eq!([folders.recover(), folders.recover()].map(|last| last.as_deref() == Some(id)), [false; 2]);
+        assert_eq!(fs::read_dir(folders.inbox.join("a")).unwrap().count(), 0);
+    }
 }

@@ -91,12 +91,17 @@ pub(super) async fn run(
         warn!(%error, %folder, "cannot create --attachment-inbox: deliveries fail until it exists");
     }
     let cleaned = folders.clone();
-    spawn_blocking(move || cleaned.remove_temporaries()).await.map_err(|_| HandleError::Stopped)?;
+    let last = spawn_blocking(move || cleaned.recover()).await.map_err(|_| HandleError::Stopped)?;
     let (endpoint, mut events) = (node.status().endpoint.to_string(), follow(&node)?);
     let (offers, receipts, fetched_by_others) = Default::default();
     let mut inbox = Inbox { node, node_id, endpoint, folders, offers, receipts, fetched_by_others };
     while let FeedEvent::Change(change) = events.try_next().await?.ok_or(HandleError::Stopped)? {
         inbox.apply(change);
+    }
+    if let Some((id, offer)) = last.and_then(|id| inbox.offers.get_key_value(&id)).filter(|(id, _)| !inbox.is_done(id))
+    {
+        let (id, receipt) = (id.clone(), Receipt::new(&inbox.node_id, Status::Completed, offer.content.size));
+        inbox.store(&id, receipt).await?;
     }
     let [mut polls, mut trims, mut announcements] = [period, TRIM_INTERVAL, ANNOUNCE_INTERVAL].map(interval);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -340,6 +345,7 @@ impl Inbox {
                 return Err(Failure::SharedDisk);
             }
         }
+        let folders = self.folders.clone();
         let (mut reader, runtime) = (Reader::new(lease, view, 0..size), Handle::current());
         let copy = move |file: &mut std::fs::File| {
             while let Some(bytes) = runtime.block_on(reader.next())? {
@@ -347,7 +353,7 @@ impl Inbox {
             }
             Ok(())
         };
-        blocking(move || place()?.write(size, copy)).await?;
+        blocking(move || place()?.write(&folders, size, copy)).await?;
         Ok((Status::Completed, size))
     }
 }
