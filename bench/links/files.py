@@ -1,11 +1,15 @@
-"""The cases with a file. They count from the start of its put until host B has it whole."""
+"""The cases with a file or an image. They count from the start of its put until host B has it whole."""
 
+import hashlib
+import json
 import math
 import os
 import statistics
 import time
+from pathlib import Path
 
 from cases import Figures
+from nodes import Peat
 from steps import Meter, connect
 from system import System, in_background, wait_until
 
@@ -55,3 +59,44 @@ def file(pair: System, seconds: int) -> Figures:
 def huge_file(pair: System, seconds: int) -> Figures:
     """A file of 2 GiB."""
     return _transfer(pair, seconds, 2048 * _MIB)
+
+
+def _layout(folder: Path, layers: list[bytes]) -> str:
+    """Writes an OCI layout with one image, and returns its digest."""
+
+    def blob(media_type: str, content: bytes) -> dict[str, object]:
+        digest = hashlib.sha256(content).hexdigest()
+        (folder / "blobs/sha256" / digest).write_bytes(content)
+        return {"mediaType": f"application/vnd.oci.image.{media_type}", "digest": f"sha256:{digest}", "size": len(content)}
+
+    (folder / "blobs/sha256").mkdir(parents=True, exist_ok=True)
+    config = {"os": "linux", "architecture": "amd64", "id": hashlib.sha256(layers[-1]).hexdigest()}
+    image = {"schemaVersion": 2, "config": blob("config.v1+json", json.dumps(config).encode())}
+    image["layers"] = [blob("layer.v1.tar+gzip", layer) for layer in layers]
+    manifest = blob("manifest.v1+json", json.dumps(image).encode())
+    (folder / "index.json").write_text(json.dumps({"manifests": [manifest]}))
+    return str(manifest["digest"])
+
+
+def image(pair: System, seconds: int) -> Figures:
+    """An update that changes the last of ten layers, each of 20 kB. Bytes are those beyond that layer."""
+    assert isinstance(pair, Peat)
+    pair.flags, size = ["--files", "all"], 20_000
+    connect(pair, seconds)
+    base = [os.urandom(size) for _ in range(9)]
+
+    def deliver() -> None:
+        digest = _layout(pair.folder / "layout", [*base, os.urandom(size)])
+        pair.run(pair.nodes[0], "image", "put", pair.folder / "layout", "app:1")
+
+        def has_arrived() -> bool:
+            images = map(json.loads, pair.run(pair.nodes[1], "image", "list", "-o", "json").splitlines())
+            return any(found["digest"] == digest and found["state"] == "here" for found in images)
+
+        if math.isinf(wait_until(has_arrived, seconds, pause=0.5)):
+            raise RuntimeError("the image has not arrived")
+
+    deliver()
+    meter = Meter(pair)
+    deliver()
+    return {"s": meter.seconds(), "kB": meter.kilobytes() - size / 1000}

@@ -128,10 +128,14 @@ class Peat(System):
     def merge(self, collection: str, patches: Mapping[str, Document]) -> None:
         self.nodes[0].edit(collection, patches, "mergeJson")
 
+    def run(self, node: Node, *args: str | Path) -> str:
+        """The output of a command for a node."""
+        command = [node.program, *args, f"--api=http://127.0.0.1:{_API + node.number}"]
+        with node.host.entered():
+            return subprocess.run(command, env={}, check=True, capture_output=True, text=True).stdout
+
     def put_file(self, path: Path) -> None:
-        command = [self.programs.node, "file", "put", path, f"--api=http://127.0.0.1:{_API}"]
-        with self.link.a.entered():
-            subprocess.run(command, env={}, check=True, capture_output=True)
+        self.run(self.nodes[0], "file", "put", path)
 
     def has_file(self, name: str) -> bool:
         with self.nodes[1].request(_API, f"/files/?prefix={name}", None) as response:

@@ -32,7 +32,7 @@ class Run:
         return {self.title, self.link.name, self.setup, str(self)}
 
     def is_for(self, system: str) -> bool:
-        if system == "peat" or self.setup != "plain" or self.case in (cases.gossip, cases.metered):
+        if system == "peat" or self.setup != "plain" or self.case in (cases.gossip, cases.metered, files.image):
             return system == "peat"
         return (system == "syncthing") == (self.case in (files.file, files.huge_file))
 
@@ -97,6 +97,8 @@ RUNS = (
     *_BASIC,
     Run(files.file, LINKS["loopback"], 120, {"s": 120, "MiB": 100}),
     Run(files.huge_file, LINKS["loopback"], 600, {"s": 600, "MiB": 100}),
+    Run(files.image, LINKS["geo"], 120, {"kB": 25}),
+    Run(files.image, LINKS["iridium"], 400, {"kB": 25}),
     Run(files.file, LINKS["broadband"], 120, {"s": 120}),
     Run(files.file, LINKS["geo"], 400, {"s": 140, "bytes %": 120, "command x": 3}),
     Run(files.file, LINKS["lossy"], 400, {"s": 150, "bytes %": 130, "command x": 3}),
