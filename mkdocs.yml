@@ -108,6 +108,7 @@ nav:
       - docs/reference/security.md
       - docs/reference/workloads.md
       - docs/reference/images.md
+      - docs/reference/deployments.md
       - docs/reference/orders.md
       - docs/reference/compatibility.md
       - Migration: docs/reference/migration.md

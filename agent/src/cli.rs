@@ -2,22 +2,26 @@
 //!
 //! Each makes its calls once and reports by its exit code. The agent itself is started by `main.rs`.
 
-mod agent_keys;
 mod args;
 mod certs;
 mod client;
+mod deploy;
+mod deployment_args;
 mod docker_run;
 mod files;
 mod fleet;
+mod headquarters;
 mod init;
 mod logs;
 mod machine;
 pub mod manifest;
+mod mesh_args;
 mod node;
 mod order;
 mod output;
 mod results;
 mod rollout;
+mod stages;
 mod with_images;
 mod workloads;
 
@@ -84,13 +88,17 @@ pub enum CommandError {
 }
 
 impl CommandError {
+    fn usage(reason: impl std::fmt::Display) -> Self {
+        Self::Usage(reason.to_string())
+    }
+
     fn no_workload(id: &str) -> Self {
         Self::Failed(format!("there is no workload {id:?}; `peat-agent ps` lists them"))
     }
 
     fn exit_code(&self) -> ExitCode {
         match self {
-            Self::Usage(_) | Self::Manifest(_) => peat_cli::EXIT_USAGE.into(),
+            Self::Usage(_) | Self::Manifest(_) | Self::Issue(IssueError::Name(_)) => peat_cli::EXIT_USAGE.into(),
             // The reader of the pipe, such as `head`, has closed it.
             Self::Print(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
             _ => ExitCode::FAILURE,
@@ -135,6 +143,9 @@ async fn run(command: Command, program: clap::Command) -> Result<(), CommandErro
         Command::Certs { folder, host } => {
             certs::create(&folder, peat_cli::value::list(&host).map(str::to_owned).collect())
         }
+        Command::Deploy(args) => deploy::deploy(args).await,
+        Command::Rollout(command) => deploy::run(command).await,
+        Command::Forget(args) => fleet::forget(args).await,
         Command::Order(args) => order::send(args).await,
         Command::Fleet(args) => fleet::show(args).await,
         Command::IssuerKey { file } => order::create_key(&file),

@@ -25,16 +25,16 @@ Commands for this machine:
   logs        Print the output of a workload
   apply       Create or update workloads from manifests
   delete      Stop and remove workloads
-  start       Start a workload that was stopped
-  stop        Stop a workload and keep it
+  stop        Stop a workload and keep it, until `start`
   rollback    Run the previous revision of a workload again
   drain       Stop all workloads for maintenance, until `undrain`
   health      Show whether Docker and libvirt answer
 
 Commands for the machines of a mesh:
-  order       Send a signed order to machines, also to those that are offline
+  deploy      Declare what a group of machines runs
+  rollout     Follow, pause, resume or undo an update
+  order       Restart, drain or ask machines, also those that are offline
   fleet       List the machines and their workloads
-  issuer-key  Create a key that signs orders
 
 Options:
   --config <FILE>        YAML file with values for these options

@@ -2,8 +2,10 @@
 //!
 //! Workloads do not depend on the connection. While the node is unreachable they keep running, and reports are queued.
 
-pub(crate) mod fleet;
+pub mod controller;
+pub(crate) mod documents;
 pub mod issue;
+pub mod key_file;
 mod node;
 mod orders;
 mod outbox;
@@ -12,15 +14,17 @@ pub mod seal;
 pub(crate) mod survey;
 mod task;
 
-pub(crate) use outbox::RESULTS;
-
 use crate::clock::jitter;
 use crate::manager::Manager;
 use connectrpc::ErrorCode;
+use controller::Controller;
+use issue::Issuer;
+use key_file::KeyFile;
 use node::{Batch, Node};
 use orders::Executor;
 use peat_agent_core::backoff::Backoff;
 use peat_agent_core::command::{COMMANDS, Command, DESIRED};
+use peat_agent_core::fleet::report::DEPLOYMENTS;
 use peat_client::{CallError, Client, Options, OptionsError};
 use peat_files::FileError;
 use peat_issuers::{Issuers, IssuersFile};
@@ -39,7 +43,7 @@ use tracing::{info, warn};
 /// Each heartbeat is a document that every node of the mesh stores.
 const MIN_HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// How often the agent asks its node whether it has peers. Only a change is reported.
+/// How often the agent asks its node whether it has peers, and whether the reports there are still its own.
 const PEER_CHECK: Duration = Duration::from_secs(10);
 
 const RECONNECT: Backoff = Backoff { min: 250, max: 10_000, failures: 0 };
@@ -67,6 +71,10 @@ pub struct Config {
     /// File of the issuers whose commands the agent executes: `NAME PUBLIC-KEY [TYPE…]` on each line. Without it,
     /// commands need no signature.
     pub issuers: Option<PathBuf>,
+    /// The signing key of headquarters. With it, the agent advances the rollouts of that signer.
+    pub order_key: Option<PathBuf>,
+    /// The file in which it then records the keys of machines.
+    pub known_agents: Option<PathBuf>,
 }
 
 /// The configuration cannot be used.
@@ -98,6 +106,11 @@ impl Agent {
         format!("{}:", self.id)
     }
 
+    /// The signature of a report. Empty without a key.
+    fn sign(&self, text: &str) -> String {
+        self.seal_key.as_ref().and_then(|key| key.sign(text)).unwrap_or_default()
+    }
+
     fn is_target(&self, command: &Command) -> bool {
         command.is_for(&self.id, &self.labels)
     }
@@ -118,13 +131,22 @@ impl Agent {
 /// # Errors
 /// [`MeshError`]. Then nothing is started. A node that does not answer is no error.
 pub fn start(config: Config, manager: Arc<Manager>, stop: &CancellationToken) -> Result<(), MeshError> {
-    let Config { options, agent_id, labels, heartbeat, issuers } = config;
+    let Config { options, agent_id, labels, heartbeat, issuers, order_key, known_agents } = config;
     if agent_id.is_empty() || agent_id.contains(':') {
         return Err(MeshError::AgentId(agent_id));
     }
     Client::new(&options)?;
     let issuers = issuers.map(|path| IssuersFile::open("mesh-issuers", &path)).transpose()?;
     let issuers = issuers.map(|file| file.follow(stop.clone()));
+    match order_key.as_deref().map(Issuer::from_file) {
+        Some(Ok(issuer)) => {
+            let (keys, options) = (KeyFile::of(None, known_agents.as_ref()), options.clone());
+            let run = Controller { issuer, keys }.run(move || Client::new(&options));
+            manager.spawn("rollouts".to_owned(), stop.clone().run_until_cancelled_owned(run));
+        }
+        Some(Err(error)) => warn!(%error, "--order-key cannot be used, so rollouts do not advance"),
+        None => {}
+    }
     // A full disk must not keep the agent from starting.
     let seal_key = SealKey::open(manager.folder(), &agent_id);
     let seal_key = seal_key.inspect_err(|error| warn!(%error, "no key for sealed orders: they will fail")).ok();
@@ -207,8 +229,15 @@ impl Mesh {
                     }
                 }
                 _ = beats.tick() => self.heartbeat.beat(&node, &self.manager).await?,
-                _ = peer_checks.tick() => self.heartbeat.check_peers(&node).await?,
-                _ = retries.tick(), if self.executor.needs_polling() => self.executor.retry_pending(&node).await,
+                _ = peer_checks.tick() => {
+                    self.heartbeat.check_peers(&node).await?;
+                    if self.executor.outbox.load(&self.agent.id, &node, &[DEPLOYMENTS]).await? {
+                        warn!("another writer has changed the reports of this agent; does a second machine have its name?");
+                    }
+                }
+                _ = retries.tick(), if self.executor.needs_polling() || self.heartbeat.is_soaking => {
+                    self.executor.retry_pending(&node).await;
+                }
                 _ = changes.changed() => tokio::time::sleep(DEBOUNCE).await,
                 // Check all commands against the new issuers.
                 () = changed(&mut self.issuers) => {
@@ -217,9 +246,8 @@ impl Mesh {
                 }
             }
             self.executor.update_results();
-            let outbox = &mut self.executor.outbox;
-            report::deployments(&self.agent, &self.manager, outbox);
-            self.heartbeat.report(&self.manager, outbox);
+            let Executor { outbox, soak_times, .. } = &mut self.executor;
+            self.heartbeat.report(&self.manager, soak_times, outbox);
             outbox.flush(&node).await?;
         }
     }

@@ -68,6 +68,8 @@ struct Payload {
     deleted: bool,
     /// Instead of `spec`.
     spec_ref: Option<Reference>,
+    /// Only in a rollback. See [`Order::undoes`].
+    from_revision: Option<String>,
 }
 
 /// The fields of a `workload.logs` besides its workload.
@@ -214,6 +216,20 @@ impl Command {
         }
     }
 
+    /// A document of [`DESIRED`]. It is of no use without an id that has a `:`.
+    pub fn desired(id: String, payload: &Value) -> Self {
+        Self {
+            collection: DESIRED,
+            target: desired_target(&id).unwrap_or_default().to_owned(),
+            id,
+            command_type: desired_type(payload["deleted"] == true).to_owned(),
+            created_at: 0,
+            expires_at: 0,
+            status: 0,
+            payload: payload.to_string(),
+        }
+    }
+
     /// The content of the document that [`Self::read`] reads.
     pub fn document(&self) -> Value {
         self.fields().into()
@@ -312,12 +328,14 @@ impl Command {
     /// # Errors
     /// The first field that cannot be used.
     pub fn parse(&self) -> Result<Operation, CommandError> {
-        let Payload { workload_id, spec_ref, .. } = serde_json::from_str(&self.payload)?;
+        let Payload { workload_id, spec_ref, from_revision, .. } = serde_json::from_str(&self.payload)?;
         let generation @ 1.. = self.generation() else { return Err(CommandError::Generation) };
         let id = || self.workload(workload_id.as_deref());
         let order = |id, desired| Order { generation: Some(generation), ..Order::new(id, desired) };
-        let action =
-            |id, action| Operation::Order(Order { action: Some(action), ..order(id, Desired::Running) }.into(), None);
+        let action = |id, action| {
+            let undoes = from_revision.filter(|_| action == Action::Rollback);
+            Operation::Order(Order { action: Some(action), undoes, ..order(id, Desired::Running) }.into(), None)
+        };
         Ok(match self.command_type.as_str() {
             "node.drain" => Operation::Drain(true),
             "node.undrain" => Operation::Drain(false),
@@ -365,6 +383,11 @@ impl Command {
             (in_id, name) => Ok(WorkloadId::parse(in_id.or(name).unwrap_or_default())?),
         }
     }
+}
+
+/// Whether a target may select more than one agent.
+pub fn is_group(target: &str) -> bool {
+    target == "*" || target.starts_with("label:")
 }
 
 /// Whether a target selects the agent with this id and these labels.

@@ -8,11 +8,14 @@
 //! 3. [`plan`] compares the record with the [`instance`] that a runtime reports, and returns the next step. After a
 //!    [`failure`] the step is retried with [`backoff`].
 //! 4. [`status`] derives the status of the workload, and [`progress`] the result of the command.
+//!
+//! At headquarters, [`fleet`] turns deployments into orders.
 
 pub mod admission;
 pub mod backoff;
 pub mod command;
 pub mod failure;
+pub mod fleet;
 pub mod id;
 pub mod images;
 pub mod instance;

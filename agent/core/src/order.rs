@@ -32,6 +32,10 @@ pub struct Order {
     pub action: Option<Action>,
     /// Whether it comes from the scheduler that the agent has registered with. See [`Record::is_scheduled`].
     pub is_scheduled: bool,
+    /// Whether it is the assignment of a deployment. See [`Record::follows_deployment`].
+    pub follows_deployment: bool,
+    /// For a rollback: a workload with another revision than this stays as it is.
+    pub undoes: Option<String>,
 }
 
 /// An order that is executed once.
@@ -58,6 +62,8 @@ impl Order {
             ignores_labels: false,
             action: None,
             is_scheduled: false,
+            follows_deployment: false,
+            undoes: None,
         }
     }
 
@@ -80,9 +86,6 @@ pub enum Outcome {
     Unchanged,
 }
 
-/// How the text of [`Refusal::NotFound`] begins.
-pub const NOT_FOUND: &str = "not found";
-
 /// Why an order was refused. The stored order stays in force.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
@@ -96,7 +99,7 @@ pub enum Refusal {
     #[error("id reused: another command had the id {0:?}; choose a new one")]
     CommandReused(String),
     /// There is no such workload to start or stop.
-    #[error("{NOT_FOUND}: {0}")]
+    #[error("not found: {0}")]
     NotFound(WorkloadId),
     /// The scheduler has ordered a workload that somebody else created.
     #[error("id in use: the machine has a workload {0} that the scheduler did not create")]
@@ -160,6 +163,14 @@ pub fn decide(order: Order, command: Option<CommandRecord>, current: &Current, n
     }
     let generation = generation(&order, current, now)?;
     let sets_spec = order.sets_spec();
+    let was_deployed = current.record.as_ref().map(|record| record.follows_deployment);
+    let follows_deployment = if sets_spec { order.follows_deployment } else { was_deployed == Some(true) };
+    // A deployment removes only what a deployment has installed.
+    match was_deployed {
+        None if follows_deployment && order.desired == Desired::Deleted => return Ok(Decision::default()),
+        Some(false) if follows_deployment && order.desired == Desired::Deleted => return Err(Refusal::Stale(order.id)),
+        _ => {}
+    }
     let Order { id, desired, mut revision, mut spec, newer_state, ignores_labels, action, is_scheduled, .. } = order;
     let is_delete = desired == Desired::Deleted;
     // A workload that is being deleted cannot be started or stopped, and an apply recreates it.
@@ -225,6 +236,7 @@ pub fn decide(order: Order, command: Option<CommandRecord>, current: &Current, n
             }
         }
     }
+    record.follows_deployment = follows_deployment;
     record.applied_generation = Some(spec_generation).filter(|applied| *applied != generation);
     if let Some(stored) = &current.record {
         record.former_kinds = stored.former_kinds.iter().copied().chain([stored.intent.spec.kind()]).collect();
@@ -251,8 +263,9 @@ fn generation(order: &Order, current: &Current, now: Time) -> Result<u64, Refusa
     };
     // No newer start or apply does what these do.
     let rival = rival.filter(|_| current.is_deleted() || !matches!(order.action, Some(Action::Restart | Action::Pull)));
-    // With equal generations, a delete wins.
-    let loses_tie = Some(generation) == rival && current.is_deleted() && order.desired != Desired::Deleted;
+    // With equal generations, a delete wins. But one assignment is both, for a machine that leaves a group and returns.
+    let may_lose = order.desired != Desired::Deleted && !order.follows_deployment;
+    let loses_tie = Some(generation) == rival && current.is_deleted() && may_lose;
     if Some(generation) < rival || loses_tie { Err(Refusal::Stale(order.id.clone())) } else { Ok(generation) }
 }
 

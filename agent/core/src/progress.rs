@@ -6,6 +6,7 @@ use crate::order::{Action, Order, Refusal};
 use crate::record::{CommandState, Desired};
 use crate::status::{PULL_FAILURE, generation_of, has_converged, has_given_up, spec_generation_of};
 use peat_proto::agent::persys::agent::v1::{ActualState, DesiredState, WorkloadStatus};
+use serde::{Deserialize, Serialize};
 
 /// The reason of a command that a newer order has replaced.
 pub const SUPERSEDED: &str = "superseded by a newer order";
@@ -13,6 +14,27 @@ pub const SUPERSEDED: &str = "superseded by a newer order";
 /// The state of a command, and the reason for it, which may be empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommandProgress(pub CommandState, pub String);
+
+/// The refusals that the agent treats in a way of their own. A result has one in its field `code`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Code {
+    /// The order takes effect if an older apply arrives after it.
+    NotFound,
+    /// The text changes with the free space, which is no reason for a new result.
+    NoDiskSpace,
+}
+
+impl Code {
+    /// The code of a refusal.
+    pub const fn of(refusal: &Refusal) -> Option<Self> {
+        match refusal {
+            Refusal::NotFound(_) => Some(Self::NotFound),
+            Refusal::Disk(_) => Some(Self::NoDiskSpace),
+            _ => None,
+        }
+    }
+}
 
 impl CommandProgress {
     /// Executing, with nothing to report.
@@ -35,6 +57,15 @@ impl CommandProgress {
             _ => CommandState::Failed,
         };
         Self(state, refusal.to_string())
+    }
+
+    /// The end of a rollback that spares the workload with this status, because it has another revision.
+    pub fn of_spared(order: &Order, status: Option<&WorkloadStatus>) -> Option<Self> {
+        let (revision, status) = order.undoes.as_ref().zip(status)?;
+        let has_it = status.metadata.get("target_revision").unwrap_or(&status.revision_id) == revision;
+        let is_stored = spec_generation_of(status) == order.generation;
+        let reason = format!("it does not have revision {revision}, and stays as it is");
+        (!has_it && !is_stored).then_some(Self(CommandState::Completed, reason))
     }
 
     /// The progress of a stored order. `status` is that of its workload, if the workload exists.

@@ -1,6 +1,9 @@
 //! The arguments of the commands, with their help.
 #![allow(missing_docs, reason = "the help texts say it")]
 
+use super::deployment_args::{DeployArgs, ForgetArgs, RolloutCommand};
+use super::mesh_args::targets;
+pub use super::mesh_args::{Format, MeshArgs, Targets};
 use clap::{Args, Subcommand, ValueEnum};
 use peat_cli::value::duration;
 use std::path::PathBuf;
@@ -145,18 +148,32 @@ pub enum Command {
         #[arg(long, value_name = "HOST")]
         host: Vec<String>,
     },
-    /// Send an order to agents through a mesh of Peat nodes. They follow it when they are in reach
+    /// Declare what a group of machines runs, now and later. A new revision reaches them in waves
+    ///
+    /// The deployment stays in force, also for machines that join the group or return to it. Machines that leave the
+    /// group remove the workload and keep its data. Flags that you leave out keep their earlier values.
+    #[command(after_help = "Examples:\n  peat-agent deploy -f web.yaml --to label:kind=ship --wait\n  \
+                            peat-agent deploy -f web.yaml --waves label:ring=canary,25% --soak 1h")]
+    Deploy(DeployArgs),
+    /// Follow, pause, resume and undo the rollouts of deployments
+    #[command(subcommand, after_help = "Examples:\n  peat-agent rollout status web\n  peat-agent rollout undo web")]
+    Rollout(RolloutCommand),
+    /// Send an order that agents execute once, such as a restart. They follow it when they are in reach
     ///
     /// Prints the id of the order. Its result is the document AGENT:ORDER in the collection `command_results`. With
     /// --wait, prints a line for each machine instead.
-    #[command(after_help = "Examples:\n  peat-agent order -f web.yaml --to edge-7 --key hub.key\n  \
-                            peat-agent order stop web --to '*' --valid-for 1h\n  \
-                            peat-agent order -f web.yaml --to edge-7,label:region=north --stages 1,25%\n  \
+    #[command(after_help = "Examples:\n  peat-agent order restart web --to label:region=north --valid-for 1h\n  \
+                            peat-agent order -f web.yaml --prefetch --to edge-7 --key hub.key\n  \
                             peat-agent order logs web --to edge-7 --tail 20")]
     Order(OrderArgs),
     /// List the machines of a mesh with their workloads, as they last reported
     #[command(after_help = "Example:\n  peat-agent fleet label:region=north")]
     Fleet(FleetArgs),
+    /// Remove a retired machine from the fleet, or accept the key of one that has a new disk
+    ///
+    /// This does not lock the machine out of the mesh. If its agent reports again, it counts as a new machine.
+    #[command(after_help = "Example:\n  peat-agent forget edge-7")]
+    Forget(ForgetArgs),
     /// Create a key that signs orders, and print the line for the agents' `--mesh-issuers`
     #[command(after_help = "Example:\n  peat-agent issuer-key hub.key")]
     IssuerKey {
@@ -275,8 +292,8 @@ pub struct OrderArgs {
     /// Wait for the result of each machine. Exit code 1 unless all have completed the order
     #[arg(long)]
     pub wait: bool,
-    /// Roll out in stages of so many machines, such as 1,25%. The rest is the last stage. Each stage waits until all of
-    /// the one before have completed the order
+    /// Send in stages of so many machines, such as 1,25%, while this command runs. Each stage waits until all of the
+    /// one before have completed the order. For updates, `peat-agent deploy` does more
     #[arg(long, value_name = "SIZES", value_delimiter = ',', value_parser = stage_size)]
     pub stages: Vec<StageSize>,
     /// How long to wait for results, in each stage. An order that was sent stays in force
@@ -301,16 +318,17 @@ pub struct OrderArgs {
     /// If a spec cannot be sealed, send it although every node of the mesh can then read its files and `env`
     #[arg(long, conflicts_with = "seal")]
     pub allow_unsealed_files: bool,
-    /// Agents ignore the order after this time, such as 30m or 2d, and five minutes more for their clocks [default: no limit]
+    /// Agents ignore the order after this time, such as 30m or 2d, and five minutes more for their clocks [default: no limit;
+    /// after `init`, a day for `drain` and `restart`]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub valid_for: Option<Duration>,
+    /// The default of --valid-for with `drain` and `restart`. It comes from the configuration of the agent.
+    #[arg(long, hide = true, value_parser = duration)]
+    pub disruption_valid_for: Option<Duration>,
     /// How to reach the mesh.
     #[command(flatten)]
     pub mesh: MeshArgs,
 }
-
-/// The targets in one value of `--to`.
-pub type Targets = Vec<String>;
 
 /// The size of a stage of a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -326,21 +344,12 @@ pub struct FleetArgs {
     /// Only these machines: names, or `label:NAME=VALUE`
     #[arg(value_name = "AGENT")]
     pub targets: Vec<String>,
+    /// File with the recorded keys of machines. Reports by another key are not trusted [default: that of `init`]
+    #[arg(long, value_name = "FILE")]
+    pub known_agents: Option<PathBuf>,
     /// How to reach the mesh.
     #[command(flatten)]
     pub mesh: MeshArgs,
-}
-
-/// How to reach the mesh.
-#[derive(Debug, Clone, Args)]
-pub struct MeshArgs {
-    /// API of any node of the mesh. For `https://` and tokens, set the environment variables of `peat-node status`,
-    /// such as PEAT_NODE_API_CA [default: http://127.0.0.1:50051]
-    #[arg(long, value_name = "URL", env = "PEAT_NODE_API", hide_env_values = true)]
-    pub node: Option<String>,
-    /// Format of results: `text` for people, `json` for scripts
-    #[arg(short, long, value_name = "FORMAT", default_value = "text")]
-    pub output: Format,
 }
 
 /// What an order does with a workload or a machine.
@@ -375,29 +384,6 @@ pub struct WaitArgs {
     /// How long to wait, such as 30s or 5m. Exit code 1 afterwards, though the agent goes on
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = duration, requires = "wait")]
     pub timeout: Duration,
-}
-
-/// Format of results.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Format {
-    /// For people
-    Text,
-    /// The answers of the API, one on each line
-    Json,
-}
-
-/// Splits a list of targets. After a label, a comma could be a part of its value, so only another label may follow.
-fn targets(text: &str) -> Result<Targets, &'static str> {
-    let mut targets: Targets = Vec::new();
-    for part in text.split(',') {
-        match targets.last_mut().filter(|last| last.starts_with("label:") && !part.trim().starts_with("label:")) {
-            Some(_) if part.contains('=') => return Err("a target has one label: write `label:` before each"),
-            Some(label) => *label += &format!(",{part}"),
-            None if part.trim().is_empty() => return Err("a target is empty"),
-            None => targets.push(part.trim().to_owned()),
-        }
-    }
-    Ok(targets)
 }
 
 fn stage_size(text: &str) -> Result<StageSize, &'static str> {

@@ -1,69 +1,164 @@
-//! `peat-agent fleet`: the machines of a mesh and their workloads, as the local node knows them.
+//! `peat-agent fleet` and `forget`: the machines of a mesh and their workloads, as the local node knows them.
 
 use super::args::FleetArgs;
+use super::deployment_args::ForgetArgs;
 use super::output::{age, now, one_line, print, table, warn};
 use super::{CommandError, node};
-use crate::mesh::fleet::{self, Machine};
-use peat_agent_core::command::is_target;
+use crate::mesh::documents;
+use crate::mesh::key_file::KeyFile;
+use peat_agent_core::command::{DESIRED, is_target};
+use peat_agent_core::fleet::reconcile::new_key;
+use peat_agent_core::fleet::report::{DEPLOYMENTS, Heartbeat, OrderResult, PLATFORMS, RESULTS, Report};
+use peat_agent_core::fleet::view::{Identity, Machine, Reported};
 use peat_agent_core::record::CommandState;
+use serde::Serialize;
 use serde_json::json;
+use std::collections::BTreeSet;
+
+/// A machine as it is shown.
+#[derive(Serialize)]
+struct Shown<'a> {
+    #[serde(flatten)]
+    heartbeat: &'a Heartbeat,
+    status: &'static str,
+    signed: bool,
+    workloads: Vec<Workload>,
+    last_order: Option<&'a OrderResult>,
+}
+
+#[derive(Serialize)]
+struct Workload {
+    #[serde(flatten)]
+    report: Report,
+    /// The revision of its assignment, or else of an order that it has not finished.
+    desired: String,
+}
 
 pub(super) async fn show(args: FleetArgs) -> Result<(), CommandError> {
     let client = node::client(args.mesh.node)?;
-    let mut machines = fleet::read(&client).await?;
-    if fleet::is_partial(&client).await? {
+    let trust = KeyFile::trust(KeyFile::of(None, args.known_agents.as_ref()).as_ref()).map_err(CommandError::usage)?;
+    let view = documents::read(&client, None).await?;
+    if documents::is_partial(&client).await? {
         warn("the node is a partial replica, so machines may be missing: see `peat-node status`");
     }
     if client.lacks_documents().await.unwrap_or_default() {
         warn("the node has not finished its initial sync, so machines may be missing: see `peat-node first-sync`");
     }
-    machines.retain(|id, it| args.targets.is_empty() || args.targets.iter().any(|to| is_target(to, id, &it.labels)));
+    let is_wanted = |agent, it: &Heartbeat| args.targets.iter().any(|to| is_target(to, agent, &it.labels));
+    let machines: Vec<_> =
+        view.reporting().filter(|(id, _, it)| args.targets.is_empty() || is_wanted(id, it)).collect();
     if machines.is_empty() && !args.targets.is_empty() {
         return Err(CommandError::Failed(format!("the node knows no agent for {}", args.targets.join(", "))));
     }
-    for target in args.targets.iter().filter(|to| !machines.iter().any(|(id, it)| is_target(to, id, &it.labels))) {
+    for target in args.targets.iter().filter(|to| !machines.iter().any(|(id, _, it)| is_target(to, id, &it.labels))) {
         warn(format_args!("the node knows no agent for {target}"));
     }
-    let described = machines.values().map(|machine| {
-        let mut described = json!(machine);
-        described["status"] = status(machine).into();
-        described
-    });
-    print(args.mesh.output, &json!({ "machines": Vec::from_iter(described) }), |_| {
-        let head = ["MACHINE", "STATUS", "SEEN", "WORKLOAD", "STATE", "REVISION", "MESSAGE"];
-        table(head, &machines.values().flat_map(rows).collect::<Vec<_>>())
+    let unsigned = machines.iter().filter(|(_, machine, _)| machine.identity(None) == Identity::Unsigned);
+    let unsigned: Vec<_> = unsigned.map(|(agent, ..)| one_line(agent)).collect();
+    if !unsigned.is_empty() {
+        warn(format_args!("anybody may have written the reports of {}: upgrade the agent there", unsigned.join(", ")));
+    }
+    let shown =
+        machines.iter().map(|(id, it, heartbeat)| Shown::new(id, it, heartbeat, it.identity(trust.keys.get(*id))));
+    let shown: Vec<_> = shown.collect();
+    print(args.mesh.output, &json!({ "machines": shown }), |_| {
+        let head = ["MACHINE", "STATUS", "SEEN", "WORKLOAD", "STATE", "REVISION", "DESIRED", "MESSAGE"];
+        table(head, &machines.iter().zip(&shown).flat_map(|((agent, ..), it)| it.rows(agent)).collect::<Vec<_>>())
     })
 }
 
-fn status(machine: &Machine) -> &'static str {
-    match () {
-        () if machine.is_away(now()) => "away",
-        () if machine.drained => "drained",
-        () if machine.runtimes.values().any(|health| health != "healthy") => "degraded",
-        () => "ready",
+impl<'a> Shown<'a> {
+    fn new(agent: &str, machine: &'a Machine, heartbeat: &'a Heartbeat, identity: Identity) -> Self {
+        let status = match identity {
+            Identity::Forged => "unverified",
+            Identity::Changed => "new_key",
+            _ if heartbeat.is_away(now()) => "away",
+            _ if heartbeat.drained => "drained",
+            _ if heartbeat.runtimes.values().any(|health| health != "healthy") => "degraded",
+            _ => "ready",
+        };
+        let assigned = machine.assignments.iter().filter(|(_, (assignment, _))| !assignment.deleted);
+        let ids: BTreeSet<_> = machine.workloads().into_iter().chain(assigned.map(|(id, _)| id)).collect();
+        let workload = |id: &String| {
+            let unknown = |state: &str, message: &str| Report::unknown(id, state, message);
+            let report = match (identity, machine.reported(id)) {
+                (Identity::Forged, _) => unknown("unverified", "the machine has not signed its report"),
+                (Identity::Changed, _) => unknown("unverified", &new_key(agent)),
+                (_, Reported::Current(report)) => report.clone(),
+                (_, Reported::Outdated) => unknown("outdated", "its present report has not arrived"),
+                (_, Reported::Absent) => unknown("absent", ""),
+            };
+            let desired = match machine.assignments.get(id) {
+                Some((it, _)) if it.deleted && it.generation >= report.generation => "none".to_owned(),
+                Some((it, _)) if !it.deleted => it.revision_id.clone(),
+                _ => report.target_revision.clone(),
+            };
+            Workload { report, desired }
+        };
+        let last_order = machine.last_result().filter(|_| identity != Identity::Changed);
+        let signed = matches!(identity, Identity::Known | Identity::New);
+        Self { heartbeat, status, signed, workloads: ids.into_iter().map(workload).collect(), last_order }
+    }
+
+    /// A row for each workload, and one for the newest order if that has failed or waits.
+    fn rows(&self, agent: &str) -> Vec<[String; 8]> {
+        let seen = age(self.heartbeat.last_seen);
+        let row = |[workload, state, revision, desired]: [&str; 4], message: &str| {
+            let [workload, state, revision, desired] = [workload, state, revision, desired].map(or_dash);
+            [agent, self.status, &seen, workload, state, revision, desired, message].map(one_line)
+        };
+        let workloads = self.workloads.iter().map(|Workload { report, desired }| {
+            let (state, message) = match report.reason.as_str() {
+                "running" => (&report.state, ""),
+                "rolled_back" | "restarting" | "unhealthy" | "paused" => (&report.reason, report.message.as_str()),
+                _ => (&report.state, report.message.as_str()),
+            };
+            row([&report.id, state, &report.revision, desired], message)
+        });
+        let mut rows: Vec<_> = workloads.collect();
+        let is_shown = |reason: &String| self.workloads.iter().any(|workload| workload.report.message == *reason);
+        match self.last_order.filter(|order| !is_shown(&order.reason)).map(|it| (it.state, &it.reason)) {
+            Some((CommandState::Failed, reason)) => rows.push(row(["", "order_failed", "", ""], reason)),
+            Some((CommandState::Pending, reason)) => rows.push(row(["", "order_waits", "", ""], reason)),
+            _ if rows.is_empty() => rows.push(row([""; 4], "")),
+            _ => {}
+        }
+        rows
     }
 }
 
-/// A row for each workload, and one for the newest order if that has failed or waits.
-fn rows(machine: &Machine) -> Vec<[String; 7]> {
-    let row = |workload: &str, state: &str, revision: &str, message: &str| {
-        [&machine.agent_id, status(machine), &age(machine.last_seen), workload, state, revision, message].map(one_line)
-    };
-    let workloads = machine.workloads.iter().map(|workload| {
-        let (state, message) = match workload.reason.as_str() {
-            "running" => (&workload.state, ""),
-            "rolled_back" | "restarting" | "unhealthy" | "paused" => (&workload.reason, workload.message.as_str()),
-            _ => (&workload.state, workload.message.as_str()),
-        };
-        row(&workload.id, state, if workload.revision.is_empty() { "-" } else { &workload.revision }, message)
-    });
-    let mut rows: Vec<_> = workloads.collect();
-    let is_shown = |reason: &String| machine.workloads.iter().any(|workload| workload.message == *reason);
-    match machine.last_order.as_ref().filter(|order| !is_shown(&order.reason)).map(|it| (it.state, &it.reason)) {
-        Some((CommandState::Failed, reason)) => rows.push(row("-", "order_failed", "-", reason)),
-        Some((CommandState::Pending, reason)) => rows.push(row("-", "order_waits", "-", reason)),
-        _ if rows.is_empty() => rows.push(row("-", "-", "-", "")),
-        _ => {}
+const fn or_dash(text: &str) -> &str {
+    if text.is_empty() { "-" } else { text }
+}
+
+/// Deletes the reports, the assignments and the recorded key of a machine.
+pub(super) async fn forget(args: ForgetArgs) -> Result<(), CommandError> {
+    let (client, agent) = (node::client(args.mesh.node)?, &args.agent);
+    let view = documents::read(&client, None).await?;
+    let file = KeyFile::of(None, args.known_agents.as_ref());
+    let trust = KeyFile::trust(file.as_ref()).map_err(CommandError::usage)?;
+    let machine = view.machines.get(agent);
+    let heartbeat = machine.and_then(|machine| machine.heartbeat.as_ref());
+    if heartbeat.is_none() && !trust.keys.contains_key(agent) {
+        return Err(CommandError::Failed(format!("the node knows no agent {agent:?}; `peat-agent fleet` lists them")));
     }
-    rows
+    let is_online = heartbeat.is_some_and(|heartbeat| !heartbeat.is_away(now()));
+    let is_replaced = is_online && machine.is_some_and(|it| it.identity(trust.keys.get(agent)) == Identity::Changed);
+    if !is_replaced {
+        // Without its heartbeat, the controller writes no assignment again.
+        documents::write(&client, [documents::delete(PLATFORMS, agent.clone())]).await?;
+        let assigned = machine.into_iter().flat_map(|it| &it.assignments).filter(|(_, it)| it.0.deployment.is_some());
+        let mut edits: Vec<_> = assigned.map(|(id, _)| documents::delete(DESIRED, format!("{agent}:{id}"))).collect();
+        for collection in [DEPLOYMENTS, RESULTS] {
+            let add = |id: &str, _: &str| edits.push(documents::delete(collection, id.to_owned()));
+            documents::for_each(&client, collection, &format!("{agent}:"), add).await?;
+        }
+        documents::write(&client, edits).await?;
+    }
+    file.map(|file| file.remove(agent)).transpose().map_err(CommandError::usage)?;
+    print(args.mesh.output, &json!({ "agent_id": agent, "removed": !is_replaced }), |_| match () {
+        () if is_replaced => format!("forgot the earlier key of {agent}; the one that it reports now is trusted"),
+        () if is_online => format!("removed {agent}; it was online just now, and returns if its agent still runs"),
+        () => format!("removed {agent}"),
+    })
 }

@@ -62,14 +62,21 @@ pub(super) fn run(InitArgs { invitation, issuer: mut lines, node_config, dir }: 
         let (issuer, file) = (Issuer::generate(&name)?, format!("{name}.key"));
         folders.write(&file, 0o600, &issuer.private_key()).map_err(failed)?;
         lines.push(issuer.line());
-        settings.push(("order-key", path(&file), "`peat-agent order` signs with this key."));
+        settings.push((
+            "order-key",
+            path(&file),
+            "It signs deployments and orders. The agent advances their rollouts.",
+        ));
+        settings.push(("order-valid-for", "1d".to_owned(), "Later, machines ignore a `drain` or a `restart`."));
         settings.push((
             "order-agent-keys",
             path(AGENT_KEYS),
             "It seals each spec to the keys that agents have first reported.",
         ));
-        next +=
-            &format!("\nTo order other machines from here, run there: peat-agent init --issuer '{}'", issuer.line());
+        next += &format!(
+            "\nTo deploy to other machines from here, run there: peat-agent init --issuer '{}'",
+            issuer.line()
+        );
     }
     let follows = match add_issuers(&folders, &lines)?.join(", ") {
         nobody if nobody.is_empty() => {

@@ -8,11 +8,13 @@ const NODE_VARIABLES: [&str; 4] =
     ["PEAT_NODE_API_CA", "PEAT_NODE_API_CERT", "PEAT_NODE_API_KEY", "PEAT_NODE_API_TOKEN_FILE"];
 
 /// `url`: the value of `--node`.
-pub(super) fn client(url: Option<String>) -> Result<Client, CommandError> {
+pub(super) fn options(url: Option<String>) -> Options {
     let [ca, certificate, key, token_file] = NODE_VARIABLES.map(|name| std::env::var(name).ok());
-    let options =
-        Options { api: url, api_source: "--node".to_owned(), ca, certificate, key, token_file, ..Default::default() };
-    Client::new(&options).map_err(|error| {
+    Options { api: url, api_source: "--node".to_owned(), ca, certificate, key, token_file, ..Default::default() }
+}
+
+pub(super) fn client(url: Option<String>) -> Result<Client, CommandError> {
+    Client::new(&options(url)).map_err(|error| {
         CommandError::Usage(format!("PEAT_NODE_{}: {}", error.flag.to_uppercase().replace('-', "_"), error.reason))
     })
 }

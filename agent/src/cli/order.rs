@@ -3,16 +3,18 @@
 use super::args::{OrderAction, OrderArgs};
 use super::files::create;
 use super::manifest::Sources;
-use super::output::{print, warn};
+use super::output::{one_line, print, warn};
 use super::results::{self, Awaited};
-use super::rollout::{self, Target};
-use super::{CommandError, agent_keys, manifest, node, with_images};
-use crate::mesh::fleet;
-use crate::mesh::issue::{Issuer, command};
+use super::stages::{self, Target};
+use super::{CommandError, manifest, node, with_images};
+use crate::mesh::documents;
+use crate::mesh::issue::{Issuer, command, name_of};
+use crate::mesh::key_file::KeyFile;
 use crate::mesh::seal::{AgentKeys, ReplyKey};
-use crate::mesh::survey::{Survey, is_group};
+use crate::mesh::survey::Survey;
 use connectrpc::ErrorCode;
-use peat_agent_core::command::{COMMANDS, Command};
+use peat_agent_core::command::{COMMANDS, Command, is_group};
+use peat_agent_core::fleet::view::Reported;
 use peat_agent_core::id::WorkloadId;
 use peat_client::Client;
 use peat_proto::agent::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
@@ -27,28 +29,26 @@ use std::path::Path;
 pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
     let mut sources = args.with_images.then(Sources::default);
     let (command_type, mut workloads) = parse(&args, sources.as_mut())?;
-    let file = args.agent_keys.as_deref().or(args.known_agents.as_deref());
-    let mut pinned =
-        file.map(|path| agent_keys::read(path, args.agent_keys.is_none())).transpose()?.unwrap_or_default();
-    let issuer = args.key.as_deref().map(|path| Ok::<_, CommandError>(Issuer::read(issuer_name(path)?, path)?));
-    let issuer = issuer.transpose()?;
+    let file = KeyFile::of(args.agent_keys.as_ref(), args.known_agents.as_ref());
+    let mut pinned = file.as_ref().map(KeyFile::read).transpose().map_err(CommandError::usage)?.unwrap_or_default();
+    let issuer = args.key.as_deref().map(Issuer::from_file).transpose()?;
     let reply_key = (args.action == Some(OrderAction::Logs)).then(ReplyKey::generate).transpose();
     let reply_key = reply_key.map_err(|_| CommandError::Failed("the system gives no random numbers".to_owned()))?;
     let waits = args.wait || !args.stages.is_empty() || reply_key.is_some();
     let client = node::client(args.mesh.node.clone())?;
     let targets = args.to.concat();
     let survey = survey(&client, &targets).await?;
-    if waits && targets.iter().any(|target| is_group(target)) && fleet::is_partial(&client).await? {
+    if waits && targets.iter().any(|target| is_group(target)) && documents::is_partial(&client).await? {
         let reason = "nothing was sent: the node is a partial replica, and cannot wait for all agents of \
                       `*` or a label. Name the agents, or use a node that holds everything";
         return Err(CommandError::Failed(reason.to_owned()));
     }
-    let stages = rollout::stages(&targets, &args.stages, |target| survey.agents(target));
+    let stages = stages::stages(&targets, &args.stages, |target| survey.agents(target));
     if stages.is_empty() || waits && stages.iter().flatten().all(|target| target.agents.is_empty()) {
         return Err(CommandError::Failed("nothing was sent: the node knows no agent for --to".to_owned()));
     }
-    if let Some(path) = args.known_agents.as_deref().filter(|_| args.filename.is_some()) {
-        agent_keys::learn(path, &mut pinned, &survey, &targets)?;
+    if let Some(file) = file.filter(|file| !file.is_strict && args.filename.is_some()) {
+        learn_keys(&file, &mut pinned, &survey, &targets)?;
     }
     // Nothing is sent if one workload cannot be.
     let mut exposed = BTreeSet::new();
@@ -64,13 +64,22 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
         with_images::put(&client, &mut workloads, sources).await?;
     }
     // All stages have one generation, so that a late stage does not undo an order that somebody has sent meanwhile.
-    let valid_for = args.valid_for.or_else(|| reply_key.as_ref().map(|_| args.timeout));
+    let is_disruption = matches!(args.action, Some(OrderAction::Drain | OrderAction::Restart));
+    let valid_for = args.valid_for.or_else(|| args.disruption_valid_for.filter(|_| is_disruption));
+    let valid_for = valid_for.or_else(|| reply_key.as_ref().map(|_| args.timeout));
+    let undoes_one =
+        args.action == Some(OrderAction::Rollback) && (targets.len() > 1 || targets.iter().any(|it| is_group(it)));
     let template = |workload: &ApplyWorkloadRequest| {
         let mut order = command("", command_type, workload, valid_for, survey.generation(&workload.id));
-        if let (Some(key), Ok(mut payload)) = (&reply_key, serde_json::from_str::<Value>(&order.payload)) {
+        let mut payload: Value = serde_json::from_str(&order.payload).unwrap_or_default();
+        if let Some(key) = &reply_key {
             (payload["tail"], payload["reply_key"]) = (args.tail.unwrap_or(100).into(), key.public().into());
-            order.payload = payload.to_string();
         }
+        // Machines that the latest revision has not reached must stay as they are.
+        if let Some(revision) = survey.newest_revision(&workload.id).filter(|_| undoes_one) {
+            payload["from_revision"] = revision.into();
+        }
+        order.payload = payload.to_string();
         order
     };
     let templates: Vec<_> = workloads.iter().map(template).collect();
@@ -97,13 +106,62 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
                 agent: agent.clone(),
                 order: order.id.clone(),
                 workload: workload.id.clone(),
+                signer: survey.signer(agent).cloned(),
                 result: Value::Null,
             }));
         }
         let requests: BTreeSet<_> = awaited.iter().filter(|_| reply_key.is_some()).map(|it| it.order.clone()).collect();
         let failed = results::wait(&client, awaited, args.timeout, args.mesh.output, reply_key.as_ref()).await;
         withdraw(&client, requests).await;
-        check(&failed?, &stages[number + 1..])?;
+        let (mut failed, (sent, later)) = (failed?, stages.split_at(number + 1));
+        if failed.is_empty() && !later.is_empty() && command_type == "workload.apply" {
+            failed.extend(unhealthy(&client, sent, &workloads).await?);
+        }
+        check(&failed, later)?;
+    }
+    Ok(())
+}
+
+/// The agents of earlier stages on which a workload has failed since.
+async fn unhealthy(
+    client: &Client,
+    sent: &[Vec<Target>],
+    workloads: &[ApplyWorkloadRequest],
+) -> Result<Vec<String>, CommandError> {
+    let view = documents::read(client, None).await?;
+    let mut failed = Vec::new();
+    for agent in sent.iter().flatten().flat_map(|target| &target.agents) {
+        for workload in workloads {
+            if let Some(Reported::Current(report)) = view.machines.get(agent).map(|it| it.reported(&workload.id))
+                && report.is_unhealthy()
+            {
+                failed.push((agent.clone(), format!("{agent}: {} is unhealthy: {}", workload.id, report.message)));
+            }
+        }
+    }
+    Ok(failed.into_iter().inspect(|(_, text)| warn(one_line(text))).map(|(agent, _)| agent).collect())
+}
+
+/// Records the keys that the agents of `targets` report. A key that has changed is refused.
+fn learn_keys(file: &KeyFile, keys: &mut AgentKeys, survey: &Survey, targets: &[String]) -> Result<(), CommandError> {
+    let agents = targets.iter().flat_map(|target| survey.agents(target));
+    for (agent, key) in agents.filter_map(|agent| AgentKeys::reported(&agent, survey.seal_key(&agent))) {
+        let path = file.path.display();
+        match keys.0.insert(agent.clone(), key) {
+            Some(known) if known != key => {
+                let advice =
+                    format!("If it has a new disk, run `peat-agent forget {agent}`. Otherwise somebody poses as it");
+                return Err(CommandError::Failed(format!(
+                    "agent {agent:?} reports another key than {path} has. {advice}"
+                )));
+            }
+            Some(_) => {}
+            None => {
+                let added = file.add(&AgentKeys([(agent.clone(), key)].into()));
+                added.map_err(|error| CommandError::Failed(error.to_string()))?;
+                warn(format_args!("added the key of agent {agent:?} to {path}"));
+            }
+        }
     }
     Ok(())
 }
@@ -248,16 +306,8 @@ pub(super) fn parse(
 
 /// Creates the key of an issuer, and prints the line that agents need to follow its orders.
 pub(super) fn create_key(path: &Path) -> Result<(), CommandError> {
-    let issuer = Issuer::generate(issuer_name(path)?)?;
+    let issuer = Issuer::generate(name_of(path).map_err(CommandError::usage)?)?;
     create(path, 0o600, &issuer.private_key())?;
     writeln!(io::stdout(), "{}", issuer.line())?;
     Ok(())
-}
-
-/// The name of an issuer is that of its file, without the extension.
-fn issuer_name(path: &Path) -> Result<&str, CommandError> {
-    let name = path.file_stem().and_then(|name| name.to_str()).filter(|name| !name.contains(char::is_whitespace));
-    name.ok_or_else(|| {
-        CommandError::Usage(format!("{}: the name of the issuer has blanks or is no text", path.display()))
-    })
 }

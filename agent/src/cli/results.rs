@@ -2,9 +2,8 @@
 
 use super::output::{one_line, print};
 use super::{CommandError, Format};
-use crate::mesh::RESULTS;
-use crate::mesh::fleet::OrderResult;
 use crate::mesh::seal::ReplyKey;
+use peat_agent_core::fleet::report::{Heartbeat, OrderResult, RESULTS};
 use peat_agent_core::record::CommandState;
 use peat_client::{CallError, Client};
 use peat_proto::sidecar::peat::node::v1::{ReadRequest, Reference};
@@ -25,6 +24,8 @@ pub(super) struct Awaited {
     pub(super) order: String,
     /// Empty for an order to the machine.
     pub(super) workload: String,
+    /// The heartbeat of the agent, if it signs. Results without its signature are then ignored.
+    pub(super) signer: Option<Heartbeat>,
     /// The latest result, or null.
     pub(super) result: Value,
 }
@@ -69,7 +70,13 @@ async fn read(client: &Client, open: &mut [Awaited]) -> Result<(), CallError> {
         let request = ReadRequest { documents: open.iter().map(reference).collect(), ..Default::default() };
         let answer = client.call(client.node.read_with_options(request, client.deadline())).await?.into_owned();
         for (awaited, read) in open.iter_mut().zip(answer.results).filter(|(_, read)| read.found) {
-            awaited.result = serde_json::from_str(&read.json_data).unwrap_or_default();
+            let result: Value = serde_json::from_str(&read.json_data).unwrap_or_default();
+            let is_from = |signer| {
+                OrderResult::deserialize(&result).is_ok_and(|it| it.command_id == awaited.order && it.is_from(signer))
+            };
+            if result != awaited.result && awaited.signer.as_ref().is_none_or(is_from) {
+                awaited.result = result;
+            }
         }
     }
     Ok(())

@@ -1,50 +1,250 @@
-//! Divides the targets of an order into stages.
+//! `peat-agent rollout status` and `history`: how far deployments are.
 
-use super::args::StageSize;
-use crate::mesh::survey::is_group;
+use super::CommandError;
+use super::headquarters::Headquarters;
+use super::output::{age, one_line, print, table, warn};
+use connectrpc::ErrorCode;
+use peat_agent_core::fleet::assignment::Assignment;
+use peat_agent_core::fleet::deployment::{Deployment, Revision};
+use peat_agent_core::fleet::reconcile::{Plan, Progress, Row};
+use peat_agent_core::fleet::standing::Standing;
+use peat_agent_core::fleet::view::{Machine, Reported, View};
+use serde::Serialize;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
-/// The target of one order.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Target {
-    /// As in the order.
-    pub(super) name: String,
-    /// The agents whose results are expected.
-    pub(super) agents: Vec<String>,
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long a running controller takes at most to follow a change.
+const CONTROLLER_TIME: Duration = Duration::from_secs(5);
+
+const NO_CONTROLLER: &str = "no controller has followed the latest change yet. Start the agent on the machine where \
+                             `init` created the signing key, or run `peat-agent rollout run`";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Phase {
+    Rolling,
+    /// No machine of the open wave is online.
+    Waiting,
+    Paused,
+    Halted,
+    /// Every machine that can answer is healthy.
+    Complete,
+    /// All waves have passed, and too many machines have failed since.
+    Degraded,
+    /// Machines still have the workload of a deleted deployment.
+    Removing,
+    Deleted,
 }
 
-/// One target without stages stays as it is, so that it also reaches agents that join later. Otherwise each agent gets an
-/// order of its own, and only one, even if several targets select it. `known`: the agents that a target selects.
-pub(super) fn stages(targets: &[String], sizes: &[StageSize], known: impl Fn(&str) -> Vec<String>) -> Vec<Vec<Target>> {
-    let agents = |target: &String| if is_group(target) { known(target) } else { vec![target.clone()] };
-    if let ([target], []) = (targets, sizes) {
-        return vec![vec![Target { name: target.clone(), agents: agents(target) }]];
-    }
-    let mut seen = std::collections::BTreeSet::new();
-    let all: Vec<_> = targets.iter().flat_map(agents).filter(|agent| seen.insert(agent.clone())).collect();
-    let sizes = sizes.iter().map(|size| match *size {
-        StageSize::Machines(count) => count,
-        StageSize::Percent(percent) => (seen.len() * percent).div_ceil(100),
-    });
-    let mut rest = all.into_iter().map(|agent| Target { name: agent.clone(), agents: vec![agent] });
-    let stages = sizes.chain([usize::MAX]).map(|size| rest.by_ref().take(size).collect::<Vec<_>>());
-    stages.filter(|stage| !stage.is_empty()).collect()
+/// A deployment as it is shown.
+#[derive(Serialize)]
+struct Status<'a> {
+    name: &'a str,
+    revision: &'a str,
+    selector: &'a [String],
+    phase: Phase,
+    /// From 1. None after the last.
+    wave: Option<usize>,
+    waves: usize,
+    /// The number of machines by their state.
+    counts: BTreeMap<String, usize>,
+    message: String,
+    /// Whether the controller has yet to write something.
+    is_behind: bool,
+    machines: &'a [Row],
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use StageSize::{Machines, Percent};
-
-    #[test]
-    fn each_agent_is_in_one_stage_in_the_sequence_of_the_targets() {
-        let names = |targets: &str, sizes: &[StageSize]| {
-            let targets: Vec<_> = targets.split(' ').map(str::to_owned).collect();
-            let stages = stages(&targets, sizes, |_| ["a", "b", "c", "d"].map(str::to_owned).into());
-            Vec::from_iter(stages.into_iter().map(|stage| String::from_iter(stage.into_iter().map(|it| it.name))))
+impl<'a> Status<'a> {
+    fn of(name: &'a str, view: &'a View, plan: &'a Plan) -> Result<Self, CommandError> {
+        let deployment = find(view, name)?;
+        let replayed = || CommandError::Failed(format!("{name}: an older version has replaced it; deploy it again"));
+        let Progress { rollout, lacks_members, rows } = plan.progress.get(name).ok_or_else(replayed)?;
+        let is_own = |it: &Assignment| it.deployment.as_ref().is_some_and(|it| it.name == name);
+        let is_behind = view.rollouts.get(name) != Some(rollout) || plan.assignments.values().any(is_own);
+        let mut counts = BTreeMap::new();
+        rows.iter().for_each(|row| *counts.entry(state(row)).or_default() += 1);
+        let has = |it: &&Machine| {
+            it.assignments.get(&deployment.workload).is_some_and(|(assignment, _)| is_own(assignment))
+                && it.reported(&deployment.workload) != Reported::Absent
         };
-        assert_eq!(names("*", &[]), ["*"]);
-        assert_eq!(names("c x *", &[]), ["cxabd"]);
-        assert_eq!(names("c *", &[Machines(1), Percent(30)]), ["c", "ab", "d"]);
-        assert_eq!(names("*", &[Machines(9), Percent(100)]), ["abcd"]);
+        let left = view.machines.values().filter(|_| deployment.deleted).filter(has).count();
+        counts.extend((left > 0).then(|| ("removing".to_owned(), left)));
+        let failed: Vec<_> = rows.iter().filter(|row| row.standing == Standing::Failed).collect();
+        let is_open = |row: &Row| row.counts && !matches!(row.standing, Standing::Healthy | Standing::Failed);
+        let has_success = rows.iter().any(|row| row.counts && row.standing == Standing::Healthy);
+        let explain = |row: &Row| format!("{}: {}", row.agent_id, row.message);
+        let (phase, message) = match rollout.state {
+            _ if deployment.deleted => (if left > 0 || is_behind { Phase::Removing } else { Phase::Deleted }, None),
+            state if state.is_halted => (Phase::Halted, Some(rollout.reason.clone())),
+            state if !state.is_complete && deployment.is_paused => (Phase::Paused, None),
+            state if !state.is_complete && !lacks_members => (Phase::Rolling, None),
+            state if state.is_complete && failed.len() > deployment.max_failures => {
+                (Phase::Degraded, failed.first().map(|it| explain(it)))
+            }
+            state if state.is_complete && (is_behind || rows.iter().any(is_open)) => (Phase::Rolling, None),
+            state if state.is_complete && has_success => (Phase::Complete, None),
+            _ => (Phase::Waiting, None),
+        };
+        // A person may have to help these.
+        let is_held = |row: &&Row| !row.counts && !row.message.is_empty();
+        let waiting = (phase == Phase::Waiting).then(|| "no machine of this wave is online".to_owned());
+        Ok(Self {
+            name,
+            revision: deployment.revision().map_or("-", |revision| &revision.name),
+            selector: &deployment.selector,
+            phase,
+            wave: (!rollout.state.is_complete && !deployment.deleted).then_some(rollout.state.wave + 1),
+            waves: deployment.waves.len() + 1,
+            counts,
+            message: message.or_else(|| rows.iter().find(is_held).map(explain)).or(waiting).unwrap_or_default(),
+            is_behind,
+            machines: rows,
+        })
     }
+
+    fn counts(&self) -> String {
+        let counts: Vec<_> = self.counts.iter().map(|(state, count)| format!("{count} {state}")).collect();
+        if counts.is_empty() { "no machine".to_owned() } else { counts.join(", ") }
+    }
+
+    fn line(&self) -> String {
+        let wave = self.wave.map(|wave| format!(" in wave {wave} of {}", self.waves)).unwrap_or_default();
+        let message = if self.message.is_empty() { String::new() } else { format!("; {}", self.message) };
+        one_line(&format!("{} {}: {}{wave}: {}{message}", self.name, self.revision, word(self.phase), self.counts()))
+    }
+}
+
+/// The last report of a machine that is offline says nothing about the present, unless it is a failure.
+fn state(row: &Row) -> String {
+    if row.is_away && row.standing != Standing::Failed { "away".to_owned() } else { word(row.standing) }
+}
+
+fn word(value: impl Serialize) -> String {
+    json!(value).as_str().unwrap_or_default().to_owned()
+}
+
+pub(super) fn find<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, CommandError> {
+    let advice = "`peat-agent rollout status` lists those of this signer";
+    view.deployments.get(name).ok_or_else(|| CommandError::Failed(format!("there is no deployment {name:?}; {advice}")))
+}
+
+pub(super) fn live<'a>(deployment: &'a Deployment, name: &str) -> Result<&'a Deployment, CommandError> {
+    if deployment.deleted { Err(CommandError::Failed(format!("{name} was deleted"))) } else { Ok(deployment) }
+}
+
+pub(super) async fn list(headquarters: &Headquarters) -> Result<(), CommandError> {
+    let (view, plan) = settled(headquarters, |_| true).await?;
+    let all = view.deployments.keys().filter_map(|name| Status::of(name, &view, &plan).inspect_err(|it| warn(it)).ok());
+    let all: Vec<_> = all.filter(|status| status.phase != Phase::Deleted).collect();
+    print(headquarters.format, &json!({ "deployments": all }), |_| {
+        let row = |it: &Status<'_>| {
+            let wave = it.wave.map_or_else(|| "-".to_owned(), |wave| format!("{wave}/{}", it.waves));
+            [it.name, it.revision, &it.selector.join(","), &word(it.phase), &wave, &it.counts(), &it.message]
+                .map(one_line)
+        };
+        table(
+            ["DEPLOYMENT", "REVISION", "TO", "STATUS", "WAVE", "MACHINES", "MESSAGE"],
+            &Vec::from_iter(all.iter().map(row)),
+        )
+    })
+}
+
+pub(super) async fn show(headquarters: &Headquarters, name: &str) -> Result<(), CommandError> {
+    let (view, plan) = settled(headquarters, |other| other == name).await?;
+    print(headquarters.format, &Status::of(name, &view, &plan)?, |status| {
+        let row = |row: &Row| {
+            let wave = row.wave.map_or_else(|| "-".to_owned(), |wave| (wave + 1).to_string());
+            [&row.agent_id, &wave, &state(row), &row.message].map(|cell| one_line(cell))
+        };
+        let rows: Vec<_> = status.machines.iter().map(row).collect();
+        format!("{}\n{}", status.line(), table(["MACHINE", "WAVE", "STATE", "MESSAGE"], &rows))
+    })
+}
+
+/// Warns unless a controller follows the latest change of these deployments.
+pub(super) async fn check_controller(headquarters: &Headquarters, names: &[String]) -> Result<(), CommandError> {
+    settled(headquarters, |name| names.iter().any(|it| it == name)).await.map(drop)
+}
+
+/// The view and the plan when the controller has caught up with some deployments, or else after a warning.
+async fn settled(headquarters: &Headquarters, is_meant: impl Fn(&str) -> bool) -> Result<(View, Plan), CommandError> {
+    let began = Instant::now();
+    loop {
+        let (view, plan) = headquarters.plan().await?;
+        let is_behind = |name: &String| is_meant(name) && Status::of(name, &view, &plan).is_ok_and(|it| it.is_behind);
+        if view.deployments.keys().any(is_behind) {
+            if began.elapsed() < CONTROLLER_TIME {
+                sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            warn(NO_CONTROLLER);
+        }
+        return Ok((view, plan));
+    }
+}
+
+/// Prints each change of some rollouts, until all are complete or one has halted.
+pub(super) async fn wait(
+    headquarters: &Headquarters,
+    names: &[String],
+    limit: Option<Duration>,
+) -> Result<(), CommandError> {
+    let (began, mut lines) = (Instant::now(), BTreeMap::new());
+    let mut caught_up = Some(began);
+    loop {
+        let (poll, is_late) = (Instant::now(), limit.is_some_and(|limit| began.elapsed() >= limit));
+        match headquarters.plan().await {
+            // The node may restart meanwhile.
+            Err(CommandError::Node(error)) if error.code == ErrorCode::Unavailable && !lines.is_empty() => {}
+            read => {
+                let (view, plan) = read?;
+                let all = names.iter().map(|name| Status::of(name, &view, &plan)).collect::<Result<Vec<_>, _>>()?;
+                if !all.iter().any(|status| status.is_behind) {
+                    caught_up = Some(Instant::now());
+                } else if caught_up.take_if(|since| since.elapsed() >= CONTROLLER_TIME).is_some() {
+                    warn(NO_CONTROLLER);
+                }
+                for status in all.iter().filter(|status| !status.is_behind) {
+                    if lines.insert(status.name.to_owned(), status.line()) != Some(status.line()) {
+                        print(headquarters.format, status, Status::line)?;
+                    }
+                    if matches!(status.phase, Phase::Halted | Phase::Degraded) {
+                        let (name, phase) = (status.name, word(status.phase));
+                        let advice =
+                            format!("deploy a correction, or run `peat-agent rollout undo {name}` or `resume {name}`");
+                        return Err(CommandError::Failed(format!("{name} is {phase}: {advice}")));
+                    }
+                }
+                if all.iter().all(|status| matches!(status.phase, Phase::Complete | Phase::Deleted)) {
+                    return Ok(());
+                }
+            }
+        }
+        if is_late {
+            return Err(CommandError::Failed("the rollout is not complete after --timeout, and goes on".to_owned()));
+        }
+        sleep(POLL_INTERVAL.max(poll.elapsed() * 4)).await;
+    }
+}
+
+pub(super) async fn history(headquarters: &Headquarters, name: &str) -> Result<(), CommandError> {
+    let view = headquarters.read().await?;
+    let deployment = live(find(&view, name)?, name)?;
+    let completed = view.rollout(name, deployment).completed;
+    let row = |it: &Revision| {
+        let notes = [
+            (deployment.revision() == Some(it), "desired"),
+            (completed.contains(&it.id), "completed"),
+            (it.is_stopped, "stopped"),
+        ];
+        let notes: Vec<_> = notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note).collect();
+        [one_line(&it.name), age((it.id / 1000).cast_signed()), notes.join(", ")]
+    };
+    print(headquarters.format, &json!({ "revisions": deployment.history, "completed": completed }), |_| {
+        table(["REVISION", "AGE", "STATE"], &Vec::from_iter(deployment.history.iter().map(row)))
+    })
 }

@@ -348,6 +348,7 @@ fn order_names_a_workload_or_the_machine() {
         tail: None,
         key: None,
         valid_for: None,
+        disruption_valid_for: None,
         mesh: MeshArgs { node: None, output: Format::Text },
     };
     let parse = |action, id| order::parse(&args(Some(action), id), None);

@@ -28,7 +28,7 @@ pub const LAYERS: Layers = Layers {
 
 /// What commands take from the configuration of the agent.
 fn inherited(agent: &ServerSettings<'_>, is_set: &dyn Fn(&str) -> bool) -> Vec<(&'static str, String)> {
-    let mut flags = vec![("node", "node-api"), ("order_key", "order-key")];
+    let mut flags = vec![("node", "node-api"), ("order_key", "order-key"), ("disruption_valid_for", "order-valid-for")];
     flags.extend((!is_set("agent_keys")).then_some(("known_agents", "order-agent-keys")));
     let same = flags.into_iter().filter_map(|(id, flag)| Some((id, agent.get(flag)?.clone())));
     same.chain(agent.get("socket").map(|path| ("api", format!("unix://{path}")))).collect()

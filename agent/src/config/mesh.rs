@@ -31,12 +31,15 @@ pub struct MeshConfig {
     /// documents of the mesh]
     #[arg(long, value_name = "FILE")]
     pub mesh_issuers: Option<PathBuf>,
-    /// For `peat-agent order` on this machine: the default of its --key
+    /// Signing key of headquarters: the default of --key for `deploy` and `order`. The agent advances its rollouts
     #[arg(long, value_name = "FILE")]
     pub order_key: Option<PathBuf>,
-    /// For `peat-agent order` on this machine: the default of its --known-agents
+    /// File in which headquarters records the keys of machines: the default of --known-agents
     #[arg(long, value_name = "FILE")]
     pub order_agent_keys: Option<PathBuf>,
+    /// For `peat-agent order drain` and `restart` on this machine: the default of --valid-for [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = interval)]
+    pub order_valid_for: Option<Duration>,
     /// Time between two reports without a change. Each is sent to every node of the mesh
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = interval)]
     pub mesh_heartbeat: Duration,
@@ -71,7 +74,15 @@ impl MeshConfig {
             token_file: self.node_api_token_file,
             ..Default::default()
         };
-        Some(mesh::Config { options, agent_id, labels, heartbeat: self.mesh_heartbeat, issuers: self.mesh_issuers })
+        Some(mesh::Config {
+            options,
+            agent_id,
+            labels,
+            heartbeat: self.mesh_heartbeat,
+            issuers: self.mesh_issuers,
+            order_key: self.order_key,
+            known_agents: self.order_agent_keys,
+        })
     }
 }
 

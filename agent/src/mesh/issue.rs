@@ -1,15 +1,17 @@
-//! Creates and signs commands, for `peat-agent order`.
+//! Creates and signs commands, for `peat-agent order` and for deployments.
 
+use super::seal::{SealError, SealKey};
 use crate::clock::now;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use peat_agent_core::command::{COMMANDS, Command, STRICT_SPEC};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::spec::Spec;
-use peat_issuers::{CommandFields, FormatError};
+use peat_issuers::{CommandFields, FormatError, Issuers};
 use peat_proto::agent::persys::agent::v1::ApplyWorkloadRequest;
 use rcgen::{KeyPair, PKCS_ED25519, SigningKey as _};
-use serde_json::json;
+use serde_json::{Map, Value, json};
+use sha2::{Digest as _, Sha256};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -27,6 +29,9 @@ pub enum IssueError {
     /// The file has no such key. The error of the library is left out, because it may quote the file.
     #[error("{} has no Ed25519 private key in PEM; make one with `openssl genpkey -algorithm ed25519`", .0.display())]
     Key(PathBuf),
+    /// The name of the file cannot be that of an issuer.
+    #[error("{}: the name of the issuer has blanks or is no text", .0.display())]
+    Name(PathBuf),
     /// The library fails to make a key or a signature.
     #[error("the cryptographic library failed")]
     Crypto(#[from] rcgen::Error),
@@ -61,6 +66,26 @@ impl Issuer {
         Ok(Self { name: name.to_owned(), key: key.ok_or_else(|| IssueError::Key(path.to_owned()))? })
     }
 
+    /// Reads the private key of the issuer whose name the file has.
+    ///
+    /// # Errors
+    /// The file cannot be read, has no Ed25519 key, or has a name that no issuer can have.
+    pub fn from_file(path: &Path) -> Result<Self, IssueError> {
+        Self::read(name_of(path)?, path)
+    }
+
+    /// Whether a command has the signature of this issuer.
+    pub(crate) fn has_signed(&self, command: &Command) -> bool {
+        Issuers::parse(&self.line())
+            .is_ok_and(|own| own.check(command.collection, &command.id, &command.fields()).is_ok())
+    }
+
+    /// The key to which the specs of its deployments are sealed. Signatures of Ed25519 are deterministic, and this one
+    /// is never published.
+    pub(crate) fn seal_key(&self) -> Result<SealKey, SealError> {
+        SealKey::derive(&Sha256::digest(self.key.sign(b"peat-agent key for deployments 1").or(Err(SealError::Crypto))?))
+    }
+
     /// The private key in PEM (PKCS #8), a secret.
     pub fn private_key(&self) -> String {
         self.key.serialize_pem()
@@ -84,6 +109,25 @@ impl Issuer {
     }
 }
 
+/// The name of an issuer is that of its file, without the extension.
+pub(crate) fn name_of(path: &Path) -> Result<&str, IssueError> {
+    let name = path.file_stem().and_then(|name| name.to_str()).filter(|name| !name.contains(char::is_whitespace));
+    name.ok_or_else(|| IssueError::Name(path.to_owned()))
+}
+
+/// The fields of a payload that carry the spec of a workload. None if it has no spec.
+pub(crate) fn spec_fields(workload: &ApplyWorkloadRequest) -> Map<String, Value> {
+    let fields = workload.spec.as_option().map(|spec| {
+        [
+            ("type", json!(workload.r#type)),
+            ("revision_id", json!(workload.revision_id)),
+            ("desired_state", json!(workload.desired_state)),
+            (if has_new_fields(workload) { STRICT_SPEC } else { "spec" }, json!(spec)),
+        ]
+    });
+    fields.into_iter().flatten().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
 /// A new command. Put its [`Command::document`] into the collection `commands`, under [`Command::id`].
 ///
 /// `target` is the id of an agent, `*`, or `label:KEY=VALUE`. `command_type` is such as `workload.apply`. Other types need
@@ -98,15 +142,10 @@ pub fn command(
 ) -> Command {
     let now = now();
     let end = |time: Duration| now.plus(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-    let mut payload = json!({ "generation": now.0.max(highest.saturating_add(1)) });
+    let mut payload = Value::from(spec_fields(workload));
+    payload["generation"] = now.0.max(highest.saturating_add(1)).into();
     if !workload.id.is_empty() {
         payload["workload_id"] = workload.id.as_str().into();
-    }
-    if let Some(spec) = workload.spec.as_option() {
-        payload["type"] = json!(workload.r#type);
-        payload["revision_id"] = workload.revision_id.as_str().into();
-        payload["desired_state"] = json!(workload.desired_state);
-        payload[if has_new_fields(workload) { STRICT_SPEC } else { "spec" }] = json!(spec);
     }
     Command {
         collection: COMMANDS,

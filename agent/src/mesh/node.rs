@@ -2,12 +2,12 @@
 //!
 //! A legacy node has only `peat.sidecar.v1`. Its stream can drop events silently, so the agent also polls it.
 
-use super::Agent;
+use super::{Agent, documents};
 use connectrpc::ErrorCode;
 use peat_agent_core::command::{COMMANDS, Command, DESIRED};
 use peat_client::{CallError, Client, StreamError};
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
-use peat_proto::sidecar::peat::node::v1::{Edit, Error, ListRequest, ReadRequest, WatchRequest, WriteRequest};
+use peat_proto::sidecar::peat::node::v1::{Edit, ListRequest, ReadRequest, WatchRequest};
 use peat_proto::sidecar::peat::sidecar::v1::{
     self as sidecar, ChangeType, DeleteDocumentRequest, GetCommandsRequest, GetDocumentRequest, GetStatusRequest,
     ListDocumentsRequest, PutDocumentRequest, SubscribeRequest,
@@ -152,10 +152,14 @@ impl Node {
 
     /// The documents of a collection whose ids begin with `prefix`, by id.
     pub(super) async fn list(&self, collection: &str, prefix: &str) -> Result<Vec<(String, String)>, CallError> {
+        let mut documents = Vec::new();
+        if !self.is_legacy {
+            let add = |id: &str, json: &str| documents.push((id.to_owned(), json.to_owned()));
+            return documents::for_each(&self.client, collection, prefix, add).await.map(|()| documents);
+        }
         let request = ListDocumentsRequest { collection: collection.to_owned(), ..Default::default() };
         let call = self.client.sidecar.list_documents_with_options(request, self.client.deadline());
         let ids = self.client.call(call).await?.into_owned().doc_ids;
-        let mut documents = Vec::new();
         for id in ids.into_iter().filter(|id| id.starts_with(prefix)) {
             if let Some(json) = self.get(collection, &id).await? {
                 documents.push((id, json));
@@ -190,14 +194,7 @@ impl Node {
             }
             return Ok(refusals);
         }
-        let request = WriteRequest { edits, ..Default::default() };
-        let call = self.client.node.write_with_options(request, self.client.deadline());
-        let results = self.client.call(call).await?.into_owned().results;
-        let refusal = |error: Error| CallError {
-            code: error.code.to_ascii_lowercase().parse().unwrap_or(ErrorCode::Unknown),
-            message: error.message,
-        };
-        Ok(results.into_iter().map(|result| result.error.into_option().map(refusal)).collect())
+        documents::try_write(&self.client, edits).await
     }
 
     async fn write_legacy(&self, edit: Edit) -> Result<(), CallError> {

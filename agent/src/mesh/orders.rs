@@ -2,16 +2,17 @@
 
 use super::Agent;
 use super::node::{Change, Node};
-use super::outbox::{CommandStatus, DEPLOYMENTS, Outbox, RESULTS};
+use super::outbox::{CommandStatus, Outbox};
 use super::seal;
 use super::task::{Report, Task};
 use crate::clock::now;
 use crate::manager::Manager;
-use peat_agent_core::admission::NO_DISK_SPACE;
 use peat_agent_core::command::{COMMANDS, Command, Operation, SpecDocument, SpecSource};
+use peat_agent_core::fleet::assignment::{self, Assignment};
+use peat_agent_core::fleet::report::{DEPLOYMENTS, OrderResult, RESULTS};
 use peat_agent_core::id::WorkloadId;
-use peat_agent_core::order::{NOT_FOUND, Order};
-use peat_agent_core::progress::CommandProgress;
+use peat_agent_core::order::Order;
+use peat_agent_core::progress::{Code, CommandProgress};
 use peat_agent_core::record::{CommandRecord, CommandState, Desired};
 use peat_agent_core::secrets::without_output;
 use peat_agent_core::sequence::{self, Newest, Parsed};
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 use tracing::{debug, info};
 
@@ -45,6 +47,28 @@ struct CommandResult {
     /// The answer to a request for output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sealed_output: Option<Value>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    code: Option<Code>,
+    /// Empty in the results of earlier releases.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    sig: String,
+}
+
+impl CommandResult {
+    /// Earlier releases wrote no code.
+    fn found_no_workload(&self) -> bool {
+        self.code == Some(Code::NotFound) || self.sig.is_empty() && self.reason.starts_with("not found: ")
+    }
+}
+
+/// The progress of a command that cannot begin.
+#[derive(Debug, Clone)]
+struct NotBegun(CommandProgress, Option<Code>);
+
+impl From<CommandProgress> for NotBegun {
+    fn from(progress: CommandProgress) -> Self {
+        Self(progress, None)
+    }
 }
 
 /// A command that has been accepted and has no final result yet.
@@ -63,6 +87,8 @@ pub(super) struct Executor {
     pub(super) outbox: Outbox,
     newest: Newest,
     results: BTreeMap<String, CommandResult>,
+    /// The results that this process has not written.
+    loaded: BTreeSet<String>,
     executing: BTreeMap<String, Executing>,
     /// Commands that could not be stored yet, and are retried.
     pending: BTreeMap<String, Command>,
@@ -70,6 +96,8 @@ pub(super) struct Executor {
     unmatched: BTreeMap<String, Parsed>,
     /// The `status` field of each command that targets only this agent.
     statuses: BTreeMap<String, CommandStatus>,
+    /// The soak time of each workload that has an assignment.
+    pub(super) soak_times: BTreeMap<String, Duration>,
 }
 
 impl Executor {
@@ -81,28 +109,27 @@ impl Executor {
             outbox: Outbox::default(),
             newest: Newest::default(),
             results: BTreeMap::new(),
+            loaded: BTreeSet::new(),
             executing: BTreeMap::new(),
             pending: BTreeMap::new(),
             unmatched: BTreeMap::new(),
             statuses: BTreeMap::new(),
+            soak_times: BTreeMap::new(),
         }
     }
 
     /// Loads this agent's earlier reports from the node, and queues the results that the node has lost.
     pub(super) async fn load(&mut self, node: &Node) -> Result<(), CallError> {
         let prefix = self.agent.prefix();
-        let mut stored = BTreeMap::new();
-        for collection in [DEPLOYMENTS, RESULTS] {
-            for (id, json) in node.list(collection, &prefix).await? {
-                if collection == RESULTS
-                    && let Ok(result) = serde_json::from_str(&json)
-                {
-                    self.results.entry(id[prefix.len()..].to_owned()).or_insert(result);
-                }
-                stored.insert((collection, id), serde_json::from_str(&json).unwrap_or_default());
+        self.outbox.load(&self.agent.id, node, &[DEPLOYMENTS, RESULTS]).await?;
+        for (id, document) in self.outbox.stored(RESULTS) {
+            let key = &id[prefix.len()..];
+            if let Some(result) = CommandResult::deserialize(document).ok().filter(|_| !self.results.contains_key(key))
+            {
+                self.results.insert(key.to_owned(), result);
+                self.loaded.insert(key.to_owned());
             }
         }
-        self.outbox.set_stored(stored);
         for (key, result) in &self.results {
             self.outbox.put(RESULTS, format!("{prefix}{key}"), json!(result));
         }
@@ -168,7 +195,7 @@ impl Executor {
             }
             match self.execute(&parsed, node).await {
                 // An older command of the batch may remove the cause, such as a delete that frees memory.
-                Err(CommandProgress(CommandState::Failed, _)) => deferred.push(parsed),
+                Err(NotBegun(CommandProgress(CommandState::Failed, _), _)) => deferred.push(parsed),
                 started => self.track(parsed, started),
             }
         }
@@ -189,12 +216,15 @@ impl Executor {
         self.pending.remove(&key);
         self.unmatched.remove(&key);
         let final_state = self.final_state(&key, &command);
-        let is_unmatched = final_state.is_some() && self.results[&key].reason.starts_with(NOT_FOUND);
+        let is_unmatched = final_state.is_some() && self.results[&key].found_no_workload();
         if command.is_ignored(final_state) && !is_unmatched {
             return None;
         }
         let operation = self.validate(&command, final_state.is_some());
-        let operation = operation.map_err(|failed| self.set_result(&key, &command, (failed, None))).ok()?;
+        let operation = operation.map_err(|failed| self.set_result(&key, &command, (failed, None), None)).ok()?;
+        if let Some((order, terms)) = operation.order().zip(Assignment::of(&command).and_then(|it| it.deployment)) {
+            self.soak_times.insert(order.id.to_string(), Duration::from_secs(terms.soak_s));
+        }
         let parsed = Parsed { key, command, operation };
         // A stop needs no capacity, so it is in force at once: an apply of the same batch must not start the workload.
         let is_stop =
@@ -216,10 +246,12 @@ impl Executor {
         if let Some(issuers) = &self.issuers {
             issuers.borrow().check(command.collection, &command.id, &command.fields()).map_err(failed)?;
         }
-        let opened = seal::open(command, &self.agent.id, self.agent.seal_key.as_ref()).map_err(failed)?;
-        let command = opened.as_ref().unwrap_or(command);
-        let status = |id: &WorkloadId| self.manager.status(id);
-        if is_finished { command.parse() } else { command.parse_unexpired(now(), status) }.map_err(failed)
+        assignment::follow(command, (&self.agent.id, &self.agent.labels), || {
+            let opened = seal::open(command, &self.agent.id, self.agent.seal_key.as_ref()).map_err(failed)?;
+            let command = opened.as_ref().unwrap_or(command);
+            let status = |id: &WorkloadId| self.manager.status(id);
+            if is_finished { command.parse() } else { command.parse_unexpired(now(), status) }.map_err(failed)
+        })
     }
 
     /// The final state that this agent has reported for a command. A document of `desired` never has one: it stays in
@@ -229,38 +261,39 @@ impl Executor {
         (result.state.is_final() && result.digest == command.digest()).then_some(result.state)
     }
 
-    /// Begins a command. The error is the progress of one that cannot begin.
-    async fn execute(&self, parsed: &Parsed, node: &Node) -> Result<Option<Task>, CommandProgress> {
+    /// Begins a command.
+    async fn execute(&self, parsed: &Parsed, node: &Node) -> Result<Option<Task>, NotBegun> {
         match &parsed.operation {
-            _ if self.newest.supersedes(parsed) => Err(CommandProgress::superseded()),
+            _ if self.newest.supersedes(parsed) => Err(CommandProgress::superseded().into()),
             Operation::Order(order, document) => {
                 self.submit(&parsed.command, order, document, node).await.map(|()| None)
             }
-            Operation::Prefetch(id, source) => self.prefetch(id, source, node).await.map(Some),
+            Operation::Prefetch(id, source) => Ok(Some(self.prefetch(id, source, node).await?)),
             Operation::Logs(id, request) => {
                 let (manager, command) = (Arc::clone(&self.manager), parsed.command.id.clone());
                 Ok(Some(Task::logs(manager, command, id.clone(), request.clone())))
             }
             Operation::Drain(is_drained) => match self.manager.set_drained(*is_drained).await {
                 Ok(_) => Ok(None),
-                Err(error) => Err(CommandProgress(CommandState::Pending, error.to_string())),
+                Err(error) => Err(CommandProgress(CommandState::Pending, error.to_string()).into()),
             },
         }
     }
 
     /// Reports the outcome of [`Self::execute`], and keeps the command if it may still have an effect.
-    fn track(&mut self, parsed: Parsed, started: Result<Option<Task>, CommandProgress>) {
+    fn track(&mut self, parsed: Parsed, started: Result<Option<Task>, NotBegun>) {
         let key = parsed.key.clone();
-        let progress = started.as_ref().err().cloned().unwrap_or(CommandProgress::EXECUTING);
-        self.set_result(&key, &parsed.command, (progress, None));
+        let NotBegun(progress, code) =
+            started.as_ref().err().cloned().unwrap_or(NotBegun(CommandProgress::EXECUTING, None));
+        self.set_result(&key, &parsed.command, (progress, None), code);
         match started {
             Ok(task) => {
                 info!(order = key, target = parsed.command.target, "executing an order of the mesh");
                 self.newest.add(&parsed);
                 self.executing.insert(key, Executing { parsed, task });
             }
-            Err(CommandProgress(CommandState::Pending, _)) => _ = self.pending.insert(key, parsed.command),
-            Err(CommandProgress(_, reason)) if reason.starts_with(NOT_FOUND) => {
+            Err(NotBegun(CommandProgress(CommandState::Pending, _), _)) => _ = self.pending.insert(key, parsed.command),
+            Err(NotBegun(_, Some(Code::NotFound))) => {
                 self.newest.add(&parsed);
                 self.unmatched.insert(key, parsed);
             }
@@ -275,7 +308,8 @@ impl Executor {
         order: &Order,
         document: &Option<SpecDocument>,
         node: &Node,
-    ) -> Result<(), CommandProgress> {
+    ) -> Result<(), NotBegun> {
+        CommandProgress::of_spared(order, self.manager.status(&order.id).as_ref()).map_or(Ok(()), Err)?;
         let mut order = self.newest.complete(command, order);
         if let Some(document) = document {
             order.spec = Some(fetch_spec(&order.id, document, node).await?);
@@ -294,7 +328,7 @@ impl Executor {
             .order(order, record)
             .await
             .map(drop)
-            .map_err(|refusal| CommandProgress::of_refusal(&refusal, command))
+            .map_err(|refusal| NotBegun(CommandProgress::of_refusal(&refusal, command), Code::of(&refusal)))
     }
 
     async fn prefetch(&self, id: &WorkloadId, source: &SpecSource, node: &Node) -> Result<Task, CommandProgress> {
@@ -330,7 +364,7 @@ impl Executor {
                 }
             };
             let is_final = report.0.0.is_final();
-            self.set_result(&key, &parsed.command, report);
+            self.set_result(&key, &parsed.command, report, None);
             if !is_final {
                 self.executing.insert(key, executing);
             }
@@ -338,31 +372,37 @@ impl Executor {
     }
 
     /// Queues a result for the mesh. A final result is replaced only if the content of the command changes.
-    fn set_result(&mut self, key: &str, command: &Command, report: Report) {
+    fn set_result(&mut self, key: &str, command: &Command, report: Report, code: Option<Code>) {
         let (CommandProgress(state, mut reason), sealed_output) = report;
         reason.truncate(without_output(&reason).floor_char_boundary(MAX_REASON));
         let digest = command.digest();
         // The free space in a reason changes all the time, and each new result is sent to every node.
         let is_same_reason =
-            |other: &str| other == reason || [other, &reason].iter().all(|it| it.starts_with(NO_DISK_SPACE));
-        let is_same =
-            |result: &CommandResult| result.digest == digest && result.state == state && is_same_reason(&result.reason);
-        if self.final_state(key, command).is_some() || self.results.get(key).is_some_and(is_same) {
+            |it: &CommandResult| it.reason == reason || [it.code, code] == [Some(Code::NoDiskSpace); 2];
+        let is_same = |it: &CommandResult| it.digest == digest && it.state == state && is_same_reason(it);
+        // The result that the node had at the start may be from an earlier disk of this machine.
+        let is_known = self.results.get(key).is_some_and(is_same) && !self.loaded.contains(key);
+        if self.final_state(key, command).is_some() || is_known {
             return;
         }
         debug!(order = key, ?state, reason, "an order has a result");
+        let (command_id, generation) = (key.to_owned(), command.generation());
+        let signed = OrderResult { command_id, state, reason, generation, sig: String::new() };
         let result = CommandResult {
+            sig: self.agent.sign(&signed.signed_text(&self.agent.id)),
             agent_id: self.agent.id.clone(),
-            command_id: key.to_owned(),
+            command_id: signed.command_id,
             state,
-            reason,
-            generation: command.generation(),
+            reason: signed.reason,
+            generation,
             at: now().seconds(),
             digest,
             sealed_output,
+            code,
         };
         self.outbox.put(RESULTS, self.agent.prefix() + key, json!(result));
         self.results.insert(key.to_owned(), result);
+        self.loaded.remove(key);
         self.report_status(key);
     }
 

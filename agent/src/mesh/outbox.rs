@@ -3,29 +3,21 @@
 use super::node::Node;
 use connectrpc::ErrorCode;
 use peat_agent_core::command::COMMANDS;
+use peat_agent_core::fleet::report::{DELETED, DEPLOYMENTS, Heartbeat, PLATFORMS};
 use peat_client::CallError;
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
 use peat_proto::sidecar::peat::node::v1::Edit;
+use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use tracing::warn;
-
-/// The collection with the state of each agent.
-pub(super) const PLATFORMS: &str = "platforms";
-/// The collection with the state of each workload.
-pub(super) const DEPLOYMENTS: &str = "deployments";
-/// The collection with the result of each command.
-pub(crate) const RESULTS: &str = "command_results";
-
-/// The `platform_type` of a workload agent.
-pub(super) const AGENT_TYPE: &str = "peat-agent";
 
 /// The time of writing, in seconds since the Unix epoch.
 pub(super) const LAST_SEEN: &str = "last_seen";
 /// The field of a deployment that holds its state, or [`DELETED`].
 pub(super) const STATUS: &str = "status";
-/// The status of a workload that was deleted.
-pub(super) const DELETED: &str = "deleted";
+/// The field with the signature, which differs each time.
+pub(super) const SIGNATURE: &str = "sig";
 
 /// Seconds after which an unchanged document is written again, so that readers know that it is current.
 const REFRESH: u64 = 600;
@@ -66,9 +58,34 @@ enum Pending {
 }
 
 impl Outbox {
-    /// Sets the documents of this agent that the node already has.
-    pub(super) fn set_stored(&mut self, stored: BTreeMap<Key, Value>) {
-        self.stored = stored;
+    /// Reads the documents of this agent that the node has. Returns whether another writer has changed its reports.
+    ///
+    /// They may also arrive from an earlier disk of this machine. The next reports replace whatever differs.
+    pub(super) async fn load(
+        &mut self,
+        agent: &str,
+        node: &Node,
+        collections: &[&'static str],
+    ) -> Result<bool, CallError> {
+        let mut found = BTreeMap::new();
+        for collection in collections {
+            for (id, json) in node.list(collection, &format!("{agent}:")).await? {
+                let document = serde_json::from_str::<Map<String, Value>>(&json).unwrap_or_default();
+                found.insert((*collection, id), Value::from(document));
+            }
+        }
+        let differs = |(key, it): (&Key, &Value)| key.0 == DEPLOYMENTS && self.stored.get(key) != Some(it);
+        let mut has_changed = found.iter().any(differs);
+        self.stored.retain(|(collection, _), _| !collections.contains(collection));
+        self.stored.append(&mut found);
+        let key = (PLATFORMS, agent.to_owned());
+        let heartbeat =
+            node.get(PLATFORMS, agent).await?.and_then(|json| serde_json::from_str::<Heartbeat>(&json).ok());
+        if self.stored.get(&key).is_some_and(|own| Heartbeat::deserialize(own).ok() != heartbeat) {
+            self.stored.remove(&key);
+            has_changed |= heartbeat.is_some();
+        }
+        Ok(has_changed)
     }
 
     /// The documents of a collection that the node has, by id.
@@ -136,10 +153,11 @@ impl Outbox {
     }
 }
 
-/// Whether two documents differ only in their time, and the stored one is not too old.
+/// Whether two documents differ only in their time and signature, and the stored one is not too old.
 fn is_current(stored: &Value, document: &Value) -> bool {
     let fields = |document: &Value| -> Map<String, Value> {
-        let fields = document.as_object().into_iter().flatten().filter(|(name, _)| *name != LAST_SEEN);
+        let fields =
+            document.as_object().into_iter().flatten().filter(|(name, _)| *name != LAST_SEEN && *name != SIGNATURE);
         fields.map(|(name, value)| (name.clone(), value.clone())).collect()
     };
     let seen = |document: &Value| document[LAST_SEEN].as_u64().unwrap_or_default();
@@ -184,7 +202,7 @@ mod tests {
         ] {
             let mut outbox = Outbox::default();
             let id = || "aurora:web".to_owned();
-            outbox.set_stored(BTreeMap::from([((DEPLOYMENTS, id()), document("running", 1_000))]));
+            outbox.stored.insert((DEPLOYMENTS, id()), document("running", 1_000));
             outbox.put(DEPLOYMENTS, id(), now.clone());
             assert_eq!(outbox.pending.len(), usize::from(is_written), "{now}");
             outbox.put(DEPLOYMENTS, id(), document("running", 1_001));

@@ -2,17 +2,20 @@
 
 use super::Agent;
 use super::node::Node;
-use super::outbox::{AGENT_TYPE, DELETED, DEPLOYMENTS, LAST_SEEN, Outbox, PLATFORMS, STATUS};
+use super::outbox::{LAST_SEEN, Outbox, SIGNATURE, STATUS};
 use crate::clock::now;
 use crate::machine::Memory;
 use crate::manager::Manager;
+use peat_agent_core::fleet::health::{Health, Monitor};
+use peat_agent_core::fleet::report::{self, AGENT_TYPE, DELETED, DEPLOYMENTS, PLATFORMS, Report};
 use peat_agent_core::secrets::without_output;
 use peat_client::CallError;
 use peat_proto::agent::persys::agent::v1::{ActualState, DesiredState, WorkloadStatus, WorkloadType};
+use serde::Deserialize as _;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Longest message of a workload in bytes, because every node of the mesh stores it.
 const MAX_MESSAGE: usize = 512;
@@ -24,8 +27,12 @@ const TEXTS: [(&str, &str); 4] = [
     ("spec_hash", "spec_hash"),
     ("ips", "vm.ip_addresses"),
 ];
-const NUMBERS: [(&str, &str); 3] =
-    [("generation", "generation"), ("restarts", "restarts"), ("exit_code", "container.exit_code")];
+const NUMBERS: [(&str, &str); 4] = [
+    ("generation", "generation"),
+    ("spec_generation", "spec_generation"),
+    ("restarts", "restarts"),
+    ("exit_code", "container.exit_code"),
+];
 
 /// The state of the machine, which it reports regularly and after each change.
 #[derive(Debug)]
@@ -39,6 +46,11 @@ pub(super) struct Heartbeat {
     has_peers: bool,
     capacity: Value,
     used: Value,
+    started: Instant,
+    /// By workload.
+    monitors: BTreeMap<String, Monitor>,
+    /// Whether a soak time runs. No event announces its end.
+    pub(super) is_soaking: bool,
 }
 
 impl Heartbeat {
@@ -54,6 +66,9 @@ impl Heartbeat {
             has_peers: false,
             capacity: json!({ "cpus": cpus, "memory_mb": memory >> 20 }),
             used: Value::Null,
+            started: Instant::now(),
+            monitors: BTreeMap::new(),
+            is_soaking: false,
         }
     }
 
@@ -76,16 +91,19 @@ impl Heartbeat {
         Ok(())
     }
 
-    pub(super) fn report(&self, manager: &Manager, outbox: &mut Outbox) {
+    /// Reports the workloads, and then the machine with a digest of each.
+    pub(super) fn report(&mut self, manager: &Manager, soak_times: &BTreeMap<String, Duration>, outbox: &mut Outbox) {
+        let statuses = manager.statuses(None);
+        let reports = self.report_workloads(&statuses, soak_times, outbox);
         let mut workloads: BTreeMap<_, u32> =
             ["running", "pending", "failed", "stopped"].into_iter().map(|state| (state, 0)).collect();
-        for status in manager.statuses(None) {
-            *workloads.entry(state_name(&status)).or_default() += 1;
+        for status in &statuses {
+            *workloads.entry(state_name(status)).or_default() += 1;
         }
         let runtimes = manager.runtimes().into_iter();
         let runtimes: BTreeMap<_, _> =
             runtimes.map(|(kind, state)| (kind.name(), if state.is_ok() { "healthy" } else { "unhealthy" })).collect();
-        let document = json!({
+        let mut document = json!({
             "agent_id": self.agent.id,
             "platform_type": AGENT_TYPE,
             "version": env!("CARGO_PKG_VERSION"),
@@ -111,34 +129,51 @@ impl Heartbeat {
             "hub_reachable": self.has_peers,
             "drained": manager.is_drained(),
             "heartbeat_s": self.interval.as_secs(),
+            "reports": reports,
         });
+        let text = report::Heartbeat::deserialize(&document).unwrap_or_default().signed_text();
+        document[SIGNATURE] = self.agent.sign(&text).into();
         outbox.put(PLATFORMS, self.agent.id.clone(), document);
     }
-}
 
-/// Reports the workloads whose state has changed, and those that were deleted.
-pub(super) fn deployments(agent: &Agent, manager: &Manager, outbox: &mut Outbox) {
-    let mut present = BTreeSet::new();
-    for status in manager.statuses(None) {
-        let id = agent.prefix() + &status.id;
-        let mut document = deployment(agent, &status);
-        // Once the instance is removed, the status has no revision. The report of the deletion keeps the last one.
-        if status.revision_id.is_empty()
-            && document["reason"] == "removing"
-            && let Some((_, last)) = outbox.stored(DEPLOYMENTS).find(|(other, _)| *other == id)
-        {
-            document["version"] = last["version"].clone();
+    /// Reports the workloads whose state has changed, and those that were deleted. Returns the digests of the present ones.
+    fn report_workloads(
+        &mut self,
+        statuses: &[WorkloadStatus],
+        soak_times: &BTreeMap<String, Duration>,
+        outbox: &mut Outbox,
+    ) -> BTreeMap<String, String> {
+        let (prefix, mut digests) = (self.agent.prefix(), BTreeMap::new());
+        self.is_soaking = false;
+        for status in statuses {
+            let (id, soak) = (prefix.clone() + &status.id, soak_times.get(&status.id).copied());
+            let health =
+                self.monitors.entry(status.id.clone()).or_default().observe(status, soak, self.started.elapsed());
+            self.is_soaking |= soak.is_some() && health == Health::Healthy;
+            let mut document = deployment(&self.agent, status);
+            document["health"] = json!(health);
+            // Once the instance is removed, the status has no revision. The report of the deletion keeps the last one.
+            if status.revision_id.is_empty()
+                && document["reason"] == "removing"
+                && let Some((_, last)) = outbox.stored(DEPLOYMENTS).find(|(other, _)| *other == id)
+            {
+                document["version"] = last["version"].as_str().unwrap_or_default().into();
+            }
+            digests.insert(status.id.clone(), Report::deserialize(&document).unwrap_or_default().digest());
+            outbox.put(DEPLOYMENTS, id, document);
         }
-        outbox.put(DEPLOYMENTS, id.clone(), document);
-        present.insert(id);
-    }
-    let is_gone = |(id, document): &(&str, &Value)| !present.contains(*id) && document[STATUS] != DELETED;
-    let gone: Vec<_> =
-        outbox.stored(DEPLOYMENTS).filter(is_gone).map(|(id, last)| (id.to_owned(), last.clone())).collect();
-    for (id, mut document) in gone {
-        (document[STATUS], document["actual"]) = (DELETED.into(), DELETED.into());
-        document[LAST_SEEN] = now().seconds().into();
-        outbox.put(DEPLOYMENTS, id, document);
+        self.monitors.retain(|id, _| digests.contains_key(id));
+        let is_gone = |(id, document): &(&str, &Value)| {
+            !digests.contains_key(&id[prefix.len()..]) && (document[STATUS] != DELETED || document["actual"] != DELETED)
+        };
+        let gone: Vec<_> =
+            outbox.stored(DEPLOYMENTS).filter(is_gone).map(|(id, last)| (id.to_owned(), last.clone())).collect();
+        for (id, mut document) in gone {
+            (document[STATUS], document["actual"]) = (DELETED.into(), DELETED.into());
+            document[LAST_SEEN] = now().seconds().into();
+            outbox.put(DEPLOYMENTS, id, document);
+        }
+        digests
     }
 }
 

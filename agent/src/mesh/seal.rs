@@ -10,6 +10,7 @@ use orion::errors::UnknownCryptoError;
 use orion::hazardous::hpke::{DHKEM_X25519_SHA256_CHACHA20, ModeBase};
 use orion::hazardous::kem::x25519_hkdf_sha256::{DhKem, PrivateKey, PublicKey};
 use peat_agent_core::command::{Command, STRICT_SPEC};
+use peat_agent_core::fleet::report;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -22,6 +23,8 @@ type Hpke = ModeBase<DHKEM_X25519_SHA256_CHACHA20>;
 const SEALED_SPEC: &str = "sealed_spec";
 /// The name of the only key that an answer is sealed to.
 const REPLY: &str = "reply";
+/// The name of the only key that the specs of a deployment are sealed to.
+pub(super) const SIGNER: &str = "signer";
 const FORMAT: u32 = 1;
 const INFO: &[u8] = b"peat-agent sealed spec 1";
 const KEY_BYTES: usize = 32;
@@ -95,6 +98,12 @@ impl AgentKeys {
         Ok(Self(keys))
     }
 
+    /// The entry for the key that an agent reports. None unless a line can hold it, since a report may have any text.
+    pub(crate) fn reported(agent: &str, key: &str) -> Option<(String, [u8; KEY_BYTES])> {
+        let line = Some(format!("{agent} {key}")).filter(|line| !line.contains(char::is_control))?;
+        Self::parse(&line).ok()?.0.remove_entry(agent)
+    }
+
     /// Replaces the spec of a command with one that only these agents can read.
     ///
     /// # Errors
@@ -151,9 +160,9 @@ impl ReplyKey {
     }
 }
 
-/// The private key of an agent.
+/// The private key of an agent, or of a signer.
 #[derive(Debug)]
-pub(super) struct SealKey {
+pub(crate) struct SealKey {
     private: PrivateKey,
     /// In base64.
     pub(super) public: String,
@@ -176,13 +185,29 @@ impl SealKey {
             text => peat_files::key_file::key(text?.trim())
                 .ok_or_else(|| io::Error::other(format!("{PRIVATE_FILE} has no key")))?,
         };
-        let (private, public) = DhKem::derive_keypair(&seed).map_err(io::Error::other)?;
-        let public = BASE64.encode(public.to_bytes());
-        let (path, line) = (folder.join(PUBLIC_FILE), format!("{agent} {public}\n"));
+        let key = Self::derive(&seed).map_err(io::Error::other)?;
+        let (path, line) = (folder.join(PUBLIC_FILE), format!("{agent} {}\n", key.public));
         if std::fs::read_to_string(&path).ok().as_ref() != Some(&line) {
             std::fs::write(path, line)?;
         }
-        Ok(Self { private, public })
+        Ok(key)
+    }
+
+    pub(super) fn derive(seed: &[u8]) -> Result<Self, SealError> {
+        let (private, public) = DhKem::derive_keypair(seed)?;
+        Ok(Self { private, public: BASE64.encode(public.to_bytes()) })
+    }
+
+    /// Seals the spec of a command to this key, under the name [`SIGNER`].
+    pub(crate) fn seal_to_self(&self, command: &mut Command) -> Result<(), SealError> {
+        AgentKeys(AgentKeys::reported(SIGNER, &self.public).into_iter().collect()).seal(command)
+    }
+
+    /// The signature of a report. None if the system gives no random numbers.
+    pub(super) fn sign(&self, text: &str) -> Option<String> {
+        let mut random = [0; KEY_BYTES];
+        orion::util::secure_rand_bytes(&mut random).ok()?;
+        Some(report::sign(self.private.unprotected_as_bytes().try_into().ok()?, text, random))
     }
 }
 

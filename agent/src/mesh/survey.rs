@@ -1,9 +1,10 @@
 //! What the sender of an order can see in the mesh: the agents that it reaches, and the generations that it must outrank.
 
-use super::fleet::{Deployment, Machine, for_each};
-use super::outbox::{DEPLOYMENTS, PLATFORMS};
+use super::documents::for_each;
 use crate::clock::now;
-use peat_agent_core::command::{COMMANDS, Command, DESIRED, is_target};
+use peat_agent_core::command::{COMMANDS, Command, DESIRED, is_group, is_target};
+use peat_agent_core::fleet::assignment::Assignment;
+use peat_agent_core::fleet::report::{AGENT_TYPE, DEPLOYMENTS, Heartbeat, PLATFORMS, Report};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::record::CommandState;
 use peat_client::{CallError, Client};
@@ -13,38 +14,37 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     /// The agents that have ever reported.
-    machines: BTreeMap<String, Machine>,
+    machines: BTreeMap<String, Heartbeat>,
     /// The highest generation for each workload, and under `None` for the machine.
     generations: BTreeMap<Option<WorkloadId>, u64>,
-}
-
-/// Whether a target may select more than one agent.
-pub(crate) fn is_group(target: &str) -> bool {
-    target == "*" || target.starts_with("label:")
+    /// The revision of the latest apply for each workload, and its generation.
+    revisions: BTreeMap<String, (u64, String)>,
 }
 
 impl Survey {
     /// Reads the reports of agents and the orders that may still be on their way.
     pub(crate) async fn read(client: &Client, targets: &[String]) -> Result<Self, CallError> {
         let mut survey = Self::default();
-        for_each(client, PLATFORMS, |agent, json| {
-            let machine: Machine = serde_json::from_str(json).unwrap_or_default();
-            if machine.may_be_agent() {
+        for_each(client, PLATFORMS, "", |agent, json| {
+            let machine: Heartbeat = serde_json::from_str(json).unwrap_or_default();
+            // Other programs report platforms too, such as a UDS Remote Agent.
+            if machine.platform_type.is_empty() || machine.platform_type == AGENT_TYPE {
                 survey.machines.insert(agent.to_owned(), machine);
             }
         })
         .await?;
         // An agent that has not reported yet may have any label.
         let overlaps = |other: &str| is_group(other) || targets.iter().any(|it| it == other || is_group(it));
-        let report = |json: &str| serde_json::from_str::<Deployment>(json).unwrap_or_default();
-        for_each(client, DEPLOYMENTS, |id, json| {
-            if let Some((_, workload)) = id.split_once(':').filter(|(agent, _)| overlaps(agent)) {
-                survey.add(WorkloadId::parse(workload).ok(), report(json).generation);
+        for_each(client, DEPLOYMENTS, "", |id, json| {
+            if let Some((agent, workload)) = id.split_once(':').filter(|(agent, _)| overlaps(agent)) {
+                let report: Report = serde_json::from_str(json).unwrap_or_default();
+                survey.add(WorkloadId::parse(workload).ok(), report.generation);
+                survey.add_revision(targets, agent, workload, (report.spec_generation(), report.ordered_revision()));
             }
         })
         .await?;
         for collection in [COMMANDS, DESIRED] {
-            for_each(client, collection, |id, json| {
+            for_each(client, collection, "", |id, json| {
                 let counts = |command: &Command| {
                     command.is_for_agents()
                         && overlaps(&command.target)
@@ -52,6 +52,10 @@ impl Survey {
                 };
                 if let Some(command) = Command::read(collection, id, json).filter(counts) {
                     survey.add(command.workload_id(), command.generation());
+                    let payload: Assignment = serde_json::from_str(&command.payload).unwrap_or_default();
+                    let workload = command.workload_id().filter(|_| command.command_type == "workload.apply");
+                    let revision = (command.generation(), payload.revision_id.as_str());
+                    workload.inspect(|it| survey.add_revision(targets, &command.target, it.as_str(), revision));
                 }
             })
             .await?;
@@ -74,6 +78,26 @@ impl Survey {
     /// The highest generation for a workload, or for the machine if `workload` is empty.
     pub(crate) fn generation(&self, workload: &str) -> u64 {
         self.generations.get(&WorkloadId::parse(workload).ok()).copied().unwrap_or_default()
+    }
+
+    /// The heartbeat of an agent, if it is signed.
+    pub(crate) fn signer(&self, agent: &str) -> Option<&Heartbeat> {
+        self.machines.get(agent).filter(|heartbeat| heartbeat.is_signed_by(agent))
+    }
+
+    /// The revision that was ordered last for a workload, on any of the targets.
+    pub(crate) fn newest_revision(&self, workload: &str) -> Option<&str> {
+        self.revisions.get(workload).map(|(_, revision)| revision.as_str())
+    }
+
+    fn add_revision(&mut self, targets: &[String], of: &str, workload: &str, (generation, revision): (u64, &str)) {
+        let is_meant = |(agent, it): (&String, &Heartbeat)| {
+            is_target(of, agent, &it.labels) && targets.iter().any(|target| is_target(target, agent, &it.labels))
+        };
+        let is_newer = self.revisions.get(workload).is_none_or(|(newest, _)| *newest < generation);
+        if !revision.is_empty() && is_newer && self.machines.iter().any(is_meant) {
+            self.revisions.insert(workload.to_owned(), (generation, revision.to_owned()));
+        }
     }
 
     fn add(&mut self, workload: Option<WorkloadId>, generation: u64) {

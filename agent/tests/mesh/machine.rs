@@ -33,12 +33,19 @@ impl Machine {
 
     /// The same, but it follows only these issuers.
     pub(crate) fn with_issuers(options: Options, issuers: Option<PathBuf>) -> Self {
+        Self::named(AGENT, options, issuers)
+    }
+
+    /// The same, with another name.
+    pub(crate) fn named(name: &str, options: Options, issuers: Option<PathBuf>) -> Self {
         let config = mesh::Config {
             options,
-            agent_id: AGENT.to_owned(),
+            agent_id: name.to_owned(),
             labels: [("env".to_owned(), "test".to_owned())].into(),
             heartbeat: Duration::from_secs(1),
             issuers,
+            order_key: None,
+            known_agents: None,
         };
         let mut machine = Self { folder: tempfile::tempdir().unwrap(), containers: Fake::new(), config, agent: None };
         machine.start_agent();
@@ -68,6 +75,23 @@ impl Machine {
     pub(crate) async fn restart(&mut self) {
         self.stop().await;
         self.start_agent();
+    }
+
+    /// Starts the agent again with another value of the label `env`.
+    pub(crate) async fn relabel(&mut self, env: &str) {
+        self.config.labels.insert("env".to_owned(), env.to_owned());
+        self.restart().await;
+    }
+
+    /// Lets pulls wait, or go on.
+    pub(crate) fn stall_pulls(&self, are_stalled: bool) {
+        self.containers.stall_pulls(are_stalled);
+    }
+
+    /// Lets the health check of a workload fail.
+    pub(crate) fn make_unhealthy(&self, workload: &str) {
+        let (id, state) = (WorkloadId::parse(workload).unwrap(), InstanceState::Unhealthy(String::new()));
+        self.containers.change(&id, |world| world.instances.get_mut(&id).unwrap().state = state);
     }
 
     /// A file beside the agent's state.

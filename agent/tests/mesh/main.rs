@@ -1,6 +1,7 @@
 //! Orders and reports between a hub and an agent, each beside a real node.
-#![allow(clippy::unwrap_used, clippy::unwrap_in_result, reason = "a test suite")]
+#![allow(clippy::unwrap_used, clippy::unwrap_in_result, clippy::print_stdout, reason = "a test suite")]
 
+mod deployments;
 mod machine;
 mod older_sidecar;
 mod sender;

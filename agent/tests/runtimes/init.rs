@@ -43,6 +43,13 @@ async fn machine_runs_signed_and_sealed_orders_and_no_others() {
     assert!(bash.run("peat-agent ps").contains("running"));
     assert!(!bash.run("peat-node export").contains("hunter2"));
 
+    assert!(bash.run("peat-agent deploy -f web.yaml --to '*' --soak 1s --wait").contains("complete: 1 healthy"));
+    assert!(!bash.run("peat-node export").contains("hunter2"));
+    for (action, expires) in [("restart", true), ("start", false)] {
+        let order = bash.run(&format!("peat-agent order {action} web --to '*' -o json"));
+        assert_eq!(order.contains(r#""expires_at":0"#), !expires, "{order}");
+    }
+
     let unsigned =
         bash.try_run("peat-agent order stop web --to '*' --wait --node unix://$HOME/.config/peat-node/api.sock");
     assert!(unsigned.unwrap_err().contains("issuer: missing"));

@@ -12,7 +12,7 @@ use http_body_util::Full;
 use hyper::body::Bytes;
 
 /// Path, content type and content of each file.
-const FILES: [(&str, &str, &str); 10] = [
+const FILES: [(&str, &str, &str); 11] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/page/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("/page/page.js", "text/javascript; charset=utf-8", include_str!("page/page.js")),
@@ -21,6 +21,7 @@ const FILES: [(&str, &str, &str); 10] = [
     ("/page/files.js", "text/javascript; charset=utf-8", include_str!("page/files.js")),
     ("/page/fleet.js", "text/javascript; charset=utf-8", include_str!("page/fleet.js")),
     ("/page/json.js", "text/javascript; charset=utf-8", include_str!("page/json.js")),
+    ("/page/reports.js", "text/javascript; charset=utf-8", include_str!("page/reports.js")),
     ("/page/table.js", "text/javascript; charset=utf-8", include_str!("page/table.js")),
     ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
 ];

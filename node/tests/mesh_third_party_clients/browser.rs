@@ -1,6 +1,7 @@
 //! The page of the API in headless Chromium, which the test drives by the DevTools protocol over a pipe.
 
 use peat_cluster::{apt, or_skip};
+use peat_test_kit::fleet::signed_heartbeat;
 use peat_test_kit::node::{KEY, Node, TIMEOUT, wait_until};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -162,8 +163,19 @@ async fn overview_shows_the_machines_of_workload_agents_live() {
     ] {
         node.put(collection, id, &document.to_string()).await;
     }
-    let texts = ["2 machines", "ready", "away", "web\trolled_back\tr1\t<b>", "order_failed\t-\tno room"];
+    let texts = ["2 machines", "ready", "away", "web\trolled_back\tr1\t-\t<b>", "order_failed\t-\t-\tno room"];
     texts.into_iter().for_each(|text| page.sees(text));
+
+    let mut report = json!({"package": "db", "version": "r1", "actual": "running", "message": "é\n", "generation": 7});
+    node.put("platforms", "castor", &signed_heartbeat("castor", &[&report]).to_string()).await;
+    node.put("deployments", "castor:db", &report.to_string()).await;
+    node.put("desired", "castor:db", &json!({"payload_json": r#"{"revision_id":"r2"}"#}).to_string()).await;
+    page.sees("db\trunning\tr1\tr2");
+    report["version"] = "r2".into();
+    node.put("deployments", "castor:db", &report.to_string()).await;
+    page.sees("db\toutdated\t-\tr2");
+    node.put("platforms", "castor", &signed_heartbeat("pollux", &[&report]).to_string()).await;
+    page.sees("db\tunverified\t-\tr2");
 }
 
 #[tokio::test(flavor = "multi_thread")]

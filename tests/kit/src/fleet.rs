@@ -2,9 +2,10 @@
 
 use crate::node::{self, KEY};
 use crate::{TIMEOUT, wait_for};
+use peat_agent_core::fleet::report::{Heartbeat, Report, sign};
 use peat_client::{Client, Options};
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
-use peat_proto::sidecar::peat::node::v1::{Edit, WriteRequest};
+use peat_proto::sidecar::peat::node::v1::{Edit, PeersRequest, WriteRequest};
 use peat_proto::sidecar::peat::sidecar::v1::{StartSyncRequest, StopSyncRequest};
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -117,6 +118,14 @@ impl Node {
         self.0.list(collection).await.len()
     }
 
+    /// The bytes that the node has sent and received on its links.
+    pub async fn link_bytes(&self) -> u64 {
+        let client = self.client().await;
+        let call = client.node.peers_with_options(PeersRequest::default(), client.deadline());
+        let peers = client.call(call).await.unwrap().into_owned().peers;
+        peers.iter().map(|peer| peer.connection.bytes_sent + peer.connection.bytes_received).sum()
+    }
+
     /// Lets the node exchange documents with others, or not.
     pub async fn set_sync(&self, is_on: bool) {
         let Client { sidecar, .. } = self.client().await;
@@ -137,4 +146,22 @@ impl Node {
         };
         wait_for(&what, check).await
     }
+}
+
+/// The present heartbeat of a machine with these reports. Its key is Alice's of RFC 7748.
+pub fn signed_heartbeat(agent: &str, reports: &[&Value]) -> Value {
+    const PRIVATE: &str = "77076d0a7318a57d3c16c17251b26645df4c2f87ebc0992ab177fba51db92c2a";
+    let reports = reports.iter().map(|report| serde_json::from_value::<Report>((*report).clone()).unwrap());
+    let mut document = json!({
+        "agent_id": agent,
+        "platform_type": "peat-agent",
+        "seal_key": "hSDwCYkwp1R0i33ctD73Wg2/Og0mOBr066SpjqqbTmo=",
+        "labels": { "10": "b", "9": "a", "env": "test" },
+        "last_seen": UNIX_EPOCH.elapsed().unwrap().as_secs(),
+        "heartbeat_s": 300,
+        "reports": reports.map(|report| (report.id.clone(), report.digest())).collect::<Value>(),
+    });
+    let text = serde_json::from_value::<Heartbeat>(document.clone()).unwrap().signed_text();
+    document["sig"] = sign(&hex::decode(PRIVATE).unwrap().try_into().unwrap(), &text, [0; 32]).into();
+    document
 }

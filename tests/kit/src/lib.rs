@@ -13,6 +13,7 @@ pub mod agent;
 pub mod daemons;
 pub mod fleet;
 pub mod go;
+pub mod headquarters;
 pub mod link;
 pub mod node;
 pub mod pki;

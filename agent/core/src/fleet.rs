@@ -1,0 +1,13 @@
+//! Deployments: one workload for a group of machines, in force until it is changed.
+//!
+//! A person writes a [`deployment`]. The controller at headquarters keeps a [`view`] of the mesh, and [`reconcile`]
+//! derives an [`assignment`] for each machine from it. The machine follows that, judges its [`health`], and signs a
+//! [`report`].
+
+pub mod assignment;
+pub mod deployment;
+pub mod health;
+pub mod reconcile;
+pub mod report;
+pub mod standing;
+pub mod view;

@@ -1,0 +1,273 @@
+//! The documents of a deployment at headquarters, and the changes that people make to them.
+//!
+//! They are signed documents of `desired`, in partitions that no machine holds.
+
+use crate::command::{is_group, is_target};
+use crate::record::Time;
+use peat_waves::{Size, State};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+/// The partition of each [`Deployment`]. Its name follows.
+pub const DEPLOYMENT: &str = "peat.deployment";
+/// The partition of each [`Rollout`]. The name of its deployment follows.
+pub const ROLLOUT: &str = "peat.rollout";
+/// The partition of the specs. See [`Revision::document`].
+pub const REVISION: &str = "peat.revision";
+
+/// How many revisions a deployment keeps, besides the last two that have completed a rollout.
+const MAX_HISTORY: usize = 10;
+
+/// What a person has declared.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Deployment {
+    /// Grows with each change.
+    pub generation: u64,
+    /// In milliseconds. If two deployments of one workload select a machine, the later one gets it.
+    pub created: u64,
+    /// The id of the workload.
+    pub workload: String,
+    /// Names of agents, `*`, or `label:KEY=VALUE`. A machine that any of them selects is a member.
+    pub selector: Vec<String>,
+    /// A last wave with all other machines follows these.
+    pub waves: Vec<Wave>,
+    /// Seconds for which the machines of a wave must stay healthy.
+    pub soak_s: u64,
+    /// The rollout halts if more machines fail.
+    pub max_failures: usize,
+    /// The last one is the desired revision.
+    pub history: Vec<Revision>,
+    /// The generation that last asked to roll out that revision. A new value ends a halt.
+    pub attempt: u64,
+    /// Whether the revision goes to all machines at once.
+    pub is_undo: bool,
+    /// Whether the rollout waits.
+    pub is_paused: bool,
+    /// Whether all machines remove the workload.
+    pub deleted: bool,
+}
+
+/// One version of the workload.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revision {
+    /// The generation that added it.
+    pub id: u64,
+    /// The revision in its manifest.
+    pub name: String,
+    /// The hash of its spec.
+    pub hash: String,
+    /// Whether its manifest says `desired: stopped`.
+    pub is_stopped: bool,
+}
+
+/// The machines of one wave.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub enum Wave {
+    /// A number or a share of them.
+    Sized(Size),
+    /// Those that a name or a label selects.
+    Target(String),
+}
+
+/// How far the controller has come with a deployment.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rollout {
+    /// The [`Deployment::generation`] that it follows.
+    pub generation: u64,
+    /// See [`Deployment::created`].
+    pub created: u64,
+    /// See [`Deployment::attempt`].
+    pub attempt: u64,
+    /// The id of the revision that it rolls out.
+    pub revision: u64,
+    /// The state of the waves.
+    pub state: State,
+    /// Why it has halted.
+    pub reason: String,
+    /// The ids of the last two revisions that have completed a rollout. Machines outside the waves get the last.
+    pub completed: Vec<u64>,
+}
+
+/// Why a deployment is not changed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum ChangeError {
+    #[error("revision: the deployment already has {0:?} with another spec; choose a new revision")]
+    RevisionReused(String),
+    #[error("no earlier revision has completed a rollout: name one with --to-revision, or run `rollout delete`")]
+    NoEarlierRevision,
+    #[error("--to-revision: the deployment has no revision {0:?}; `peat-agent rollout history` lists them")]
+    UnknownRevision(String),
+}
+
+impl Default for Deployment {
+    fn default() -> Self {
+        Self {
+            generation: 0,
+            created: 0,
+            workload: String::new(),
+            selector: Vec::new(),
+            waves: vec![Wave::Sized(Size::Count(1)), Wave::Sized(Size::Percent(25))],
+            soak_s: 60,
+            max_failures: 0,
+            history: Vec::new(),
+            attempt: 0,
+            is_undo: false,
+            is_paused: false,
+            deleted: false,
+        }
+    }
+}
+
+impl Deployment {
+    /// The desired revision.
+    pub fn revision(&self) -> Option<&Revision> {
+        self.history.last()
+    }
+
+    /// Whether a machine is a member.
+    pub fn selects(&self, agent: &str, labels: &BTreeMap<String, String>) -> bool {
+        !self.deleted && self.selector.iter().any(|target| is_target(target, agent, labels))
+    }
+
+    /// The part of the selector that a machine needs.
+    pub fn selector_for(&self, agent: &str) -> Vec<String> {
+        self.selector.iter().filter(|it| !self.deleted && (is_group(it) || *it == agent)).cloned().collect()
+    }
+
+    /// Begins a change. `rollout` is the stored state, which may be newer than a deployment from a backup.
+    pub fn begin_change(&mut self, rollout: &Rollout, now: Time) {
+        self.generation = now.0.max(self.generation.max(rollout.generation).saturating_add(1));
+    }
+
+    /// Makes a revision the desired one. An equal one of the history is used again.
+    ///
+    /// # Errors
+    /// The history has its name with another spec.
+    pub fn deploy(&mut self, new: Revision, rollout: &Rollout) -> Result<(), ChangeError> {
+        if self.history.iter().any(|old| old.name == new.name && old.hash != new.hash) {
+            return Err(ChangeError::RevisionReused(new.name));
+        }
+        let same = self.history.iter().position(|old| old.name == new.name && old.is_stopped == new.is_stopped);
+        let revision = same.map_or(new, |at| self.history.remove(at));
+        let first_kept = (self.history.len() + 1).saturating_sub(MAX_HISTORY);
+        let history = std::mem::take(&mut self.history).into_iter().enumerate();
+        let kept = history.filter(|(at, old)| *at >= first_kept || rollout.completed.contains(&old.id));
+        self.history = kept.map(|(_, old)| old).chain([revision]).collect();
+        (self.attempt, self.is_undo) = (self.generation, false);
+        Ok(())
+    }
+
+    /// Returns to the revision with this name, or else to the last other one that has completed a rollout.
+    ///
+    /// # Errors
+    /// There is no such revision.
+    pub fn undo(&mut self, name: Option<&str>, rollout: &Rollout) -> Result<(), ChangeError> {
+        let at = if let Some(name) = name {
+            let at = self.history.iter().rposition(|revision| revision.name == name);
+            at.ok_or_else(|| ChangeError::UnknownRevision(name.to_owned()))?
+        } else {
+            let earlier = self.history.split_last().map_or(&[][..], |(_, earlier)| earlier);
+            let at = rollout.completed.iter().rev().find_map(|id| earlier.iter().position(|it| it.id == *id));
+            at.ok_or(ChangeError::NoEarlierRevision)?
+        };
+        self.history[at..].rotate_left(1);
+        self.is_undo = true;
+        self.resume();
+        Ok(())
+    }
+
+    /// Ends a pause and a halt. Machines that have failed, or have followed another order, get their revision again.
+    pub const fn resume(&mut self) {
+        (self.attempt, self.is_paused) = (self.generation, false);
+    }
+}
+
+impl Revision {
+    /// The id of the document with its spec.
+    pub fn document(&self, deployment: &str) -> String {
+        format!("{REVISION}:{deployment}:{}", self.id)
+    }
+}
+
+impl FromStr for Wave {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let text = text.trim();
+        let is_target = text.starts_with(char::is_alphanumeric)
+            && text.contains(char::is_alphabetic)
+            && text.contains('=') == text.starts_with("label:");
+        match (text.strip_suffix('%').unwrap_or(text).parse(), text.ends_with('%')) {
+            (Ok(percent @ 1..=100), true) => Ok(Self::Sized(Size::Percent(percent))),
+            (Ok(count @ 1..), false) => Ok(Self::Sized(Size::Count(count))),
+            (Err(_), false) if is_target => Ok(Self::Target(text.to_owned())),
+            _ => Err("write a number of machines, a share such as 25%, the name of a machine, or label:NAME=VALUE"),
+        }
+    }
+}
+
+impl fmt::Display for Wave {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Sized(Size::Count(count)) => write!(f, "{count}"),
+            Self::Sized(Size::Percent(percent)) => write!(f, "{percent}%"),
+            Self::Sized(Size::Selected) => Ok(()),
+            Self::Target(target) => f.write_str(target),
+        }
+    }
+}
+
+impl TryFrom<String> for Wave {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
+impl From<Wave> for String {
+    fn from(wave: Wave) -> Self {
+        wave.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn revision(id: u64, name: &str, hash: &str) -> Revision {
+        Revision { id, name: name.to_owned(), hash: hash.to_owned(), is_stopped: false }
+    }
+
+    #[test]
+    fn undo_passes_over_revisions_that_never_completed_and_the_history_keeps_its_target() {
+        let (mut deployment, mut rollout) = (Deployment::default(), Rollout::default());
+        deployment.deploy(revision(1, "r1", "1"), &rollout).unwrap();
+        assert_eq!(deployment.undo(None, &rollout), Err(ChangeError::NoEarlierRevision));
+        rollout.completed = vec![1];
+        (2..30).for_each(|id| deployment.deploy(revision(id, &format!("r{id}"), "x"), &rollout).unwrap());
+        assert_eq!(deployment.history.len(), MAX_HISTORY + 1);
+        deployment.undo(None, &rollout).unwrap();
+        assert_eq!(deployment.revision().unwrap().name, "r1");
+        assert_eq!(deployment.undo(Some("r2"), &rollout), Err(ChangeError::UnknownRevision("r2".into())));
+        assert_eq!(deployment.deploy(revision(30, "r1", "2"), &rollout), Err(ChangeError::RevisionReused("r1".into())));
+        deployment.deploy(revision(30, "r29", "x"), &rollout).unwrap();
+        assert_eq!((deployment.revision().unwrap().id, deployment.is_undo), (29, false));
+    }
+
+    #[test]
+    fn waves_are_read_as_they_are_written() {
+        for text in ["1", "25%", "edge-7", "7a", "label:ring=canary"] {
+            assert_eq!(text.parse::<Wave>().unwrap().to_string(), text);
+        }
+        for text in ["", "0", "101%", "-1", "1.5", "x%", "*", "ring=canary", "label:ring"] {
+            assert!(text.parse::<Wave>().is_err(), "{text}");
+        }
+    }
+}

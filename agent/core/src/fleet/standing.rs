@@ -1,0 +1,79 @@
+//! Where one machine stands with the revision that it was assigned.
+
+use super::assignment::Assignment;
+use super::health::Health;
+use super::view::{Machine, Reported};
+use crate::record::CommandState;
+use peat_waves::Outcome;
+use serde::Serialize;
+
+/// The state of a machine in a rollout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Standing {
+    /// It has been healthy for the soak time.
+    Healthy,
+    /// It is healthy, and its soak time is not over.
+    Soaking,
+    /// It has the assignment, and the workload is not healthy yet.
+    Installing,
+    /// It has not reported on the assignment.
+    Sent,
+    /// Its wave is not open yet.
+    Waiting,
+    /// It has refused the revision, or is unhealthy.
+    Failed,
+    /// It is drained, or lacks memory or disk space.
+    Blocked,
+    /// It has followed a newer order.
+    Overridden,
+    /// It gets nothing from this deployment.
+    Excluded,
+}
+
+impl Standing {
+    /// The standing of a machine with an assignment, and the machine's own explanation.
+    pub fn of<'a>(machine: &'a Machine, workload: &str, assignment: &Assignment, is_stopped: bool) -> (Self, &'a str) {
+        let key = machine.heartbeat.as_ref().map(|heartbeat| &heartbeat.seal_key);
+        if assignment.deployment.as_ref().map(|terms| &terms.key) != key {
+            return (Self::Sent, "");
+        }
+        let reported = machine.reported(workload);
+        let is_newer = matches!(reported, Reported::Current(report) if report.generation >= assignment.generation);
+        if let Reported::Current(report) = reported
+            && is_newer
+            && report.ordered_revision() == assignment.revision_id
+        {
+            return match report.health {
+                _ if (report.desired_state == "stopped") != is_stopped => {
+                    (Self::Overridden, "a newer order has stopped or started it")
+                }
+                _ if report.reason == "drained" => (Self::Blocked, &report.message),
+                Some(Health::Soaked) => (Self::Healthy, ""),
+                Some(Health::Healthy) => (Self::Soaking, ""),
+                Some(Health::Failed) => (Self::Failed, &report.message),
+                Some(Health::Starting) | None => (Self::Installing, &report.message),
+            };
+        }
+        match machine.result(workload, assignment.generation).map(|result| (result.state, &result.reason)) {
+            Some((CommandState::Failed, reason)) => (Self::Failed, reason),
+            Some((CommandState::Pending, reason)) => (Self::Blocked, reason),
+            _ if is_newer => (Self::Overridden, "a newer order has replaced it"),
+            Some((CommandState::Cancelled | CommandState::Completed, _)) if reported == Reported::Absent => {
+                (Self::Overridden, "a newer order has deleted it")
+            }
+            None if reported != Reported::Outdated => (Self::Sent, ""),
+            _ => (Self::Installing, "its report has not arrived"),
+        }
+    }
+
+    /// What the planner of waves needs to know.
+    pub const fn outcome(self) -> Outcome {
+        match self {
+            Self::Healthy => Outcome::Passed,
+            Self::Failed => Outcome::Failed,
+            Self::Sent | Self::Blocked => Outcome::Sent,
+            _ => Outcome::Pending,
+        }
+    }
+}

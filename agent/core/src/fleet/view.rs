@@ -1,0 +1,176 @@
+//! The documents of a fleet as one node has them, and what can be trusted of them.
+
+use super::assignment::Assignment;
+use super::deployment::{DEPLOYMENT, Deployment, REVISION, ROLLOUT, Rollout};
+use super::report::{AGENT_TYPE, DELETED, DEPLOYMENTS, Heartbeat, OrderResult, PLATFORMS, RESULTS, Report};
+use crate::command::{Command, DESIRED};
+use std::collections::BTreeMap;
+
+/// The collections of a view.
+pub const COLLECTIONS: [&str; 4] = [PLATFORMS, DEPLOYMENTS, RESULTS, DESIRED];
+
+/// The documents, parsed. Other programs write these collections too.
+#[derive(Debug, Default)]
+pub struct View {
+    /// By the name of the agent.
+    pub machines: BTreeMap<String, Machine>,
+    /// By name. These and the next two have only what the own signer has signed.
+    pub deployments: BTreeMap<String, Deployment>,
+    /// By the name of the deployment.
+    pub rollouts: BTreeMap<String, Rollout>,
+    /// By the id of the document.
+    pub revisions: BTreeMap<String, Command>,
+}
+
+/// The documents in the partition of one agent.
+#[derive(Debug, Default)]
+pub struct Machine {
+    /// None if it has not reported.
+    pub heartbeat: Option<Heartbeat>,
+    is_signed: bool,
+    /// By workload, each with its digest.
+    reports: BTreeMap<String, (Report, String)>,
+    /// By the key of the command.
+    results: BTreeMap<String, OrderResult>,
+    /// By workload, each with whether the own signer has signed it.
+    pub assignments: BTreeMap<String, (Assignment, bool)>,
+}
+
+/// Whether the heartbeat of a machine is its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Identity {
+    /// It is signed by the pinned key.
+    Known,
+    /// It is signed, and no key is pinned.
+    New,
+    /// It is signed by another key: the machine has a new disk, or somebody poses as it.
+    Changed,
+    /// It is from an agent of an earlier release.
+    Unsigned,
+    /// Somebody has changed it.
+    Forged,
+}
+
+/// What is known of one workload of a machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reported<'a> {
+    /// The machine does not have it.
+    Absent,
+    /// The machine has it, and its present report has not arrived.
+    Outdated,
+    /// The report that the heartbeat names.
+    Current(&'a Report),
+}
+
+impl View {
+    /// A document is new, has changed, or is gone. `is_own` checks the signature of a document of `desired`.
+    pub fn apply(&mut self, collection: &str, id: &str, json: Option<&str>, is_own: impl Fn(&Command) -> bool) {
+        fn set<T>(map: &mut BTreeMap<String, T>, key: &str, value: Option<T>) {
+            map.remove(key);
+            map.extend(value.map(|value| (key.to_owned(), value)));
+        }
+        fn parse<T: serde::de::DeserializeOwned>(json: Option<&str>) -> Option<T> {
+            serde_json::from_str(json?).ok()
+        }
+        let (agent, rest) = if collection == PLATFORMS { (id, "") } else { id.split_once(':').unwrap_or((id, "")) };
+        let command = json.filter(|_| collection == DESIRED).and_then(|json| Command::read(collection, id, json));
+        let own = command.as_ref().filter(|command| is_own(command));
+        let payload = own.map(|command| command.payload.as_str());
+        match (collection, agent) {
+            (DESIRED, DEPLOYMENT) => return set(&mut self.deployments, rest, parse(payload)),
+            (DESIRED, ROLLOUT) => return set(&mut self.rollouts, rest, parse(payload)),
+            (DESIRED, REVISION) => return set(&mut self.revisions, id, own.cloned()),
+            _ => {}
+        }
+        let machine = self.machines.entry(agent.to_owned()).or_default();
+        match collection {
+            PLATFORMS => {
+                machine.heartbeat = parse(json).filter(|it: &Heartbeat| it.platform_type == AGENT_TYPE);
+                machine.is_signed = machine.heartbeat.as_ref().is_some_and(|it| it.is_signed_by(agent));
+            }
+            DEPLOYMENTS => {
+                let report = parse(json).filter(|it: &Report| it.state != DELETED);
+                set(&mut machine.reports, rest, report.map(|it| (it.digest(), it)).map(|(digest, it)| (it, digest)));
+            }
+            RESULTS => set(&mut machine.results, rest, parse(json).filter(|it: &OrderResult| it.command_id == rest)),
+            _ => {
+                let assignment = command.as_ref().and_then(Assignment::of);
+                set(&mut machine.assignments, rest, assignment.map(|it| (it, own.is_some())));
+            }
+        }
+        let Machine { heartbeat, reports, results, assignments, .. } = machine;
+        if heartbeat.is_none() && reports.is_empty() && results.is_empty() && assignments.is_empty() {
+            self.machines.remove(agent);
+        }
+    }
+
+    /// The machines that have reported.
+    pub fn reporting(&self) -> impl Iterator<Item = (&String, &Machine, &Heartbeat)> {
+        self.machines.iter().filter_map(|(agent, machine)| Some((agent, machine, machine.heartbeat.as_ref()?)))
+    }
+
+    /// The state of a deployment. That of a deleted one with the same name gives only its generation.
+    pub fn rollout(&self, name: &str, deployment: &Deployment) -> Rollout {
+        match self.rollouts.get(name).cloned().unwrap_or_default() {
+            rollout if rollout.created == deployment.created => rollout,
+            Rollout { generation, .. } => Rollout { generation, created: deployment.created, ..Rollout::default() },
+        }
+    }
+}
+
+impl Machine {
+    /// `pinned`: the key that is recorded for it.
+    pub fn identity(&self, pinned: Option<&String>) -> Identity {
+        let key = self.heartbeat.as_ref().map(|heartbeat| &heartbeat.seal_key);
+        match pinned {
+            _ if self.is_unsigned() => Identity::Unsigned,
+            _ if !self.is_signed => Identity::Forged,
+            None => Identity::New,
+            Some(_) if pinned == key => Identity::Known,
+            Some(_) => Identity::Changed,
+        }
+    }
+
+    /// Whether its agent may be of an earlier release. Only agents that sign get assignments.
+    fn is_unsigned(&self) -> bool {
+        self.heartbeat.as_ref().is_none_or(|heartbeat| heartbeat.sig.is_empty() && heartbeat.reports.is_empty())
+            && self.assignments.values().all(|(assignment, _)| assignment.deployment.is_none())
+    }
+
+    /// The ids of its workloads.
+    pub fn workloads(&self) -> Vec<&String> {
+        match &self.heartbeat {
+            Some(heartbeat) if self.is_signed => heartbeat.reports.keys().collect(),
+            _ => self.reports.keys().collect(),
+        }
+    }
+
+    /// The report on a workload.
+    pub fn reported(&self, workload: &str) -> Reported<'_> {
+        let listed = self.heartbeat.as_ref().and_then(|heartbeat| heartbeat.reports.get(workload));
+        match (self.reports.get(workload), listed) {
+            (Some((report, _)), _) if self.is_unsigned() => Reported::Current(report),
+            (Some((report, digest)), Some(listed)) if self.is_signed && digest == listed => Reported::Current(report),
+            (None, None) => Reported::Absent,
+            (_, None) if self.is_signed => Reported::Absent,
+            _ => Reported::Outdated,
+        }
+    }
+
+    /// The result of the assignment with this generation.
+    pub fn result(&self, workload: &str, generation: u64) -> Option<&OrderResult> {
+        let result = self.results.get(&format!("{DESIRED}/{workload}"));
+        result.filter(|result| result.generation == generation && self.has_signed(result))
+    }
+
+    /// The result of its newest order.
+    pub fn last_result(&self) -> Option<&OrderResult> {
+        let mut results: Vec<_> = self.results.values().collect();
+        results.sort_by_key(|result| std::cmp::Reverse(result.generation));
+        results.into_iter().find(|result| self.has_signed(result))
+    }
+
+    fn has_signed(&self, result: &OrderResult) -> bool {
+        self.is_unsigned() || self.is_signed && self.heartbeat.as_ref().is_some_and(|it| result.is_from(it))
+    }
+}

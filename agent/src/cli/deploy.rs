@@ -1,0 +1,210 @@
+//! `peat-agent deploy` and `rollout`: the commands that change deployments.
+
+use super::deployment_args::{DeployArgs, NamedArgs, RolloutCommand, SignerArgs};
+use super::headquarters::Headquarters;
+use super::manifest::{self, Sources};
+use super::output::{print, warn};
+use super::{CommandError, node, rollout, with_images};
+use crate::clock::now;
+use crate::mesh::controller::Controller;
+use crate::mesh::documents;
+use crate::mesh::issue::spec_fields;
+use crate::mesh::key_file::KeyFile;
+use peat_agent_core::command::{Command, DESIRED};
+use peat_agent_core::fleet::deployment::{ChangeError, DEPLOYMENT, Deployment, Revision, Rollout};
+use peat_agent_core::fleet::view::View;
+use peat_agent_core::id::WorkloadId;
+use peat_agent_core::spec::Spec;
+use peat_cli::log::{Filter, Format, Log, Program};
+use peat_proto::agent::persys::agent::v1::{ApplyWorkloadRequest, DesiredState};
+use peat_serve::shutdown::{AbortOn, on_signals};
+use serde_json::json;
+
+pub(super) async fn deploy(args: DeployArgs) -> Result<(), CommandError> {
+    let mut sources = args.with_images.then(Sources::default);
+    let mut workloads = manifest::read_for_mesh(&args.filename, sources.as_mut())?;
+    if let Some(name) = &args.name {
+        WorkloadId::parse(name).map_err(|error| CommandError::Usage(error.to_string().replacen("id", "--name", 1)))?;
+        if workloads.len() > 1 {
+            return Err(CommandError::Usage("--name: the manifests have several workloads".to_owned()));
+        }
+    }
+    let name_of = |workload: &ApplyWorkloadRequest| args.name.clone().unwrap_or_else(|| workload.id.clone());
+    let headquarters = Headquarters::open(&args.signer)?;
+    let mut view = headquarters.read_for_change().await?;
+    // Nothing is sent if one workload cannot be.
+    workloads.iter().try_for_each(|workload| declare(&args, &name_of(workload), workload, &view).map(drop))?;
+    if let Some(sources) = &sources {
+        with_images::put(&headquarters.client, &mut workloads, sources).await?;
+        view = headquarters.read_for_change().await?;
+    }
+    let declared =
+        workloads.iter().map(|it| add_revision(declare(&args, &name_of(it), it, &view)?, &name_of(it), it, &view));
+    for (workload, deployment) in workloads.iter().zip(declared.collect::<Result<Vec<_>, _>>()?) {
+        let (name, mut fields) = (name_of(workload), spec_fields(workload));
+        fields.insert("generation".to_owned(), deployment.generation.into());
+        let id = deployment.revision().map(|revision| revision.document(&name)).unwrap_or_default();
+        if !view.revisions.contains_key(&id) {
+            headquarters.write(Command::desired(id, &fields.into())).await?;
+        }
+        if !view.reporting().any(|(agent, _, heartbeat)| deployment.selects(agent, &heartbeat.labels)) {
+            warn(format_args!("{name}: the node knows no machine for --to yet; `peat-agent fleet` lists them"));
+        }
+        let pause = if deployment.is_paused { ", but is paused until `peat-agent rollout resume`" } else { "" };
+        let text = format!("rolls out revision {} to {}{pause}", workload.revision_id, deployment.selector.join(", "));
+        store(&headquarters, &view, &name, &deployment, &text).await?;
+    }
+    let names: Vec<_> = workloads.iter().map(name_of).collect();
+    if args.wait {
+        return rollout::wait(&headquarters, &names, args.timeout).await;
+    }
+    rollout::check_controller(&headquarters, &names).await
+}
+
+/// The deployment of a workload with the flags of this command. Those that are not given keep their earlier values.
+fn declare(
+    args: &DeployArgs,
+    name: &str,
+    workload: &ApplyWorkloadRequest,
+    view: &View,
+) -> Result<Deployment, CommandError> {
+    let usage = |reason: &dyn std::fmt::Display| CommandError::Usage(format!("{name}: {reason}"));
+    let old = view.deployments.get(name);
+    let mut deployment = old.filter(|old| !old.deleted).cloned().unwrap_or_else(|| Deployment {
+        generation: old.map_or(0, |old| old.generation),
+        workload: old.map_or(&workload.id, |old| &old.workload).clone(),
+        ..Deployment::default()
+    });
+    if deployment.workload != workload.id {
+        return Err(usage(&format!(
+            "this name belongs to the workload {}; choose another --name",
+            deployment.workload
+        )));
+    }
+    deployment.begin_change(&view.rollout(name, &deployment), now());
+    if deployment.created == 0 {
+        deployment.created = deployment.generation;
+    }
+    if !args.to.is_empty() {
+        deployment.selector = args.to.concat();
+    }
+    if deployment.selector.is_empty() {
+        return Err(usage(&"a new deployment needs --to, such as `--to '*'` or `--to label:region=north`"));
+    }
+    if let Some(target) = deployment.selector.iter().find(|it| it.contains('=') != it.starts_with("label:")) {
+        return Err(usage(&format!("--to: {target:?} is no name and no label; write `label:NAME=VALUE`")));
+    }
+    if !args.waves.is_empty() {
+        deployment.waves.clone_from(&args.waves);
+    }
+    deployment.soak_s = args.soak.map_or(deployment.soak_s, |soak| soak.as_secs());
+    deployment.max_failures = args.max_failures.unwrap_or(deployment.max_failures);
+    Ok(deployment)
+}
+
+/// Makes the spec of a workload the desired revision.
+fn add_revision(
+    mut deployment: Deployment,
+    name: &str,
+    workload: &ApplyWorkloadRequest,
+    view: &View,
+) -> Result<Deployment, CommandError> {
+    let usage = |reason: &dyn std::fmt::Display| CommandError::Usage(format!("{name}: {reason}"));
+    let id = WorkloadId::parse(&workload.id).map_err(|error| usage(&error))?;
+    let revision = Revision {
+        id: deployment.generation,
+        name: workload.revision_id.clone(),
+        hash: Spec::parse(&id, None, &workload.spec).map_err(|error| usage(&error))?.hash().to_string(),
+        is_stopped: workload.desired_state == DesiredState::Stopped,
+    };
+    let rollout = view.rollout(name, &deployment);
+    deployment.deploy(revision, &rollout).map_err(|error| usage(&error))?;
+    Ok(deployment)
+}
+
+pub(super) async fn run(command: RolloutCommand) -> Result<(), CommandError> {
+    match command {
+        RolloutCommand::Status { name, watch, timeout, signer } => match (Headquarters::open(&signer)?, name) {
+            (headquarters, None) => rollout::list(&headquarters).await,
+            (headquarters, Some(name)) if watch => rollout::wait(&headquarters, &[name], timeout).await,
+            (headquarters, Some(name)) => rollout::show(&headquarters, &name).await,
+        },
+        RolloutCommand::History(NamedArgs { name, signer }) => {
+            rollout::history(&Headquarters::open(&signer)?, &name).await
+        }
+        RolloutCommand::Pause(args) => {
+            change(args, |deployment, _| {
+                deployment.is_paused = true;
+                Ok("is paused".to_owned())
+            })
+            .await
+        }
+        RolloutCommand::Resume(args) => {
+            change(args, |deployment, _| {
+                deployment.resume();
+                Ok("is resumed".to_owned())
+            })
+            .await
+        }
+        RolloutCommand::Undo { to_revision, deployment } => {
+            change(deployment, |deployment, rollout| {
+                deployment.undo(to_revision.as_deref(), rollout)?;
+                Ok(format!("returns to revision {}", deployment.revision().map_or("", |revision| &revision.name)))
+            })
+            .await
+        }
+        RolloutCommand::Delete(args) => {
+            change(args, |deployment, _| {
+                (deployment.deleted, deployment.history) = (true, Vec::new());
+                Ok("is deleted; its machines remove the workload, and keep its data".to_owned())
+            })
+            .await
+        }
+        RolloutCommand::Run(args) => control(args).await,
+    }
+}
+
+/// Changes a deployment. `edit` returns what it has done.
+async fn change(
+    NamedArgs { name, signer }: NamedArgs,
+    edit: impl FnOnce(&mut Deployment, &Rollout) -> Result<String, ChangeError>,
+) -> Result<(), CommandError> {
+    let headquarters = Headquarters::open(&signer)?;
+    let view = headquarters.read_for_change().await?;
+    let mut deployment = rollout::find(&view, &name).and_then(|it| rollout::live(it, &name))?.clone();
+    let rollout = view.rollout(&name, &deployment);
+    deployment.begin_change(&rollout, now());
+    let text = edit(&mut deployment, &rollout).map_err(|error| CommandError::Failed(format!("{name}: {error}")))?;
+    store(&headquarters, &view, &name, &deployment, &text).await?;
+    rollout::check_controller(&headquarters, &[name]).await
+}
+
+/// Writes a deployment, and deletes the specs of the revisions that it no longer has.
+async fn store(
+    headquarters: &Headquarters,
+    view: &View,
+    name: &str,
+    deployment: &Deployment,
+    text: &str,
+) -> Result<(), CommandError> {
+    headquarters.write(Command::desired(format!("{DEPLOYMENT}:{name}"), &json!(deployment))).await?;
+    let old = view.deployments.get(name).into_iter().flat_map(|old| &old.history);
+    let dropped = old.filter(|revision| !deployment.history.contains(revision));
+    documents::write(&headquarters.client, dropped.map(|it| documents::delete(DESIRED, it.document(name)))).await?;
+    let revision = deployment.revision().map(|revision| &revision.name);
+    print(headquarters.format, &json!({ "name": name, "revision": revision }), |_| format!("deployment {name} {text}"))
+}
+
+async fn control(args: SignerArgs) -> Result<(), CommandError> {
+    let Headquarters { issuer, keys, .. } = Headquarters::open(&args)?;
+    let issuer = issuer.ok_or_else(Headquarters::no_key)?;
+    if keys.is_none() {
+        return Err(CommandError::Usage("name a file for the keys of machines by --known-agents".to_owned()));
+    }
+    KeyFile::trust(keys.as_ref()).map_err(CommandError::usage)?;
+    let filter = Filter::parse("info", Program::Agent).map_err(CommandError::usage)?;
+    Log::start(&filter, Format::Text).map_err(CommandError::usage)?;
+    let (stop, options) = (on_signals(AbortOn::AnySignal)?.stop, node::options(args.mesh.node));
+    stop.run_until_cancelled(Controller { issuer, keys }.run(|| peat_client::Client::new(&options))).await;
+    Ok(())
+}

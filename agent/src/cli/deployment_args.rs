@@ -1,0 +1,122 @@
+//! The arguments of the commands for deployments, with their help.
+#![allow(missing_docs, reason = "the help texts say it")]
+
+use super::mesh_args::{MeshArgs, Targets, targets};
+use clap::{Args, Subcommand};
+use peat_agent_core::fleet::deployment::Wave;
+use peat_cli::value::duration;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Arguments of `peat-agent deploy`.
+#[derive(Debug, Clone, Args)]
+pub struct DeployArgs {
+    /// Manifests: a file, a directory, or `-` for standard input. Each workload is a deployment of its own
+    #[arg(short, long, value_name = "FILE")]
+    pub filename: String,
+    /// Name of an agent, `*` for all, or `label:NAME=VALUE` for those with a label. Separate several by commas
+    #[arg(long, value_name = "AGENT", value_parser = targets)]
+    pub to: Vec<Targets>,
+    /// Name of the deployment, to give groups different versions of one workload [default: the id of the workload]
+    #[arg(long, value_name = "NAME")]
+    pub name: Option<String>,
+    /// The waves before the rest: numbers of machines, shares, names or labels. `100%` is all at once [default: 1,25%]
+    #[arg(long, value_name = "WAVES", value_delimiter = ',')]
+    pub waves: Vec<Wave>,
+    /// How long the machines of a wave must stay healthy before the next begins [default: 1m]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub soak: Option<Duration>,
+    /// Halt if more machines fail [default: 0]
+    #[arg(long, value_name = "COUNT")]
+    pub max_failures: Option<usize>,
+    /// Send the images through the mesh too, so that the machines need no registry
+    #[arg(long)]
+    pub with_images: bool,
+    /// Wait until the rollout is complete. Exit code 1 if it halts
+    #[arg(long)]
+    pub wait: bool,
+    /// Stop waiting after this time, with exit code 1. The rollout goes on [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "wait")]
+    pub timeout: Option<Duration>,
+    #[command(flatten)]
+    pub signer: SignerArgs,
+}
+
+/// What `peat-agent rollout` does.
+#[derive(Debug, Subcommand)]
+pub enum RolloutCommand {
+    /// Follow the rollout of a deployment until it is complete, or list all deployments. Exit code 1 if it halts
+    #[command(after_help = "Examples:\n  peat-agent rollout status\n  peat-agent rollout status web --watch=false")]
+    Status {
+        /// Name of the deployment
+        name: Option<String>,
+        /// Whether to wait. `--watch=false` lists the machines once
+        #[arg(long, value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
+        #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        watch: bool,
+        /// Stop waiting after this time, with exit code 1 [default: no limit]
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        timeout: Option<Duration>,
+        #[command(flatten)]
+        signer: SignerArgs,
+    },
+    /// List the revisions of a deployment, the desired one last
+    History(NamedArgs),
+    /// Send a new revision to no further machines
+    Pause(NamedArgs),
+    /// Go on after a pause or a halt. Machines that have failed, or followed another order, get the revision again
+    Resume(NamedArgs),
+    /// Return all machines to an earlier revision at once. Those that still have it are left alone
+    #[command(after_help = "Examples:\n  peat-agent rollout undo web\n  peat-agent rollout undo web --to-revision 1.4")]
+    Undo {
+        /// A revision of `rollout history` [default: the last other one that has completed a rollout]
+        #[arg(long, value_name = "REVISION")]
+        to_revision: Option<String>,
+        #[command(flatten)]
+        deployment: NamedArgs,
+    },
+    /// Delete a deployment. Its machines remove the workload, and keep its data
+    Delete(NamedArgs),
+    /// Run the controller that advances the rollouts of a signer, until Ctrl-C
+    ///
+    /// The agent on the machine where `init` created the signing key does this by itself.
+    #[command(after_help = "Example:\n  peat-agent rollout run --key hub.key --known-agents agents.keys")]
+    Run(SignerArgs),
+}
+
+/// Arguments of the commands for one deployment.
+#[derive(Debug, Clone, Args)]
+pub struct NamedArgs {
+    /// Name of the deployment
+    pub name: String,
+    #[command(flatten)]
+    pub signer: SignerArgs,
+}
+
+/// Who signs, and whom it trusts.
+#[derive(Debug, Clone, Args)]
+pub struct SignerArgs {
+    /// Key that signs deployments, from `peat-agent issuer-key` [default: that of `init`]
+    #[arg(id = "order_key", long = "key", value_name = "FILE")]
+    pub key: Option<PathBuf>,
+    /// File in which the controller records the key of each machine when it first reports [default: that of `init`]
+    #[arg(long, value_name = "FILE", conflicts_with = "agent_keys")]
+    pub known_agents: Option<PathBuf>,
+    /// Deploy only to the machines in this file, which has the line of each one's `seal.pub`
+    #[arg(long, value_name = "FILE")]
+    pub agent_keys: Option<PathBuf>,
+    #[command(flatten)]
+    pub mesh: MeshArgs,
+}
+
+/// Arguments of `peat-agent forget`.
+#[derive(Debug, Clone, Args)]
+pub struct ForgetArgs {
+    /// Name of the machine
+    pub agent: String,
+    /// File with the recorded keys of machines [default: that of `init`]
+    #[arg(long, value_name = "FILE")]
+    pub known_agents: Option<PathBuf>,
+    #[command(flatten)]
+    pub mesh: MeshArgs,
+}

@@ -1,0 +1,235 @@
+//! The controller at headquarters: it watches the deployments of one signer, and writes their assignments.
+//!
+//! All its state is in the mesh, so it can stop at any time and go on elsewhere.
+
+use super::documents;
+use super::issue::{IssueError, Issuer};
+use super::key_file::KeyFile;
+use super::seal::{self, AgentKeys, SealError};
+use crate::clock::{jitter, now};
+use peat_agent_core::backoff::Backoff;
+use peat_agent_core::command::{Command, DESIRED};
+use peat_agent_core::fleet::assignment::Assignment;
+use peat_agent_core::fleet::deployment::{ROLLOUT, Rollout};
+use peat_agent_core::fleet::reconcile::{Plan, Trust, reconcile};
+use peat_agent_core::fleet::view::{COLLECTIONS, Identity, View};
+use peat_client::{CallError, Client, OptionsError};
+use peat_proto::sidecar::peat::node::v1::{WatchEvent, WatchRequest};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{info, warn};
+
+const RETRY: Backoff = Backoff { min: 250, max: 10_000, failures: 0 };
+
+/// How often it plans without a change. No event announces a missed heartbeat, or an edit of the file of keys.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// The least time between two plans, so that related changes are planned together.
+const DEBOUNCE: Duration = Duration::from_millis(200);
+
+/// How long the watch may take to deliver the controller's own writes.
+const ECHO_TIMEOUT: Duration = Duration::from_secs(30);
+
+const MAX_EVENTS: usize = 64;
+
+/// The most assignments that are in memory at a time, each with its spec.
+const MAX_ASSIGNMENTS: usize = 64;
+
+/// Advances the rollouts of one signer.
+#[derive(Debug)]
+pub struct Controller {
+    /// The signer.
+    pub issuer: Issuer,
+    /// The keys of machines. Without a file, it seals to any key that a machine reports.
+    pub keys: Option<KeyFile>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error(transparent)]
+    Options(#[from] OptionsError),
+    #[error(transparent)]
+    Node(#[from] CallError),
+    #[error(transparent)]
+    Keys(#[from] std::io::Error),
+    #[error(transparent)]
+    Issue(#[from] IssueError),
+    #[error("the node has ended the watch")]
+    Ended,
+    #[error("the node is a partial replica; use one that holds everything")]
+    Partial,
+    #[error("the node has not finished its initial sync")]
+    FirstSync,
+    #[error("the node does not show what was written; if it has --command-issuers, add this signer there")]
+    NoEcho,
+}
+
+/// One connection to the node.
+struct Session<'a> {
+    controller: &'a Controller,
+    client: Client,
+    events: mpsc::Receiver<Result<WatchEvent, CallError>>,
+    view: View,
+    /// The digests and generations of the own writes that the view does not have yet, by id.
+    unseen: BTreeMap<String, (String, u64)>,
+}
+
+impl Controller {
+    /// Runs until it is dropped. `connect` creates a client, and so reads certificates and tokens again.
+    pub async fn run(self, connect: impl Fn() -> Result<Client, OptionsError>) {
+        let (mut backoff, mut logged) = (RETRY, String::new());
+        loop {
+            let started = Instant::now();
+            let Err(error) = async { self.serve(connect()?).await }.await;
+            if backoff.reset_if_stable(started.elapsed()) || error.to_string() != logged {
+                logged = error.to_string();
+                warn!(reason = logged, "rollouts do not advance; the workloads go on");
+            }
+            sleep(backoff.next_delay(jitter())).await;
+        }
+    }
+
+    async fn serve(&self, client: Client) -> Result<Infallible, Error> {
+        if client.lacks_documents().await? {
+            return Err(Error::FirstSync);
+        }
+        let (sender, events) = mpsc::channel(MAX_EVENTS);
+        let _watch = AbortOnDropHandle::new(tokio::spawn(watch(client.clone(), sender)));
+        let mut session = Session { controller: self, client, events, view: View::default(), unseen: BTreeMap::new() };
+        while !session.receive().await? {}
+        info!(deployments = session.view.deployments.len(), "the controller advances rollouts");
+        loop {
+            let began = Instant::now();
+            let trust = session.trust()?;
+            let plan = reconcile(&session.view, &trust, now());
+            // A large fleet always has news. Planning then takes a fifth of the time.
+            let pause = DEBOUNCE.max(began.elapsed() * 4);
+            if !session.execute(plan).await? {
+                timeout(INTERVAL, session.receive()).await.unwrap_or(Ok(false))?;
+            }
+            timeout(pause, session.receive_while(|_| true)).await.unwrap_or(Ok(()))?;
+        }
+    }
+}
+
+impl Session<'_> {
+    /// Applies the next event. Returns whether it ends the snapshot.
+    async fn receive(&mut self) -> Result<bool, Error> {
+        let event = self.events.recv().await.ok_or(Error::Ended)??;
+        let (id, json) = (&event.doc_id, event.json_data.as_deref());
+        if event.snapshot_complete {
+            return if event.partial { Err(Error::Partial) } else { Ok(true) };
+        }
+        self.view.apply(&event.collection, id, json, |command| self.controller.issuer.has_signed(command));
+        if let Some((digest, generation)) = self.unseen.get(id).filter(|_| event.collection == DESIRED) {
+            // A second controller of the same signer may have replaced it.
+            let is_seen = |it: Command| it.digest() == *digest || it.generation() > *generation;
+            if json.and_then(|json| Command::read(DESIRED, id, json)).is_some_and(is_seen) {
+                self.unseen.remove(id);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn receive_while(&mut self, goes_on: impl Fn(&Self) -> bool) -> Result<(), Error> {
+        while goes_on(self) {
+            self.receive().await?;
+        }
+        Ok(())
+    }
+
+    /// Reads the recorded keys, and adds those of new machines before anything is sealed to them.
+    fn trust(&self) -> Result<Trust, Error> {
+        let file = self.controller.keys.as_ref();
+        let trust = KeyFile::trust(file)?;
+        let new = self.view.reporting().filter(|(agent, it, _)| it.identity(trust.keys.get(*agent)) == Identity::New);
+        let new = AgentKeys(new.filter_map(|(agent, _, it)| AgentKeys::reported(agent, &it.seal_key)).collect());
+        let Some(file) = file.filter(|file| !file.is_strict && !new.0.is_empty()) else { return Ok(trust) };
+        file.add(&new)?;
+        new.0.keys().for_each(|agent| info!(agent, "recorded the key of a new machine"));
+        Ok(KeyFile::trust(Some(file))?)
+    }
+
+    /// Returns whether it has written anything.
+    async fn execute(&mut self, Plan { progress, assignments }: Plan) -> Result<bool, Error> {
+        let rollouts = progress.into_iter().map(|(name, progress)| (name, progress.rollout));
+        let changed = rollouts.filter(|(name, new)| self.view.rollouts.get(name) != Some(new));
+        // A halt is stored before its recalls. Any other state follows its assignments, so that a crash loses no retry.
+        let (halted, others): (Vec<_>, Vec<_>) = changed.partition(|(_, rollout)| rollout.state.is_halted);
+        let mut has_written = self.write(halted.iter().map(state_document).collect()).await?;
+        for chunk in Vec::from_iter(assignments).chunks(MAX_ASSIGNMENTS) {
+            let document = |((agent, workload), assignment): &((String, String), Assignment)| {
+                let document = self.assignment_document(agent, workload, assignment);
+                document.inspect_err(|error| warn!(agent, workload, %error, "cannot seal an assignment")).ok()
+            };
+            has_written |= self.write(chunk.iter().filter_map(document).collect()).await?;
+        }
+        has_written |= self.write(others.iter().map(state_document).collect()).await?;
+        for (deployment, Rollout { state, reason, .. }) in halted.iter().chain(&others) {
+            if state.is_halted {
+                warn!(deployment, reason, "the rollout has halted");
+            } else {
+                info!(deployment, wave = state.wave + 1, is_complete = state.is_complete, "the rollout goes on");
+            }
+        }
+        Ok(has_written)
+    }
+
+    /// Signs and writes documents, and waits until the view has them. Returns whether there were any.
+    async fn write(&mut self, mut commands: Vec<Command>) -> Result<bool, Error> {
+        commands.iter_mut().try_for_each(|command| self.controller.issuer.sign(command))?;
+        documents::write(&self.client, Vec::from_iter(commands.iter().map(documents::put))).await?;
+        self.unseen
+            .extend(commands.iter().map(|command| (command.id.clone(), (command.digest(), command.generation()))));
+        timeout(ECHO_TIMEOUT, self.receive_while(|it| !it.unseen.is_empty())).await.or(Err(Error::NoEcho))??;
+        Ok(!commands.is_empty())
+    }
+
+    /// The assignment, with the spec of its revision sealed to the machine.
+    fn assignment_document(&self, agent: &str, workload: &str, assignment: &Assignment) -> Result<Command, SealError> {
+        let (id, mut payload) = (format!("{agent}:{workload}"), json!(assignment));
+        let Some(terms) = assignment.deployment.as_ref().filter(|_| !assignment.deleted) else {
+            return Ok(Command::desired(id, &payload));
+        };
+        let history = self.view.deployments.get(&terms.name).map(|deployment| &deployment.history);
+        let revision = history.into_iter().flatten().find(|revision| revision.id == terms.revision);
+        let sealed = revision.and_then(|it| self.view.revisions.get(&it.document(&terms.name)));
+        let key = self.controller.issuer.seal_key()?;
+        let opened =
+            seal::open(sealed.ok_or(SealError::Format)?, seal::SIGNER, Some(&key))?.ok_or(SealError::Format)?;
+        for (name, value) in serde_json::from_str::<Map<String, Value>>(&opened.payload).or(Err(SealError::Format))? {
+            if payload.get(&name).is_none() {
+                payload[name] = value;
+            }
+        }
+        let mut command = Command::desired(id, &payload);
+        let key = peat_files::key_file::key(&terms.key).ok_or(SealError::Crypto)?;
+        AgentKeys([(agent.to_owned(), key)].into()).seal(&mut command)?;
+        Ok(command)
+    }
+}
+
+fn state_document((name, rollout): &(String, Rollout)) -> Command {
+    Command::desired(format!("{ROLLOUT}:{name}"), &json!(rollout))
+}
+
+/// Sends a snapshot of the fleet's documents, and then every change until an error.
+async fn watch(client: Client, events: mpsc::Sender<Result<WatchEvent, CallError>>) {
+    let request = WatchRequest { collections: COLLECTIONS.map(str::to_owned).into(), ..Default::default() };
+    let follow = async {
+        let mut stream = client.call(client.node.watch(request)).await?;
+        while let Some(event) = client.call(stream.message()).await?
+            && events.send(Ok(event.to_owned_message())).await.is_ok()
+        {}
+        Ok(())
+    };
+    if let Err(error) = follow.await {
+        // Without a receiver, the session has ended.
+        let _ = events.send(Err(error)).await;
+    }
+}

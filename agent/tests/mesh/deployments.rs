@@ -1,0 +1,187 @@
+//! `peat-agent deploy`, `rollout` and `fleet` with a real controller, real nodes, and workloads in memory.
+
+use super::*;
+use peat_test_kit::fleet::signed_heartbeat;
+use peat_test_kit::headquarters::Headquarters;
+
+fn manifest(revision: &str) -> Value {
+    json!({ "id": "web", "revision": revision, "container": { "image": format!("web:{revision}"), "env": { "TOKEN": "s3cret" } } })
+}
+
+fn machine(name: &str, node: &Node, headquarters: &Headquarters) -> Machine {
+    Machine::named(name, node.options(), Some(headquarters.path("issuers")))
+}
+
+async fn runs(machine: &Machine, revision: Option<&str>) {
+    let expected = revision.map(|revision| (revision.to_owned(), true));
+    let check = async || match machine.container("web") {
+        found if found == expected => Ok(()),
+        found => Err(format!("{found:?}")),
+    };
+    wait_for("the revision", check).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn machines_that_join_leave_return_or_get_a_new_disk_converge() {
+    let (hub, edge) = pair();
+    let mut headquarters = Headquarters::new(&hub).await;
+    let mut aurora = machine("aurora", &edge, &headquarters);
+    let said = headquarters.deploy(&manifest("r1"), "--to=label:env=test --soak=0s").await.unwrap();
+    assert!(said.contains("no controller"), "{said}");
+    headquarters.start_controller();
+    assert!(headquarters.run("rollout status web").await.unwrap().ends_with("web r1: complete: 1 healthy\n"));
+    let mut boreas = machine("boreas", &edge, &headquarters);
+    runs(&boreas, Some("r1")).await;
+    for id in ["aurora:web", "peat.deployment:web"] {
+        assert!(!hub.get("desired", id).await.to_string().contains("s3cret"));
+    }
+
+    // It leaves the group and returns while it is cut off.
+    edge.set_sync(false).await;
+    aurora.relabel("other").await;
+    runs(&aurora, None).await;
+    aurora.relabel("test").await;
+    runs(&aurora, Some("r1")).await;
+    edge.set_sync(true).await;
+
+    boreas.stop().await;
+    for revision in ["r2", "r3"] {
+        headquarters.deploy(&manifest(revision), "--waves=100%").await.unwrap();
+    }
+    let assignment = hub.get("desired", "boreas:web").await;
+    edge.wait_for("desired", "boreas:web", assignment).await;
+    boreas.restart().await;
+    headquarters.run("rollout status web").await.unwrap();
+    assert_eq!(boreas.deployed(), ["deploy web r1", "deploy web r3"]);
+
+    boreas.stop().await;
+    let replaced = machine("boreas", &edge, &headquarters);
+    runs(&replaced, Some("r3")).await;
+    headquarters.sees("fleet boreas", "web unverified - r3 its key has changed").await;
+    assert!(headquarters.run("forget boreas").await.unwrap().contains("earlier key"));
+    headquarters.sees("fleet boreas", "web running r3 r3").await;
+
+    // A missing document deletes nothing, and a new selector does.
+    hub.delete("desired", "aurora:web").await;
+    headquarters.deploy(&manifest("r3"), "--to=aurora --wait").await.unwrap();
+    runs(&replaced, None).await;
+    assert_eq!(aurora.steps().iter().filter(|step| *step == "remove web").count(), 1);
+    headquarters.run("rollout delete web").await.unwrap();
+    assert!(headquarters.run("rollout status web").await.unwrap().contains("deleted"));
+    assert_eq!(aurora.container("web"), None);
+    aurora.stop().await;
+    headquarters.run("forget aurora").await.unwrap();
+    assert!(!headquarters.run("fleet").await.unwrap().contains("aurora"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollout_pauses_halts_for_an_earlier_wave_and_is_undone_only_where_it_was() {
+    let (hub, edge) = pair();
+    let mut headquarters = Headquarters::new(&hub).await;
+    headquarters.start_controller();
+    let [a, b, c] = ["a1", "b1", "c1"].map(|name| machine(name, &edge, &headquarters));
+    headquarters.deploy(&manifest("r1"), "--to=* --waves=100% --soak=0s").await.unwrap();
+    headquarters.sees("rollout status", "complete - 3 healthy").await;
+
+    headquarters.run("rollout pause web").await.unwrap();
+    assert!(headquarters.deploy(&manifest("r2"), "--waves=1,1 --soak=1h").await.unwrap().contains("is paused"));
+    headquarters.sees("rollout status", "paused 1/3 3 waiting").await;
+    headquarters.run("rollout resume web").await.unwrap();
+    headquarters.sees("rollout status web --watch=false", "rolling in wave 1 of 3: 1 soaking, 2 waiting").await;
+    b.stall_pulls(true);
+    headquarters.deploy(&manifest("r2"), "--soak=1s").await.unwrap();
+    headquarters.sees("rollout status", "rolling 2/3 1 healthy, 1 installing, 1 waiting").await;
+    a.make_unhealthy("web");
+    let halted = headquarters.run("rollout status web").await.unwrap_err();
+    assert!(halted.contains("halted in wave 2 of 3") && halted.contains("a1: its health check fails"), "{halted}");
+    b.stall_pulls(false);
+    headquarters.sees("fleet b1", "web running r2 r2").await;
+
+    let spared = hub.get("desired", "c1:web").await;
+    assert!(headquarters.run("rollout undo web").await.unwrap().contains("returns to revision r1"));
+    assert!(headquarters.run("rollout status web").await.unwrap().ends_with("web r1: complete: 3 healthy\n"));
+    assert_eq!((c.deployed(), hub.get("desired", "c1:web").await), (vec!["deploy web r1".to_owned()], spared));
+
+    // An order wins until `resume`.
+    headquarters.run("order delete web --to=c1 --wait").await.unwrap();
+    headquarters.sees("rollout status web --watch=false", "overridden a newer order has deleted it").await;
+    headquarters.run("rollout resume web").await.unwrap();
+    runs(&c, Some("r1")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forged_and_outdated_reports_are_not_shown_as_current_and_the_agent_corrects_them() {
+    let (hub, _) = pair();
+    let headquarters = Headquarters::new(&hub).await;
+    let mut machine = Machine::start(hub.options());
+    hub.put("commands", "one", &apply(1, "r1")).await;
+    let running = hub.wait_for("deployments", "aurora:web", json!({ "health": "healthy" })).await;
+    hub.put("commands", "two", &order("workload.stop", &json!({ "workload_id": "web", "generation": 2 }))).await;
+    let mut result = hub.wait_for("command_results", "aurora:two", json!({ "state": "COMPLETED" })).await;
+    headquarters.sees("fleet", "web stopped r1").await;
+    hub.put("deployments", "aurora:web", &running).await;
+    hub.wait_for("deployments", "aurora:web", json!({ "actual": "stopped" })).await;
+
+    machine.stop().await;
+    hub.put("deployments", "aurora:web", &running).await;
+    hub.put("deployments", "aurora:ghost", &running).await;
+    result["state"] = "FAILED".into();
+    hub.put("command_results", "aurora:two", &result).await;
+    let table = headquarters.run("fleet").await.unwrap();
+    assert!(table.contains("web outdated") && table.lines().count() == 2, "{table}");
+    let mut heartbeat = hub.get("platforms", AGENT).await;
+    heartbeat["labels"]["env"] = "forged".into();
+    hub.put("platforms", AGENT, &heartbeat).await;
+    assert!(headquarters.run("fleet").await.unwrap().contains("aurora unverified"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_for_a_group_spares_machines_without_the_last_revision() {
+    let (hub, edge) = pair();
+    let headquarters = Headquarters::new(&hub).await;
+    let [a, b] = ["a1", "b1"].map(|name| machine(name, &edge, &headquarters));
+    for name in ["a1", "b1"] {
+        hub.wait_for("platforms", name, json!({ "agent_id": name })).await;
+    }
+    for (revision, target) in [("r0", "*"), ("r1", "*"), ("r2", "a1")] {
+        std::fs::write(headquarters.path("web.json"), manifest(revision).to_string()).unwrap();
+        headquarters.run(&format!("order -f web.json --to={target} --wait")).await.unwrap();
+    }
+    let said = headquarters.run("order rollback web --to=* --wait").await.unwrap();
+    assert!(said.contains("b1: COMPLETED web: it does not have revision r2"), "{said}");
+    assert_eq!([a, b].map(|machine| machine.container("web").unwrap().0), ["r1", "r1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_gets_no_more_for_a_deployment_to_1000_machines_than_for_one_to_itself() {
+    let (hub, _) = pair();
+    let site = hub.neighbour_holding("*:aurora");
+    let mut headquarters = Headquarters::new(&hub).await;
+    headquarters.start_controller();
+    let others =
+        (1..1000).map(|number| format!("ship-{number}")).map(|name| (name.clone(), signed_heartbeat(&name, &[])));
+    let others: Vec<_> = others.collect();
+    hub.put_all("platforms", &others).await;
+    site.put("platforms", AGENT, &signed_heartbeat(AGENT, &[])).await;
+    hub.wait_for("platforms", AGENT, json!({ "agent_id": AGENT })).await;
+    let mut sizes = Vec::new();
+    let names = Vec::from_iter(others.iter().map(|(name, _)| name.as_str())).join(",");
+    for (id, target) in [("one", AGENT.to_owned()), ("all", format!("{AGENT},{names}"))] {
+        let (before, manifest) = (site.link_bytes().await, json!({ "id": id, "container": { "image": "web:1" } }));
+        headquarters.deploy(&manifest, &format!("--to={target} --waves=100%")).await.unwrap();
+        let count = if id == "one" { 1 + 3 } else { 1 + 3 + 1000 + 3 };
+        wait_for("the assignments", async || {
+            Some(hub.count("desired").await).filter(|it| *it != count).map_or(Ok(()), Err)
+        })
+        .await;
+        site.wait_for("desired", &format!("{AGENT}:{id}"), hub.get("desired", &format!("{AGENT}:{id}")).await).await;
+        sizes.push((
+            site.get("desired", &format!("{AGENT}:{id}")).await.to_string().len(),
+            site.link_bytes().await - before,
+        ));
+    }
+    println!("bytes of the assignment and of the link: {sizes:?}");
+    assert!(sizes[0].0 == sizes[1].0 && site.count("desired").await == 2, "{sizes:?}");
+    // Keep-alives and comparisons go on meanwhile, and depend on the time.
+    assert!(sizes[1].1 < sizes[0].1 + 2_000, "{sizes:?}");
+}
