@@ -105,7 +105,10 @@ pub(crate) struct Image {
     /// Whether a pin stays until it is deleted, and not only as long as its subject.
     #[serde(default, rename = "pinned", skip_serializing_if = "Not::not")]
     pub(crate) is_pinned: bool,
-    /// Whether it is a referrer that was removed with its subject, and counts only if that still exists.
+    /// The names of the signatures and other referrers that the image had when this was written.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) referrers: Vec<String>,
+    /// Whether it is a referrer that was removed with its subject, and counts only if a tag or a pin lists it.
     #[serde(default, rename = "collected", skip_serializing_if = "Not::not")]
     pub(crate) is_collected: bool,
 }

@@ -196,7 +196,7 @@ impl Exchange {
                 if neighbour.wants.len() > MAX_WANTS {
                     return Err(Violation("too many wants"));
                 }
-                // It has found no source nearby, and expects this node to fetch everything.
+                // Earlier releases send no `Fetch` to a node that keeps all files.
                 let content = self.catalog.get(id).filter(|it| it.is_skipped(self.catalog.mode));
                 if hops > 0 && !neighbour.keeps_all && neighbour.may_read(content) {
                     self.catalog.update(id, |content| content.is_requested = true);
@@ -294,7 +294,8 @@ impl Exchange {
             Need::Confirmation => self.asks_for_receipt(content, neighbour).then_some(0),
             Need::Content { .. } => Some(if self.needs.searches_far(id) { MAX_HOPS - 1 } else { 0 }),
         });
-        let can_pass_on = self.catalog.mode == Mode::Wanted && !content.is_whole() && content.obstacle.is_none();
+        let is_on_demand = self.catalog.mode == Mode::Wanted || content.is_skipped(self.catalog.mode);
+        let can_pass_on = is_on_demand && !content.is_whole() && content.obstacle.is_none();
         let others = self.neighbours.values().filter(|other| can_pass_on && other.may_read(Some(content)));
         own.max(others.filter_map(|other| other.wants.get(&id)?.0.checked_sub(1)).max())
     }
@@ -316,22 +317,19 @@ impl Exchange {
 
     /// Whether `neighbour` is the one to ask for a content that it must fetch first.
     fn should_fetch(&self, id: Id, neighbour: &Neighbour) -> bool {
+        // After a search, a neighbour that keeps all files may be one that skips this content.
+        let may_skip =
+            self.needs.searches_far(id) || self.catalog.get(id).is_some_and(|it| it.is_skipped(self.catalog.mode));
         // Only the nearest count, or two nodes could wait for each other. One that fetches it anyway is enough.
         let rank = |neighbour: &Neighbour| {
             let distance = neighbour.have(id).distance?;
-            let is_under_way = distance == 0 || neighbour.keeps_all || neighbour.asked.get(&id)?.is_fetch_sent;
+            let is_under_way =
+                distance == 0 || neighbour.keeps_all && !may_skip || neighbour.asked.get(&id)?.is_fetch_sent;
             Some((distance, !is_under_way, neighbour.conditions.is_thin))
         };
         let is_best = |own| self.neighbours.values().filter_map(rank).all(|other| own <= other);
-        // A neighbour that keeps all files may skip this content too.
-        let may_skip = || {
-            self.catalog.get(id).is_some_and(|content| content.is_skipped(self.catalog.mode))
-                && neighbour.keeps_all
-                && neighbour.asked.get(&id).is_some_and(|asked| asked.hops > 0 && !asked.is_fetch_sent)
-                && self.neighbours.values().chain([neighbour]).all(|other| rank(other).is_none())
-        };
         matches!(self.needs.get(id), Some(Need::Content { .. }))
-            && (rank(neighbour).is_some_and(|own| own.1 && is_best(own)) || may_skip())
+            && rank(neighbour).is_some_and(|own| own.1 && is_best(own))
     }
 
     /// The oldest get of a neighbour.

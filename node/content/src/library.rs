@@ -121,17 +121,15 @@ impl Library {
         catalog: &mut Catalog,
         now: Duration,
     ) {
-        let mut document = new.map(|(description, written)| Record { name: name.to_owned(), description, written });
-        let mut known = document.clone().filter(|_| name.starts_with(FOLDER)).map(|document| self.read(document));
-        if self.collected.set(name, known.as_deref()).is_some_and(|subject| !self.holders.contains_key(&subject)) {
-            (document, known) = (None, None);
-        }
+        let document = new.map(|(description, written)| Record { name: name.to_owned(), description, written });
+        let document = self.collected.filter(name, document);
         if let Some(old) = self.images.remove(name) {
             self.index(&old, false);
             if document.is_none() {
                 self.keep_deleted_referrer(&old, catalog, now);
             }
         }
+        let known = document.clone().filter(|_| name.starts_with(FOLDER)).map(|document| self.read(document));
         let Some(known) = known.filter(|known| known.place.is_some()) else {
             self.followed.remove(name);
             return self.describe_file(name, document.map(|document| document.description), catalog, now);

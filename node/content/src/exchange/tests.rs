@@ -183,8 +183,12 @@ fn content_takes_one_path_through_nodes_that_did_not_want_it() {
 
 #[test]
 fn stores_that_skip_a_content_fetch_it_only_for_a_node_behind_them() {
-    // A hub, two stores of a site, and a machine.
-    let mut world = World::new(&[Mode::All, Mode::All, Mode::All, Mode::Wanted], &[(0, 1), (1, 2), (2, 3)]);
+    [Mode::Wanted, Mode::All].into_iter().for_each(fetch_through_skipping_stores);
+}
+
+fn fetch_through_skipping_stores(mode: Mode) {
+    // A hub, two stores of a site, and later a machine.
+    let mut world = World::new(&[Mode::All, Mode::All, Mode::All, mode], &[(0, 1), (1, 2)]);
     let file = spec(1, 3 * CHUNK_BYTES);
     world.put(file, Priority::Routine, &[]);
     for store in [1, 2] {
@@ -197,6 +201,7 @@ fn stores_that_skip_a_content_fetch_it_only_for_a_node_behind_them() {
     world.nodes[0].0.catalog.update(file.id(), Content::set_put);
     world.run(10);
     assert!(world.received.is_empty() && world.state(1, file) == State::Elsewhere);
+    world.connect(2, 3, with(Permissions::ALL));
     world.request(3, file);
     world.run(15);
     assert!(world.state(3, file) == State::Here && world.is_quiet());

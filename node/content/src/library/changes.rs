@@ -4,6 +4,7 @@
 //! and it is all that earlier releases read.
 
 use super::Library;
+use super::collected::withdrawal;
 use super::lookup::{is_pinned, name_of};
 use super::version::{BlobKey, Kind, Known, digest_of};
 use crate::description::{Description, DescriptionError, Image, Part, Priority, Usage, View, file_key};
@@ -12,6 +13,9 @@ use peat_images::{Reference, Repository, Version as Name};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+
+/// The most referrers that a tag or a pin lists, and so protects from a concurrent prune.
+const MAX_LISTED_REFERRERS: usize = 200;
 
 /// Why an image is not changed.
 #[expect(missing_docs, reason = "the messages describe the variants")]
@@ -116,7 +120,12 @@ impl Library {
             let (key, mut description) = describe(&file, manifest)?;
             let part = |(view, usage): &(View, Usage)| Part::new(&key, view, usage.clone(), &self.holder.cipher);
             let (parts, set_by) = (parts.iter().map(part).collect::<Result<_, _>>()?, self.setter(&file, manifest));
-            description.image = Some(Box::new(Image { parts, set_by, subject, is_pinned, is_collected: false }));
+            let is_referrer = subject.is_some() || name.version.subject().is_some();
+            let blobs = image.parts.iter().map(|(view, _)| view).chain([manifest]).filter(|_| !is_referrer);
+            let referrers = self.all_referrers(blobs.map(|view| (name.repository.clone(), view.sha256)).collect());
+            let referrers = referrers.into_iter().take(MAX_LISTED_REFERRERS).map(str::to_owned).collect();
+            description.image =
+                Some(Box::new(Image { parts, set_by, subject, is_pinned, referrers, is_collected: false }));
             Ok::<_, DescriptionError>(Write { name: file, description: Some(description) })
         };
         let mut references = Vec::new();
@@ -171,7 +180,7 @@ impl Library {
         let mut removal = self.removal(&self.garbage(repository, &Selection::default(), is_young), None);
         removal
             .plan
-            .insert(0, self.long_collected(limit).map(|it| Write { name: it.clone(), description: None }).collect());
+            .insert(0, self.collected.expired(limit).map(|it| Write { name: it.clone(), description: None }).collect());
         removal
     }
 
@@ -219,16 +228,21 @@ impl Library {
         let blobs: BTreeMap<_, _> = selected.iter().flat_map(|known| known.views()).collect();
         let is_freed = |key| self.holders.get(key).into_iter().flatten().all(|known| names.contains(known.name()));
         let withdrawn = named.and_then(|name| digest_of(name).or_else(|| Some(self.newest(&name.file())?.sha256)));
-        let mark = |known: &Known| {
-            let is_withdrawn = known.view().is_some_and(|view| Some(view.sha256) == withdrawn);
-            let mut description =
-                known.subject().filter(|_| !is_withdrawn).map(|_| known.document.description.clone())?;
-            description.image.as_mut()?.is_collected = true;
-            Some(description)
+        let writes = |known: &&Arc<Known>| {
+            let mark = |mut description: Description| {
+                description.image.as_mut().filter(|_| known.subject().is_some())?.is_collected = true;
+                Some(description)
+            };
+            let (name, marked) = (known.name().to_owned(), mark(known.document.description.clone()));
+            if known.view().is_none_or(|view| Some(view.sha256) != withdrawn) {
+                return vec![Write { name, description: marked }];
+            }
+            let record = marked.filter(|_| self.collected.is_listed(&name));
+            let record = record.map(|marked| Write { name: withdrawal(&name), description: Some(marked) });
+            record.into_iter().chain([Write { name, description: None }]).collect()
         };
         let deletes = |is_reference| {
-            let group = selected.iter().filter(|known| known.is_reference() == is_reference);
-            group.map(|known| Write { name: known.name().to_owned(), description: mark(known) }).collect()
+            selected.iter().filter(|known| known.is_reference() == is_reference).flat_map(writes).collect()
         };
         let names_of = selected.iter().filter_map(|known| Some(known.place.as_ref()?.1.clone()));
         Removal {

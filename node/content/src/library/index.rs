@@ -2,6 +2,7 @@
 
 use super::Library;
 use super::version::{BlobKey, Kind, Known};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Library {
@@ -17,6 +18,7 @@ impl Library {
             _ = if is_added { self.referrers.insert(entry) } else { self.referrers.remove(&entry) };
         }
         self.index_blobs(known, is_added);
+        self.collected.list(&known.document.description, is_added);
         if *kind == Kind::Member {
             let holders = known.image().and_then(|image| self.holders.get(&image)).into_iter().flatten();
             let lacks_parts = |it: &&Arc<Known>| it.is_reference() && it.document.description.image.is_none();
@@ -34,9 +36,6 @@ impl Library {
             } else if let Some(at) = holders.iter().position(|other| Arc::ptr_eq(other, known)) {
                 holders.swap_remove(at);
             }
-            if holders.len() == usize::from(is_added) {
-                self.collected.touch(&key);
-            }
             if holders.is_empty() {
                 self.holders.remove(&key);
             }
@@ -52,6 +51,16 @@ impl Library {
     pub(super) fn referrers_of(&self, subject: BlobKey) -> impl Iterator<Item = &Arc<Known>> {
         let entries = self.referrers.range((subject.clone(), String::new())..);
         entries.take_while(move |(other, _)| *other == subject).filter_map(|(_, name)| self.images.get(name))
+    }
+
+    /// The names of the referrers of some manifests, and of their referrers in turn.
+    pub(super) fn all_referrers(&self, mut subjects: Vec<BlobKey>) -> BTreeSet<&str> {
+        let mut names = BTreeSet::new();
+        while let Some(subject) = subjects.pop() {
+            subjects
+                .extend(self.referrers_of(subject).filter(|it| names.insert(it.name())).filter_map(|it| it.image()));
+        }
+        names
     }
 
     /// The descriptions of images whose names begin with `prefix`.

@@ -366,6 +366,32 @@ fn signature_survives_the_concurrent_prune_of_its_image_and_goes_with_its_last_t
 }
 
 #[test]
+fn signature_that_was_withdrawn_or_deleted_with_its_image_does_not_return() {
+    let signatures = |node: &Node| node.library.referrers(("app".parse().unwrap(), Hash([1; 32]))).len();
+    for (tagged, withdrawn) in [(3, 4), (4, 3)] {
+        let [mut hub, mut office, _] = [0, 1, 2].map(Node::new);
+        [image("app:1", 1, to_all()), signature(1)].iter().for_each(|image| hub.put(image, at(1)));
+        office.sync(&hub, at(2));
+        for second in [3, 4] {
+            if second == tagged {
+                office.put(&image("app:stable", 1, to_all()), at(tagged));
+            } else {
+                office.delete(&by_digest(201), true, at(withdrawn));
+            }
+        }
+        hub.delete("app:1", true, at(5));
+        office.sync(&hub, at(6));
+        hub.sync(&office, at(7));
+        assert_eq!((hub.pull("app:stable"), signatures(&hub), signatures(&office)), (Some(1), 0, 0));
+        hub.put(&signature(1), at(8));
+        assert_eq!(signatures(&hub), 1);
+        hub.delete("app:stable", true, at(9));
+        hub.put(&image("app:1", 1, to_all()), at(10));
+        assert_eq!(signatures(&hub), 0);
+    }
+}
+
+#[test]
 fn node_that_keeps_all_files_fetches_only_its_platforms() {
     let (mut hub, mut store) = (Node::new(0), Node::new(2));
     store.catalog.mode = Mode::All;
