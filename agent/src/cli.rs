@@ -125,10 +125,7 @@ async fn run(command: Command, program: clap::Command) -> Result<(), CommandErro
         Command::Ps { api } => workloads::list(&api).await,
         Command::Status { id, api } => workloads::status(id, &api).await,
         Command::Logs(args) => logs::print(args).await,
-        Command::Apply { filename, dry_run, wait, api } => {
-            let workloads = manifest::read(&filename)?;
-            if dry_run { workloads::show(&workloads, &api) } else { workloads::order(workloads, wait, &api).await }
-        }
+        Command::Apply { filename, dry_run, wait, api } => workloads::apply(&filename, dry_run, wait, &api).await,
         Command::Manifest { words } => docker_run::print(&words),
         Command::Delete { ids, wait, api } => workloads::delete(ids, wait, &api).await,
         Command::Start(args) => workloads::switch(args, DesiredState::Running).await,

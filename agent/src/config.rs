@@ -148,7 +148,8 @@ pub struct RuntimesConfig {
     /// Command for compose projects [default: `docker compose`, or else `docker-compose`]
     #[arg(long, value_name = "COMMAND")]
     pub compose_binary: Option<String>,
-    /// How long a container or compose project must stay up before its order is done. If an update does not, the previous revision runs again
+    /// How long a container or compose project must be up and healthy without a restart before its order is done, unless
+    /// its manifest has `stable_seconds`
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = interval)]
     pub trial_time: Duration,
     /// Whether to run virtual machines

@@ -25,7 +25,7 @@ use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::Observed;
 use peat_agent_core::order::Decision;
 use peat_agent_core::record::{CommandRecord, Desired, Intent, Record, Refresh};
-use peat_agent_core::spec::{Kind, Spec};
+use peat_agent_core::spec::{Kind, MeshFile, Spec};
 use peat_agent_core::status::has_failed;
 use peat_proto::agent::persys::agent::v1 as proto;
 use reconcile::Reconciler;
@@ -166,6 +166,14 @@ impl Manager {
         let runtime = self.runtime(spec.kind(), Cause::InvalidSpec)?;
         let intent = Intent { desired: Desired::Stopped, revision: String::new(), generation: 0, spec };
         runtime.driver.prepare(&Record { refresh: Some(Refresh::Pull), ..Record::new(id, intent, now()) }, &drop).await
+    }
+
+    /// See [`Runtime::put_file`].
+    ///
+    /// # Errors
+    /// Compose projects are disabled, or the file cannot be written.
+    pub async fn put_file(&self, id: &WorkloadId, file: &MeshFile, offset: u64, data: &[u8]) -> Result<u64, Failure> {
+        self.runtime(Kind::Compose, Cause::InvalidSpec)?.driver.put_file(id, file, offset, data).await
     }
 
     /// The status of a workload, from memory.

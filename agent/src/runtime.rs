@@ -1,18 +1,22 @@
 //! Docker, compose and libvirt behind one trait.
 
+mod client;
 pub mod collector;
 pub mod compose;
 pub mod docker;
 mod durable;
+mod endpoints;
 pub mod mesh;
 mod trial;
 pub mod vm;
 
+use bollard::models::ContainerInspectResponse;
 use futures::stream::BoxStream;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::Instance;
-use peat_agent_core::record::Record;
+use peat_agent_core::record::{Data, Record};
+use peat_agent_core::spec::MeshFile;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -26,7 +30,7 @@ mod label {
     pub(crate) const NODE: &str = "peat.node";
     pub(crate) const REVISION: &str = "peat.revision";
     pub(crate) const SPEC_HASH: &str = "peat.spec-hash";
-    /// The whole record, from which a lost state file is rebuilt.
+    /// The whole record, from which a lost state file is rebuilt. It is encrypted if it can have secrets.
     pub(crate) const RECORD: &str = "peat.record";
 }
 
@@ -46,6 +50,11 @@ pub trait Runtime: fmt::Debug + Send + Sync {
     /// The instance of one workload, `None` if the runtime has none.
     async fn observe(&self, id: &WorkloadId) -> Result<Option<Instance>, Failure>;
 
+    /// Stores a part of a large file for a later order, if `offset` is where the stored parts end. Returns their size.
+    async fn put_file(&self, _id: &WorkloadId, _file: &MeshFile, _offset: u64, _data: &[u8]) -> Result<u64, Failure> {
+        Err(Failure::new(Cause::InvalidSpec, "this type of workload takes no files"))
+    }
+
     /// Fetches what the workload needs, such as an image that is not on this machine. May take long, and changes nothing
     /// that runs.
     async fn prepare(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure>;
@@ -60,10 +69,11 @@ pub trait Runtime: fmt::Debug + Send + Sync {
     /// Stops a running instance without removing it. It stays stopped when the runtime restarts.
     async fn stop(&self, id: &WorkloadId) -> Result<(), Failure>;
 
-    /// Removes the instance, with the volumes that are deleted with their workload. Other data stays.
-    async fn remove(&self, id: &WorkloadId) -> Result<(), Failure>;
+    /// Removes the instance and its secrets. With [`Data::ByPolicy`], it also removes the volumes that are deleted with
+    /// their workload. Other data stays.
+    async fn remove(&self, id: &WorkloadId, data: Data) -> Result<(), Failure>;
 
-    /// Removes volumes that are deleted with their workload and have outlived its instance, as after a crash.
+    /// Removes the volumes that [`Self::remove`] would and that have outlived the instance, as after a crash.
     /// Also removes the images that only this workload needed.
     async fn remove_leftovers(&self, _record: &Record) -> Result<(), Failure> {
         Ok(())
@@ -79,22 +89,11 @@ pub trait Runtime: fmt::Debug + Send + Sync {
     async fn usage(&self) -> Result<BTreeMap<WorkloadId, Usage>, Failure>;
 }
 
-/// The failure for an error of Docker's client.
-pub(crate) fn docker_failure(error: bollard::errors::Error) -> Failure {
-    use bollard::errors::Error;
-    let cause = match error {
-        Error::DockerResponseServerError { status_code: 409, .. } => Cause::Conflict,
-        Error::DockerResponseServerError { .. } | Error::JsonDataError { .. } => Cause::Internal,
-        Error::RequestTimeoutError => Cause::Timeout,
-        _ => Cause::Unreachable,
-    };
-    Failure::new(cause, format!("docker: {error}"))
-}
-
-/// Whether Docker's reason for a failed start is that a network of the container no longer exists.
-fn has_lost_network(message: &str) -> bool {
-    let words: Vec<_> = message.split_whitespace().collect();
-    words.windows(4).any(|words| matches!(words, ["network", _, "not", found] if found.starts_with("found")))
+/// The names of the anonymous volumes of a container, by their paths in it.
+fn anonymous_volumes(container: &ContainerInspectResponse) -> BTreeMap<String, String> {
+    let volumes = container.mounts.iter().flatten().filter(|mount| mount.typ.as_deref() == Some("volume"));
+    let volumes = volumes.filter_map(|mount| mount.destination.clone().zip(mount.name.clone()));
+    volumes.filter(|(_, name)| is_anonymous(name)).collect()
 }
 
 /// Whether Docker has chosen the name of a volume.

@@ -1,11 +1,13 @@
 //! The state of the agent on disk: records of workloads and commands, tombstones, and the latest actions.
 
 mod file;
+mod key;
 mod tables;
 #[cfg(test)]
 mod tests;
 mod writer;
 
+pub(crate) use key::Key;
 pub(crate) use tables::{MAX_ACTIONS, State, Tables};
 
 use peat_agent_core::order::Refusal;

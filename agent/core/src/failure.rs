@@ -21,7 +21,7 @@ pub enum Cause {
     NoSpace,
     /// The workload ended or stayed unhealthy right after its start.
     Crashed,
-    /// Somebody changed the instance at the runtime.
+    /// Somebody changed the instance at the runtime, or removed its network.
     Drift,
     /// The runtime took too long.
     Timeout,

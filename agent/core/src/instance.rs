@@ -58,24 +58,15 @@ impl Instance {
     }
 }
 
-/// The time for which an instance must stay up, before an order to run it is done.
+/// What a runtime knows about the health check period of an instance. See [`crate::status::stability`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Trial {
-    /// Seconds since the Unix epoch.
-    pub started_at: i64,
-    /// How long it lasts.
+    /// The latest start of any of its containers.
+    pub started_at: Time,
+    /// The stable time of a spec that sets none. Zero: the instance has no such period.
     pub length: Duration,
     /// How often the runtime has started the instance again by itself.
     pub restarts: u32,
-}
-
-impl Trial {
-    /// Its end, while it lasts. A start in the future comes from a wrong clock.
-    pub fn end(&self, now: Time) -> Option<Time> {
-        let start = Time(self.started_at.unsigned_abs() * 1000);
-        let end = start.plus(self.length.as_millis().try_into().unwrap_or(u64::MAX));
-        (start..end).contains(&now).then_some(end)
-    }
 }
 
 /// Whether an instance runs.

@@ -174,7 +174,7 @@ fn restore(record: &Record, observed: &Observed) -> Option<Step> {
 }
 
 /// Whether the restart policy asks to restart an exited instance.
-fn restarts(spec: &Spec, instance: &Instance) -> bool {
+pub(crate) fn restarts(spec: &Spec, instance: &Instance) -> bool {
     let InstanceState::Exited { code, restarts, .. } = instance.state else { return false };
     match spec {
         Spec::Container(container) => match container.restart {

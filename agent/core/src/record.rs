@@ -104,6 +104,15 @@ pub struct Record {
     pub follows_deployment: bool,
 }
 
+/// What becomes of the data of a workload that is removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Data {
+    /// The retain policy of each volume decides.
+    ByPolicy,
+    /// All volumes and disks stay, and a later apply uses them again.
+    Keep,
+}
+
 /// Which images a deployment compares with those of the instance. A tag may name another image by now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -205,11 +214,20 @@ impl Record {
     pub fn fallback(&self) -> Option<Self> {
         let old = if self.is_update { self.previous.as_deref()? } else { self.refresh.map(|_| &self.intent)? };
         let intent = Intent { desired: Desired::Running, ..old.clone() };
-        (old.spec.kind() == self.intent.spec.kind() && !old.spec.is_job())
-            .then(|| Self { is_scheduled: self.is_scheduled, ..Self::new(self.id.clone(), intent, self.updated_at) })
+        let Self { is_scheduled, follows_deployment, .. } = *self;
+        (old.spec.kind() == self.intent.spec.kind() && !old.spec.is_job()).then(|| Self {
+            is_scheduled,
+            follows_deployment,
+            ..Self::new(self.id.clone(), intent, self.updated_at)
+        })
     }
 
-    /// The text that runtimes keep beside an instance, as the label `peat.record`.
+    /// What the removal of its instance does with its data.
+    pub fn data(&self) -> Data {
+        if self.intent.desired == Desired::Deleted && self.follows_deployment { Data::Keep } else { Data::ByPolicy }
+    }
+
+    /// The label `peat.record` in format 1, which anybody can read.
     pub fn to_label(&self) -> String {
         // Maps are sorted and no field can fail to serialize.
         BASE64.encode(serde_json::to_vec(&self.for_instance()).unwrap_or_default())

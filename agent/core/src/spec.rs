@@ -9,9 +9,9 @@ mod mesh;
 mod options;
 mod parse;
 
-pub use compose::{Compose, MAX_PROJECT_BYTES, ProjectFile, compose_documents};
+pub use compose::{Compose, MAX_PROJECT_BYTES, Owner, ProjectFile, compose_documents};
 pub use mesh::{MeshFile, MeshImage};
-pub use options::{Content, Device, File, Gpus, HealthCheck, Options, Ulimit};
+pub use options::{Content, Device, File, Gpus, HealthCheck, NetworkOptions, Options, Ulimit};
 pub use parse::{SpecError, check_fields, check_revision};
 
 use crate::id::WorkloadId;
@@ -112,6 +112,15 @@ impl Spec {
         matches!(self, Self::Container(container) if container.is_job())
     }
 
+    /// The times that it sets for its health check period. A virtual machine has none.
+    pub fn stability(&self) -> Stability {
+        match self {
+            Self::Container(container) => container.options.stability,
+            Self::Compose(compose) => compose.stability,
+            Self::Vm(_) => Stability::default(),
+        }
+    }
+
     /// The most memory that the workload may take, 0 if it has no limit.
     pub fn memory_bytes(&self) -> u64 {
         match self {
@@ -130,7 +139,10 @@ impl Spec {
                     || ports.iter().any(|port| port.further > 0)
                     || mounts.iter().any(|mount| !mount.options.is_empty())
             }
-            Self::Compose(compose) => !compose.files.is_empty() || compose.take_over || !compose.images.is_empty(),
+            // Owners and `overwrite` need files.
+            Self::Compose(Compose { files, take_over, images, stability, .. }) => {
+                !files.is_empty() || *take_over || !images.is_empty() || !is_default(stability)
+            }
             Self::Vm(vm) => vm.uefi || !self.mesh_files().is_empty(),
         }
     }
@@ -149,6 +161,15 @@ impl Spec {
         // Maps are sorted and no field can fail to serialize.
         SpecHash(hex::encode(Sha256::digest(serde_json::to_vec(self).unwrap_or_default())))
     }
+}
+
+/// The times by which a revision is judged. Zero is the default of [`crate::status::stability::Rule`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Stability {
+    /// How long it must be up and healthy without a restart.
+    pub stable_seconds: u32,
+    /// The time from its first start in which it must become stable.
+    pub deadline_seconds: u32,
 }
 
 /// One container.

@@ -1,5 +1,6 @@
 //! The state of a workload as the API shows it.
 
+pub mod stability;
 #[cfg(test)]
 mod tests;
 
@@ -7,21 +8,18 @@ use crate::failure::Cause;
 use crate::instance::{Instance, InstanceState, Observed};
 use crate::plan::{Step, describe_exit, is_current, plan};
 use crate::record::{Attempts, Desired, Record, Time};
-use crate::secrets::without_output;
 use crate::spec::Kind;
 use buffa::Enumeration as _;
 use buffa_types::google::protobuf::Timestamp;
 use peat_proto::agent::persys::agent::v1::{self as proto, ActualState, DesiredState, WorkloadType};
+use stability::{Unstable, Verdict, describe_unhealthy};
 
-/// The key in the metadata for the end of the [`Trial`](crate::instance::Trial), while it lasts.
+/// The key in the metadata for the time at which an instance that runs will be stable.
 pub const TRIAL_ENDS: &str = "trial_ends";
 /// The key for [`Record::pull_failure`].
 pub const PULL_FAILURE: &str = "pull_failure";
+/// The key that marks a missed deadline, whatever the cause. Commands of earlier releases know it by this name.
 const CRASH_LOOP: &str = "crash_loop";
-
-/// An order fails after so many restarts. Docker's back-off stretches them over at least 25 seconds, in which a
-/// service may wait for its database by crashing.
-const MAX_RESTARTS: u32 = 8;
 
 /// What the runtime last reported about a workload.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,12 +30,19 @@ pub struct Observation {
     pub at: Time,
     /// Why the runtime is unreachable, if it is.
     pub outage: Option<String>,
+    /// See [`Self::track`].
+    unstable: Option<Unstable>,
 }
 
 impl Default for Observation {
     fn default() -> Self {
         let reason = "the agent has not asked it yet".to_owned();
-        Self { latest: Observed::Unknown { reason: reason.clone() }, at: Time::default(), outage: Some(reason) }
+        Self {
+            latest: Observed::Unknown { reason: reason.clone() },
+            at: Time::default(),
+            outage: Some(reason),
+            unstable: None,
+        }
     }
 }
 
@@ -46,8 +51,19 @@ impl Observation {
     pub fn update(&mut self, observed: Observed, now: Time) {
         match observed {
             Observed::Unknown { reason } => self.outage = Some(reason),
-            latest => *self = Self { latest, at: now, outage: None },
+            latest => (self.latest, self.at, self.outage) = (latest, now, None),
         }
+    }
+
+    /// Adds the latest observation to the history by which [`stability`] judges the instance. Returns when the status
+    /// changes without a further observation.
+    pub fn track(&mut self, record: &Record, now: Time) -> Option<Time> {
+        self.unstable = self.unstable_now(record, now);
+        self.unstable.as_ref().map(Unstable::due_at).filter(|time| *time > now)
+    }
+
+    fn unstable_now(&self, record: &Record, now: Time) -> Option<Unstable> {
+        Unstable::after(self.unstable.as_ref(), record, self.instance()?, now)
     }
 
     fn instance(&self) -> Option<&Instance> {
@@ -65,8 +81,17 @@ pub fn status(record: &Record, observation: &Observation, activity: Option<&Step
         _ => &observation.latest,
     };
     let step = activity.cloned().unwrap_or_else(|| plan(record, observed, now));
-    let summary = summarize(record, observed, &step, now);
     let instance = observation.instance();
+    let unstable = match activity {
+        // The observation is from before the step.
+        Some(_) => observation.unstable.clone().filter(|unstable| unstable.ordered_at == record.updated_at),
+        None => observation.unstable_now(record, now).filter(|_| observation.outage.is_none()),
+    };
+    let is_late = unstable.as_ref().is_some_and(|it| it.history.verdict(&it.rule, now) == Verdict::Missed);
+    let mut summary = summarize(record, observed, &step);
+    if let Some((unstable, instance)) = unstable.as_ref().zip(instance) {
+        summary = while_unstable(summary, record, unstable, instance.trial.restarts, is_late);
+    }
     let desired = match record.intent.desired {
         Desired::Running => DesiredState::Running,
         Desired::Stopped | Desired::Deleted => DesiredState::Stopped,
@@ -103,21 +128,19 @@ pub fn status(record: &Record, observation: &Observation, activity: Option<&Step
         set("pending_since", rfc3339(status.updated_at));
     }
     if summary.state == ActualState::Unknown && observation.at > Time::default() {
-        let latest = summarize(record, &observation.latest, &plan(record, &observation.latest, now), now);
+        let latest = summarize(record, &observation.latest, &plan(record, &observation.latest, now));
         set("last_known_state", latest.state.proto_name().to_owned());
         set("observed_at", rfc3339(observation.at.seconds()));
     }
     if let Some(InstanceState::Exited { restarts, .. }) = instance.map(|instance| &instance.state) {
         set("restarts", restarts.to_string());
     }
-    let should_run = |instance: &&Instance| record.intent.desired == Desired::Running && is_current(record, instance);
-    if let Some(Instance { trial, state, .. }) = instance.filter(should_run).filter(|_| matches!(step, Step::Wait(_))) {
-        let end = trial.end(now).filter(|_| summary.state == ActualState::Running);
-        end.into_iter().for_each(|end| set(TRIAL_ENDS, rfc3339(end.seconds())));
-        let is_retried = matches!(state, InstanceState::Exited { .. }) && summary.state == ActualState::Pending;
-        if trial.restarts >= MAX_RESTARTS && (end.is_some() || is_retried) && !record.must_restart {
-            set(CRASH_LOOP, true.to_string());
-        }
+    let is_up = instance.is_some_and(|instance| instance.state == InstanceState::Running);
+    if let Some(unstable) = unstable.filter(|_| is_up && summary.state == ActualState::Running) {
+        set(TRIAL_ENDS, rfc3339(unstable.due_at().seconds()));
+    }
+    if is_late {
+        set(CRASH_LOOP, true.to_string());
     }
     let attempts = &record.attempts;
     let is_steady = matches!(summary.state, ActualState::Running | ActualState::Stopped) && !attempts.is_permanent();
@@ -143,24 +166,29 @@ pub(crate) fn spec_generation_of(status: &proto::WorkloadStatus) -> Option<u64> 
     status.metadata.get("spec_generation").map_or_else(|| generation_of(status), |text| text.parse().ok())
 }
 
-/// Whether a workload has reached the state and revision of its latest order, and has stayed up.
+/// Whether a workload has reached the state and revision of its latest order, and is stable.
 pub fn has_converged(status: &proto::WorkloadStatus) -> bool {
     let is_steady = status.actual_state == ActualState::Running || status.actual_state == ActualState::Stopped;
-    is_steady && !["target_revision", TRIAL_ENDS].iter().any(|key| status.metadata.contains_key(*key))
+    let is_unwell =
+        status.metadata.get("reason").is_some_and(|reason| ["unhealthy", "paused"].contains(&reason.as_str()));
+    is_steady && !is_unwell && !["target_revision", TRIAL_ENDS].iter().any(|key| status.metadata.contains_key(*key))
 }
 
 /// Whether the latest order has failed, even if an old revision runs in its place.
 pub fn has_given_up(status: &proto::WorkloadStatus) -> bool {
     let is_rolled_back = ["retry_terminal", "target_revision"].iter().all(|key| status.metadata.contains_key(*key));
+    // The old revision may be down too.
+    let shows_failure = status.actual_state == ActualState::Running
+        || status.metadata.get("reason") == status.metadata.get("failure_reason");
     status.actual_state == ActualState::Failed
         || status.metadata.contains_key(CRASH_LOOP)
-        || is_rolled_back && status.actual_state == ActualState::Running
+        || is_rolled_back && shows_failure
 }
 
 /// Whether an attempt to execute the latest order has failed.
 pub fn has_failed(status: &proto::WorkloadStatus) -> bool {
     let is_retrying = !has_converged(status) && status.metadata.contains_key("retry_attempts");
-    is_retrying || status.actual_state == ActualState::Failed
+    is_retrying || has_given_up(status)
 }
 
 /// The last failure and the next attempt, under the keys that dashboards read.
@@ -204,8 +232,31 @@ impl Summary {
     }
 }
 
+/// Shows the failures of an instance until it is stable again. `is_late`: it has missed its deadline.
+fn while_unstable(mut summary: Summary, record: &Record, unstable: &Unstable, restarts: u32, is_late: bool) -> Summary {
+    let recorded = || record.attempts.last.as_ref().map(ToString::to_string);
+    let (reason, failure) = unstable.failure.clone().unzip();
+    let last = failure.or_else(recorded).map(|failure| format!("; last failure: {failure}")).unwrap_or_default();
+    // A start has no effect while Docker waits to restart the container, which counts as an internal failure.
+    let is_restarted = restarts > 0 && summary.reason == Cause::Internal.name();
+    if is_restarted || matches!(summary.reason, "running" | "starting") && (restarts > 0 || reason.is_some()) {
+        summary.reason = reason.unwrap_or("restarting");
+        summary.message = match restarts {
+            0 => format!("it is not stable yet{last}"),
+            _ => format!("it has been restarted {restarts} times{last}"),
+        };
+    }
+    if is_late {
+        summary.message = format!("it did not become stable before its deadline{last}");
+        if record.intent.spec.kind() == Kind::Compose && summary.reason == Cause::Crashed.name() {
+            summary.state = ActualState::Failed;
+        }
+    }
+    summary
+}
+
 /// `step` is the step in progress, or else the next one.
-fn summarize(record: &Record, observed: &Observed, step: &Step, now: Time) -> Summary {
+fn summarize(record: &Record, observed: &Observed, step: &Step) -> Summary {
     let (kind, target) = (record.intent.spec.kind(), &record.intent.revision);
     let is_retried = match step {
         Step::Deploy { .. } => {
@@ -232,16 +283,21 @@ fn summarize(record: &Record, observed: &Observed, step: &Step, now: Time) -> Su
         }
         (_, false) => blocked(record, is_retried),
         (InstanceState::Exited { .. }, true) if is_retried || record.attempts.is_permanent() => {
-            let summary = blocked(record, is_retried);
-            // Docker itself restarts the services of a project. If it has given up, report a failure even while retrying.
-            let has_failed = kind == Kind::Compose && summary.reason == Cause::Crashed.name();
-            if has_failed { Summary { state: ActualState::Failed, ..summary } } else { summary }
+            blocked(record, is_retried)
         }
         (InstanceState::Exited { code: 0, reason, .. }, true) => {
             Summary::new(ActualState::Stopped, "finished", describe_exit(0, reason))
         }
         (InstanceState::Exited { code, reason, .. }, true) => {
             Summary::new(ActualState::Failed, Cause::Crashed.name(), describe_exit(*code, reason))
+        }
+        (_, true)
+            if kind == Kind::Compose
+                && is_current(record, instance)
+                && !instance.drift.is_empty()
+                && record.attempts.is_permanent() =>
+        {
+            blocked(record, is_retried)
         }
         (InstanceState::Starting, true) => Summary::new(ActualState::Pending, "starting", "it is starting"),
         (_, true) if !is_current(record, instance) => {
@@ -254,17 +310,9 @@ fn summarize(record: &Record, observed: &Observed, step: &Step, now: Time) -> Su
         (InstanceState::Running, true) if kind == Kind::Compose && !instance.drift.is_empty() => {
             blocked(record, is_retried)
         }
-        (InstanceState::Running, true) if instance.trial.restarts > 0 && instance.trial.end(now).is_some() => {
-            let last = record.attempts.last.as_ref().map(|failure| format!("; last failure: {failure}"));
-            let message =
-                format!("it has been restarted {} times{}", instance.trial.restarts, last.unwrap_or_default());
-            Summary::new(ActualState::Running, "restarting", message)
+        (InstanceState::Unhealthy(reason), true) => {
+            Summary::new(ActualState::Running, "unhealthy", describe_unhealthy(reason))
         }
-        (InstanceState::Unhealthy(reason), true) => Summary::new(
-            ActualState::Running,
-            "unhealthy",
-            format!("its health check fails{}{reason}", if without_output(reason).is_empty() { "" } else { ": " }),
-        ),
         (InstanceState::Paused, true) => Summary::new(ActualState::Running, "paused", "somebody paused it"),
         (InstanceState::Running, true) => Summary::new(ActualState::Running, "running", "it runs"),
     }

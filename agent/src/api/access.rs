@@ -39,7 +39,7 @@ fn required_role(path: &str) -> Role {
     match path.trim_start_matches('/').rsplit_once('/') {
         Some((service, _)) if service.starts_with("grpc.") => Role::Reader,
         Some((_, "GetWorkloadStatus" | "ListWorkloads" | "ListActions" | "HealthCheck" | "Logs")) => Role::Reader,
-        Some((_, "ApplyWorkload" | "CheckFields" | "Drain" | "Redeploy")) => Role::Operator,
+        Some((_, "ApplyWorkload" | "CheckFields" | "Drain" | "PutFile" | "Redeploy")) => Role::Operator,
         _ => Role::Scheduler,
     }
 }

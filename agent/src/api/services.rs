@@ -13,11 +13,11 @@ use futures::stream::{self, StreamExt as _};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::{IdError, WorkloadId};
 use peat_agent_core::record::Desired;
-use peat_agent_core::spec::{Compose, Kind, Spec, SpecError, check_fields, check_revision};
+use peat_agent_core::spec::{Compose, Kind, MeshFile, Spec, SpecError, check_fields, check_revision};
 use peat_agent_core::status::is_scheduled;
 use peat_proto::agent::peat::agent::v1::{
     Agent, CheckFieldsRequest, CheckFieldsResponse, DrainRequest, DrainResponse, LogsRequest, LogsResponse,
-    RedeployAction, RedeployRequest, RedeployResponse,
+    PutFileRequest, PutFileResponse, RedeployAction, RedeployRequest, RedeployResponse,
 };
 use peat_proto::agent::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
 use peat_proto::agent::persys::agent::v1::{
@@ -222,8 +222,8 @@ impl Agent for Services {
         let id = WorkloadId::parse(request.id).map_err(|_| not_found())?;
         let tail = Some(request.tail).filter(|lines| *lines > 0);
         let options = LogOptions { follow: request.follow, tail, since: request.since };
-        let parts = self.manager.logs(&id, options).await.map_err(log_error)?.ok_or_else(not_found)?;
-        let parts = parts.map(|part| part.map(log_response).map_err(log_error));
+        let parts = self.manager.logs(&id, options).await.map_err(runtime_error)?.ok_or_else(not_found)?;
+        let parts = parts.map(|part| part.map(log_response).map_err(runtime_error));
         let stop = self.stop.clone();
         let interrupted = stream::once(ready(())).filter_map(move |()| {
             ready(stop.is_cancelled().then(|| Err(ConnectError::unavailable("the agent is shutting down"))))
@@ -261,6 +261,21 @@ impl Agent for Services {
         let spec = spec.map_err(|error| ConnectError::invalid_argument(format!("spec_json: {error}")))?;
         check_fields(&spec).map_err(|error| ConnectError::invalid_argument(error.to_string()))?;
         Response::ok(CheckFieldsResponse::default())
+    }
+
+    async fn put_file(
+        &self,
+        _: RequestContext,
+        request: ServiceRequest<'_, PutFileRequest>,
+    ) -> ServiceResult<PutFileResponse> {
+        let id = WorkloadId::parse(request.id).map_err(|error| ConnectError::invalid_argument(error.to_string()))?;
+        let file = MeshFile::parse(request.file);
+        let file = file.ok_or_else(|| ConnectError::invalid_argument("file: write `peat:SHA256:SIZE`"))?;
+        if request.offset.saturating_add(request.data.len() as u64) > file.size {
+            return Err(ConnectError::invalid_argument("data: it ends after the size of the file"));
+        }
+        let size = self.manager.put_file(&id, &file, request.offset, request.data).await.map_err(runtime_error)?;
+        Response::ok(PutFileResponse { size, ..Default::default() })
     }
 
     async fn drain(
@@ -350,7 +365,7 @@ fn log_response(part: LogPart) -> LogsResponse {
     LogsResponse { data: data.into(), is_stderr, service, ..Default::default() }
 }
 
-fn log_error(failure: Failure) -> ConnectError {
+fn runtime_error(failure: Failure) -> ConnectError {
     match failure.cause {
         Cause::Unreachable | Cause::Timeout => ConnectError::unavailable(failure.message),
         _ => ConnectError::failed_precondition(failure.message),

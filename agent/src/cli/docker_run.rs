@@ -7,6 +7,7 @@ use clap::{Arg, ArgAction, Command};
 use peat_cli::value;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
+use std::path::{Component, Path, PathBuf};
 
 /// How an option becomes a field.
 #[derive(Clone, Copy)]
@@ -16,12 +17,14 @@ enum Form {
     List,
     /// Several `NAME=VALUE`.
     Map,
+    /// Several names of files, each with lines `NAME=VALUE`.
+    MapFile,
     /// One value, which is converted.
     One(fn(&str) -> Result<Value, String>),
     /// Several values, each an entry of the list that the function names.
     Entry(fn(&str) -> Result<(&'static str, Value), String>),
 }
-use Form::{Entry, List, Map, One, Switch, Text};
+use Form::{Entry, List, Map, MapFile, One, Switch, Text};
 
 /// Each option: its names, its field in a container, and the form. Fields that begin with `-` are none of a manifest.
 const OPTIONS: &[(&str, &str, Form)] = &[
@@ -30,6 +33,7 @@ const OPTIONS: &[(&str, &str, Form)] = &[
     ("rm", "-rm", Switch),
     ("entrypoint", "entrypoint", One(entrypoint)),
     ("restart", "restart", Text),
+    ("env-file", "env", MapFile),
     ("env e", "env", Map),
     ("label l", "labels", Map),
     ("publish p", "", Entry(port)),
@@ -37,6 +41,9 @@ const OPTIONS: &[(&str, &str, Form)] = &[
     ("mount", "", Entry(mount)),
     ("tmpfs", "tmpfs", List),
     ("network net", "networks", List),
+    ("ip", "-endpoint.ipv4_address", Text),
+    ("ip6", "-endpoint.ipv6_address", Text),
+    ("network-alias net-alias", "-endpoint.aliases", List),
     ("add-host", "extra_hosts", List),
     ("dns", "dns", List),
     ("hostname h", "hostname", Text),
@@ -109,7 +116,20 @@ fn translate(words: &[String]) -> Result<(String, Vec<String>), String> {
     }
     values("image").skip(1).for_each(|word| push(&mut container["command"], word.as_str().into()));
 
+    if let Some(options) = container.get("-endpoint").cloned() {
+        // As in Docker, they belong to the first network.
+        let network = values("network").next().ok_or("--ip, --ip6 and --network-alias need --network")?;
+        container["network_options"][network] = options;
+    }
+
     let mut warnings = Vec::new();
+    let is_relative = |text: &String| text.starts_with('.') || text.contains("source=.") || text.contains("src=.");
+    if values("volume").chain(values("mount")).any(is_relative) {
+        warnings.push("a relative mount has become an absolute path, which the agent's machine must have".to_owned());
+    }
+    if values("env-file").next().is_some() {
+        warnings.push("--env-file: the manifest has its values, so keep it as private as that file".to_owned());
+    }
     let repository = image.rsplit('/').next().and_then(|last| last.split([':', '@']).next()).unwrap_or_default();
     let name = container["-name"].as_str().unwrap_or(repository).to_owned();
     let id = name.to_lowercase();
@@ -169,6 +189,18 @@ fn add(container: &mut Value, field: &str, form: Form, text: &str) -> Result<(),
             None if field == "labels" => place[text] = "".into(),
             None => return Err(format!("{text} has no value, and your shell's is not used: write {text}=VALUE")),
         },
+        MapFile => {
+            let content = std::fs::File::open(text).and_then(peat_files::text::read);
+            let content = content.map_err(|error| format!("{text} cannot be read: {error}"))?;
+            for (number, line) in (1..).zip(content.lines().map(str::trim_start)) {
+                match line.split_once('=') {
+                    _ if line.is_empty() || line.starts_with('#') => {}
+                    // Docker keeps quotes and blanks in a value.
+                    Some((name, value)) => place[name] = value.into(),
+                    None => return Err(format!("{text}: line {number} has no value, and your shell's is not used")),
+                }
+            }
+        }
         One(convert) => *place = convert(text)?,
     }
     Ok(())
@@ -207,11 +239,12 @@ fn volume(text: &str) -> Result<(&'static str, Value), String> {
     // The others are hints for Docker Desktop.
     let has_effect = |option: &&str| !matches!(*option, "rw" | "cached" | "delegated" | "consistent");
     let options: Vec<_> = parts.flat_map(|options| options.split(',')).filter(has_effect).collect();
-    if source.starts_with('/') {
+    if source.starts_with(['/', '.']) {
+        let source = absolute(source)?;
         let separator = if options.is_empty() { "" } else { ":" };
         return Ok(("volumes", format!("{source}:{path}{separator}{}", options.join(",")).into()));
     }
-    if source.starts_with(['.', '~']) || source.contains('/') {
+    if source.starts_with('~') || source.contains('/') {
         return Err(format!("{source}: write an absolute path of the agent's machine, or send the file with `files`"));
     }
     let mut volume = json!({ "name": source, "mount_path": path });
@@ -224,6 +257,19 @@ fn volume(text: &str) -> Result<(&'static str, Value), String> {
         }
     }
     Ok(("managed_volumes", volume))
+}
+
+/// Like Docker, resolves a relative path from the working directory, without following links.
+fn absolute(text: &str) -> Result<String, String> {
+    if text.starts_with('/') {
+        return Ok(text.to_owned());
+    }
+    let (whole, mut path) =
+        (std::path::absolute(Path::new(text)).map_err(|error| format!("{text}: {error}"))?, PathBuf::new());
+    for component in whole.components() {
+        if component == Component::ParentDir { _ = path.pop() } else { path.push(component) }
+    }
+    Ok(path.display().to_string())
 }
 
 fn mount(text: &str) -> Result<(&'static str, Value), String> {
@@ -241,10 +287,11 @@ fn mount(text: &str) -> Result<(&'static str, Value), String> {
         }
     }
     let options = if options.is_empty() { String::new() } else { format!(":{}", options.join(",")) };
-    match (kind, source.starts_with('/')) {
+    match (kind, source.starts_with(['/', '.'])) {
         ("tmpfs", _) => Ok(("tmpfs", format!("{target}{options}").into())),
         ("bind", true) | ("volume", false) if !source.is_empty() => volume(&format!("{source}:{target}{options}")),
-        _ => Err("write type=bind with an absolute source, type=volume with a name, or type=tmpfs".to_owned()),
+        _ => Err("write type=bind with a source that begins with `/` or `.`, type=volume with a name, or type=tmpfs"
+            .to_owned()),
     }
 }
 
@@ -300,13 +347,33 @@ mod tests {
     }
 
     #[test]
+    fn files_of_variables_addresses_and_relative_mounts_are_resolved_as_by_docker() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "# A=0\r\n\r\n A=\"a\" #\r\nB=file\n").unwrap();
+        let line = format!(
+            "docker run -e B=flag --env-file {} --network lan --network back --ip 192.0.2.1 --network-alias db \
+             -v ./a/../b:/b:ro --mount type=bind,src=.,dst=/c web",
+            file.path().display()
+        );
+        let (container, here) = (translated(&line).unwrap()["container"].take(), std::env::current_dir().unwrap());
+        assert_eq!(container["env"], json!({ "A": "\"a\" #", "B": "flag" }));
+        assert_eq!(container["network_options"], json!({ "lan": { "ipv4_address": "192.0.2.1", "aliases": ["db"] } }));
+        assert_eq!(
+            container["volumes"],
+            json!([format!("{}/b:/b:ro", here.display()), format!("{}:/c", here.display())])
+        );
+    }
+
+    #[test]
     fn what_a_manifest_cannot_have_is_refused_by_name() {
         for (options, name) in [
             ("--link db", "--link"),
             ("-dP", "-P"),
             ("--log-driver=syslog", "--log-driver"),
             ("-e TOKEN", "--env: TOKEN"),
-            ("-v ./data:/data", "--volume: ./data"),
+            ("-v data/db:/data", "--volume: data/db"),
+            ("--ip 192.0.2.1", "need --network"),
+            ("--env-file /there/is/none", "--env-file: /there/is/none"),
             ("-v /data", "--volume: /data"),
             ("--mount src=db,dst=/db,volume-driver=x", "volume-driver"),
             ("--health-interval 500ms", "--health-interval"),

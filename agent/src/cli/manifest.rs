@@ -224,8 +224,15 @@ fn complete(
     fields.insert("spec".to_owned(), specs.into());
     let mut request: ApplyWorkloadRequest = serde_json::from_value(fields.into())?;
     let id = WorkloadId::parse(&request.id)?;
-    if let (Some(sources), Some(OneSpec::Vm(vm))) = (&mut sources, &mut request.spec.get_or_insert_default().spec) {
+    if let (Some(sources), Some(OneSpec::Vm(vm))) = (&mut sources, &mut request.spec.get_or_insert_default().spec)
+        && !sources.is_direct
+    {
         sources.add_disks(vm, folder)?;
+    }
+    let mut overwrite = Vec::new();
+    if let (Some(_), Some(OneSpec::Compose(compose))) = (&file, &mut request.spec.get_or_insert_default().spec) {
+        // It names files that are yet to be added.
+        overwrite = std::mem::take(&mut compose.overwrite);
     }
     let mut spec = Spec::parse(&id, None, &request.spec)?;
     if let (Some(Value::String(file)), Spec::Compose(parsed)) = (file, &spec)
@@ -233,7 +240,11 @@ fn complete(
     {
         let file = folder.join(file);
         sources.iter_mut().for_each(|sources| _ = sources.projects.insert(id.to_string(), file.clone()));
-        let findings = project::complete(compose, &file, &parsed.yaml, sources)?;
+        compose.overwrite = overwrite;
+        // A project that fits into its order has the same revision by `apply` and by `order`.
+        let is_direct = sources.as_ref().is_some_and(|sources| sources.is_direct);
+        let whole = is_direct.then(|| project::complete(compose, &file, &parsed.yaml, None).ok()).flatten();
+        let findings = whole.map_or_else(|| project::complete(compose, &file, &parsed.yaml, sources), Ok)?;
         for name in findings.unset {
             warn(format_args!(
                 "{id}: the environment variable {name} is not set: write it into `env` of the manifest, or into .env"

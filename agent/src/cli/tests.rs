@@ -135,6 +135,14 @@ impl peat::Agent for FakeAgent {
         Err(ConnectError::unimplemented("no such method"))
     }
 
+    async fn put_file(
+        &self,
+        _: RequestContext,
+        _: ServiceRequest<'_, peat::PutFileRequest>,
+    ) -> ServiceResult<peat::PutFileResponse> {
+        Err(ConnectError::unimplemented("no such method"))
+    }
+
     async fn logs(
         &self,
         _: RequestContext,

@@ -1,24 +1,32 @@
 //! `peat-agent ps`, `status`, `apply`, `delete`, and the other commands for workloads.
 
 use super::client::Agent;
+use super::manifest::{self, Sources};
 use super::output::{age, enum_name, fields, one_line, print, size, table, warn};
 use super::{ApiArgs, CommandError, SwitchArgs, WaitArgs};
 use crate::mesh::issue::has_new_fields;
 use connectrpc::ErrorCode;
+use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::{KEPT_FILES, describe_kept};
+use peat_agent_core::spec::Spec;
 use peat_agent_core::status::{PULL_FAILURE, TRIAL_ENDS, has_converged, has_given_up};
-use peat_proto::agent::peat::agent::v1::{CheckFieldsRequest, RedeployAction, RedeployRequest};
+use peat_proto::agent::peat::agent::v1::{CheckFieldsRequest, PutFileRequest, RedeployAction, RedeployRequest};
 use peat_proto::agent::persys::agent::v1::{
     ActualState, ApplyWorkloadRequest, DeleteWorkloadRequest, DesiredState, GetWorkloadStatusRequest,
     ListWorkloadsRequest, WorkloadStatus, WorkloadType,
 };
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Pause between two looks at a workload.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The most bytes of a file in one call.
+const PART_BYTES: u64 = 1 << 20;
 
 pub(super) async fn list(args: &ApiArgs) -> Result<(), CommandError> {
     let agent = Agent::new(args)?;
@@ -72,8 +80,13 @@ pub(super) async fn status(id: String, args: &ApiArgs) -> Result<(), CommandErro
     })
 }
 
-/// Prints valid manifests.
-pub(super) fn show(workloads: &[ApplyWorkloadRequest], args: &ApiArgs) -> Result<(), CommandError> {
+/// Applies the manifests at `path`. A dry run only prints them.
+pub(super) async fn apply(path: &str, is_dry_run: bool, wait: WaitArgs, args: &ApiArgs) -> Result<(), CommandError> {
+    let mut sources = Sources::direct();
+    let workloads = manifest::read_for_mesh(path, Some(&mut sources))?;
+    if !is_dry_run {
+        return order(workloads, &sources, wait, args).await;
+    }
     let line = |workload: &ApplyWorkloadRequest| format!("valid {}: revision {}", workload.id, workload.revision_id);
     workloads.iter().try_for_each(|workload| print(args.output, workload, line))
 }
@@ -82,7 +95,7 @@ pub(super) fn show(workloads: &[ApplyWorkloadRequest], args: &ApiArgs) -> Result
 pub(super) async fn switch(args: SwitchArgs, desired: DesiredState) -> Result<(), CommandError> {
     // Without a spec, the stored one stays.
     let request = ApplyWorkloadRequest { id: args.id, desired_state: desired.into(), ..Default::default() };
-    order(vec![request], args.wait, &args.api).await
+    order(vec![request], &Sources::direct(), args.wait, &args.api).await
 }
 
 /// Restarts a workload, pulls its images or rolls it back.
@@ -126,14 +139,16 @@ fn warn_if_drained(status: &WorkloadStatus) {
 }
 
 /// Sends all requests, then reports each; with `--wait`, once it is done.
-pub(super) async fn order(
+async fn order(
     requests: Vec<ApplyWorkloadRequest>,
+    sources: &Sources,
     wait: WaitArgs,
     args: &ApiArgs,
 ) -> Result<(), CommandError> {
     let agent = Agent::new(args)?;
     for request in requests.iter().filter(|request| has_new_fields(request)) {
         agent.check_fields(request).await?;
+        agent.put_files(request, sources).await?;
     }
     let (mut stored, mut failures) = (Vec::new(), Vec::new());
     for request in requests {
@@ -216,6 +231,33 @@ impl Agent {
         Err(CommandError::Failed(format!("{}: {reason}", request.id)))
     }
 
+    /// Sends the files that are too large for the order, as far as the agent lacks them.
+    async fn put_files(&self, request: &ApplyWorkloadRequest, sources: &Sources) -> Result<(), CommandError> {
+        let spec = WorkloadId::parse(&request.id).ok().and_then(|id| Spec::parse(&id, None, &request.spec).ok());
+        for (name, file) in spec.iter().flat_map(Spec::mesh_files) {
+            let Some(path) = sources.files.get(&file) else { continue };
+            let failed =
+                |reason: &dyn std::fmt::Display| CommandError::Failed(format!("{}: {name}: {reason}", request.id));
+            let content = File::open(path).map_err(|error| failed(&error))?;
+            // The first call has no data, and only asks where to go on.
+            let mut part = PutFileRequest { id: request.id.clone(), file: file.to_string(), ..Default::default() };
+            loop {
+                part.offset = match self.call(self.machine.put_file(part.clone())).await {
+                    Err(CommandError::Refused { code: ErrorCode::Unimplemented, .. }) => {
+                        return Err(failed(&"the agent is too old for a project of more than 1 MiB: upgrade it"));
+                    }
+                    answer => answer?.into_owned().size,
+                };
+                if part.offset >= file.size {
+                    break;
+                }
+                part.data = vec![0; PART_BYTES.min(file.size - part.offset) as usize];
+                content.read_exact_at(&mut part.data, part.offset).map_err(|error| failed(&error))?;
+            }
+        }
+        Ok(())
+    }
+
     /// The state of a workload. None: the agent has no such workload.
     async fn status(&self, id: &str) -> Result<Option<WorkloadStatus>, CommandError> {
         let request = GetWorkloadStatusRequest { id: id.to_owned(), ..Default::default() };
@@ -246,7 +288,9 @@ impl Agent {
                 Some(ActualState::Stopped) => true,
                 _ => false,
             };
-            if is_done && has_revision && has_converged(&status) {
+            // The agent never resumes a workload that a user has paused.
+            let is_paused = status.metadata.get("reason").is_some_and(|reason| reason == "paused");
+            if is_done && has_revision && (has_converged(&status) || is_paused) {
                 return Ok(status);
             }
             let trial = if status.metadata.contains_key(TRIAL_ENDS) { "; waiting to see that it stays up" } else { "" };

@@ -91,6 +91,7 @@ impl Reconciler {
         } else if is_drained {
             target.intent.desired = Desired::Stopped;
         }
+        let verdict_at = self.workload.state().observation.track(&target, now());
         match plan(&target, &observed, now()) {
             Step::Tombstone if former_kind.is_some() => self.clear_former_kind(&record, kind).await,
             Step::Tombstone => self.tombstone(&record, runtime).await,
@@ -101,11 +102,10 @@ impl Reconciler {
                 {
                     self.update(&record, |record| record.is_update = false).await;
                 }
-                let trial_end = if let Observed::Present(it) = &observed { it.trial.end(now()) } else { None };
                 if !is_drained {
                     self.finish_order();
                 }
-                Requeue::Later(until.into_iter().chain(trial_end).min())
+                Requeue::Later(until.into_iter().chain(verdict_at).min())
             }
             step => {
                 let current_step = CurrentStep { step, ordered_at: record.updated_at };

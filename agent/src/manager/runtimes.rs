@@ -87,7 +87,7 @@ impl RuntimeHandle {
                 None => Ok(()),
             },
             Step::Stop => self.driver.stop(&record.id).await,
-            Step::Remove => self.driver.remove(&record.id).await,
+            Step::Remove => self.driver.remove(&record.id, record.data()).await,
             Step::Wait(_) | Step::Tombstone => Ok(()),
         }
     }

@@ -5,8 +5,8 @@ use futures::stream::BoxStream;
 use peat_agent_core::failure::Failure;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::Instance;
-use peat_agent_core::record::Record;
-use peat_agent_core::spec::Kind;
+use peat_agent_core::record::{Data, Record};
+use peat_agent_core::spec::{Kind, MeshFile};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
@@ -65,6 +65,10 @@ impl Runtime for MeasuredRuntime {
         self.runtime.observe(id).await
     }
 
+    async fn put_file(&self, id: &WorkloadId, file: &MeshFile, offset: u64, data: &[u8]) -> Result<u64, Failure> {
+        self.runtime.put_file(id, file, offset, data).await
+    }
+
     async fn prepare(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure> {
         self.measure("prepare", self.runtime.prepare(record, progress)).await
     }
@@ -81,8 +85,8 @@ impl Runtime for MeasuredRuntime {
         self.measure("stop", self.runtime.stop(id)).await
     }
 
-    async fn remove(&self, id: &WorkloadId) -> Result<(), Failure> {
-        self.measure("remove", self.runtime.remove(id)).await
+    async fn remove(&self, id: &WorkloadId, data: Data) -> Result<(), Failure> {
+        self.measure("remove", self.runtime.remove(id, data)).await
     }
 
     async fn remove_leftovers(&self, record: &Record) -> Result<(), Failure> {

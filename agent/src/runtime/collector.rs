@@ -2,28 +2,24 @@
 //!
 //! No failure here fails a step: at worst an image stays.
 
-use bollard::Docker;
-use bollard::errors::Error;
+use super::client::Client;
 use bollard::models::ImageInspect;
-use bollard::query_parameters::RemoveImageOptions;
+use peat_agent_core::failure::Failure;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::images::{Image, Ledger};
 use peat_agent_core::record::Record;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::time::Duration;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
 /// The label of images that compose has built for a project. Its value is the project's folder.
 pub(super) const BUILT_FOR: &str = "peat.built-for";
 
-const TIMEOUT: Duration = Duration::from_secs(120);
-
 /// The ledger of images, and its file.
 #[derive(Debug)]
 pub struct Collector {
-    docker_host: String,
+    client: Client,
     path: PathBuf,
     ledger: Mutex<Ledger>,
 }
@@ -32,7 +28,7 @@ impl Collector {
     /// Reads the ledger. Without one, no image belongs to the agent.
     pub fn new(docker_host: String, path: PathBuf) -> Self {
         let ledger = std::fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
-        Self { docker_host, path, ledger: Mutex::new(ledger.unwrap_or_default()) }
+        Self { client: Client::new(&docker_host), path, ledger: Mutex::new(ledger.unwrap_or_default()) }
     }
 
     /// Protects the images that a record needs from now on.
@@ -42,9 +38,9 @@ impl Collector {
 
     /// Runs a pull. The image belongs to the agent if the machine did not have it.
     pub(super) async fn pull<T>(&self, name: &str, pull: impl Future<Output = T>) -> T {
-        let before = self.inspect(name).await.map(|image| image?.id);
+        let before = self.client.image(name).await.map(|image| image?.id);
         let result = pull.await;
-        if let (Ok(before), Ok(Some(ImageInspect { id: Some(id), .. }))) = (before, self.inspect(name).await)
+        if let (Ok(before), Ok(Some(ImageInspect { id: Some(id), .. }))) = (before, self.client.image(name).await)
             && before.as_ref() != Some(&id)
         {
             self.change(async |ledger| _ = ledger.owned.insert(Image { name: name.to_owned(), id })).await;
@@ -56,7 +52,7 @@ impl Collector {
     pub(super) async fn deployed(&self, id: &WorkloadId, names: impl IntoIterator<Item = String>) {
         let (mut images, mut built) = (BTreeSet::new(), Vec::new());
         for name in names {
-            let Ok(Some(ImageInspect { id: Some(id), config, .. })) = self.inspect(&name).await else { return };
+            let Ok(Some(ImageInspect { id: Some(id), config, .. })) = self.client.image(&name).await else { return };
             let image = Image { name, id };
             built.extend(config.and_then(|config| config.labels?.remove(BUILT_FOR)).map(|_| image.clone()));
             images.insert(image);
@@ -87,29 +83,18 @@ impl Collector {
     }
 
     /// Returns whether the agent is done with the image. Docker refuses to remove one that a container has.
-    async fn remove(&self, Image { name, id }: &Image, is_wanted: bool) -> Result<bool, Error> {
-        let Some(image) = self.inspect(id).await? else { return Ok(true) };
-        let has_name = self.inspect(name).await?.is_some_and(|named| named.id == image.id);
+    async fn remove(&self, Image { name, id }: &Image, is_wanted: bool) -> Result<bool, Failure> {
+        let Some(image) = self.client.image(id).await? else { return Ok(true) };
+        let has_name = self.client.image(name).await?.is_some_and(|named| named.id == image.id);
         if has_name && is_wanted {
             return Ok(false);
         }
         // Any other name is somebody else's.
         if has_name || image.repo_tags.unwrap_or_default().is_empty() {
-            self.client()?.remove_image(if has_name { name } else { id }, None::<RemoveImageOptions>, None).await?;
+            self.client.remove_image(if has_name { name } else { id }).await?;
             info!(image = name, id, "removed an image that is no longer needed");
         }
         Ok(true)
-    }
-
-    async fn inspect(&self, image: &str) -> Result<Option<ImageInspect>, Error> {
-        match self.client()?.inspect_image(image).await {
-            Err(Error::DockerResponseServerError { status_code: 404, .. }) => Ok(None),
-            found => found.map(Some),
-        }
-    }
-
-    fn client(&self) -> Result<Docker, Error> {
-        Ok(Docker::connect_with_host(&self.docker_host)?.with_timeout(TIMEOUT))
     }
 
     async fn change(&self, change: impl AsyncFnOnce(&mut Ledger)) {

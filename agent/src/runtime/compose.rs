@@ -1,6 +1,6 @@
 //! Compose projects, by the user's own `docker compose` or `docker-compose`.
 
-mod engine;
+mod container;
 mod files;
 mod folder;
 mod model;
@@ -8,14 +8,16 @@ mod output;
 mod program;
 mod project;
 pub(crate) mod sender;
+mod startup;
 mod state;
 mod takeover;
 
+use super::client::Client;
 use super::collector::Collector;
 use super::docker::usage::Meter;
 use super::mesh::MeshSource;
 use super::{LogOptions, LogStream, OnProgress, Runtime, Usage};
-use engine::{Engine, FOLDER};
+use container::FOLDER;
 use folder::Folder;
 use futures::StreamExt as _;
 use futures::future::ready;
@@ -24,8 +26,8 @@ use model::Model;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::Instance;
-use peat_agent_core::record::{Record, Refresh};
-use peat_agent_core::spec::{MeshImage, Spec};
+use peat_agent_core::record::{Data, Record, Refresh};
+use peat_agent_core::spec::{MeshFile, MeshImage, Spec};
 use program::{CONFIG, ComposeFile, PULL, Program};
 use project::Project;
 use std::collections::BTreeMap;
@@ -49,7 +51,7 @@ pub struct Config {
     pub node_id: String,
     /// Has a folder for each project.
     pub dir: PathBuf,
-    /// How long a new revision must stay up, or else the old one is deployed again.
+    /// The stable time of a spec that sets none.
     pub trial: Duration,
     /// Removes images that are no longer needed.
     pub collector: Arc<Collector>,
@@ -61,7 +63,7 @@ pub struct Config {
 #[derive(Debug)]
 pub struct Compose {
     config: Config,
-    engine: Engine,
+    client: Client,
     program: Program,
     meter: Arc<Meter>,
 }
@@ -71,7 +73,7 @@ impl Compose {
     pub fn new(mut config: Config) -> Self {
         config.dir = normalize(&config.dir);
         folder::upgrade(&config.dir);
-        let engine = Engine::new(config.docker_host.clone());
+        let client = Client::new(&config.docker_host);
         let settings = vec![
             ("DOCKER_HOST", config.docker_host.clone().into()),
             ("DOCKER_CONFIG", normalize(&config.docker_config).into()),
@@ -79,13 +81,13 @@ impl Compose {
             ("BUILDX_CONFIG", config.dir.join(".buildx").into()),
         ];
         let program = Program::new(config.binary.clone(), settings);
-        Self { config, engine, program, meter: Arc::default() }
+        Self { config, client, program, meter: Arc::default() }
     }
 
     fn project(&self, id: &WorkloadId) -> Project<'_> {
         let folder = Folder::new(&self.config.dir, id);
         Project {
-            engine: &self.engine,
+            client: &self.client,
             program: &self.program,
             node: &self.config.node_id,
             trial: self.config.trial,
@@ -99,12 +101,12 @@ impl Compose {
 #[async_trait::async_trait]
 impl Runtime for Compose {
     async fn ping(&self) -> Result<(), Failure> {
-        self.engine.ping().await?;
+        self.client.ping().await?;
         self.program.find().await.map(drop)
     }
 
     async fn list(&self) -> Result<BTreeMap<WorkloadId, Instance>, Failure> {
-        let (containers, run_id) = tokio::try_join!(self.engine.containers(FOLDER), self.engine.run_id())?;
+        let (containers, run_id) = tokio::try_join!(container::list(&self.client, FOLDER), self.client.run_id())?;
         let ids = folder::list(&self.config.dir).await?;
         let mut projects: BTreeMap<_, Vec<_>> = ids.into_iter().map(|id| (id, Vec::new())).collect();
         for container in containers {
@@ -125,6 +127,10 @@ impl Runtime for Compose {
         self.project(id).observe().await
     }
 
+    async fn put_file(&self, id: &WorkloadId, file: &MeshFile, offset: u64, data: &[u8]) -> Result<u64, Failure> {
+        self.config.mesh.put(id, file, offset, data).await
+    }
+
     async fn prepare(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure> {
         let spec = spec(record)?;
         // Earlier releases stored files without this check.
@@ -139,7 +145,9 @@ impl Runtime for Compose {
         staged.save_compose_file(&spec.yaml).await?;
         // Compose reads none of the files that come through the mesh before it starts a service.
         let inline = spec.files.iter().filter(|(_, file)| file.in_mesh.is_none());
-        staged.install(&inline.map(|(path, file)| (path.clone(), file.clone())).collect(), &project.mesh_files).await?;
+        staged
+            .install(&inline.map(|(path, file)| (path.clone(), file.clone())).collect(), &[], &project.mesh_files)
+            .await?;
         let folder = if spec.files.is_empty() { project.folder.path() } else { staged.path() };
         let file = ComposeFile { spec, name: project.name(record).await?, paths: staged.compose_files(spec), folder };
 
@@ -163,7 +171,7 @@ impl Runtime for Compose {
             model.services.iter().filter(|(_, it)| it.profiles.is_empty() && it.pull_policy != "never")
         {
             if let Some(image) = service.image.as_ref().filter(|image| !is_built(*image)) {
-                let is_needed = record.refresh == Some(Refresh::Pull) || !self.engine.has_image(image).await?;
+                let is_needed = record.refresh == Some(Refresh::Pull) || self.client.image(image).await?.is_none();
                 if is_needed || service.pulls_again() {
                     pulls.entry(image).or_insert((name, is_needed));
                 }
@@ -200,8 +208,8 @@ impl Runtime for Compose {
         self.project(id).stop().await
     }
 
-    async fn remove(&self, id: &WorkloadId) -> Result<(), Failure> {
-        self.project(id).remove().await
+    async fn remove(&self, id: &WorkloadId, data: Data) -> Result<(), Failure> {
+        self.project(id).remove(data).await
     }
 
     async fn remove_leftovers(&self, record: &Record) -> Result<(), Failure> {
@@ -212,18 +220,17 @@ impl Runtime for Compose {
 
     async fn watch(&self) -> Result<BoxStream<'static, WorkloadId>, Failure> {
         let dir = self.config.dir.clone();
-        let events = self.engine.events(FOLDER, crate::clock::now().seconds(), &CHANGES).await?;
-        let events = events.take_while(|event| ready(event.is_ok()));
-        let ids = events.map(move |event| event.ok().and_then(|event| workload(&dir, &event.folder)));
-        Ok(ids.filter_map(ready).boxed())
+        let events = container::events(&self.client, FOLDER, crate::clock::since_epoch(), &CHANGES)?;
+        Ok(events.filter_map(move |event| ready(workload(&dir, &event.folder))).boxed())
     }
 
     async fn logs(&self, id: &WorkloadId, options: LogOptions) -> Result<LogStream, Failure> {
-        output::logs(&self.engine, &Folder::new(&self.config.dir, id).label(), options).await
+        output::logs(&self.client, &Folder::new(&self.config.dir, id).label(), options).await
     }
 
     async fn usage(&self) -> Result<BTreeMap<WorkloadId, Usage>, Failure> {
-        let containers = self.engine.containers(FOLDER).await?.into_iter().filter(|container| container.state.is_up());
+        let containers =
+            container::list(&self.client, FOLDER).await?.into_iter().filter(|container| container.state.is_up());
         let workload = |folder: &str| workload(&self.config.dir, folder);
         let containers = containers.filter_map(|container| Some((container.id, workload(&container.folder)?)));
         let (meter, containers) = (self.meter.clone(), containers.collect());

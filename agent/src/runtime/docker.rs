@@ -1,18 +1,15 @@
 //! Containers, by the API of Docker.
 
 mod anonymous;
-mod client;
 mod containers;
 mod credentials;
 mod deploy;
-mod failure;
 mod files;
 mod images;
 mod instance;
 mod labels;
 mod lifecycle;
 mod networks;
-mod podman;
 mod settings;
 mod takeover;
 pub(crate) mod usage;
@@ -20,22 +17,21 @@ mod volumes;
 
 pub use files::Files;
 
+use super::client::{Client, Volumes, filters};
 use super::collector::Collector;
 use super::mesh::MeshSource;
-use super::{LogOptions, LogPart, LogStream, OnProgress, Runtime, Usage, trial};
+use super::{LogOptions, LogStream, OnProgress, Runtime, Usage, trial};
 use anonymous::AnonymousVolumes;
-use bollard::container::LogOutput;
-use bollard::query_parameters::LogsOptions;
-use client::{Client, Container};
-use containers::Containers;
+use containers::{Container, Containers};
 use deploy::Deployment;
+use futures::future::ready;
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use images::Images;
 use networks::Networks;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::{Instance, InstanceState};
-use peat_agent_core::record::{Record, Refresh};
+use peat_agent_core::record::{Data, Record, Refresh};
 use peat_agent_core::secrets::with_output;
 use peat_agent_core::spec::{MeshImage, Spec};
 use std::collections::BTreeMap;
@@ -47,8 +43,11 @@ use usage::Meter;
 /// Requests at a time while all containers are listed.
 const PARALLEL_INSPECTIONS: usize = 8;
 
-/// Seconds of past events that a new subscription replays.
-const OVERLAP: u64 = 2;
+/// The past events that a new subscription replays.
+const OVERLAP: Duration = Duration::from_secs(2);
+
+/// Events after which a workload's state may differ. Health checks and `docker exec` cause many others.
+const EVENTS: [&str; 8] = ["start", "die", "pause", "unpause", "rename", "update", "health_status", "destroy"];
 
 /// How to reach Docker, and what it needs.
 #[derive(Debug, Clone)]
@@ -63,7 +62,7 @@ pub struct Config {
     pub nfs: Option<Nfs>,
     /// Where the files and secrets of containers are.
     pub files: Files,
-    /// How long a new revision must stay up before the old one is removed.
+    /// The stable time of a spec that sets none.
     pub trial: Duration,
     /// Removes images that are no longer needed.
     pub collector: Arc<Collector>,
@@ -99,6 +98,7 @@ struct Listed {
 #[derive(Debug)]
 pub struct Docker {
     client: Client,
+    node: String,
     images: Images,
     nfs: Option<Nfs>,
     files: Files,
@@ -118,10 +118,12 @@ impl Docker {
     /// # Errors
     /// [`HostError`]
     pub fn new(config: Config) -> Result<Self, HostError> {
-        let socket = config.host.strip_prefix("unix://").filter(|path| path.starts_with('/'));
-        let socket = socket.ok_or_else(|| HostError(config.host.clone()))?.to_owned();
+        if !config.host.starts_with("unix:///") {
+            return Err(HostError(config.host));
+        }
         Ok(Self {
-            client: Client { socket, node_id: config.node_id },
+            client: Client::new(&config.host),
+            node: config.node_id,
             images: Images::new(config.credentials),
             nfs: config.nfs,
             anonymous: AnonymousVolumes(config.files.dir.join(".volumes")),
@@ -179,12 +181,12 @@ impl Docker {
     async fn prune(&self, id: &WorkloadId) -> Result<(), Failure> {
         if self.files.exist(id) {
             let mut inspected = Vec::new();
-            for container in self.client.containers(Some(id)).await? {
+            for container in Container::list(&self.client, &self.node, Some(id)).await? {
                 inspected.extend(self.client.inspect(&container.id).await?);
             }
             self.files.prune(id, &inspected).await;
         }
-        self.networks.prune(&self.client).await;
+        self.networks.prune(&self.client, &self.node).await;
         Ok(())
     }
 }
@@ -197,7 +199,7 @@ impl Runtime for Docker {
 
     async fn list(&self) -> Result<BTreeMap<WorkloadId, Instance>, Failure> {
         let mut workloads = BTreeMap::<_, Containers>::new();
-        for container in self.client.containers(None).await? {
+        for container in Container::list(&self.client, &self.node, None).await? {
             workloads.entry(container.workload.clone()).or_default().add(container);
         }
         let last = std::mem::take(&mut *self.listed.lock().unwrap_or_else(PoisonError::into_inner));
@@ -215,7 +217,7 @@ impl Runtime for Docker {
     }
 
     async fn observe(&self, id: &WorkloadId) -> Result<Option<Instance>, Failure> {
-        let containers = Containers::find(&self.client, id).await?;
+        let containers = Containers::find(&self.client, &self.node, id).await?;
         let Some(container) = containers.instance() else { return Ok(None) };
         Ok(self.inspect(container).await?.map(|instance| containers.with_drift(instance)))
     }
@@ -230,9 +232,10 @@ impl Runtime for Docker {
     }
 
     async fn deploy(&self, record: &Record) -> Result<(), Failure> {
-        let Self { client, nfs, files, anonymous, networks, trial, .. } = self;
+        let Self { client, node, nfs, files, anonymous, networks, trial, .. } = self;
         let deployment = Deployment {
             client,
+            node,
             nfs: nfs.as_ref(),
             files,
             anonymous,
@@ -253,7 +256,7 @@ impl Runtime for Docker {
     }
 
     async fn start(&self, id: &WorkloadId) -> Result<(), Failure> {
-        match Containers::find(&self.client, id).await?.instance() {
+        match Containers::find(&self.client, &self.node, id).await?.instance() {
             Some(container) => {
                 if container.status.contains("(unhealthy)") {
                     lifecycle::stop(&self.client, &container.id).await?;
@@ -265,58 +268,60 @@ impl Runtime for Docker {
     }
 
     async fn stop(&self, id: &WorkloadId) -> Result<(), Failure> {
-        for container in Containers::find(&self.client, id).await?.all() {
+        for container in Containers::find(&self.client, &self.node, id).await?.all() {
             lifecycle::stop(&self.client, &container.id).await?;
         }
         Ok(())
     }
 
-    async fn remove(&self, id: &WorkloadId) -> Result<(), Failure> {
-        lifecycle::remove(&self.client, id).await?;
+    async fn remove(&self, id: &WorkloadId, data: Data) -> Result<(), Failure> {
+        match data {
+            Data::ByPolicy => lifecycle::remove(&self.client, &self.node, id).await?,
+            Data::Keep => {
+                for container in Containers::find(&self.client, &self.node, id).await?.all() {
+                    self.anonymous.add(id, &self.client.inspect(&container.id).await?.unwrap_or_default()).await?;
+                    lifecycle::stop(&self.client, &container.id).await?;
+                    self.client.remove(&container.id, Volumes::Keep).await?;
+                }
+            }
+        }
         self.files.prune(id, &[]).await;
         Ok(())
     }
 
     async fn remove_leftovers(&self, record: &Record) -> Result<(), Failure> {
-        takeover::give_back(&self.client, &record.id).await?;
-        self.anonymous.remove(&self.client, &record.id).await?;
+        lifecycle::give_back(&self.client, &record.id).await?;
         self.collector.deleted(&record.id).await;
         self.mesh.deleted(&record.id).await;
         self.prune(&record.id).await?;
+        if record.data() == Data::Keep {
+            return Ok(());
+        }
+        self.anonymous.remove(&self.client, &record.id).await?;
         let volumes = &spec(record)?.volumes;
         let may_remove =
             |name: &String| volumes.iter().any(|volume| volume.delete_with_workload && volume.name == *name);
-        volumes::remove(&self.client, &record.id, may_remove).await
+        volumes::remove(&self.client, &self.node, &record.id, may_remove).await
     }
 
     async fn watch(&self) -> Result<BoxStream<'static, WorkloadId>, Failure> {
-        let events = self.client.events(crate::clock::since_epoch().as_secs().saturating_sub(OVERLAP))?;
-        let ids =
-            events.filter_map(async |event| WorkloadId::parse(event.actor?.attributes?.get(labels::WORKLOAD)?).ok());
+        let mut wanted = labels::own(&self.node, None);
+        wanted.extend(filters(EVENTS.map(|event| ("event", event))));
+        let events = self.client.events(wanted, crate::clock::since_epoch().saturating_sub(OVERLAP), None)?;
+        let ids = events
+            .take_while(|event| ready(event.is_ok()))
+            .filter_map(async |event| WorkloadId::parse(event.ok()?.actor?.attributes?.get(labels::WORKLOAD)?).ok());
         Ok(ids.boxed())
     }
 
     async fn logs(&self, id: &WorkloadId, options: LogOptions) -> Result<LogStream, Failure> {
-        let containers = Containers::find(&self.client, id).await?;
+        let containers = Containers::find(&self.client, &self.node, id).await?;
         let container = containers.instance().ok_or_else(|| missing(id))?;
-        let options = LogsOptions {
-            follow: options.follow,
-            stdout: true,
-            stderr: true,
-            since: options.since.clamp(0, i32::MAX.into()).try_into().unwrap_or_default(),
-            tail: options.tail.map_or_else(|| "all".to_owned(), |lines| lines.to_string()),
-            ..Default::default()
-        };
-        let parts = self.client.logs(&container.id, options)?;
-        let parts = parts.map_ok(|part| {
-            let is_stderr = matches!(part, LogOutput::StdErr { .. });
-            LogPart { data: part.into_bytes(), is_stderr, service: String::new() }
-        });
-        Ok(parts.boxed())
+        self.client.logs(&container.id, options)
     }
 
     async fn usage(&self) -> Result<BTreeMap<WorkloadId, Usage>, Failure> {
-        let running = self.client.containers(None).await?.into_iter().filter(Container::is_running);
+        let running = Container::list(&self.client, &self.node, None).await?.into_iter().filter(Container::is_running);
         let running = running.map(|container| (container.id, container.workload)).collect();
         let meter = self.meter.clone();
         let usage = tokio::task::spawn_blocking(move || meter.read(running)).await;

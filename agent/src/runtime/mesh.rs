@@ -5,6 +5,7 @@
 
 mod images;
 pub(crate) mod packing;
+mod uploads;
 
 use super::{OnProgress, durable};
 use connectrpc::ErrorCode;
@@ -61,8 +62,11 @@ impl MeshSource {
 
     /// Waits for the files of a record, however long the link takes.
     pub(super) async fn fetch_files(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure> {
-        let files = record.intent.spec.mesh_files().into_iter();
-        let wanted = files.map(|(label, content)| Wanted { id: content.id(), label, content });
+        let files = record.intent.spec.mesh_files();
+        for (label, file) in &files {
+            self.take_upload(&record.id, file).await.map_err(|error| durable::failure(label, &error))?;
+        }
+        let wanted = files.into_iter().map(|(label, content)| Wanted { id: content.id(), label, content });
         self.fetch(FILES, wanted.collect(), &self.folder(&record.id), &|text| {
             progress(format!("fetching files: {text}"))
         })
@@ -83,7 +87,9 @@ impl MeshSource {
 
     /// Removes the files of a deleted workload.
     pub(super) async fn deleted(&self, id: &WorkloadId) {
-        let _ = fs::remove_dir_all(self.folder(id)).await;
+        for folder in [self.folder(id), self.uploads(id)] {
+            let _ = fs::remove_dir_all(folder).await;
+        }
     }
 
     /// Copies files below `prefix` into `folder`, unless they are there.

@@ -1,78 +1,131 @@
-//! The trial of a new revision: its containers must stay up for a time, and pass their health checks.
+//! The health check period of an update: watches its containers until they are stable, or have missed the deadline.
 
+use super::client::{Client, start_of};
 use bollard::models::{ContainerInspectResponse, ContainerStateStatusEnum as Status, HealthStatusEnum as Health};
-use bollard::query_parameters::EventsOptions;
-use futures::StreamExt as _;
+use peat_agent_core::failure::Failure;
+use peat_agent_core::record::Time;
+use peat_agent_core::status::stability::{Condition, History, Rule, Verdict};
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// The pause between two inspections.
 pub(super) const INTERVAL: Duration = Duration::from_millis(200);
 
-/// How much longer than the trial a health check may take to pass for the first time.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(600);
+/// The pause before the agent starts a container again that Docker leaves alone.
+pub(super) const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-const RESTARTED: &str = "exited and was restarted";
+/// A container to watch.
+#[derive(Debug, Default)]
+pub(super) struct Subject {
+    pub(super) id: String,
+    /// For people, such as `service web`.
+    pub(super) title: String,
+    /// Whether it may end with success.
+    pub(super) is_job: bool,
+    /// Whether an exit is final unless Docker restarts it.
+    pub(super) runs_once: bool,
+}
+
+/// A container that has failed.
+#[derive(Debug)]
+pub(super) struct Missed {
+    /// Such as `service web ended with exit code 1`.
+    pub(super) reason: String,
+    pub(super) container: ContainerInspectResponse,
+}
 
 /// What an inspection shows.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    Passed,
-    Open,
-    /// With the reason, such as `ended with exit code 1`.
-    Failed(String),
+enum Seen {
+    /// A job has succeeded.
+    Done,
+    Up(Condition),
+    /// With the reason. Docker goes on with it.
+    Failing(String),
+    /// With the reason. It stays down unless somebody starts it.
+    Ended(String),
 }
 
-/// Judges a container of a trial that lasts for `length`.
-///
-/// `elapsed` must be taken before the inspection, whose answer may be old on a busy machine. `restarts`: how often Docker
-/// had restarted the container before the trial. `is_job`: whether it may end with success.
-pub(super) fn judge(
-    container: &ContainerInspectResponse,
-    is_job: bool,
-    restarts: i64,
-    elapsed: Duration,
-    length: Duration,
-) -> Verdict {
+fn see(container: &ContainerInspectResponse, is_job: bool) -> Seen {
     let state = container.state.clone().unwrap_or_default();
     let (code, health) = (state.exit_code.unwrap_or_default(), state.health.and_then(|health| health.status));
-    let failed = |reason: &str| Verdict::Failed(reason.to_owned());
+    let exit =
+        format!("ended with exit code {code}{}", if state.oom_killed == Some(true) { " (out of memory)" } else { "" });
     match (state.status, health) {
-        (None | Some(Status::REMOVING), _) => failed("was removed"),
-        (Some(Status::EXITED), _) if code == 0 && is_job => Verdict::Passed,
-        (Some(Status::EXITED | Status::DEAD | Status::RESTARTING | Status::CREATED), _) => {
-            let cause = if state.oom_killed == Some(true) { " (out of memory)" } else { "" };
-            Verdict::Failed(format!("ended with exit code {code}{cause}"))
-        }
-        _ if container.restart_count.unwrap_or_default() > restarts => failed(RESTARTED),
-        (_, Some(Health::UNHEALTHY)) => failed("is unhealthy"),
-        (_, Some(Health::STARTING)) if elapsed >= length.saturating_add(HEALTH_TIMEOUT) => failed("is not healthy yet"),
-        (_, Some(Health::STARTING)) => Verdict::Open,
-        _ if elapsed < length => Verdict::Open,
-        _ => Verdict::Passed,
+        (None | Some(Status::REMOVING), _) => Seen::Ended("was removed".to_owned()),
+        (Some(Status::EXITED), _) if code == 0 && is_job => Seen::Done,
+        (Some(Status::EXITED | Status::DEAD | Status::CREATED), _) => Seen::Ended(exit),
+        (Some(Status::RESTARTING), _) => Seen::Failing(exit),
+        (_, Some(Health::UNHEALTHY)) => Seen::Failing("is unhealthy".to_owned()),
+        (_, Some(Health::STARTING)) => Seen::Up(Condition::Starting),
+        _ => Seen::Up(Condition::Well),
     }
 }
 
-/// How often Docker has restarted a container since somebody started it.
-pub(super) fn restarts(container: &ContainerInspectResponse) -> u32 {
-    container.restart_count.and_then(|count| count.try_into().ok()).unwrap_or_default()
+/// What is known about one subject. Its times count from the first inspection, so that the machine's clock may jump.
+#[derive(Default)]
+struct Watched {
+    history: Option<History>,
+    /// Docker's time of the latest start, and when that start was first seen.
+    run: Option<(Duration, Time)>,
+    restart_at: Option<Instant>,
 }
 
-/// Whether a container with a status such as `Up 3 hours` has been in its state for an hour or longer.
+/// Returns None once all subjects are stable at the same time, or else the first one that fails.
+pub(super) async fn watch(client: &Client, subjects: &[Subject], rule: &Rule) -> Result<Option<Missed>, Failure> {
+    let (start, mut now) = (Instant::now(), Time(0));
+    let mut all: Vec<_> = subjects.iter().map(|subject| (subject, Watched::default())).collect();
+    loop {
+        let mut is_stable = true;
+        for (subject, watched) in &mut all {
+            let container = client.inspect(&subject.id).await?.unwrap_or_default();
+            let seen = see(&container, subject.is_job);
+            let condition = match seen {
+                Seen::Done => continue,
+                Seen::Up(condition) => condition,
+                Seen::Failing(_) | Seen::Ended(_) => Condition::Down,
+            };
+            let run = start_of(&container);
+            let started_at = watched.run.filter(|(known, _)| *known == run).map_or(now, |(_, at)| at);
+            let history = History::after(watched.history, condition, started_at, now);
+            (watched.run, watched.history) = (Some((run, started_at)), Some(history));
+            let has_ended = matches!(seen, Seen::Ended(_));
+            let is_final = has_ended && (subject.runs_once || container.id.is_none());
+            let verdict = history.verdict(rule, now);
+            if is_final || verdict == Verdict::Missed {
+                let reason = match seen {
+                    Seen::Failing(reason) | Seen::Ended(reason) => reason,
+                    _ if started_at > Time(0) => last_exit(client, &subject.id).await,
+                    _ => "did not become healthy before its deadline".to_owned(),
+                };
+                return Ok(Some(Missed { reason: format!("{} {reason}", subject.title), container }));
+            }
+            is_stable &= verdict == Verdict::Stable;
+            watched.restart_at =
+                has_ended.then(|| watched.restart_at.unwrap_or_else(|| Instant::now() + RESTART_DELAY));
+            if watched.restart_at.take_if(|time| *time <= Instant::now()).is_some() {
+                // If it stays down, it misses the deadline.
+                let _ = client.start(&subject.id).await;
+            }
+        }
+        if is_stable {
+            return Ok(None);
+        }
+        sleep(INTERVAL).await;
+        // Taken before the inspections, whose answers may be old on a busy machine.
+        now = Time(start.elapsed().as_millis().try_into().unwrap_or(u64::MAX));
+    }
+}
+
+/// Once Docker has restarted a container, only its events have the exit code.
+async fn last_exit(client: &Client, id: &str) -> String {
+    let code = client.past_events(id, "die", Duration::from_secs(1), "exitCode").await.unwrap_or_default().pop();
+    code.map_or_else(|| "exited and was restarted".to_owned(), |code| format!("ended with exit code {code}"))
+}
+
+/// Whether a container with a status such as `Up 3 hours` has been in its state for so long that it is stable.
 pub(super) fn is_settled(status: &str) -> bool {
     ["hour", "day", "week", "month", "year"].iter().any(|unit| status.contains(unit))
-}
-
-/// Adds the exit code to the reason of a verdict. Once Docker has restarted a container, only its events have that.
-pub(super) async fn explain(docker: &bollard::Docker, container: &str, reason: String) -> String {
-    if reason != RESTARTED {
-        return reason;
-    }
-    let filters =
-        [("container", container), ("event", "die")].map(|(name, value)| (name.to_owned(), vec![value.to_owned()]));
-    let options = EventsOptions { since: Some("1".to_owned()), until: None, filters: Some(filters.into()) };
-    let event = tokio::time::timeout(Duration::from_secs(5), docker.events(Some(options)).next()).await;
-    let code = event.ok().flatten().and_then(|event| event.ok()?.actor?.attributes?.remove("exitCode"));
-    code.map_or(reason, |code| format!("ended with exit code {code}"))
 }
 
 #[cfg(test)]
@@ -81,28 +134,18 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_container_passes_by_staying_up_and_being_healthy() {
-        let failed = |reason: &str| Verdict::Failed(reason.to_owned());
-        for (status, health, restarts, seconds, expected) in [
-            ("running", "none", 0, 14, Verdict::Open),
-            ("running", "none", 0, 15, Verdict::Passed),
-            ("running", "healthy", 0, 14, Verdict::Open),
-            ("running", "starting", 0, 600, Verdict::Open),
-            ("running", "starting", 0, 615, failed("is not healthy yet")),
-            ("running", "unhealthy", 0, 1, failed("is unhealthy")),
-            ("running", "none", 1, 15, failed("exited and was restarted")),
-            ("restarting", "none", 1, 1, failed("ended with exit code 0")),
+    fn an_exit_is_final_only_if_docker_does_not_restart_the_container() {
+        let exit = || "ended with exit code 0".to_owned();
+        for (status, health, is_job, expected) in [
+            ("running", "none", false, Seen::Up(Condition::Well)),
+            ("running", "starting", false, Seen::Up(Condition::Starting)),
+            ("running", "unhealthy", false, Seen::Failing("is unhealthy".to_owned())),
+            ("restarting", "unhealthy", true, Seen::Failing(exit())),
+            ("exited", "none", false, Seen::Ended(exit())),
+            ("exited", "none", true, Seen::Done),
         ] {
-            let container =
-                json!({ "RestartCount": restarts, "State": { "Status": status, "Health": { "Status": health } } });
-            let verdict = judge(
-                &serde_json::from_value(container).unwrap(),
-                false,
-                0,
-                Duration::from_secs(seconds),
-                Duration::from_secs(15),
-            );
-            assert_eq!(verdict, expected, "{status}, {health} after {seconds} s");
+            let container = json!({ "State": { "Status": status, "Health": { "Status": health } } });
+            assert_eq!(see(&serde_json::from_value(container).unwrap(), is_job), expected, "{status}, {health}");
         }
     }
 }

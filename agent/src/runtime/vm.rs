@@ -20,14 +20,15 @@ pub use host::Acceleration;
 
 use super::mesh::MeshSource;
 use super::{LogOptions, LogStream, OnProgress, Runtime, Usage};
-use domain::{Definition, Machine, REVISION, SPEC_HASH};
+use crate::store::Key;
+use domain::{Definition, Machine, RECORD, REVISION, SPEC_HASH};
 use futures::stream::BoxStream;
 use host::Host;
 use inventory::{Domain, Inventory};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::Instance;
-use peat_agent_core::record::{Desired, Record};
+use peat_agent_core::record::{Data, Desired, Record};
 use peat_agent_core::spec::{Interface, Spec, SpecHash};
 use seed::Seed;
 use statistics::ProcessorTime;
@@ -52,6 +53,9 @@ const LIBVIRT_LOGS: &str = "/var/log/libvirt/qemu";
 
 /// A file in a workload's folder that is written at each start.
 const STARTED: &str = "started";
+
+/// The file in a workload's folder with the key of its record.
+const KEY: &str = "record.key";
 
 /// How often a guest that is shutting down is polled.
 const SHUTDOWN_INTERVAL: Duration = Duration::from_secs(1);
@@ -128,6 +132,27 @@ impl Vm {
         }
     }
 
+    /// The record of the last order that was carried out.
+    fn record(&self, id: &WorkloadId, definition: &Definition) -> Option<Record> {
+        let label = definition.labels.get(RECORD)?;
+        Record::from_label(label).or_else(|| Key::read(&self.folder(id).join(KEY)).ok()??.open(label.as_bytes()))
+    }
+
+    /// The label for a record. One without secrets needs no key, and so outlives the agent's folder.
+    async fn label(&self, record: &Record) -> Result<String, Failure> {
+        let is_plain = matches!(&record.intent.spec, Spec::Vm(vm) if vm.cloud_init.is_none() && vm.metadata.is_empty());
+        if is_plain && record.intent.spec.mesh_files().is_empty() {
+            return Ok(record.to_label());
+        }
+        let (folder, record) = (self.folder(&record.id), record.for_instance());
+        files::create_folder(&folder).await?;
+        let path = folder.join(KEY);
+        let sealed = tokio::task::spawn_blocking(move || Key::read_or_create(&path)?.seal(&record)).await;
+        sealed
+            .unwrap_or_else(|error| Err(error.into()))
+            .map_err(|error| files::failed("write", &folder.join(KEY), &error))
+    }
+
     async fn find(&self, id: &WorkloadId) -> Result<Option<Domain>, Failure> {
         Ok(self.inventory.workloads("--state").await?.remove(id))
     }
@@ -151,15 +176,18 @@ impl Vm {
         ];
         let details = details.into_iter().filter(|(_, value)| !value.is_empty());
         let started = fs::metadata(self.folder(id).join(STARTED)).await;
+        let record = self.record(id, definition);
+        let is_lost = record.is_none() && !statistics.is_active();
         Instance {
             revision: label(REVISION).unwrap_or_default(),
             hash: label(SPEC_HASH).map(SpecHash),
             state: statistics.instance_state(),
-            drift: String::new(),
+            // The seed image is lost with the key.
+            drift: if is_lost { "its record is lost" } else { "" }.to_owned(),
             trial: Default::default(),
             started_at: started.map_or(0, |file| file.mtime()),
             details: details.map(|(name, value)| (name.to_owned(), value)).collect(),
-            record: definition.record().map(Box::new),
+            record: record.map(Box::new),
         }
     }
 
@@ -186,6 +214,7 @@ impl Vm {
         let machine = Machine {
             node_id: &self.config.node_id,
             record,
+            label: &self.label(record).await?,
             vm,
             host: self.host().await?,
             drives: &disk::drives(vm, &folder, seed_path.as_deref())?,
@@ -236,7 +265,12 @@ impl Vm {
     }
 
     fn interfaces(&self, domain: &Domain) -> Vec<Interface> {
-        match domain.definition.record().map(|record| (record.id, record.intent.spec)) {
+        match domain
+            .workload
+            .as_ref()
+            .and_then(|id| self.record(id, &domain.definition))
+            .map(|record| (record.id, record.intent.spec))
+        {
             Some((id, Spec::Vm(vm))) => vm.on_node(&self.config.node_id, &id, &domain.definition.macs).networks,
             _ => Vec::new(),
         }
@@ -273,12 +307,12 @@ impl Vm {
     }
 
     /// Records in the domain's metadata that it was stopped on purpose, in case the agent loses its state.
-    async fn record_stop(&self, uuid: Uuid) -> Result<(), Failure> {
+    async fn record_stop(&self, id: &WorkloadId, uuid: Uuid) -> Result<(), Failure> {
         let xml = self.virsh.query(&["dumpxml", &uuid.to_string(), "--inactive"]).await?;
-        let Some(mut record) = Definition::read(&xml)?.first().and_then(Definition::record) else { return Ok(()) };
-        let before = record.to_label();
+        let definition = Definition::read(&xml)?.into_iter().next().unwrap_or_default();
+        let Some(mut record) = self.record(id, &definition) else { return Ok(()) };
         record.intent.desired = Desired::Stopped;
-        self.virsh.define(&xml.replace(&before, &record.to_label())).await
+        self.virsh.define(&xml.replace(&definition.labels[RECORD], &self.label(&record).await?)).await
     }
 }
 
@@ -318,7 +352,7 @@ impl Runtime for Vm {
             return Ok(());
         };
         let old = domains.iter().find(|domain| domain.workload.as_ref() == Some(&record.id));
-        let old = old.filter(|old| old.statistics.is_active()).and_then(|old| old.definition.record());
+        let old = old.filter(|old| old.statistics.is_active()).and_then(|old| self.record(&record.id, &old.definition));
         if let Some(old) = old.filter(|old| old.hash != record.hash) {
             let restore = async { self.install(&old, &self.inventory.domains("--state").await?).await };
             if let Err(failure) = restore.await {
@@ -331,7 +365,7 @@ impl Runtime for Vm {
     async fn start(&self, id: &WorkloadId) -> Result<(), Failure> {
         let domains = self.inventory.domains("--state").await?;
         let domain = domains.iter().find(|domain| domain.workload.as_ref() == Some(id)).ok_or_else(|| missing(id))?;
-        match domain.definition.record() {
+        match self.record(id, &domain.definition) {
             // An interrupted deployment may have left out something.
             Some(mut record) => {
                 record.intent.desired = Desired::Running;
@@ -344,13 +378,13 @@ impl Runtime for Vm {
 
     async fn stop(&self, id: &WorkloadId) -> Result<(), Failure> {
         let uuid = self.find(id).await?.ok_or_else(|| missing(id))?.uuid();
-        if let Err(failure) = self.record_stop(uuid).await {
+        if let Err(failure) = self.record_stop(id, uuid).await {
             tracing::warn!(workload = %id, %failure, "if the agent loses its state, this machine starts again");
         }
         self.shut_down(uuid, self.stop_grace).await
     }
 
-    async fn remove(&self, id: &WorkloadId) -> Result<(), Failure> {
+    async fn remove(&self, id: &WorkloadId, data: Data) -> Result<(), Failure> {
         let domain = self.find(id).await?;
         if let Some(domain) = &domain {
             // The guest writes to its disks first, because they stay. Callers wait a minute for a removal.
@@ -360,7 +394,10 @@ impl Runtime for Vm {
             }
         }
         let folder = self.folder(id);
-        disk::remove_volumes(&folder).await?;
+        if data == Data::ByPolicy {
+            disk::remove_volumes(&folder).await?;
+        }
+        files::remove(&folder.join(KEY)).await?;
         files::remove_if(&folder, |path| begins_with(path, &[seed::PREFIX, CONSOLE, STARTED])).await?;
         let (logs, console) = self.console(id);
         files::remove_if(&logs, |path| begins_with(path, &[&console])).await?;
@@ -374,7 +411,14 @@ impl Runtime for Vm {
     }
 
     async fn remove_leftovers(&self, record: &Record) -> Result<(), Failure> {
-        self.config.mesh.deleted(&record.id).await;
+        // A deployment that failed early has left a key, but no domain.
+        let folder = self.folder(&record.id);
+        files::remove(&folder.join(KEY)).await?;
+        let _ = fs::remove_dir(folder).await;
+        // The guest has written to the disks that came through the mesh.
+        if record.data() == Data::ByPolicy {
+            self.config.mesh.deleted(&record.id).await;
+        }
         Ok(())
     }
 

@@ -1,13 +1,14 @@
-//! Opens the state file. A damaged one is quarantined: it gets another name.
+//! Opens the state file, and migrates one of an earlier format. A damaged one is quarantined: it gets another name.
 
 use super::StoreError;
+use super::key::Key;
 use super::tables::{self, FORMAT, State};
 use redb::backends::{FileBackend, InMemoryBackend};
 use redb::{Builder, Database, Error, StorageBackend};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The state is small, and mostly written.
 const CACHE_BYTES: usize = 2 << 20;
@@ -58,6 +59,11 @@ pub(super) fn folder(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
 
+/// The folder with the keys of the records.
+pub(super) fn keys(path: &Path) -> PathBuf {
+    path.with_added_extension("keys")
+}
+
 fn builder() -> Builder {
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
@@ -66,10 +72,30 @@ fn builder() -> Builder {
 
 /// Opens or creates a file that can be written.
 pub(super) fn load(path: &Path) -> Result<(Database, State), Error> {
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
-    let database = builder().create_with_backend(FileBackend::new(file)?)?;
-    let state = tables::load(&database)?;
+    let (mut database, keys) = (create(path)?, keys(path));
+    let state = tables::load(&database, &keys)?;
+    if state.format < FORMAT {
+        // Into a new file, because the free pages of the old one have secrets.
+        let new = path.with_added_extension("new");
+        let _ = fs::remove_file(&new);
+        let migrated = create(&new)?;
+        tables::migrate(&database, &migrated, &keys)?;
+        fs::rename(new, path)?;
+        File::open(folder(path))?.sync_all()?;
+        database = migrated;
+    }
+    // A crash after a delete leaves a key, and so does a lost file.
+    for entry in fs::read_dir(keys).into_iter().flatten().flatten().filter(|_| state.format <= FORMAT) {
+        if !state.records.iter().any(|record| entry.file_name() == record.id.as_str()) {
+            Key::destroy(&entry.path())?;
+        }
+    }
     Ok((database, state))
+}
+
+fn create(path: &Path) -> Result<Database, Error> {
+    let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
+    Ok(builder().create_with_backend(FileBackend::new(file)?)?)
 }
 
 /// Reads a file that cannot be written, through a copy in memory.
@@ -78,7 +104,7 @@ fn load_copy(path: &Path) -> Result<State, Error> {
     let memory = InMemoryBackend::new();
     memory.set_len(content.len() as u64)?;
     memory.write(0, &content)?;
-    tables::load(&builder().create_with_backend(memory)?)
+    tables::load(&builder().create_with_backend(memory)?, &keys(path))
 }
 
 fn is_bbolt(path: &Path) -> io::Result<bool> {

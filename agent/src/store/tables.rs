@@ -1,7 +1,9 @@
 //! The tables of the state file, as one transaction sees them.
 
+use super::key::Key;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::record::{CommandRecord, CommandState, Desired, Record, Time};
+use peat_agent_core::secrets::without_output;
 use peat_agent_core::spec::Kind;
 use peat_proto::agent::persys::agent::v1::AgentAction;
 use redb::{Database, Error, ReadableTable as _, ReadableTableMetadata as _};
@@ -9,14 +11,13 @@ use redb::{Table, TableDefinition, WriteTransaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
 type Result<T> = std::result::Result<T, Error>;
 
-/// The version of the file format. It increases when older agents cannot read the file.
-pub(super) const FORMAT: u64 = 2;
-
-/// The format until a spec has fields that the first release would drop.
-const FIRST_FORMAT: u64 = 1;
+/// The version of the file format. It increases when older agents cannot read the file. Formats 1 and 2 have records as
+/// readable JSON.
+pub(super) const FORMAT: u64 = 3;
 
 /// Most actions that are kept.
 pub(crate) const MAX_ACTIONS: usize = 10_000;
@@ -27,7 +28,7 @@ const MAX_COMMANDS: usize = 10_000;
 /// How long results of commands and generations of deleted workloads are kept: 30 days in milliseconds.
 const KEPT_MILLIS: u64 = 30 * 24 * 3600 * 1000;
 
-/// By id: the memory that the workload reserves in bytes, and its record.
+/// By id: the memory that the workload reserves in bytes, and its encrypted record.
 const RECORDS: TableDefinition<&str, (u64, &[u8])> = TableDefinition::new("workloads");
 /// By id of a deleted workload: the generation of the order that deleted it, and when that was done.
 const TOMBSTONES: TableDefinition<&str, (u64, u64)> = TableDefinition::new("tombstones");
@@ -56,16 +57,23 @@ pub(crate) struct State {
     pub(crate) lost: BTreeSet<Kind>,
 }
 
-/// Reads everything that the agent keeps in memory, and prepares a new file.
-pub(super) fn load(database: &Database) -> Result<State> {
+/// Reads everything that the agent keeps in memory, and prepares a new file. `keys`: the folder of the keys.
+pub(super) fn load(database: &Database, keys: &Path) -> Result<State> {
     let transaction = database.begin_write()?;
     let format = transaction.open_table(FLAGS)?.get(FORMAT_FLAG)?.map(|flag| flag.value());
     let state = match format {
         Some(format) if format > FORMAT => return Ok(State { format, ..State::default() }),
-        _ => Tables::open(&transaction)?.load(format.is_none())?,
+        _ => Tables::open(&transaction, keys)?.load(format)?,
     };
     transaction.commit()?;
     Ok(state)
+}
+
+/// Copies all rows into an empty file of the present format.
+pub(super) fn migrate(old: &Database, new: &Database, keys: &Path) -> Result<()> {
+    let (reading, writing) = (old.begin_write()?, new.begin_write()?);
+    Tables::open(&writing, keys)?.copy(&Tables::open(&reading, keys)?)?;
+    Ok(writing.commit()?)
 }
 
 fn lost_flag(kind: Kind) -> String {
@@ -80,6 +88,17 @@ fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
     serde_json::from_slice(json).map_err(|error| Error::Corrupted(error.to_string()))
 }
 
+fn copy_rows<K: redb::Key + 'static, V: redb::Value + 'static>(
+    from: &Table<'_, K, V>,
+    to: &mut Table<'_, K, V>,
+) -> Result<()> {
+    for row in from.iter()? {
+        let (key, value) = row?;
+        to.insert(key.value(), value.value())?;
+    }
+    Ok(())
+}
+
 /// The tables within a transaction.
 pub(crate) struct Tables<'t> {
     records: Table<'t, &'static str, (u64, &'static [u8])>,
@@ -88,12 +107,16 @@ pub(crate) struct Tables<'t> {
     executing: Table<'t, &'static str, &'static str>,
     actions: Table<'t, u64, &'static [u8]>,
     flags: Table<'t, &'static str, u64>,
+    /// The folder with a key for each record.
+    keys: &'t Path,
+    /// The keys to destroy after the commit.
+    pub(super) unused_keys: BTreeSet<PathBuf>,
     pub(super) needs_sync: bool,
     pub(super) is_last: bool,
 }
 
 impl<'t> Tables<'t> {
-    pub(super) fn open(transaction: &'t WriteTransaction) -> Result<Self> {
+    pub(super) fn open(transaction: &'t WriteTransaction, keys: &'t Path) -> Result<Self> {
         Ok(Self {
             records: transaction.open_table(RECORDS)?,
             tombstones: transaction.open_table(TOMBSTONES)?,
@@ -101,21 +124,54 @@ impl<'t> Tables<'t> {
             executing: transaction.open_table(EXECUTING)?,
             actions: transaction.open_table(ACTIONS)?,
             flags: transaction.open_table(FLAGS)?,
+            keys,
+            unused_keys: BTreeSet::new(),
             needs_sync: false,
             is_last: false,
         })
     }
 
-    fn load(&mut self, is_new: bool) -> Result<State> {
-        if is_new {
-            self.flags.insert(FORMAT_FLAG, FIRST_FORMAT)?;
+    fn copy(&mut self, old: &Tables<'_>) -> Result<()> {
+        for row in old.records.iter()? {
+            self.put_record(&decode(row?.1.value().1)?)?;
+        }
+        for row in old.commands.iter()? {
+            let (id, value) = row?;
+            let (finished_at, command) = (value.value().0, decode::<CommandRecord>(value.value().1)?);
+            let command = CommandRecord { reason: without_output(&command.reason).to_owned(), ..command };
+            self.commands.insert(id.value(), (finished_at, encode(&command)?.as_slice()))?;
+        }
+        for row in old.actions.iter()? {
+            let (number, action) = row?;
+            self.put_action(number.value(), &decode(action.value())?)?;
+        }
+        copy_rows(&old.tombstones, &mut self.tombstones)?;
+        copy_rows(&old.executing, &mut self.executing)?;
+        copy_rows(&old.flags, &mut self.flags)?;
+        self.flags.insert(FORMAT_FLAG, FORMAT)?;
+        Ok(())
+    }
+
+    /// `format`: None for a new file.
+    fn load(&mut self, format: Option<u64>) -> Result<State> {
+        let mut state = State { format: format.unwrap_or(FORMAT), ..State::default() };
+        let mut unreadable = Vec::new();
+        for row in self.records.iter()? {
+            let (id, value) = row?;
+            match self.open_record(id.value(), value.value().1)? {
+                Some(record) => state.records.push(record),
+                None => unreadable.push(id.value().to_owned()),
+            }
+        }
+        for id in &unreadable {
+            tracing::error!(workload = id, "the key of its record is lost: the record is read from the runtimes");
+            self.records.remove(id.as_str())?;
+        }
+        if format.is_none() || !unreadable.is_empty() {
+            self.flags.insert(FORMAT_FLAG, state.format)?;
             for kind in Kind::ALL {
                 self.flags.insert(lost_flag(kind).as_str(), 1)?;
             }
-        }
-        let mut state = State { format: FORMAT, ..State::default() };
-        for row in self.records.iter()? {
-            state.records.push(decode(row?.1.value().1)?);
         }
         for row in self.actions.iter()? {
             let (number, action) = row?;
@@ -142,7 +198,15 @@ impl<'t> Tables<'t> {
     }
 
     pub(crate) fn record(&self, id: &WorkloadId) -> Result<Option<Record>> {
-        self.records.get(id.as_str())?.map(|row| decode(row.value().1)).transpose()
+        self.records.get(id.as_str())?.map_or(Ok(None), |row| self.open_record(id.as_str(), row.value().1))
+    }
+
+    /// None: its key is lost.
+    fn open_record(&self, id: &str, content: &[u8]) -> Result<Option<Record>> {
+        if !Key::is_sealed(content) {
+            return decode(content).map(Some);
+        }
+        Ok(Key::read(&self.keys.join(id))?.and_then(|key| key.open(content)))
     }
 
     /// Stores a record, which replaces the tombstone. A workload that shall run reserves its memory.
@@ -151,10 +215,9 @@ impl<'t> Tables<'t> {
             Desired::Running => record.intent.spec.memory_bytes(),
             Desired::Stopped | Desired::Deleted => 0,
         };
-        if record.intent.spec.has_new_fields() {
-            self.flags.insert(FORMAT_FLAG, FORMAT)?;
-        }
-        self.records.insert(record.id.as_str(), (memory, encode(record)?.as_slice()))?;
+        let key = self.keys.join(record.id.as_str());
+        self.records.insert(record.id.as_str(), (memory, Key::read_or_create(&key)?.seal(record)?.as_bytes()))?;
+        self.unused_keys.remove(&key);
         self.tombstones.remove(record.id.as_str())?;
         Ok(())
     }
@@ -177,7 +240,10 @@ impl<'t> Tables<'t> {
 
     /// Replaces the record with a tombstone, whose generation keeps older orders from reviving the workload.
     pub(crate) fn put_tombstone(&mut self, id: &WorkloadId, generation: u64, now: Time) -> Result<()> {
-        self.records.remove(id.as_str())?;
+        if self.records.remove(id.as_str())?.is_some() {
+            self.unused_keys.insert(self.keys.join(id.as_str()));
+            self.needs_sync = true;
+        }
         self.tombstones.insert(id.as_str(), (generation, now.0))?;
         if self.tombstones.len()? % DELETES_PER_PRUNE == 0 { self.prune(now) } else { Ok(()) }
     }
@@ -231,11 +297,13 @@ impl<'t> Tables<'t> {
         let id = self.executing.remove(workload.as_str())?.map(|id| id.value().to_owned());
         let Some(id) = id else { return Ok(()) };
         let Some(command) = self.command(&id)? else { return Ok(()) };
-        self.put_command(&CommandRecord { state, reason: reason.to_owned(), ..command }, now)
+        self.put_command(&CommandRecord { state, reason: without_output(reason).to_owned(), ..command }, now)
     }
 
+    /// Stores an action without the output that its error quotes, which may have secrets.
     pub(crate) fn put_action(&mut self, number: u64, action: &AgentAction) -> Result<()> {
-        self.actions.insert(number, encode(action)?.as_slice())?;
+        let action = AgentAction { error: without_output(&action.error).to_owned(), ..action.clone() };
+        self.actions.insert(number, encode(&action)?.as_slice())?;
         while self.actions.len()? > MAX_ACTIONS as u64 {
             self.actions.pop_first()?;
         }

@@ -74,6 +74,24 @@ async fn what_was_stored_is_there_after_a_restart() {
 }
 
 #[tokio::test]
+async fn no_copy_of_the_file_opens_a_deleted_record_and_a_record_without_its_key_is_adopted() {
+    let (_folder, path) = file();
+    let store = Store::open(&path).unwrap();
+    put(&store, vec![record("web"), record("db")]).await;
+    store.write_later(|tables| Kind::ALL.into_iter().try_for_each(|kind| tables.set_adopted(kind)));
+    store.close().await;
+    let copy = fs::read(&path).unwrap();
+    assert!(!String::from_utf8_lossy(&copy).contains("busybox"));
+
+    let store = Store::open(&path).unwrap();
+    store.write(|tables| tables.put_tombstone(&id("db"), 5, NOW), |_| {}).await.unwrap().unwrap();
+    store.close().await;
+    fs::write(&path, copy).unwrap();
+    let state = Store::open(&path).unwrap().take_loaded();
+    assert_eq!((state.records, state.lost), (vec![record("web")], Kind::ALL.into()));
+}
+
+#[tokio::test]
 async fn files_of_other_programs_are_refused_and_stay() {
     let (_folder, path) = file();
     let mut content = vec![0; 4096];
@@ -101,7 +119,7 @@ async fn a_damaged_file_is_quarantined_and_never_half_used() {
     put(&store, records.clone()).await;
     store.write_later(|tables| Kind::ALL.into_iter().try_for_each(|kind| tables.set_adopted(kind)));
     store.close().await;
-    let sound = fs::read(&path).unwrap();
+    let (sound, keys) = (fs::read(&path).unwrap(), file::keys(&path));
 
     let mut random = SmallRng::seed_from_u64(1);
     let mut quarantined = 0;
@@ -120,13 +138,17 @@ async fn a_damaged_file_is_quarantined_and_never_half_used() {
         let path = folder.path().join(format!("{round}/state.db"));
         fs::create_dir(path.parent().unwrap()).unwrap();
         fs::write(&path, content).unwrap();
+        fs::create_dir(file::keys(&path)).unwrap();
+        for key in fs::read_dir(&keys).unwrap().map(Result::unwrap) {
+            fs::copy(key.path(), file::keys(&path).join(key.file_name())).unwrap();
+        }
         let mut store = Store::open(&path).unwrap();
         let state = store.take_loaded();
         if state.lost.is_empty() {
             assert_eq!(state.records, records, "round {round}");
         } else {
             assert!(state.records.is_empty() && state.lost == Kind::ALL.into(), "round {round}");
-            quarantined += usize::from(fs::read_dir(path.parent().unwrap()).unwrap().count() == 2);
+            quarantined += usize::from(fs::read_dir(path.parent().unwrap()).unwrap().count() == 3);
         }
         put(&store, vec![record("new")]).await;
     }

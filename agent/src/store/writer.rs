@@ -1,9 +1,10 @@
 //! The thread that writes the state file. It commits waiting changes as a group, with one sync.
 
+use super::key::Key;
 use super::tables::Tables;
 use super::{StoreError, file};
 use redb::{Database, Durability};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
@@ -85,7 +86,7 @@ impl Writer {
             None => file::load(&self.path).inspect(|_| info!("the state of the agent can be written again"))?.0,
         };
         // An error drops the database: after a failed write, redb refuses everything until it is reopened.
-        let group = transact(&database, changes).inspect_err(|error| {
+        let group = transact(&database, &file::keys(&self.path), changes).inspect_err(|error| {
             warn!(%error, "cannot write the state of the agent: orders are refused until that works");
         })?;
         self.database = Some(database);
@@ -94,16 +95,20 @@ impl Writer {
 }
 
 /// Runs one transaction. An empty one syncs the earlier commits.
-fn transact(database: &Database, changes: Vec<Apply>) -> Result<Group, redb::Error> {
+fn transact(database: &Database, keys: &Path, changes: Vec<Apply>) -> Result<Group, redb::Error> {
     let mut transaction = database.begin_write()?;
-    let mut tables = Tables::open(&transaction)?;
+    let mut tables = Tables::open(&transaction, keys)?;
     let needs_sync = changes.is_empty();
     let committed = changes.into_iter().map(|change| change(&mut tables)).collect();
     let (is_synced, is_last) = (needs_sync || tables.needs_sync, tables.is_last);
+    let unused_keys = std::mem::take(&mut tables.unused_keys);
     drop(tables);
     if !is_synced {
         transaction.set_durability(Durability::None)?;
     }
     transaction.commit()?;
+    for error in unused_keys.iter().filter_map(|key| Key::destroy(key).err()) {
+        warn!(%error, "the key of a deleted workload stays until the next start");
+    }
     Ok(Group { committed, is_synced, is_last })
 }

@@ -34,6 +34,11 @@ async fn state_of_earlier_releases_opens_whole_and_no_container_changes() {
         let agent = Upgraded::start(&release, &[]).await;
         let project = fs::read_dir(agent.folder.path().join("data/compose/shop")).unwrap();
         assert_eq!(Vec::from_iter(project.map(|file| file.unwrap().file_name())), ["compose.yaml"]);
+        // Every spec in a record has this text in JSON.
+        for file in ["state.db", "compose/.state/shop/record.json"] {
+            let content = fs::read(agent.folder.path().join("data").join(file)).unwrap();
+            assert!(!String::from_utf8_lossy(&content).contains(r#""spec":"#), "{file} is readable");
+        }
         let actions: Value = serde_json::from_str(&read(&release, "actions.json")).unwrap();
         assert_eq!(agent.call(&["actions", "--limit=0"]).await.unwrap(), [actions]);
         // An order without a spec is refused unless the stored spec still has the stored hash.

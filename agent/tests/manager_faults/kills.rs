@@ -4,6 +4,7 @@ use super::*;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::ops::RangeInclusive;
 
 const KILLS: usize = 1000;
@@ -79,14 +80,18 @@ async fn give_orders(
     }
 }
 
-/// Copies a file as the kernel has it when its process is killed: no write is done in half.
-fn copy_of_killed(path: &Path) -> Vec<u8> {
-    loop {
-        let content = std::fs::read(path).unwrap();
-        if std::fs::read(path).unwrap() == content {
-            return content;
-        }
-    }
+/// Copies a state file and its keys as the kernel has them when their process is killed: no write is done in half.
+fn copy_of_killed(from: &Path, to: &Path) {
+    let read = || {
+        let keys = fs::read_dir(from.with_added_extension("keys")).into_iter().flatten().flatten();
+        let keys: BTreeMap<_, _> = keys.filter_map(|key| Some((key.file_name(), fs::read(key.path()).ok()?))).collect();
+        (fs::read(from).unwrap(), keys)
+    };
+    let (content, keys) = std::iter::repeat_with(read).find(|copy| *copy == read()).unwrap();
+    fs::write(to, content).unwrap();
+    let folder = to.with_added_extension("keys");
+    fs::create_dir(&folder).unwrap();
+    keys.iter().for_each(|(name, key)| fs::write(folder.join(name), key).unwrap());
 }
 
 #[test]
@@ -108,9 +113,9 @@ fn a_thousand_kills_lose_no_answer_and_disturb_no_workload() {
             let _ = tokio::time::timeout(life, give_orders(&manager, &mut ordered, &mut last, &mut random)).await;
         });
         // No task runs any more, and the thread that writes has what it has.
-        std::fs::write(path(life + 1), copy_of_killed(&path(life))).unwrap();
+        copy_of_killed(&path(life), &path(life + 1));
         drop(runtime);
-        std::fs::remove_file(path(life)).unwrap();
+        fs::remove_file(path(life)).unwrap();
     }
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

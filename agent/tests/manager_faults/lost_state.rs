@@ -26,7 +26,8 @@ async fn a_lost_state_is_rebuilt_from_the_runtimes_without_touching_a_workload()
     machine.wait_for_revision("web", "r1").await;
     machine.wait_for("db", STOPPED).await;
     assert_eq!((machine.containers.world().steps.clone(), machine.vms.world().steps.clone()), steps);
-    assert_eq!(fs::read_dir(machine.folder.path()).unwrap().count(), 2, "the damaged file is kept");
+    let mut names = fs::read_dir(machine.folder.path()).unwrap().map(|entry| entry.unwrap().file_name());
+    assert!(names.any(|name| name.to_string_lossy().contains(".damaged-")), "the damaged file is kept");
     machine.vms.set_mode(Mode::Up);
     machine.restart().await;
     machine.wait_for("old", RUNNING).await;

@@ -10,7 +10,7 @@ use peat_agent::runtime::{LogOptions, LogPart, Runtime as _};
 use peat_agent_core::failure::Cause;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::{Instance, InstanceState};
-use peat_agent_core::record::{Desired, Intent, Record, Time};
+use peat_agent_core::record::{Data, Desired, Intent, Record, Time};
 use peat_agent_core::spec::{self, Spec};
 use peat_cluster::{apt, packages, wait_for};
 use peat_test_kit::agent::SERVE;
@@ -173,12 +173,34 @@ async fn update_touches_only_changed_services(agent: Agent) {
 
     // What the agent knew about the project is lost.
     std::fs::write(agent.folder(&shop).join("../.state/shop/record.json"), "{").unwrap();
-    agent.compose.remove(&shop).await.unwrap();
+    agent.compose.remove(&shop, Data::ByPolicy).await.unwrap();
     assert_eq!(agent.compose.observe(&shop).await.unwrap(), None);
     assert_eq!(agent.containers("shop-project").await, BTreeMap::new());
     assert!(agent.docker.inspect_network("shop-project_default", None).await.is_err());
     assert!(!agent.folder(&shop).exists());
     assert_eq!(std::fs::read(&volume).unwrap(), content);
+}
+
+#[tokio::test]
+async fn a_removal_for_a_deployment_keeps_all_data_for_the_next_apply() {
+    let Some(docker) = Docker::shared().await else { return };
+    let Some(agent) = Agent::new(docker).await else { return };
+    let leaves = id("leaves");
+    let script =
+        format!("for f in named anonymous data; do echo $$f >> /$$f/lines; done; cat /*/lines | xargs; {SERVE}");
+    let web = service("web", &script, "volumes: ['named:/named', /anonymous, './data:/data']");
+    let record = record(&leaves, "r1", format!("services:\n{web}volumes: {{named: {{}}}}"));
+    let record = Record { follows_deployment: true, ..record };
+    for expected in ["anonymous data named\n", "anonymous anonymous data data named named\n"] {
+        agent.compose.deploy(&record).await.unwrap();
+        assert!(agent.observe(&leaves).await.record.unwrap().follows_deployment);
+        let mut output =
+            agent.compose.logs(&leaves, LogOptions { follow: true, ..LogOptions::default() }).await.unwrap();
+        assert_eq!(output.next().await.unwrap().unwrap().data, expected);
+        agent.compose.remove(&leaves, Data::Keep).await.unwrap();
+        assert_eq!(agent.compose.observe(&leaves).await.unwrap(), None);
+        assert!(!agent.folder(&leaves).join("compose.yaml").exists());
+    }
 }
 
 #[tokio::test]
@@ -215,7 +237,7 @@ async fn jobs_that_are_done_are_fine_and_failed_ones_are_named() {
     parts.sort_by_key(|part| part.is_stderr);
     let part = |text: &'static str, is_stderr| LogPart { data: text.into(), is_stderr, service: "done".to_owned() };
     assert_eq!(parts, [part("out\n", false), part("err\n", true)], "the job that was done did not run again");
-    agent.compose.remove(&batch).await.unwrap();
+    agent.compose.remove(&batch, Data::ByPolicy).await.unwrap();
 }
 
 #[tokio::test]
@@ -254,7 +276,7 @@ async fn an_update_that_cannot_start_brings_the_old_revision_back() {
         (instance.revision.as_str(), instance.state, instance.drift.as_str()),
         ("r1", InstanceState::Running, "")
     );
-    agent.compose.remove(&web).await.unwrap();
+    agent.compose.remove(&web, Data::ByPolicy).await.unwrap();
 }
 
 #[tokio::test]
@@ -277,7 +299,7 @@ async fn an_interrupted_deployment_is_repeated() {
     agent.compose.deploy(&record).await.unwrap();
     let instance = agent.observe(&half).await;
     assert_eq!((instance.state, instance.drift.as_str()), (InstanceState::Running, ""));
-    agent.compose.remove(&half).await.unwrap();
+    agent.compose.remove(&half, Data::ByPolicy).await.unwrap();
 }
 
 #[tokio::test]
@@ -300,7 +322,7 @@ async fn a_project_of_somebody_else_is_left_alone() {
     let failure = agent.compose.deploy(&record).await.unwrap_err();
     assert_eq!(failure.cause, Cause::Conflict);
     assert!(failure.message.contains("/home/a"), "{failure}");
-    agent.compose.remove(&taken).await.unwrap();
+    agent.compose.remove(&taken, Data::ByPolicy).await.unwrap();
     assert_eq!(agent.compose.list().await.unwrap(), BTreeMap::new());
     assert_eq!(agent.containers("taken-project").await, before);
 }

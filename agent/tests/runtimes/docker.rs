@@ -12,8 +12,8 @@ use peat_agent::runtime::{LogOptions, Runtime};
 use peat_agent_core::failure::Cause;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::{Instance, InstanceState};
-use peat_agent_core::record::{Desired, Intent, Record, Time};
-use peat_agent_core::spec::{Container, Limits, Mount, Port, Protocol, Restart, Spec, Volume};
+use peat_agent_core::record::{Data, Desired, Intent, Record, Time};
+use peat_agent_core::spec::{Container, Limits, Mount, Port, Protocol, Restart, Spec, Stability, Volume};
 use peat_cluster::wait_for;
 use peat_test_kit::daemons::{self, BUSYBOX};
 use registry::{Fault, Registry};
@@ -45,9 +45,10 @@ fn runtime(daemon: &daemons::Docker) -> Docker {
     Docker::new(config(daemon)).unwrap()
 }
 
-/// For revisions that must fail: on a busy machine even `exit 1` takes seconds. The failure ends the trial.
-fn with_long_trial(daemon: &daemons::Docker) -> Docker {
-    Docker::new(Config { trial: TIMEOUT, ..config(daemon) }).unwrap()
+/// For revisions that must fail: on a busy machine even `exit 1` takes seconds. A failure after `grace` seconds is final.
+fn with_long_trial(mut spec: Container, grace: u32) -> Container {
+    spec.options.stability = Stability { stable_seconds: 60, deadline_seconds: 60 + grace };
+    spec
 }
 
 fn id(text: &str) -> WorkloadId {
@@ -154,6 +155,48 @@ async fn older_docker_runs_and_updates_containers_alike() {
     update_keeps_data(daemon).await;
 }
 
+#[tokio::test]
+async fn older_docker_updates_a_crash_loop_and_returns_to_it() {
+    let Some(daemon) = daemons::Docker::older().await else { return };
+    let runtime = runtime(daemon);
+    let waits_for_restart = |instance: &Instance| matches!(instance.state, InstanceState::Exited { restarts: 5.., .. });
+    runtime.deploy(&running("loop", "r1", script("exit 3"))).await.unwrap();
+    wait_until(&runtime, "loop", waits_for_restart).await;
+    let failure = runtime.deploy(&running("loop", "r2", with_long_trial(script("exit 4"), 1))).await.unwrap_err();
+    assert!(failure.message.ends_with("exit code 4; the previous revision runs again"), "{failure}");
+    assert_eq!(wait_until(&runtime, "loop", waits_for_restart).await.revision, "r1");
+    runtime.deploy(&running("loop", "r3", script(SERVICE))).await.unwrap();
+    assert_eq!(wait_until_running(&runtime, "loop").await.revision, "r3");
+    assert_eq!(names(daemon, "loop").await, ["/loop"]);
+    runtime.remove(&id("loop"), Data::ByPolicy).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_removal_for_a_deployment_keeps_all_volumes_for_the_next_apply() {
+    let Some(daemon) = daemons::Docker::shared().await else { return };
+    let runtime = runtime(daemon);
+    let spec = Container {
+        image: image_with(daemon, "leaves", "VOLUME /anonymous").await,
+        volumes: vec![volume("leaves", "/marked", true)],
+        ..script(&format!("for f in marked anonymous; do echo ran >> /$f/lines; done; {SERVICE}"))
+    };
+    let record = Record { follows_deployment: true, ..running("leaves", "r1", spec) };
+    let deleted = Record { intent: Intent { desired: Desired::Deleted, ..record.intent.clone() }, ..record.clone() };
+    for expected in ["ran\n", "ran\nran\n"] {
+        runtime.deploy(&record).await.unwrap();
+        assert!(wait_until_running(&runtime, "leaves").await.record.unwrap().follows_deployment);
+        let lines = async || {
+            let lines =
+                [read(daemon, "leaves", "/marked/lines").await, read(daemon, "leaves", "/anonymous/lines").await];
+            if lines == [expected; 2] { Ok(()) } else { Err(format!("{lines:?}")) }
+        };
+        wait_for(TIMEOUT, "the data", lines).await.unwrap();
+        runtime.remove(&record.id, deleted.data()).await.unwrap();
+        runtime.remove_leftovers(&deleted).await.unwrap();
+        assert_eq!(runtime.observe(&record.id).await.unwrap(), None);
+    }
+}
+
 async fn has_every_setting(daemon: &daemons::Docker) {
     let runtime = runtime(daemon);
     for name in ["front", "back"] {
@@ -219,7 +262,7 @@ async fn has_every_setting(daemon: &daemons::Docker) {
     let mut networks: Vec<_> = container.network_settings.unwrap().networks.unwrap().into_keys().collect();
     networks.sort();
     assert_eq!(networks, ["back", "front"]);
-    runtime.remove(&record.id).await.unwrap();
+    runtime.remove(&record.id, Data::ByPolicy).await.unwrap();
 }
 
 #[tokio::test]
@@ -250,7 +293,7 @@ async fn update_keeps_data(daemon: &daemons::Docker) {
     assert_eq!(runtime.observe(&id("data")).await.unwrap().unwrap().drift, "");
 
     let mounts = inspect(daemon, "data").await.mounts.unwrap();
-    runtime.remove(&id("data")).await.unwrap();
+    runtime.remove(&id("data"), Data::ByPolicy).await.unwrap();
     assert_eq!(runtime.observe(&id("data")).await.unwrap(), None);
     for mount in mounts {
         let (name, path) = (mount.name.unwrap(), mount.destination.unwrap());
@@ -262,7 +305,7 @@ async fn update_keeps_data(daemon: &daemons::Docker) {
 #[tokio::test]
 async fn failed_update_leaves_the_old_container_running() {
     let Some(daemon) = daemons::Docker::shared().await else { return };
-    let runtime = with_long_trial(daemon);
+    let runtime = runtime(daemon);
     let sick = image_with(daemon, "sick", "HEALTHCHECK --interval=1s --retries=1 CMD echo no table; false").await;
     let failures = [
         ("crashes", script("echo starting; echo no table >&2; exit 3"), Cause::Crashed, "output: no table"),
@@ -278,13 +321,13 @@ async fn failed_update_leaves_the_old_container_running() {
     let update = async |(name, spec, cause, reason): (&str, Container, Cause, &str)| {
         runtime.deploy(&running(name, "r1", script(SERVICE))).await.unwrap();
         let old = inspect(daemon, name).await.id;
-        let failure = runtime.deploy(&running(name, "r2", spec)).await.unwrap_err();
+        let failure = runtime.deploy(&running(name, "r2", with_long_trial(spec, 8))).await.unwrap_err();
         assert_eq!(failure.cause, cause, "{failure}");
         assert!(failure.message.contains(reason), "{failure}");
         let instance = wait_until_running(&runtime, name).await;
         assert_eq!((instance.revision.as_str(), instance.drift.as_str()), ("r1", ""), "{name}");
         assert_eq!(inspect(daemon, name).await.id, old);
-        runtime.remove(&id(name)).await.unwrap();
+        runtime.remove(&id(name), Data::ByPolicy).await.unwrap();
     };
     join_all(failures.map(update)).await;
 }
@@ -296,9 +339,9 @@ async fn update_that_was_interrupted_at_any_time_is_completed_by_the_next_call()
     let old = script("while :; do sleep 1; done");
     let update = async |step: u64| {
         let (name, works) = (format!("interrupted-{step}"), step.is_multiple_of(2));
-        let runtime = if works { runtime(daemon) } else { with_long_trial(daemon) };
+        let runtime = runtime(daemon);
         runtime.deploy(&running(&name, "r1", old.clone())).await.unwrap();
-        let update = running(&name, "r2", script(if works { SERVICE } else { "exit 1" }));
+        let update = running(&name, "r2", if works { script(SERVICE) } else { with_long_trial(script("exit 1"), 1) });
         let _ = tokio::time::timeout(Duration::from_millis(step * 300), runtime.deploy(&update)).await;
         assert!(runtime.observe(&id(&name)).await.unwrap().is_some(), "{name}");
         match runtime.deploy(&update).await {
@@ -308,7 +351,7 @@ async fn update_that_was_interrupted_at_any_time_is_completed_by_the_next_call()
         let instance = wait_until_running(&runtime, &name).await;
         assert_eq!((instance.revision == "r2", instance.drift.as_str()), (works, ""), "{name}");
         assert_eq!(names(daemon, &name).await, [format!("/{name}")]);
-        runtime.remove(&id(&name)).await.unwrap();
+        runtime.remove(&id(&name), Data::ByPolicy).await.unwrap();
     };
     join_all((0..12).map(update)).await;
 }
@@ -347,7 +390,7 @@ async fn what_others_do_to_a_container_is_reported_and_repaired() {
     assert_eq!(runtime.observe(&record.id).await.unwrap(), None);
     runtime.deploy(&record).await.unwrap();
     wait_until_running(&runtime, "touched").await;
-    runtime.remove(&record.id).await.unwrap();
+    runtime.remove(&record.id, Data::ByPolicy).await.unwrap();
 }
 
 #[tokio::test]
@@ -360,7 +403,7 @@ async fn start_restarts_a_container_that_is_unhealthy() {
     wait_until(&runtime, "hangs", |instance| matches!(instance.state, InstanceState::Unhealthy(_))).await;
     runtime.start(&record.id).await.unwrap();
     wait_until_running(&runtime, "hangs").await;
-    runtime.remove(&record.id).await.unwrap();
+    runtime.remove(&record.id, Data::ByPolicy).await.unwrap();
 }
 
 #[tokio::test]
@@ -375,12 +418,12 @@ async fn foreign_containers_are_not_touched() {
     assert_eq!(failure.cause, Cause::Conflict, "{failure}");
     assert!(failure.message.contains("\"/foreign\" is already in use"), "{failure}");
     runtime.stop(&record.id).await.unwrap();
-    runtime.remove(&record.id).await.unwrap();
+    runtime.remove(&record.id, Data::ByPolicy).await.unwrap();
     assert_eq!(runtime.observe(&record.id).await.unwrap(), None);
     assert!(!runtime.list().await.unwrap().contains_key(&record.id));
     let after = inspect(daemon, "foreign").await;
     assert_eq!((after.id, after.state), (before.id, before.state));
-    elsewhere.remove(&record.id).await.unwrap();
+    elsewhere.remove(&record.id, Data::ByPolicy).await.unwrap();
 }
 
 #[tokio::test]
@@ -408,7 +451,7 @@ async fn restart_policies_mean_what_docker_means() {
             _ => false,
         };
         wait_until(&runtime, &name, is_expected).await;
-        runtime.remove(&id(&name)).await.unwrap();
+        runtime.remove(&id(&name), Data::ByPolicy).await.unwrap();
     };
     join_all(cases.map(check)).await;
 }
@@ -438,7 +481,7 @@ async fn port_in_use_is_reported_with_its_owner_and_only_one_of_two_gets_it() {
     let failure = runtime.deploy(&with_port("port-late", 8021)).await.unwrap_err();
     assert!(failure.message.ends_with(&format!("owner: {winner}")), "{failure}");
     for name in ["port-process", "port-a", "port-b", "port-late"] {
-        runtime.remove(&id(name)).await.unwrap();
+        runtime.remove(&id(name), Data::ByPolicy).await.unwrap();
     }
 }
 
@@ -463,9 +506,9 @@ async fn calls_can_be_repeated_and_stop_kills_after_the_grace_period() {
         assert_eq!((instance.record.unwrap().intent.desired, instance.drift.as_str()), (Desired::Running, ""));
     }
     assert_eq!(inspect(daemon, "stubborn").await.id, container);
-    let removals = join_all((0..3).map(|_| runtime.remove(&stubborn.id))).await;
+    let removals = join_all((0..3).map(|_| runtime.remove(&stubborn.id, Data::ByPolicy))).await;
     assert!(removals.iter().all(Result::is_ok), "{removals:?}");
-    runtime.remove(&stubborn.id).await.unwrap();
+    runtime.remove(&stubborn.id, Data::ByPolicy).await.unwrap();
     runtime.stop(&stubborn.id).await.unwrap();
 
     let stopped = record("stubborn", "r2", Desired::Stopped, script(SERVICE));
@@ -473,7 +516,7 @@ async fn calls_can_be_repeated_and_stop_kills_after_the_grace_period() {
     let instance = runtime.observe(&stopped.id).await.unwrap().unwrap();
     assert!(matches!(instance.state, InstanceState::Exited { code: 0, .. }), "{instance:?}");
     assert_eq!(instance.started_at, 0);
-    runtime.remove(&stopped.id).await.unwrap();
+    runtime.remove(&stopped.id, Data::ByPolicy).await.unwrap();
 }
 
 #[tokio::test]
@@ -536,7 +579,7 @@ async fn stalled_pull_does_not_hold_up_other_workloads() {
     let others = async {
         runtime.prepare(&other, &drop).await.unwrap();
         runtime.deploy(&other).await.unwrap();
-        runtime.remove(&other.id).await.unwrap();
+        runtime.remove(&other.id, Data::ByPolicy).await.unwrap();
     };
     tokio::select! {
         result = runtime.prepare(&stalled, &drop) => panic!("{result:?}"),
@@ -578,7 +621,7 @@ async fn events_logs_and_usage_are_those_of_the_workload() {
     });
     let usage = usage.await.unwrap();
     assert!(usage.memory_bytes > 10_000 && usage.cpu_percent < 250.0, "{usage:?}");
-    runtime.remove(&record.id).await.unwrap();
+    runtime.remove(&record.id, Data::ByPolicy).await.unwrap();
     assert!(tokio::time::timeout(TIMEOUT, log.next()).await.unwrap().is_none(), "the log ends with the container");
 }
 

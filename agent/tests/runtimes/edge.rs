@@ -77,7 +77,9 @@ async fn files_and_secrets_reach_the_container_and_a_restart_reads_secrets_again
     let write = |secret: &str, script: &str| {
         let files = "[{container_path: /etc/a, file: conf.yaml}, {container_path: /b, text: inline}, \
                      {container_path: /key, secret: token, mode: 0400, uid: 7}]";
-        let fields = format!(r#"image: "IMAGE", command: [sh, -c, "{script}"], read_only: true, files: {files}"#);
+        let fields = format!(
+            r#"image: "IMAGE", command: [sh, -c, "{script}"], read_only: true, files: {files}, deadline_seconds: 6"#
+        );
         site.write("app.yaml", &format!("{{id: app, container: {{{fields}, secret_env: {{TOKEN: {secret}}}}}}}"));
     };
     write("token", "SERVE");

@@ -7,6 +7,7 @@ mod docker;
 mod edge;
 mod fleet;
 mod headquarters;
+mod health;
 mod init;
 mod kills;
 mod limits;

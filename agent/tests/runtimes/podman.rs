@@ -12,7 +12,10 @@ async fn a_container_is_left_alone_rolled_back_repaired_and_deleted() {
         let [starts, project] = ["starts", "project"].map(|name| site.0.path(name).display().to_string());
         let volumes = format!(r#"volumes: ["{starts}:/starts", "{project}:/project:ro"], ports: ["0:80"]"#);
         let command = format!(r#"command: [sh, -c, "echo {mark} >> /starts; {script}"]"#);
-        site.write("app.yaml", &format!(r#"{{id: app, container: {{image: "IMAGE", {command}, {volumes}}}}}"#));
+        site.write(
+            "app.yaml",
+            &format!(r#"{{id: app, container: {{image: "IMAGE", {command}, {volumes}, deadline_seconds: 13}}}}"#),
+        );
     };
     write("good", "SERVE");
     site.run("apply -f app.yaml").await;

@@ -112,6 +112,32 @@ services:
 }
 
 #[tokio::test]
+async fn a_large_file_is_sent_and_a_rewritten_one_is_replaced_on_request() {
+    let Some(site) = Site::start(&[]).await else { return };
+    // The program writes its configuration when it stops.
+    let script = "trap 'echo rewritten > /conf; exit 0' TERM; sleep 1000 & wait";
+    let volumes = r#"["./conf:/conf", "./large:/large:ro"]"#;
+    site.write(
+        "compose.yaml",
+        &format!(r#"services: {{web: {{image: IMAGE, command: [sh, -c, "{script}"], volumes: {volumes}}}}}"#),
+    );
+    site.write("large", &"a line\n".repeat(400_000));
+    site.write("conf", "first\n");
+    site.run("apply -f app.yaml").await;
+    site.run("restart app").await;
+    site.write("conf", "second\n");
+    assert!(site.run("apply -f app.yaml").await.contains("not replaced: conf"));
+    site.write("app.yaml", "{id: app, compose: {file: compose.yaml, overwrite: [./conf]}}");
+    assert!(!site.run("apply -f app.yaml").await.contains("not replaced"));
+    let seen = async || site.shell("app-web-1", "cat /conf; grep -c 'a line' /large").await;
+    assert_eq!(seen().await, "second 400000");
+    site.run("restart app").await;
+    assert_eq!(seen().await, "rewritten 400000", "only a new revision overwrites");
+    site.run("delete app").await;
+    assert!(!site.0.path("agent/mesh/app").exists() && !site.0.path("agent/compose/app/large").exists());
+}
+
+#[tokio::test]
 async fn configs_and_builds_that_change_are_replaced_and_can_be_rolled_back() {
     let Some(site) = Site::start(&[]).await else { return };
     let write = |release: &str| {

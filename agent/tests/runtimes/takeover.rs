@@ -23,7 +23,8 @@ async fn a_container_is_taken_over_only_on_request_and_with_all_its_data() {
     let state = "inspect --format={{.Id}},{{.State.Running}},{{.HostConfig.RestartPolicy.Name}} app";
     let before = site.docker(state).await;
     let write = |script: &str, more: &str| {
-        let fields = format!(r#"image: "IMAGE", command: [sh, -c, "{script}"], volumes: ["{host}:/host"]"#);
+        let fields =
+            format!(r#"image: "IMAGE", command: [sh, -c, "{script}"], volumes: ["{host}:/host"], deadline_seconds: 8"#);
         site.write("app.yaml", &format!("{{id: app, container: {{{fields}, {more}}}}}"));
     };
     write("SERVE", "");
@@ -53,6 +54,35 @@ async fn a_container_is_taken_over_only_on_request_and_with_all_its_data() {
     assert_eq!(site.shell("app", "cat /anonymous/data").await, "anonymous");
     site.run("delete app").await;
     assert_eq!(site.docker("volume ls --quiet").await, "db");
+}
+
+#[tokio::test]
+async fn a_takeover_keeps_networks_addresses_and_aliases_or_names_them() {
+    let Some(site) = Site::start(&[]).await else { return };
+    for command in ["network create --subnet=10.213.7.0/24 lan", "network create back"] {
+        site.docker(command).await;
+    }
+    let run = "run -d --init --name=app --restart=always --network=lan --ip=10.213.7.53 --network-alias=dns";
+    site.docker(&format!("{run} {BUSYBOX} sleep 1000")).await;
+    site.docker("network connect back app").await;
+    let fields = r#"image: "IMAGE", command: [sh, -c, "SERVE"]"#;
+    site.write("app.yaml", &format!("{{id: app, container: {{{fields}, networks: [lan], take_over: true}}}}"));
+    let said = refusal(&site).await;
+    assert!(said.contains("the address 10.213.7.53 in lan, the alias dns in lan, the network back"), "{said}");
+    let manifest = site.try_run(&format!("manifest -- docker {run} --network=back {BUSYBOX} sleep 1000")).await;
+    site.write("app.yaml", &format!("{}  take_over: true", String::from_utf8_lossy(&manifest.stdout)));
+    site.run("apply -f app.yaml").await;
+    assert_eq!(
+        site.shell("app", "ping -c 1 dns | grep -o '(10.*)'; ls /sys/class/net | grep -c eth").await,
+        "(10.213.7.53) 2"
+    );
+
+    site.write("compose.yaml", &format!("{{name: shop, services: {{web: {{{fields}}}}}}}"));
+    let compose = format!("{} -f project/compose.yaml up --detach", packages::compose().await.unwrap());
+    site.0.run("sh", &["-c", &compose]).await;
+    site.docker("network connect back shop-web-1").await;
+    site.write("app.yaml", "{id: shop, compose: {file: compose.yaml, take_over: true}}");
+    assert!(refusal(&site).await.contains("its service web has the network back: "));
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use peat_agent::runtime::{LogOptions, Runtime as _};
 use peat_agent_core::failure::Cause;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::{Instance, InstanceState};
-use peat_agent_core::record::{Desired, Intent, Record, Time};
+use peat_agent_core::record::{Data, Desired, Intent, Record, Time};
 use peat_agent_core::spec::{self, CloudInit, Disk, DiskFormat, Interface, Kernel, Spec, Volume};
 use peat_cluster::{apt, wait_for};
 use peat_test_kit::daemons::Sandbox;
@@ -275,7 +275,7 @@ async fn guest_keeps_its_disk_from_the_first_boot_to_the_removal() {
     let reason = "shutdown".to_owned();
     assert_eq!(instance.state, InstanceState::Exited { code: 0, reason, restarts: 0 });
     assert_eq!(instance.record.unwrap().intent.desired, Desired::Stopped);
-    vm.remove(&id()).await.unwrap();
+    vm.remove(&id(), Data::ByPolicy).await.unwrap();
     assert_eq!(vm.observe(&id()).await.unwrap(), None);
     assert!(std::fs::read(&path).unwrap().starts_with(b"kept"));
     assert!(!libvirt.folder().join("vm/web").exists());
@@ -329,7 +329,7 @@ async fn failed_update_and_leftovers_stop_nothing() {
     assert_eq!((instance.state, instance.record), (InstanceState::Running, Some(Box::new(second))));
     libvirt.virsh(&["snapshot-create-as", "renamed", "--name", "a"]);
     libvirt.virsh(&["managedsave", "renamed"]);
-    vm.remove(&id()).await.unwrap();
+    vm.remove(&id(), Data::ByPolicy).await.unwrap();
     assert_eq!(libvirt.virsh(&["list", "--all", "--name"]).trim(), "");
 }
 
@@ -341,7 +341,7 @@ async fn uefi_firmware_starts_and_its_variables_outlive_a_delete() {
     vm.deploy(&record(Desired::Running, spec::Vm { uefi: true, ..idle(256) })).await.unwrap();
     let has_started = async || Some(console(&vm).await).filter(|text| !text.contains("BdsDxe")).map_or(Ok(()), Err);
     wait_for(Duration::from_secs(300), "the firmware", has_started).await.unwrap();
-    vm.remove(&id()).await.unwrap();
+    vm.remove(&id(), Data::ByPolicy).await.unwrap();
     assert!(libvirt.folder().join("lib/qemu/nvram/web_VARS.fd").exists());
 }
 
@@ -386,7 +386,16 @@ async fn only_files_that_the_agent_made_are_removed() {
         assert_eq!(std::fs::metadata(path).unwrap().permissions().mode() & 0o077, 0);
     }
 
-    vm.remove(&id()).await.unwrap();
+    let xml = libvirt.virsh(&["dumpxml", "web"]);
+    let label = xml.split("name=\"peat.record\" value=\"").nth(1).unwrap().split('"').next().unwrap();
+    assert!(Record::from_label(label).is_none(), "the metadata has the data of cloud-init");
+
+    let second = observe(&vm).await.record.unwrap();
+    vm.remove(&id(), Data::Keep).await.unwrap();
+    let files = names();
+    assert!(files.contains("deleted.qcow2 ") && !files.contains("seed-") && !files.contains("key"), "{files}");
+    vm.deploy(&second).await.unwrap();
+    vm.remove(&id(), Data::ByPolicy).await.unwrap();
     assert_eq!(names(), "kept.qcow2 kept.qcow2.persys-managed");
     assert_eq!(std::fs::read(path("new disk")).unwrap(), b"data");
     assert!(path("raw <disk>").exists() && path("cd").exists());
@@ -419,7 +428,7 @@ async fn what_cannot_be_made_is_refused_with_its_cause() {
     for (spec, cause, text) in table {
         let failure = vm.deploy(&record(Desired::Running, spec)).await.unwrap_err();
         assert!(failure.cause == cause && failure.message.contains(text), "{cause}, {text}: {failure:?}");
-        vm.remove(&id()).await.unwrap();
+        vm.remove(&id(), Data::ByPolicy).await.unwrap();
     }
     assert_eq!(libvirt.virsh(&["dumpxml", "taken"]), before);
     assert!(vm.list().await.unwrap().is_empty());
@@ -464,7 +473,7 @@ async fn guest_boots_from_files_that_came_through_the_mesh() {
     let copies = std::fs::read_dir(folder.join("mesh/web")).unwrap().map(|entry| entry.unwrap().metadata().unwrap());
     let disk = copies.into_iter().find(|copy| copy.len() == 64 << 20).unwrap();
     assert!(disk.blocks() * 512 < 1 << 20, "zeros take no space");
-    vm.remove(&id()).await.unwrap();
+    vm.remove(&id(), Data::ByPolicy).await.unwrap();
     vm.remove_leftovers(&record).await.unwrap();
     assert!(!folder.join("mesh/web").exists());
 }

@@ -57,6 +57,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("openssl", &["openssl"]),
     ("ovmf", &["/usr/share/OVMF/OVMF_CODE_4M.fd"]),
     ("podman", &["podman"]),
+    ("postgresql", &["pg_ctlcluster"]),
     ("prometheus", &["promtool"]),
     ("python3", &["python3"]),
     ("qemu-system-x86", &["qemu-system-x86_64"]),

@@ -13,7 +13,7 @@ use peat_agent::runtime::{LogOptions, LogStream, OnProgress, Runtime, Usage};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::{Instance, InstanceState};
-use peat_agent_core::record::{Desired, Record};
+use peat_agent_core::record::{Data, Desired, Record};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -230,7 +230,7 @@ impl Runtime for Fake {
         .await
     }
 
-    async fn remove(&self, id: &WorkloadId) -> Result<(), Failure> {
+    async fn remove(&self, id: &WorkloadId, _data: Data) -> Result<(), Failure> {
         self.step(id, |world| {
             world.steps.push(format!("remove {id}"));
             world.instances.remove(id);

@@ -1,6 +1,6 @@
 //! A compose project with its files, and what can be read from them without compose.
 
-use super::MeshFile;
+use super::{MeshFile, Stability, is_default};
 use crate::id::WorkloadId;
 use crate::variables::Variables;
 use crate::yaml::{self, YamlError};
@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
 use serde_yaml::Value;
 use std::collections::BTreeMap;
+use std::path::Path;
 
 /// The most bytes of a compose file together with the files of its project. In base64 they fit into a document.
 pub const MAX_PROJECT_BYTES: usize = 1 << 20;
@@ -39,7 +40,17 @@ pub struct Compose {
     /// By service: the [`super::MeshImage`] that replaces its image and its build.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, String>,
+    /// The times of its health check period.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stability: Stability,
+    /// Paths of `files`. See [`Self::overwrites`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub overwrite: Vec<String>,
 }
+
+/// The user and the group of a file. Zero is that of the agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub struct Owner(pub u32, pub u32);
 
 /// A file or folder of a project.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +62,9 @@ pub struct ProjectFile {
     /// Its content, if that travels through the mesh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_mesh: Option<MeshFile>,
+    /// Its owner.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub owner: Owner,
 }
 
 impl ProjectFile {
@@ -59,12 +73,18 @@ impl ProjectFile {
 
     /// A file, or without content a folder.
     pub fn new(mode: u32, content: Option<&[u8]>) -> Self {
-        Self { mode, content: content.map(|content| BASE64.encode(content)), in_mesh: None }
+        Self { mode, content: content.map(|content| BASE64.encode(content)), in_mesh: None, owner: Owner(0, 0) }
     }
 
     /// A file whose content travels through the mesh.
     pub const fn of_mesh(mode: u32, file: MeshFile) -> Self {
-        Self { mode, content: None, in_mesh: Some(file) }
+        Self { mode, content: None, in_mesh: Some(file), owner: Owner(0, 0) }
+    }
+
+    /// The same file with an owner.
+    #[must_use]
+    pub fn owned_by(self, owner: Owner) -> Self {
+        Self { owner, ..self }
     }
 
     /// None for a folder, and for a file of the mesh.
@@ -78,6 +98,11 @@ impl Compose {
     pub fn default_name(id: &WorkloadId) -> String {
         // The only character of ids that names of projects cannot have.
         id.as_str().replace('.', "-")
+    }
+
+    /// Whether a new revision writes the file at this path even if it was changed on the machine.
+    pub fn overwrites(&self, path: &str) -> bool {
+        self.overwrite.iter().any(|above| above == "." || Path::new(path).starts_with(above))
     }
 
     /// The variables of `env` and of the file `.env`.

@@ -1,10 +1,12 @@
 //! The settings of a container for devices, privileges, files and secrets.
 
+use super::Stability;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::ser::Error as _;
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 /// Default values are those of Docker and the image.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -42,6 +44,8 @@ pub struct Options {
     pub files: Vec<File>,
     pub secret_env: BTreeMap<String, String>,
     pub take_over: bool,
+    pub stability: Stability,
+    pub network_options: BTreeMap<String, NetworkOptions>,
 }
 
 impl Options {
@@ -65,6 +69,17 @@ pub(super) fn without_defaults<S: Serializer>(options: &Options, serializer: S) 
     }
     value.sort_all_objects();
     value.serialize(serializer)
+}
+
+/// How a container joins a network.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct NetworkOptions {
+    /// None: chosen by Docker.
+    pub ipv4_address: Option<Ipv4Addr>,
+    /// None: chosen by Docker.
+    pub ipv6_address: Option<Ipv6Addr>,
+    /// Its further names in the network.
+    pub aliases: Vec<String>,
 }
 
 /// A device of the host in a container.

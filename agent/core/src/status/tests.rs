@@ -35,7 +35,7 @@ fn exited(code: i64, reason: &str) -> InstanceState {
 }
 
 fn seen(latest: Observed) -> Observation {
-    Observation { latest, at: NOW, outage: None }
+    Observation { latest, at: NOW, outage: None, unstable: None }
 }
 
 /// State, reason, message and revision.
@@ -76,22 +76,41 @@ fn each_state_of_an_instance_has_a_state_in_the_api() {
     assert_eq!(summary(&record, Observed::Absent, None), "PENDING deploying [] revision r2 is being deployed");
 }
 
+/// An instance with a stable time of 15 seconds, which has started so many seconds after [`NOW`].
+fn on_trial(record: &Record, state: InstanceState, start: u64, restarts: u32) -> Observed {
+    let trial = Trial { started_at: NOW.plus(start * 1000), length: Duration::from_secs(15), restarts };
+    Observed::Present(Instance { trial, ..instance(record, state) })
+}
+
 #[test]
-fn an_order_is_done_when_the_instance_has_stayed_up_and_fails_in_a_crash_loop() {
-    let record = record(Desired::Running, container(Restart::Always));
-    for (age, restarts, expected) in [
-        (14, 0, ("running", false, false)),
-        (15, 0, ("running", true, false)),
-        (-60, 0, ("running", true, false)),
-        (1, 7, ("restarting", false, false)),
-        (1, 8, ("restarting", false, true)),
-        (15, 8, ("running", true, false)),
+fn an_instance_shows_its_failures_until_it_is_stable_and_its_order_fails_at_the_deadline() {
+    use InstanceState::{Running, Starting, Unhealthy};
+    let (record, mut observation) = (record(Desired::Running, container(Restart::Always)), Observation::default());
+    for (second, state, start, restarts, expected) in [
+        (0, Running, 0, 0, ("running", false, false)),
+        (1, exited(3, ""), 0, 1, ("restarting", false, false)),
+        (50, Running, 50, 9, ("restarting", false, false)),
+        (65, Running, 50, 9, ("running", true, false)),
+        // The agent starts a container that was killed, which Docker does not count.
+        (100, exited(137, ""), 50, 0, ("restarting", false, false)),
+        (101, Starting, 101, 0, ("restarting", false, false)),
+        (110, Running, 101, 0, ("restarting", false, false)),
+        (125, Running, 101, 0, ("running", true, false)),
+        (126, Unhealthy(String::new()), 101, 0, ("unhealthy", false, false)),
+        (186, Unhealthy(String::new()), 101, 0, ("unhealthy", false, true)),
+        (190, Running, 101, 0, ("unhealthy", false, false)),
+        (191, exited(3, ""), 101, 1, ("restarting", false, true)),
+        (192, Running, 192, 1, ("restarting", false, true)),
+        (207, Running, 192, 1, ("running", true, false)),
+        (208, Running, 999, 0, ("running", true, false)),
     ] {
-        let trial = Trial { started_at: NOW.seconds() - age, length: Duration::from_secs(15), restarts };
-        let observed = Observed::Present(Instance { trial, ..instance(&record, InstanceState::Running) });
-        let status = status(&record, &seen(observed), None, NOW);
+        let now = NOW.plus(second * 1000);
+        observation.update(on_trial(&record, state, start, restarts), now);
+        observation.track(&record, now);
+        let step = matches!(observation.instance().unwrap().state, Unhealthy(_)).then_some(Step::Wait(None));
+        let status = status(&record, &observation, step.as_ref(), now);
         let found = (status.metadata["reason"].as_str(), has_converged(&status), has_given_up(&status));
-        assert_eq!(found, expected, "{age} s after restart {restarts}");
+        assert_eq!(found, expected, "at {second} s: {}", status.message);
     }
 }
 
@@ -162,15 +181,21 @@ fn the_latest_revision_runs_if_an_earlier_one_had_the_same_spec() {
 }
 
 #[test]
-fn crashes_wait_as_pending_but_a_failed_service_is_a_failure() {
+fn crashes_wait_as_pending_but_a_service_that_misses_its_deadline_is_a_failure() {
     let mut record = record(Desired::Running, container(Restart::Always));
     let crash = Failure::new(Cause::Crashed, "ended with exit code 1: service job");
     record.attempts.failed(crash.clone(), NOW, 0);
     let ended = Observed::Present(instance(&record, exited(1, "service job")));
-    assert_eq!(summary(&record, ended.clone(), None), format!("PENDING crashed [r2] {crash}"));
+    assert_eq!(summary(&record, ended, None), format!("PENDING crashed [r2] {crash}"));
 
     record.intent.spec = Spec::Compose(Compose::default());
-    assert_eq!(summary(&record, ended, None), format!("FAILED crashed [r2] {crash}"));
+    let mut observation = seen(on_trial(&record, exited(1, "service job"), 0, 0));
+    observation.track(&record, NOW);
+    for (seconds, expected) in [(59, ActualState::Pending), (60, ActualState::Failed)] {
+        let now = NOW.plus(seconds * 1000);
+        record.attempts.failed(crash.clone(), now, 0);
+        assert_eq!(status(&record, &observation, None, now).actual_state, expected);
+    }
 }
 
 #[test]
@@ -211,7 +236,7 @@ fn an_outage_keeps_the_last_known_state() {
     assert_eq!(starting.actual_state, ActualState::Pending);
 
     observation.update(Observed::Absent, NOW);
-    assert_eq!(observation, Observation { latest: Observed::Absent, at: NOW, outage: None });
+    assert_eq!(observation, seen(Observed::Absent));
 }
 
 #[test]

@@ -7,10 +7,10 @@ use peat_proto::agent::persys::agent::v1 as proto;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Component, Path, PathBuf};
 
-/// With `--with-images`, a file that the compose file names stays in the order up to this size.
+/// If files can travel apart, a file that the compose file names stays in the order up to this size.
 const NAMED_BYTES: u64 = 64 << 10;
 
 /// A file within a folder stays up to this size, while the order has less than [`SMALL_ORDER_BYTES`].
@@ -98,8 +98,8 @@ impl<'a> Bundle<'a> {
     }
 
     /// Whether images are built here and travel through the mesh, so that no context is needed on the machine.
-    pub(super) const fn sends_images(&self) -> bool {
-        self.sources.is_some()
+    pub(super) fn sends_images(&self) -> bool {
+        self.sources.as_ref().is_some_and(|sources| !sources.is_direct)
     }
 
     /// Adds the context of a build, without what its `.dockerignore` excludes.
@@ -177,6 +177,8 @@ impl<'a> Bundle<'a> {
             mesh_file,
             mode: (metadata.permissions().mode() & 0o777).cast_signed(),
             is_folder: metadata.is_dir(),
+            uid: metadata.uid(),
+            gid: metadata.gid(),
             ..Default::default()
         })
     }

@@ -21,6 +21,10 @@ const OVERRIDES: [&str; 4] =
 /// Deepest chain of `extends` and `include`.
 const MAX_CHAIN: usize = 32;
 
+/// The permissions that a container can use in a mount. A file needs its owner if others lack one of them.
+const READ_ONLY: i32 = 0o5;
+const WRITABLE: i32 = 0o7;
+
 /// What [`complete`] found besides.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
@@ -39,7 +43,13 @@ pub(super) fn complete(
 ) -> Result<Findings, FileError> {
     let name = Path::new(file.file_name().unwrap_or_default());
     let bundle = Bundle::new(file.parent().unwrap_or(file), yaml.len(), sources)?;
-    let mut project = Project { bundle, unset: BTreeSet::new(), builds: BTreeMap::new(), followed: BTreeSet::new() };
+    let mut project = Project {
+        bundle,
+        unset: BTreeSet::new(),
+        builds: BTreeMap::new(),
+        followed: BTreeSet::new(),
+        mounts: Vec::new(),
+    };
     let mut given = Variables(spec.env.clone().into_iter().collect());
     // Compose gets these from the agent.
     given.0.extend(["HOME", "PATH"].map(|name| (name.to_owned(), "~".to_owned())));
@@ -54,7 +64,15 @@ pub(super) fn complete(
     }
     project.add_builds()?;
 
-    let Project { mut bundle, unset, .. } = project;
+    let Project { mut bundle, unset, mounts, .. } = project;
+    for (path, file) in &mut bundle.files {
+        let used = mounts.iter().filter(|(above, _)| path.starts_with(above)).fold(0, |all, (_, access)| all | access);
+        // Earlier releases refuse an owner, and a spec with one has another hash.
+        if spec.ignore_owners || (file.mode >> 6 | file.mode >> 3) & used & !file.mode == 0 {
+            (file.uid, file.gid) = (0, 0);
+        }
+    }
+    spec.ignore_owners &= spec.files.iter().any(|file| (file.uid, file.gid) != (0, 0));
     let paths = bundle.files.keys().map(PathBuf::as_path).chain([name]).map(|path| bundle.absolute(path)).collect();
     // The agent writes the compose file under this name.
     if name == DEFAULT_FILES[0] {
@@ -72,6 +90,8 @@ struct Project<'a> {
     builds: BTreeMap<String, Build>,
     /// The files that `include` has led to, each with its folder.
     followed: BTreeSet<(PathBuf, PathBuf)>,
+    /// The paths that containers mount, each with [`READ_ONLY`] or [`WRITABLE`].
+    mounts: Vec<(PathBuf, i32)>,
 }
 
 struct Build {
@@ -142,11 +162,13 @@ impl Project<'_> {
                 self.service(name.as_str().unwrap_or_default(), service, documents, scope)?;
             }
             for definition in ["configs", "secrets"].iter().flat_map(|key| values(&document[key])) {
-                self.send(&definition["file"], scope, false)?;
+                let path = self.path_text(&definition["file"], scope)?;
+                self.mount(path, scope, false, READ_ONLY)?;
             }
             for options in values(&document["volumes"]).map(|volume| &volume["driver_opts"]) {
                 if options["o"] == "bind" {
-                    self.send(&options["device"], scope, true)?;
+                    let path = self.path_text(&options["device"], scope)?;
+                    self.mount(path, scope, true, WRITABLE)?;
                 }
             }
             items(&document["include"]).try_for_each(|include| self.include(include, scope))?;
@@ -166,8 +188,11 @@ impl Project<'_> {
                 }
                 None => self.path_text(&volume["source"], scope)?.filter(|_| volume["type"] == "bind"),
             };
+            let options = text(volume, scope).and_then(|short| Some(short.splitn(3, ':').nth(2)?.to_owned()));
+            let is_read_only =
+                volume["read_only"] == true || options.is_some_and(|it| it.split(',').any(|it| it == "ro"));
             // Docker creates a missing folder.
-            source.map_or(Ok(()), |source| self.send_path(&source, scope, true))?;
+            self.mount(source, scope, true, if is_read_only { READ_ONLY } else { WRITABLE })?;
         }
         for file in items(&service["env_file"]).chain(items(&service["label_file"])) {
             let is_optional = is_optional || file["required"] == false || file["required"] == "false";
@@ -260,6 +285,19 @@ impl Project<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Sends a file or folder that containers mount, if any.
+    fn mount(
+        &mut self,
+        path: Option<String>,
+        scope: Scope<'_>,
+        is_optional: bool,
+        access: i32,
+    ) -> Result<(), FileError> {
+        let Some(path) = path else { return Ok(()) };
+        self.mounts.extend(self.bundle.resolve(scope.base, &path)?.map(|path| (path, access)));
+        self.send_path(&path, scope, is_optional)
     }
 
     /// Sends the file or folder that a value names, if any.

@@ -1,4 +1,4 @@
-//! The files of this machine that `order --with-images` sends through the mesh.
+//! The files of this machine that `order --with-images` sends through the mesh, or `apply` ahead of its order.
 
 use super::FileError;
 use crate::runtime::mesh::packing;
@@ -15,9 +15,16 @@ pub(in crate::cli) struct Sources {
     pub(in crate::cli) files: BTreeMap<MeshFile, PathBuf>,
     /// The compose file of each workload that has one.
     pub(in crate::cli) projects: BTreeMap<String, PathBuf>,
+    /// Whether they are for `apply`, which sends no images or disks, and only the files of a project that is too large.
+    pub(super) is_direct: bool,
 }
 
 impl Sources {
+    /// For `apply`.
+    pub(in crate::cli) fn direct() -> Self {
+        Self { is_direct: true, ..Self::default() }
+    }
+
     /// Returns the name of the file in a spec.
     pub(super) fn add(&mut self, path: &Path) -> io::Result<String> {
         let file = packing::describe(path)?;

@@ -1,24 +1,47 @@
 //! Writes the files of an order into the folder of its project, where containers keep data too.
 //!
-//! A ledger has the hashes of what the agent wrote. A file with another content is data, and is never replaced or removed.
+//! A ledger has the hashes of what the agent wrote. A file with another content is data: it is never removed, and is
+//! replaced only if the order says so.
 //! Containers can put links into the folder, so no link is ever followed.
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, openat, renameat};
 use nix::sys::stat::{Mode, fchmod, mkdirat};
-use nix::unistd::{UnlinkatFlags, unlinkat};
-use peat_agent_core::spec::{MAX_PROJECT_BYTES, ProjectFile};
+use nix::unistd::{UnlinkatFlags, geteuid, unlinkat};
+use peat_agent_core::spec::{MAX_PROJECT_BYTES, Owner, ProjectFile};
+use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 pub(super) const LEDGER: &str = ".peat-files.json";
 const TEMPORARY: &str = ".peat-new";
 
-/// The versions of each path that the agent may have written: hash and mode, or no hash for a folder.
-type Ledger = BTreeMap<String, BTreeSet<(Option<String>, u32)>>;
+/// The versions of each path that the agent may have written.
+type Ledger = BTreeMap<String, BTreeSet<Version>>;
+
+/// The hash of a file or none for a folder, the mode, and the owner. Earlier releases wrote no owner.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Version(Option<String>, u32, #[serde(default)] Owner);
+
+/// A file or folder of the order.
+struct Entry {
+    /// None for a folder.
+    content: Option<Content>,
+    mode: u32,
+    owner: Owner,
+    /// Whether it replaces a file that has data.
+    is_forced: bool,
+}
+
+impl Entry {
+    fn version(&self) -> Version {
+        Version(self.content.as_ref().map(|it| it.hash.clone()), self.mode, self.owner)
+    }
+}
 
 /// What a path has.
 enum Found {
@@ -46,20 +69,22 @@ impl Content {
         }
     }
 
-    fn write(&self, folder: &File, name: &str, mode: u32) -> io::Result<()> {
+    fn write(&self, folder: &File, name: &str, mode: u32, owner: Owner) -> io::Result<()> {
         match &self.file {
-            Some(path) => write(folder, name, File::open(path)?, mode),
-            None => write(folder, name, &self.bytes[..], mode),
+            Some(path) => write(folder, name, File::open(path)?, mode, owner),
+            None => write(folder, name, &self.bytes[..], mode, owner),
         }
     }
 }
 
 /// Makes `files` the files of the order in `folder`, with the ledger in `state`. Returns the paths that keep data instead
-/// of a changed file. `mesh_files`: the folder with the contents that have come through the mesh.
+/// of a changed file. `forced`: the paths that never do. `mesh_files`: the folder with the contents that have come through
+/// the mesh.
 pub(super) fn install(
     folder: &Path,
     state: &Path,
     files: &BTreeMap<String, ProjectFile>,
+    forced: &[String],
     mesh_files: &Path,
 ) -> io::Result<Vec<String>> {
     let (root, state) = (File::open(folder)?, File::open(state)?);
@@ -67,24 +92,28 @@ pub(super) fn install(
         Ok(file) => serde_json::from_reader(io::BufReader::new(file)).unwrap_or_default(),
         Err(_) => Ledger::new(),
     };
-    let files: BTreeMap<_, _> =
-        files.iter().map(|(path, file)| (path.clone(), (Content::of(file, mesh_files), file.mode))).collect();
-    let version = |(content, mode): &(Option<Content>, u32)| (content.as_ref().map(|it| it.hash.clone()), *mode);
-    let mut new: Ledger = files.iter().map(|(path, file)| (path.clone(), [version(file)].into())).collect();
+    let entry = |path, file: &ProjectFile| Entry {
+        content: Content::of(file, mesh_files),
+        mode: file.mode,
+        owner: file.owner,
+        is_forced: forced.contains(path),
+    };
+    let files: BTreeMap<_, _> = files.iter().map(|(path, file)| (path.clone(), entry(path, file))).collect();
+    let mut new: Ledger = files.iter().map(|(path, file)| (path.clone(), [file.version()].into())).collect();
     // After a crash, a file may have either version.
     let mut both = old.clone();
     new.iter().for_each(|(path, versions)| both.entry(path.clone()).or_default().extend(versions.clone()));
     if both != old {
-        write(&state, LEDGER, &serde_json::to_vec(&both)?[..], 0o600)?;
+        write(&state, LEDGER, &serde_json::to_vec(&both)?[..], 0o600, Owner::default())?;
     }
     let limit = read_limit(mesh_files);
-    let is_own = |path: &str, found: &str| both[path].iter().any(|(hash, _)| hash.as_deref() == Some(found));
+    let is_own = |path: &str, found: &str| both[path].iter().any(|Version(hash, ..)| hash.as_deref() == Some(found));
 
     // Backwards, so that a folder is empty when its turn comes.
     for path in old.keys().rev().filter(|path| *path != ".") {
         let Some((parent, name)) = parent(&root, path, false)? else { continue };
         match (find(&parent, name, limit)?, files.get(path)) {
-            (Found::File(found), None | Some((None, _))) if is_own(path, &found) => {
+            (Found::File(found), None | Some(Entry { content: None, .. })) if is_own(path, &found) => {
                 unlinkat(&parent, name, UnlinkatFlags::NoRemoveDir)?;
             }
             (Found::Folder, None) => _ = unlinkat(&parent, name, UnlinkatFlags::RemoveDir),
@@ -94,7 +123,9 @@ pub(super) fn install(
     let mut kept = Vec::new();
     for (path, file) in &files {
         let is_changed = old.get(path) != new.get(path);
-        if !place(&root, path, file, is_changed, limit, |found| is_own(path, found))? && is_changed {
+        if !place(&root, path, file, old.get(path), limit, |found| is_own(path, found))?
+            && (is_changed || file.is_forced)
+        {
             // It stays changed, so that the next deployment reports it too.
             new.insert(path.clone(), old.get(path).cloned().unwrap_or_default());
             kept.push(path.clone());
@@ -103,37 +134,53 @@ pub(super) fn install(
     if new.is_empty() {
         _ = unlinkat(&state, LEDGER, UnlinkatFlags::NoRemoveDir);
     } else if new != both {
-        write(&state, LEDGER, &serde_json::to_vec(&new)?[..], 0o600)?;
+        write(&state, LEDGER, &serde_json::to_vec(&new)?[..], 0o600, Owner::default())?;
     }
     Ok(kept)
 }
 
-/// Creates or updates one file or folder. Returns false if data is in its place.
+/// Creates or updates one file or folder, of which the agent has written the versions `old`. Returns false if data is in
+/// its place.
 fn place(
     root: &File,
     path: &str,
-    (content, mode): &(Option<Content>, u32),
-    is_changed: bool,
+    entry: &Entry,
+    old: Option<&BTreeSet<Version>>,
     limit: u64,
     is_own: impl Fn(&str) -> bool,
 ) -> io::Result<bool> {
     let Some((parent, name)) = parent(root, path, true)? else { return Ok(false) };
-    match (find(&parent, name, limit)?, content) {
-        // The project's folder is private, unless a container is to read it.
-        (Found::Folder, None) if path == "." => fchmod(root, Mode::from_bits_truncate(mode | 0o700))?,
+    let (&Entry { mode, owner, is_forced, .. }, is_changed) = (entry, old != Some(&[entry.version()].into()));
+    // An owner that a container has chosen stays.
+    let update_owner = |file: &File| {
+        let (present, earlier) = (file.metadata()?.uid(), || old.into_iter().flatten().map(|version| version.2));
+        let is_new = earlier().any(|other| other != owner) || old.is_none() && owner != Owner::default();
+        let is_ours = present == geteuid().as_raw() || earlier().any(|Owner(uid, _)| uid == present);
+        if is_new && is_ours { set_owner(file, owner) } else { Ok(()) }
+    };
+    match (find(&parent, name, limit)?, &entry.content) {
         // Databases set the permissions of their folders.
-        (Found::Folder, None) => {}
-        (Found::Nothing, None) => _ = create_folder(&parent, name, *mode)?,
-        (Found::File(found), Some(content)) if found == content.hash => {
-            if is_changed {
-                fchmod(open(&parent, name, OFlag::empty())?, Mode::from_bits_truncate(*mode))?;
+        (Found::Folder, None) => {
+            update_owner(&open(&parent, name, OFlag::O_DIRECTORY)?)?;
+            // The project's folder is private, unless a container is to read it.
+            if path == "." {
+                fchmod(root, Mode::from_bits_truncate(mode | 0o700))?;
             }
         }
-        (Found::File(found), Some(content)) if is_own(&found) => content.write(&parent, name, *mode)?,
-        (Found::Nothing, Some(content)) => content.write(&parent, name, *mode)?,
+        (Found::Nothing, None) => set_owner(&create_folder(&parent, name, mode)?, owner)?,
+        (Found::File(found), Some(content)) if found == content.hash => {
+            if is_changed {
+                let file = open(&parent, name, OFlag::empty())?;
+                update_owner(&file)?;
+                fchmod(file, Mode::from_bits_truncate(mode))?;
+            }
+        }
+        (Found::File(found), Some(content)) if is_own(&found) => content.write(&parent, name, mode, owner)?,
+        (Found::File(_) | Found::Other, Some(content)) if is_forced => content.write(&parent, name, mode, owner)?,
+        (Found::Nothing, Some(content)) => content.write(&parent, name, mode, owner)?,
         // Docker has created an empty folder for a file that was missing.
         (Found::Folder, Some(content)) if unlinkat(&parent, name, UnlinkatFlags::RemoveDir).is_ok() => {
-            content.write(&parent, name, *mode)?;
+            content.write(&parent, name, mode, owner)?;
         }
         _ => return Ok(false),
     }
@@ -177,6 +224,18 @@ fn find(folder: &File, name: &str, limit: u64) -> io::Result<Found> {
     Ok(Found::File(hex::encode(hash.finalize())))
 }
 
+/// An agent that may not give files away keeps them.
+fn set_owner(file: &File, Owner(uid, gid): Owner) -> io::Result<()> {
+    let (user, group) = (geteuid().as_raw(), nix::unistd::getegid().as_raw());
+    match fchown(file, Some(if uid == 0 { user } else { uid }), Some(if gid == 0 { group } else { gid })) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput) => {
+            tracing::warn!(uid, gid, %error, "a file of a project cannot get its owner");
+            Ok(())
+        }
+        result => result,
+    }
+}
+
 fn open(folder: &File, name: &str, flags: OFlag) -> nix::Result<File> {
     let flags = flags | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     openat(folder, name, flags, Mode::S_IRUSR | Mode::S_IWUSR).map(File::from)
@@ -191,10 +250,11 @@ fn create_folder(parent: &File, name: &str, mode: u32) -> io::Result<File> {
 }
 
 /// Replaces a file durably. After a crash it has the old or the new content.
-fn write(folder: &File, name: &str, mut content: impl Read, mode: u32) -> io::Result<()> {
+fn write(folder: &File, name: &str, mut content: impl Read, mode: u32, owner: Owner) -> io::Result<()> {
     _ = unlinkat(folder, TEMPORARY, UnlinkatFlags::NoRemoveDir);
     let mut file = open(folder, TEMPORARY, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL)?;
     io::copy(&mut content, &mut file)?;
+    set_owner(&file, owner)?;
     fchmod(&file, Mode::from_bits_truncate(mode))?;
     file.sync_all()?;
     renameat(folder, TEMPORARY, folder, name)?;
@@ -210,7 +270,7 @@ mod tests {
 
     fn install_texts([folder, state]: [&Path; 2], files: &[(&str, &str)]) -> Vec<String> {
         let file = |(path, text): &(&str, &str)| ((*path).to_owned(), ProjectFile::new(0o750, Some(text.as_bytes())));
-        install(folder, state, &files.iter().map(file).collect(), Path::new("")).unwrap()
+        install(folder, state, &files.iter().map(file).collect(), &[], Path::new("")).unwrap()
     }
 
     #[test]
@@ -241,10 +301,10 @@ mod tests {
         let file = MeshFile { sha256: hex::encode(Sha256::digest(&content)), size: content.len() as u64 };
         fs::write(mesh.path().join(file.id()), content).unwrap();
         let files = ["own", "grown"].map(|path| (path.to_owned(), ProjectFile::of_mesh(0o644, file.clone())));
-        install(folder.path(), state.path(), &files.into(), mesh.path()).unwrap();
+        install(folder.path(), state.path(), &files.into(), &[], mesh.path()).unwrap();
         // A hole, which would take an hour to read.
         File::options().write(true).open(folder.path().join("grown")).unwrap().set_len(1 << 42).unwrap();
-        install(folder.path(), state.path(), &BTreeMap::new(), mesh.path()).unwrap();
+        install(folder.path(), state.path(), &BTreeMap::new(), &[], mesh.path()).unwrap();
         assert_eq!(["own", "grown"].map(|path| folder.path().join(path).exists()), [false, true]);
     }
 

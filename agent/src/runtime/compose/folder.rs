@@ -1,10 +1,13 @@
 //! The folder of a project, and beside it what the agent knows about the project.
 //!
-//! A service may mount the folder. So the record, which has secrets and says what to run, is kept outside.
+//! A service may mount the folder. So the record, which has secrets and says what to run, is kept outside, and
+//! encrypted.
 
-use super::engine::{Container, FOLDER};
+use super::container::{Container, FOLDER};
 use super::files;
+use super::model::KeptVolumes;
 use crate::runtime::durable;
+use crate::store::Key;
 use bollard::models::RestartPolicy;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
@@ -12,6 +15,7 @@ use peat_agent_core::record::{Desired, Record};
 use peat_agent_core::spec::{Compose, ProjectFile};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::DirBuilder;
 use std::io::{self, ErrorKind};
@@ -25,7 +29,12 @@ const STATE_DIR: &str = ".state";
 /// The override file of the agent.
 const ADDITIONS_FILE: &str = ".peat-override.json";
 const RECORD_FILE: &str = "record.json";
+const KEY_FILE: &str = "record.key";
 const ENDED_FILE: &str = "ended.json";
+const VOLUMES_FILE: &str = "volumes.json";
+
+/// The fields of [`Saved`] that its file has encrypted. Earlier releases wrote them as JSON.
+const SEALED: [&str; 2] = ["record", "unfinished"];
 
 /// A project as the agent left it. Only the workload's reconciler writes it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -127,6 +136,27 @@ impl Folder {
         [&state, path].iter().any(|folder| folder.join(RECORD_FILE).exists())
     }
 
+    /// Encrypts the records that earlier releases wrote.
+    fn encrypt(&self) -> io::Result<()> {
+        let path = self.state.join(RECORD_FILE);
+        let saved: Option<Value> = std::fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        match saved.filter(|saved| SEALED.iter().any(|field| saved[field].is_object())) {
+            Some(saved) => durable::replace_now(&path, &self.seal(saved)?),
+            None => Ok(()),
+        }
+    }
+
+    /// The content of the file for the JSON of a [`Saved`].
+    fn seal(&self, mut saved: Value) -> io::Result<Vec<u8>> {
+        let key = Key::read_or_create(&self.state.join(KEY_FILE))?;
+        for field in SEALED {
+            if let Some(record) = saved.get_mut(field).filter(|record| record.is_object()) {
+                *record = key.seal(&serde_json::from_value(record.take())?)?.into();
+            }
+        }
+        Ok(serde_json::to_vec(&saved)?)
+    }
+
     /// Moves the agent's files out of the project's folder, where earlier releases kept them.
     fn upgrade(&self) -> io::Result<()> {
         if self.state.exists() || !self.path.is_dir() {
@@ -151,11 +181,34 @@ impl Folder {
     }
 
     pub(super) async fn saved(&self) -> Result<Option<Saved>, Failure> {
-        self.read(RECORD_FILE).await
+        let Some(mut saved) = self.read::<Value>(RECORD_FILE).await? else { return Ok(None) };
+        let key = Key::read(&self.state.join(KEY_FILE)).map_err(|error| self.failure(&error))?;
+        for field in SEALED {
+            if let Some(text) = saved.get_mut(field).filter(|record| record.is_string()) {
+                let record = key.as_ref().and_then(|key| key.open(text.as_str()?.as_bytes()));
+                *text = serde_json::to_value(record).unwrap_or_default();
+            }
+        }
+        Ok(serde_json::from_value(saved).ok())
     }
 
     pub(super) async fn save(&self, saved: &Saved) -> Result<(), Failure> {
-        self.write(&self.state, RECORD_FILE, serde_json::to_vec(saved)).await
+        let (folder, saved) = (self.clone(), saved.clone());
+        let sealed = tokio::task::spawn_blocking(move || folder.seal(serde_json::to_value(saved)?)).await;
+        let sealed = sealed.unwrap_or_else(|error| Err(error.into())).map_err(|error| self.failure(&error))?;
+        self.write(&self.state, RECORD_FILE, Ok(sealed)).await
+    }
+
+    pub(super) async fn kept_volumes(&self) -> Result<KeptVolumes, Failure> {
+        Ok(self.read(VOLUMES_FILE).await?.unwrap_or_default())
+    }
+
+    pub(super) async fn save_kept_volumes(&self, volumes: &KeptVolumes) -> Result<(), Failure> {
+        if volumes.is_empty() {
+            let removed = tokio::fs::remove_file(self.state.join(VOLUMES_FILE)).await;
+            return unless_missing(removed).map_err(|error| self.failure(&error));
+        }
+        self.write(&self.state, VOLUMES_FILE, serde_json::to_vec(volumes)).await
     }
 
     pub(super) async fn ended(&self) -> Result<Ended, Failure> {
@@ -189,12 +242,14 @@ impl Folder {
     pub(super) async fn install(
         &self,
         files: &BTreeMap<String, ProjectFile>,
+        forced: &[String],
         mesh_files: &Path,
     ) -> Result<Vec<String>, Failure> {
         let (Self { path, state }, files, mesh_files) = (self.clone(), files.clone(), mesh_files.to_owned());
+        let forced = forced.to_vec();
         let install = move || {
             if path.exists() && state.exists() {
-                files::install(&path, &state, &files, &mesh_files)
+                files::install(&path, &state, &files, &forced, &mesh_files)
             } else {
                 Ok(Vec::new())
             }
@@ -205,9 +260,9 @@ impl Folder {
 
     /// Removes the files of the agent, and the folder unless a service has data in it.
     pub(super) async fn remove(&self, mesh_files: &Path) -> Result<(), Failure> {
-        self.install(&BTreeMap::new(), mesh_files).await?;
+        self.install(&BTreeMap::new(), &[], mesh_files).await?;
         // Remove the record last, so that a crash leaves the workload visible and the removal is repeated.
-        let own = [ADDITIONS_FILE, ENDED_FILE, RECORD_FILE].map(|file| self.state.join(file));
+        let own = [ADDITIONS_FILE, ENDED_FILE, KEY_FILE, RECORD_FILE].map(|file| self.state.join(file));
         for file in [self.path.join(COMPOSE_FILE)].into_iter().chain(own) {
             unless_missing(tokio::fs::remove_file(file).await).map_err(|error| self.failure(&error))?;
         }
@@ -249,8 +304,9 @@ impl Folder {
 pub(super) fn upgrade(dir: &Path) {
     let names = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
     for id in names.filter_map(|name| WorkloadId::parse(name.to_str()?).ok()) {
-        if let Err(error) = Folder::new(dir, &id).upgrade() {
-            tracing::warn!(workload = %id, %error, "cannot move the record of a project out of its directory");
+        let folder = Folder::new(dir, &id);
+        if let Err(error) = folder.upgrade().and_then(|()| folder.encrypt()) {
+            tracing::warn!(workload = %id, %error, "cannot migrate the record of a project");
         }
     }
 }

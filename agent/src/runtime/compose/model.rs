@@ -3,7 +3,7 @@
 use crate::runtime::LOG_ROTATION;
 use crate::runtime::collector::BUILT_FOR;
 use peat_agent_core::failure::{Cause, Failure};
-use peat_agent_core::spec::Compose;
+use peat_agent_core::spec::{Compose, NetworkOptions};
 use peat_agent_core::yaml::{self, YamlError};
 use serde::Deserialize;
 use serde_json::json;
@@ -24,6 +24,21 @@ pub(super) struct Model {
     configs: Value,
     secrets: Value,
     volumes: Value,
+    networks: Value,
+}
+
+/// The names of anonymous volumes, by service and by their path in it.
+pub(super) type KeptVolumes = BTreeMap<String, BTreeMap<String, String>>;
+
+/// What the override file depends on besides the project.
+pub(super) struct Context<'a> {
+    pub(super) spec: &'a Compose,
+    pub(super) revision: &'a str,
+    pub(super) folder: &'a Path,
+    /// Whether Docker would keep all output.
+    pub(super) limits_logs: bool,
+    /// The volumes that have outlived an earlier removal.
+    pub(super) kept_volumes: &'a KeptVolumes,
 }
 
 #[derive(Default, Deserialize)]
@@ -34,6 +49,8 @@ pub(super) struct Service {
     pub(super) profiles: Vec<String>,
     pub(super) pull_policy: String,
     pub(super) platform: String,
+    network_mode: Option<String>,
+    networks: Value,
     logging: Value,
     restart: Value,
     deploy: Value,
@@ -67,27 +84,69 @@ impl Model {
         self.volumes[key]["name"].as_str().map_or_else(|| format!("{project}_{key}"), str::to_owned)
     }
 
-    /// The override file for a project in `folder`. `limits_logs`: whether Docker would keep all output.
-    pub(super) fn additions(&self, spec: &Compose, folder: &Path, limits_logs: bool) -> serde_json::Value {
+    /// The options of a service in the network that Docker knows by this name. None if it does not join that.
+    pub(super) fn network_options(&self, project: &str, service: &str, network: &str) -> Option<NetworkOptions> {
+        let Service { network_mode, networks, .. } = self.services.get(service)?;
+        if let Some(mode) = network_mode {
+            return (mode == network).then(NetworkOptions::default);
+        }
+        let keys =
+            networks.as_mapping().map_or_else(|| vec!["default"], |it| it.keys().filter_map(Value::as_str).collect());
+        let name =
+            |key: &str| self.networks[key]["name"].as_str().map_or_else(|| format!("{project}_{key}"), str::to_owned);
+        let options = &networks[keys.into_iter().find(|key| name(key) == network)?];
+        let aliases = options["aliases"].as_sequence().into_iter().flatten().filter_map(Value::as_str);
+        Some(NetworkOptions {
+            ipv4_address: options["ipv4_address"].as_str().and_then(|address| address.parse().ok()),
+            ipv6_address: options["ipv6_address"].as_str().and_then(|address| address.parse().ok()),
+            aliases: aliases.chain([service]).map(str::to_owned).collect(),
+        })
+    }
+
+    /// The definitions of the configs and secrets of a service.
+    fn definitions(&self, service: &Service) -> Vec<&Value> {
+        let kinds = [(&service.configs, &self.configs), (&service.secrets, &self.secrets)].into_iter();
+        kinds.flat_map(|(used, all)| used.iter().filter_map(|it| all.get(source(it)?))).collect()
+    }
+
+    /// The paths of the order's files that a service mounts.
+    fn mounted<'a>(&self, service: &Service, spec: &'a Compose, folder: &Path) -> Vec<&'a String> {
+        let definitions = self.definitions(service);
+        let paths =
+            service.volumes.iter().filter_map(source).chain(definitions.iter().filter_map(|it| it["file"].as_str()));
+        let paths: Vec<_> = paths.filter_map(|path| Path::new(path).strip_prefix(folder).ok()).collect();
+        spec.files.keys().filter(|file| paths.iter().any(|path| Path::new(file).starts_with(path))).collect()
+    }
+
+    /// Whether a service mounts a file that each revision writes again.
+    pub(super) fn is_overwritten(&self, service: &str, spec: &Compose, folder: &Path) -> bool {
+        self.services
+            .get(service)
+            .is_some_and(|it| self.mounted(it, spec, folder).iter().any(|path| spec.overwrites(path)))
+    }
+
+    /// The agent's override file.
+    pub(super) fn additions(&self, context: &Context<'_>) -> serde_json::Value {
+        let Context { spec, revision, folder, limits_logs, kept_volumes } = *context;
         let variables = spec.variables();
-        let mut services = serde_json::Map::new();
+        let (mut services, mut volumes) = (serde_json::Map::new(), serde_json::Map::new());
         for (name, service) in &self.services {
-            let definitions = [(&service.configs, &self.configs), (&service.secrets, &self.secrets)].into_iter();
-            let definitions: Vec<_> =
-                definitions.flat_map(|(used, all)| used.iter().filter_map(|it| all.get(source(it)?))).collect();
-            let paths = service
-                .volumes
-                .iter()
-                .filter_map(source)
-                .chain(definitions.iter().filter_map(|it| it["file"].as_str()));
-            let paths: Vec<_> = paths.filter_map(|path| Path::new(path).strip_prefix(folder).ok()).collect();
-            let files =
-                spec.files.iter().filter(|(file, _)| paths.iter().any(|path| Path::new(file).starts_with(path)));
+            let definitions = self.definitions(service);
+            let files = self.mounted(service, spec, folder).into_iter().map(|path| json!((path, &spec.files[path])));
             let texts = definitions.iter().filter_map(|it| {
                 it["content"].as_str().or_else(|| Some(variables.0.get(it["environment"].as_str()?)?.as_str()))
             });
-            let content: Vec<_> = files.map(|file| json!(file)).chain(texts.map(|text| json!(text))).collect();
+            let mut content: Vec<_> = files.chain(texts.map(|text| json!(text))).collect();
+            content.extend(self.is_overwritten(name, spec, folder).then(|| json!(revision)));
             let mut added = json!({});
+            let kept =
+                kept_volumes.get(name).into_iter().flatten().filter(|(path, _)| service.source_at(path).is_none());
+            let kept: Vec<_> = kept.collect();
+            if !kept.is_empty() {
+                added["volumes"] =
+                    kept.iter().map(|(path, volume)| format!("{volume}:{}", path.replace('$', "$$"))).collect();
+                volumes.extend(kept.iter().map(|(_, volume)| ((*volume).clone(), json!({ "external": true }))));
+            }
             if !content.is_empty() {
                 added["labels"] = json!({ CONTENT: hash(&json!(content)) });
             }
@@ -106,7 +165,7 @@ impl Model {
             }
             services.insert(name.clone(), added);
         }
-        json!({ "services": services })
+        json!({ "services": services, "volumes": volumes })
     }
 }
 

@@ -1,5 +1,6 @@
 //! Runs the user's compose program: `docker compose`, a plugin of Docker, or `docker-compose`, its version 1.
 
+use crate::runtime::client::cause_by_text;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use peat_agent_core::failure::{Cause, Failure};
@@ -50,7 +51,7 @@ const BUILD_ERRORS: [&str; 2] = ["failed to solve", "returned a non-zero code"];
 pub(super) struct Task {
     args: &'static [&'static str],
     timeout: Duration,
-    /// The cause if the program ends with an error that [`cause`] does not know.
+    /// The cause if the program ends with an error that [`cause_by_text`] does not know.
     cause: Cause,
 }
 
@@ -197,10 +198,9 @@ async fn execute(mut command: Command, task: &Task, env: &BTreeMap<String, Strin
     let message = last_lines(&String::from_utf8_lossy(&messages), env);
     // Without an exit code it was killed, which says nothing about the project.
     let unknown = if status.code().is_some() { task.cause } else { Cause::Internal };
-    Err(failed(
-        cause(&message).unwrap_or(unknown),
-        if message.is_empty() { "failed without a message" } else { &message },
-    ))
+    // Compose has the same exit code for all causes. A file that it refuses may have any words.
+    let known = cause_by_text(&message).filter(|_| task.args != CONFIG.args);
+    Err(failed(known.unwrap_or(unknown), if message.is_empty() { "failed without a message" } else { &message }))
 }
 
 /// Kills the program with all that it has started, unless it has ended.
@@ -254,17 +254,6 @@ fn last_lines(messages: &str, env: &BTreeMap<String, String>) -> String {
     let messages = secrets::redact(messages, env);
     let lines: Vec<_> = messages.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
     lines[lines.len().saturating_sub(MESSAGE_LINES)..].join("\n")
-}
-
-/// The cause by the words of the message. Compose has the same exit code for all of them.
-fn cause(message: &str) -> Option<Cause> {
-    const CAUSES: [(&str, Cause); 4] = [
-        ("port is already allocated", Cause::PortInUse),
-        ("address already in use", Cause::PortInUse),
-        ("is already in use by container", Cause::Conflict),
-        ("no space left on device", Cause::NoSpace),
-    ];
-    CAUSES.iter().find(|(words, _)| message.contains(words)).map(|(_, cause)| *cause)
 }
 
 #[cfg(test)]
@@ -372,8 +361,8 @@ mod tests {
             ),
             ("failed to register layer: write /bin/a: no space left on device", Cause::NoSpace),
         ] {
-            assert_eq!(cause(message), Some(expected), "{message}");
+            assert_eq!(cause_by_text(message), Some(expected), "{message}");
         }
-        assert_eq!(cause("Unsupported config option for services.a: 'report'"), None);
+        assert_eq!(cause_by_text("Unsupported config option for services.a: 'report'"), None);
     }
 }

@@ -1,30 +1,30 @@
 //! One project: compose changes it, and the API of Docker tells its state.
 
-use super::engine::{Container, Engine, PROJECT, State};
+use super::container::{self, Container, PROJECT, State};
 use super::folder::{Ended, Folder, Saved, Service};
-use super::model::Model;
+use super::model::{Context, KeptVolumes, Model};
 use super::program::{BUILD, CONFIG, CREATE, ComposeFile, DOWN, Program, RECREATE, REPAIR, REPLACE, STOP, Task, UP};
+use super::startup::Startup;
 use super::state::{self, Known};
 use super::{spec, takeover};
 use crate::clock::now;
+use crate::runtime::anonymous_volumes;
+use crate::runtime::client::{Client, Filters, filters};
 use crate::runtime::collector::BUILT_FOR;
-use crate::runtime::has_lost_network;
-use crate::runtime::trial::{self, Verdict};
 use bollard::models::{RestartPolicy, RestartPolicyNameEnum};
 use futures::future::try_join_all;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::instance::Instance;
-use peat_agent_core::record::{Desired, Record};
+use peat_agent_core::record::{Data, Desired, Record};
 use peat_agent_core::secrets;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 /// The project of a workload.
 #[derive(Debug, Clone)]
 pub(super) struct Project<'a> {
-    pub(super) engine: &'a Engine,
+    pub(super) client: &'a Client,
     pub(super) program: &'a Program,
     /// The id of this agent.
     pub(super) node: &'a str,
@@ -48,7 +48,10 @@ impl Project<'_> {
             None if containers.is_empty() => return Ok(None),
             saved => saved.unwrap_or_default(),
         };
-        self.engine.complete(&mut containers).await?;
+        // A list shows that a container has been up for about an hour, and no more exactly.
+        let stable = saved.latest().map_or(0, |record| record.intent.spec.stability().stable_seconds);
+        let inspects_all = self.trial.as_secs().max(stable.into()) > 30 * 60;
+        container::complete(self.client, &mut containers, inspects_all).await?;
         let mut instance = state::instance(&saved, &self.folder.ended().await?, &containers, run_id);
         instance.trial.length = self.trial;
         Ok(Some(instance))
@@ -56,7 +59,7 @@ impl Project<'_> {
 
     /// As [`Self::instance`]. Also records why containers have ended.
     pub(super) async fn observe(&self) -> Result<Option<Instance>, Failure> {
-        let (containers, run_id) = tokio::try_join!(self.containers(), self.engine.run_id())?;
+        let (containers, run_id) = tokio::try_join!(self.containers(), self.client.run_id())?;
         let is_settled = |saved: &Saved| saved.node == self.node && saved.unfinished.is_none() && !saved.is_stopped();
         if let Some(saved) = self.folder.saved().await?.filter(is_settled) {
             self.record_ends(&saved, &containers, &run_id).await?;
@@ -70,7 +73,7 @@ impl Project<'_> {
         let mut ended = Ended { run_id: run_id.to_owned(), jobs: before.jobs.clone(), ..Ended::default() };
         for container in containers.iter().filter(|container| container.state.has_ended()) {
             let is_own_end = before.containers.contains(&container.id)
-                || before.has(container, run_id) && !self.engine.was_killed(&container.id).await?;
+                || before.has(container, run_id) && !container.was_killed(self.client).await?;
             if is_own_end { &mut ended.containers } else { &mut ended.stopped }.insert(container.id.clone());
         }
         let known = Known { saved, ended: &ended, run_id };
@@ -131,7 +134,7 @@ impl Project<'_> {
         // A pull or a build may have moved the tags.
         let images = before.services.values().filter_map(|service| service.image.as_ref());
         for (name, id) in images.filter(|(name, _)| !name.contains("sha256:")) {
-            self.engine.tag(id, name).await?;
+            self.client.tag(id, name).await?;
         }
         let mut old = old.clone();
         old.intent.desired = desired;
@@ -147,7 +150,7 @@ impl Project<'_> {
             return self.roll_back(&saved, old, Desired::Running).await;
         }
         let record = saved.latest()?.clone();
-        let (file, ..) = self.install(&record).await?;
+        let (file, ..) = self.install(&record, &[]).await?;
         if saved.is_stopped() {
             self.restore_restarts(&saved).await?;
             // All that has ended counts as stopped.
@@ -160,19 +163,19 @@ impl Project<'_> {
         self.repair(&saved, &file).await?;
         // The repair itself may have started a container whose network others share.
         let mut containers = self.containers().await?;
-        self.engine.complete(&mut containers).await?;
+        container::complete(self.client, &mut containers, false).await?;
         if containers.iter().any(|container| container.is_cut_off) { self.repair(&saved, &file).await } else { Ok(()) }
     }
 
     async fn repair(&self, saved: &Saved, file: &ComposeFile<'_>) -> Result<(), Failure> {
-        let (mut containers, run_id) = tokio::try_join!(self.containers(), self.engine.run_id())?;
-        self.engine.complete(&mut containers).await?;
+        let (mut containers, run_id) = tokio::try_join!(self.containers(), self.client.run_id())?;
+        container::complete(self.client, &mut containers, false).await?;
         let mut ended = self.record_ends(saved, &containers, &run_id).await?;
         let runs_once = |container: &Container| saved.services.get(&container.service).is_some_and(|it| it.runs_once);
         for container in
             containers.iter_mut().filter(|it| it.is_cut_off || it.state == State::Unhealthy && !runs_once(it))
         {
-            self.engine.stop(&container.id).await?;
+            container.stop(self.client).await?;
             container.state = State::Created;
         }
         let known = Known { saved, ended: &ended, run_id: &run_id };
@@ -191,21 +194,56 @@ impl Project<'_> {
     /// Runs a form of `up`. Docker never starts a container whose network is gone, so such containers are replaced.
     async fn up(&self, task: &Task, file: &ComposeFile<'_>, services: &[&str]) -> Result<(), Failure> {
         match self.run(task, file, services).await {
-            Err(failure) if has_lost_network(&failure.message) || failure.message.contains("No such container") => {
-                self.run(&RECREATE, file, services).await.map(drop)
-            }
+            Err(failure) if failure.cause == Cause::Drift => self.run(&RECREATE, file, services).await.map(drop),
             result => result.map(drop),
         }
     }
 
-    /// Writes the files of a record and the agent's override. Also returns the files that were kept.
-    async fn install<'a>(&'a self, record: &'a Record) -> Result<(ComposeFile<'a>, Model, Vec<String>), Failure> {
+    /// Writes the files of a record and the agent's override. Also returns the files that were kept, which are never
+    /// those in `forced`.
+    async fn install<'a>(
+        &'a self,
+        record: &'a Record,
+        forced: &[String],
+    ) -> Result<(ComposeFile<'a>, Model, Vec<String>), Failure> {
         let mut file = self.file(record).await?;
-        let kept = self.folder.install(&file.spec.files, &self.mesh_files).await?;
+        let kept = self.folder.install(&file.spec.files, forced, &self.mesh_files).await?;
         let model = Model::parse(&self.run(&CONFIG, &file, &[]).await?)?.with_images(file.spec);
-        let additions = model.additions(file.spec, file.folder, self.engine.keeps_all_output().await?);
+        let additions = model.additions(&Context {
+            spec: file.spec,
+            revision: &format!("{} {}", record.hash, record.intent.revision),
+            folder: file.folder,
+            limits_logs: container::keeps_all_output(self.client).await?,
+            kept_volumes: &self.kept_volumes().await?,
+        });
         file.paths.push(self.folder.save_additions(&additions).await?);
         Ok((file, model, kept))
+    }
+
+    /// The anonymous volumes that a removal has kept, as far as Docker still has them.
+    async fn kept_volumes(&self) -> Result<KeptVolumes, Failure> {
+        let mut kept = self.folder.kept_volumes().await?;
+        if !kept.is_empty() {
+            let present = self.client.volumes(filters(kept.values().flatten().map(|(_, name)| ("name", name)))).await?;
+            kept.values_mut().for_each(|own| own.retain(|_, name| present.iter().any(|volume| volume.name == *name)));
+        }
+        Ok(kept)
+    }
+
+    /// Remembers the anonymous volumes of the services, which compose would not find again without their containers.
+    /// Replicas cannot share one.
+    async fn keep_volumes(&self, containers: &[Container]) -> Result<(), Failure> {
+        let mut kept = self.folder.kept_volumes().await?;
+        let services: Vec<_> = containers.iter().filter(|container| !container.is_one_off).collect();
+        for container in
+            services.iter().filter(|it| services.iter().filter(|other| other.service == it.service).count() == 1)
+        {
+            let volumes = anonymous_volumes(&self.client.inspect(&container.id).await?.unwrap_or_default());
+            if !volumes.is_empty() {
+                kept.entry(container.service.clone()).or_default().extend(volumes);
+            }
+        }
+        self.folder.save_kept_volumes(&kept).await
     }
 
     /// Stops all containers.
@@ -217,12 +255,17 @@ impl Project<'_> {
     }
 
     /// Removes all but the volumes.
-    pub(super) async fn remove(&self) -> Result<(), Failure> {
+    pub(super) async fn remove(&self, data: Data) -> Result<(), Failure> {
         let saved = self.folder.saved().await?;
         if saved.as_ref().is_some_and(|saved| saved.node != self.node) {
             return Ok(());
         }
-        let mut names = names(&self.containers().await?);
+        let containers = self.containers().await?;
+        match data {
+            Data::Keep => self.keep_volumes(&containers).await?,
+            Data::ByPolicy => self.folder.save_kept_volumes(&KeptVolumes::new()).await?,
+        }
+        let mut names = names(&containers);
         if let Some(record) = saved.as_ref().and_then(|saved| saved.latest().ok()) {
             let file = self.file(record).await?;
             names.insert(file.name.clone());
@@ -241,7 +284,7 @@ impl Project<'_> {
     }
 
     async fn containers(&self) -> Result<Vec<Container>, Failure> {
-        self.engine.containers(&self.folder.label()).await
+        container::list(self.client, &self.folder.label()).await
     }
 
     /// The name of the project. One that has containers or volumes under its default name keeps that.
@@ -249,8 +292,8 @@ impl Project<'_> {
         let spec = spec(record)?;
         let Some(name) = spec.name_in_files(&record.id) else { return Ok(spec.project.clone()) };
         let used = names(&self.containers().await?);
-        let keeps_default =
-            used.contains(&spec.project) || !used.contains(&name) && self.engine.has_volumes(&spec.project).await?;
+        let keeps_default = used.contains(&spec.project)
+            || !used.contains(&name) && !self.client.volumes(of_project(&spec.project)).await?.is_empty();
         Ok(if keeps_default { spec.project.clone() } else { name })
     }
 
@@ -281,7 +324,7 @@ impl Project<'_> {
 
     /// The containers of a project with this name in another folder. Those of `run` and of hooks belong to no service.
     async fn foreign(&self, name: &str) -> Result<Vec<Container>, Failure> {
-        let mut containers = self.engine.containers(&format!("{PROJECT}={name}")).await?;
+        let mut containers = container::list(self.client, &format!("{PROJECT}={name}")).await?;
         containers.retain(|container| Path::new(&container.folder) != self.folder.path() && !container.is_one_off);
         Ok(containers)
     }
@@ -289,16 +332,21 @@ impl Project<'_> {
     /// Creates or replaces the containers to match the record. `before` is the current project.
     async fn bring_up(&self, before: &Saved, record: &Record) -> Result<(), Failure> {
         let is_stopped = record.intent.desired == Desired::Stopped;
-        let run_id = self.engine.run_id().await?;
+        let run_id = self.client.run_id().await?;
         if before.is_stopped() {
             self.restore_restarts(before).await?;
         }
         let mut saved = Saved { unfinished: Some(record.for_instance()), ..before.clone() };
         self.folder.save(&saved).await?;
 
-        let (file, model, kept_files) = self.install(record).await?;
+        let is_new = |old: &Record| old.hash != record.hash || old.intent.revision != record.intent.revision;
+        let mut forced: Vec<_> = spec(record)?.files.keys().cloned().collect();
+        forced.retain(|path| {
+            before.record.as_ref().is_none_or(is_new) && spec(record).is_ok_and(|it| it.overwrites(path))
+        });
+        let (file, model, kept_files) = self.install(record, &forced).await?;
         saved.kept_files = kept_files;
-        takeover::check(self.engine, &self.taken_over, &model, &file).await?;
+        takeover::check(self.client, &self.taken_over, &model, &file).await?;
         let outdated = self.outdated_builds(before, record, &model).await?;
         if !outdated.is_empty() {
             self.run(&BUILD, &file, &outdated).await?;
@@ -308,23 +356,34 @@ impl Project<'_> {
         }
 
         // Containers under an earlier project name still hold the ports.
-        let old = self.containers().await?;
+        let mut old = self.containers().await?;
+        container::complete(self.client, &mut old, false).await?;
         let mut names = names(&old);
         names.remove(&file.name);
         self.remove_containers(&names).await?;
         if !self.taken_over.is_empty() {
             self.run(&REPLACE, &file, &[]).await?;
         }
-        if let Err(failure) = self.up(if is_stopped { &CREATE } else { &UP }, &file, &[]).await {
-            // Another attempt would repeat the job that others wait for.
-            let runs_once = |job: &Container| model.services.get(&job.service).is_some_and(|it| it.runs_once());
-            let containers = self.containers().await?;
-            let has_failed_job = containers.iter().any(|it| matches!(it.state, State::Failed(_)) && runs_once(it));
-            return Err(Failure { is_final: has_failed_job && failure.cause == Cause::Internal, ..failure });
+        if !forced.is_empty() {
+            // A program may write its configuration when it stops.
+            let writers = old.iter().filter(|it| model.is_overwritten(&it.service, file.spec, file.folder));
+            try_join_all(writers.map(|container| container.stop(self.client))).await?;
+            self.folder.install(&file.spec.files, &forced, &self.mesh_files).await?;
         }
-        if before.record.as_ref().is_some_and(|old| is_update(old, record)) && !is_stopped {
+        if is_stopped {
+            self.up(&CREATE, &file, &[]).await?;
+        } else {
             // The containers of an interrupted attempt have not passed either.
-            self.check(if before.unfinished.is_some() { &[] } else { &old }, &old).await?;
+            let old = if before.unfinished.is_some() { &[][..] } else { &old };
+            let startup = Startup {
+                client: self.client,
+                label: self.folder.label(),
+                model: &model,
+                times: file.spec.stability,
+                default_time: self.trial,
+                old: before.record.as_ref().is_some_and(|old| is_update(old, record)).then_some(old),
+            };
+            startup.run(|| self.up(&UP, &file, &[])).await?;
         }
 
         saved.services = self.services(&model, &file).await?;
@@ -348,7 +407,9 @@ impl Project<'_> {
             _ if built.is_empty() => false,
             Some(old) => is_update(old, record) || before.unfinished.as_ref().is_some_and(|it| it.hash != record.hash),
             // Other images were loaded or pulled, and the machine may be unable to build them.
-            None => self.engine.has_image_with(&format!("{BUILT_FOR}={}", folder.display())).await?,
+            None => {
+                !self.client.images(filters([("label", format!("{BUILT_FOR}={}", folder.display()))])).await?.is_empty()
+            }
         };
         built.retain(|(name, service)| {
             let (known, hash) = (before.services.get(*name), service.build_hash(spec, folder));
@@ -368,54 +429,20 @@ impl Project<'_> {
             let is_id = |prefix: &str| prefix.len() == 12 && prefix.bytes().all(|byte| byte.is_ascii_hexdigit());
             match container.name.split_once('_').filter(|(prefix, _)| is_id(prefix)) {
                 Some((_, name)) if containers.iter().any(|other| other.name == name) => {
-                    self.engine.remove_container(&container.id).await?
+                    container.remove(self.client).await?
                 }
-                Some((_, name)) => self.engine.rename(&container.id, name).await?,
+                Some((_, name)) => self.client.rename(&container.id, name).await?,
                 None => {}
             }
         }
         Ok(())
     }
 
-    /// Waits for the end of the trial of all containers but those that have `passed` one. `old`: those before the update.
-    async fn check(&self, passed: &[Container], old: &[Container]) -> Result<(), Failure> {
-        let is_among =
-            |others: &[Container], container: &Container| others.iter().any(|other| other.id == container.id);
-        let mut open = self.containers().await?;
-        open.retain(|container| !container.is_one_off && !is_among(passed, container));
-        let (start, mut restarts) = (Instant::now(), BTreeMap::new());
-        loop {
-            let (elapsed, mut has_passed) = (start.elapsed(), true);
-            for container in &open {
-                let inspected = self.engine.inspect(&container.id).await?;
-                let earlier = inspected.restart_count.filter(|_| is_among(old, container)).unwrap_or_default();
-                match trial::judge(
-                    &inspected,
-                    true,
-                    *restarts.entry(&container.id).or_insert(earlier),
-                    elapsed,
-                    self.trial,
-                ) {
-                    Verdict::Passed => {}
-                    Verdict::Open => has_passed = false,
-                    Verdict::Failed(reason) => {
-                        let reason = trial::explain(&self.engine.client()?, &container.id, reason).await;
-                        return Err(Failure::new(Cause::Crashed, format!("service {} {reason}", container.service)));
-                    }
-                }
-            }
-            if has_passed {
-                return Ok(());
-            }
-            sleep(trial::INTERVAL).await;
-        }
-    }
-
     /// The services that have containers.
     async fn services(&self, model: &Model, file: &ComposeFile<'_>) -> Result<BTreeMap<String, Service>, Failure> {
         let mut services: BTreeMap<String, Service> = BTreeMap::new();
         for container in self.containers().await?.into_iter().filter(|container| !container.is_one_off) {
-            let inspected = self.engine.inspect(&container.id).await?;
+            let inspected = self.client.inspect(&container.id).await?.unwrap_or_default();
             let declared = model.services.get(&container.service);
             let service = services.entry(container.service).or_default();
             *service = Service {
@@ -434,7 +461,7 @@ impl Project<'_> {
         let containers = self.containers().await?;
         for (container, _) in revived(saved, &containers) {
             let none = RestartPolicy { name: Some(RestartPolicyNameEnum::NO), maximum_retry_count: None };
-            self.engine.set_restart_policy(&container.id, none).await?;
+            self.client.set_restart_policy(&container.id, &none).await?;
         }
         let is_up = containers.iter().any(|container| container.state.is_up());
         if is_up { self.run(&STOP, file, &[]).await.map(drop) } else { Ok(()) }
@@ -442,7 +469,7 @@ impl Project<'_> {
 
     async fn restore_restarts(&self, saved: &Saved) -> Result<(), Failure> {
         for (container, policy) in revived(saved, &self.containers().await?) {
-            self.engine.set_restart_policy(&container.id, policy.clone()).await?;
+            self.client.set_restart_policy(&container.id, policy).await?;
         }
         Ok(())
     }
@@ -451,14 +478,16 @@ impl Project<'_> {
     async fn remove_containers(&self, names: &BTreeSet<String>) -> Result<(), Failure> {
         let containers = self.containers().await?;
         let containers = containers.iter().filter(|container| names.contains(&container.project));
-        try_join_all(containers.map(|container| self.engine.remove_container(&container.id))).await?;
+        try_join_all(containers.map(|container| container.remove(self.client))).await?;
         for name in names {
             match self.check_name(name).await {
                 // The networks belong to the other owner too.
                 Err(Failure { cause: Cause::Conflict, .. }) => {}
                 result => {
                     result?;
-                    self.engine.remove_networks(name).await?;
+                    for network in self.client.networks(of_project(name)).await? {
+                        self.client.remove_network(&network.id.unwrap_or_default()).await?;
+                    }
                 }
             }
         }
@@ -476,6 +505,11 @@ fn revived<'a>(
     with_policies.filter(|(_, policy)| {
         matches!(policy.name, Some(RestartPolicyNameEnum::ALWAYS | RestartPolicyNameEnum::ON_FAILURE))
     })
+}
+
+/// A filter for what compose has created for a project.
+fn of_project(name: &str) -> Filters {
+    filters([("label", format!("{PROJECT}={name}"))])
 }
 
 fn names(containers: &[Container]) -> BTreeSet<String> {

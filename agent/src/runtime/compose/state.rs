@@ -1,6 +1,6 @@
 //! The state of a project, from its containers and what the agent knows about it.
 
-use super::engine::{Container, State};
+use super::container::{Container, State};
 use super::folder::{Ended, Saved, Service};
 use bollard::models::RestartPolicyNameEnum;
 use peat_agent_core::instance::{FAILED_JOB, Instance, InstanceState, KEPT_FILES, Trial};

@@ -1,10 +1,11 @@
 //! Decides whether a workload may replace the containers of a project in another folder, and whether all data stays.
 
-use super::engine::{Container, Engine};
+use super::container::Container;
 use super::folder::Folder;
 use super::model::Model;
 use super::program::ComposeFile;
-use crate::runtime::is_anonymous;
+use crate::runtime::client::Client;
+use crate::runtime::{endpoints, is_anonymous};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::spec::Compose;
@@ -20,9 +21,9 @@ pub(super) fn is_allowed(id: &WorkloadId, spec: &Compose, container: &Container)
     (spec.take_over || folder == Path::new(PERSYS_DIR).join(id.as_str())) && !Folder::is_of_an_agent(folder)
 }
 
-/// Fails unless the project has the service of each old container, with all that this container can write to.
+/// Fails unless the project has the service of each old container, with its networks and all that it can write to.
 pub(super) async fn check(
-    engine: &Engine,
+    client: &Client,
     old: &[Container],
     model: &Model,
     file: &ComposeFile<'_>,
@@ -34,7 +35,15 @@ pub(super) async fn check(
     for Container { id, service: name, .. } in old {
         let service =
             model.services.get(name).ok_or_else(|| refusal(format!("its service {name} would be removed")))?;
-        for mount in engine.inspect(id).await?.mounts.into_iter().flatten().filter(|mount| mount.rw != Some(false)) {
+        let inspected = client.inspect(id).await?.unwrap_or_default();
+        let lost = endpoints::lost(&inspected, |network| model.network_options(&file.name, name, network));
+        if !lost.is_empty() {
+            return Err(refusal(format!(
+                "its service {name} has {}: write that into the compose file",
+                lost.join(", ")
+            )));
+        }
+        for mount in inspected.mounts.into_iter().flatten().filter(|mount| mount.rw != Some(false)) {
             let [volume, folder, path] = [mount.name, mount.source, mount.destination].map(Option::unwrap_or_default);
             let (is_kept, source) = match (mount.typ.as_deref(), service.source_at(&path)) {
                 (Some("volume"), Some(key)) => (model.volume_name(&file.name, key) == volume, &volume),

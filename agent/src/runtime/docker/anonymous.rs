@@ -1,7 +1,7 @@
 //! Remembers the anonymous volumes of each workload. Docker forgets whose they are when the container is removed.
 
-use super::client::Client;
-use crate::runtime::{durable, is_anonymous};
+use crate::runtime::client::Client;
+use crate::runtime::{anonymous_volumes, durable};
 use bollard::models::ContainerInspectResponse;
 use peat_agent_core::failure::Failure;
 use peat_agent_core::id::WorkloadId;
@@ -10,13 +10,6 @@ use std::path::PathBuf;
 
 /// The random names of volumes, by their paths in the container.
 type Names = BTreeMap<String, String>;
-
-/// The anonymous volumes of a container.
-pub(super) fn of(container: &ContainerInspectResponse) -> Names {
-    let volumes = container.mounts.iter().flatten().filter(|mount| mount.typ.as_deref() == Some("volume"));
-    let volumes = volumes.filter_map(|mount| mount.destination.clone().zip(mount.name.clone()));
-    volumes.filter(|(_, name)| is_anonymous(name)).collect()
-}
 
 /// A folder with a file for each workload that has any.
 #[derive(Debug)]
@@ -31,7 +24,7 @@ impl AnonymousVolumes {
     /// Adds those of a new container.
     pub(super) async fn add(&self, id: &WorkloadId, container: &ContainerInspectResponse) -> Result<(), Failure> {
         let known = self.load(id).await;
-        let all: Names = known.clone().into_iter().chain(of(container)).collect();
+        let all: Names = known.clone().into_iter().chain(anonymous_volumes(container)).collect();
         if all == known {
             return Ok(());
         }

@@ -1,9 +1,43 @@
 //! The containers of one workload, which differ in their names.
 
-use super::client::{Client, Container};
+use super::labels;
+use crate::runtime::client::{Client, name_of};
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
 use peat_agent_core::failure::Failure;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::Instance;
+
+/// A container of this agent, as Docker lists it.
+#[derive(Debug, Clone)]
+pub(super) struct Container {
+    pub(super) id: String,
+    pub(super) name: String,
+    pub(super) workload: WorkloadId,
+    pub(super) state: ContainerSummaryStateEnum,
+    /// Such as `Up 5 minutes (healthy)`. It changes with every start, exit and change of health.
+    pub(super) status: String,
+}
+
+impl Container {
+    /// The containers of one workload or of all, also those that do not run.
+    pub(super) async fn list(client: &Client, node: &str, workload: Option<&WorkloadId>) -> Result<Vec<Self>, Failure> {
+        Ok(client.containers(labels::own(node, workload)).await?.into_iter().filter_map(Self::new).collect())
+    }
+
+    /// Returns `None` if its label is not a valid workload id.
+    fn new(summary: ContainerSummary) -> Option<Self> {
+        let workload = WorkloadId::parse(summary.labels.as_ref()?.get(labels::WORKLOAD)?).ok()?;
+        let name = name_of(&summary);
+        let (state, status) = (summary.state?, summary.status.unwrap_or_default());
+        Some(Self { id: summary.id?, name, workload, state, status })
+    }
+
+    /// Whether it has processes.
+    pub(super) const fn is_running(&self) -> bool {
+        use ContainerSummaryStateEnum::{PAUSED, RESTARTING, RUNNING, STOPPING};
+        matches!(self.state, RUNNING | PAUSED | RESTARTING | STOPPING)
+    }
+}
 
 /// The containers of a workload. There is more than one only during an update, and after one that was interrupted.
 #[derive(Debug, Default)]
@@ -28,9 +62,9 @@ pub(super) fn next_name(id: &WorkloadId) -> String {
 
 impl Containers {
     /// Finds the containers of a workload.
-    pub(super) async fn find(client: &Client, id: &WorkloadId) -> Result<Self, Failure> {
+    pub(super) async fn find(client: &Client, node: &str, id: &WorkloadId) -> Result<Self, Failure> {
         let mut found = Self::default();
-        client.containers(Some(id)).await?.into_iter().for_each(|container| found.add(container));
+        Container::list(client, node, Some(id)).await?.into_iter().for_each(|container| found.add(container));
         Ok(found)
     }
 
@@ -76,7 +110,7 @@ impl Containers {
 mod tests {
     use super::*;
     use crate::runtime::docker::instance::instance;
-    use bollard::models::{ContainerInspectResponse, ContainerSummaryStateEnum};
+    use bollard::models::ContainerInspectResponse;
 
     fn found(names: &[&str]) -> Containers {
         let mut found = Containers::default();

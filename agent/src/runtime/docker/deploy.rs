@@ -10,20 +10,22 @@
 //! After an interruption the names show how far the update got, and the next call resumes there. A container
 //! that is taken over is replaced in the same way.
 
-use super::anonymous::{self, AnonymousVolumes};
-use super::client::{Client, Container, Volumes};
-use super::containers::{Containers, next_name, previous_name};
+use super::anonymous::AnonymousVolumes;
+use super::containers::{Container, Containers, next_name, previous_name};
 use super::files::Files;
-use super::lifecycle::{start, stop};
+use super::lifecycle::{rename, start, stop};
 use super::networks::Networks;
 use super::{Nfs, instance, labels, settings, takeover, volumes};
-use crate::runtime::trial::{self, Verdict};
+use crate::runtime::client::{Client, Volumes};
+use crate::runtime::trial::{self, Missed, Subject};
+use crate::runtime::{anonymous_volumes, durable, endpoints};
 use bollard::models::{ContainerCreateBody, ContainerSummaryStateEnum as State};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::instance::InstanceState;
 use peat_agent_core::record::{Desired, Record};
 use peat_agent_core::secrets;
 use peat_agent_core::spec::{Container as Spec, Restart};
+use peat_agent_core::status::stability::Rule;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -33,6 +35,8 @@ const LATE_CREATION: Duration = Duration::from_secs(10);
 /// A container to be created or replaced.
 pub(super) struct Deployment<'a> {
     pub(super) client: &'a Client,
+    /// The id of this agent.
+    pub(super) node: &'a str,
     pub(super) nfs: Option<&'a Nfs>,
     pub(super) files: &'a Files,
     pub(super) anonymous: &'a AnonymousVolumes,
@@ -47,7 +51,8 @@ impl Deployment<'_> {
     /// Brings the containers of the workload to what its record says.
     pub(super) async fn run(&self) -> Result<(), Failure> {
         let id = self.record.id.as_str();
-        let Containers { mut current, mut previous, next } = Containers::find(self.client, &self.record.id).await?;
+        let Containers { mut current, mut previous, next } =
+            Containers::find(self.client, self.node, &self.record.id).await?;
         for (place, name) in [(&mut current, id), (&mut previous, &previous_name(&self.record.id))] {
             if place.is_none() {
                 *place = takeover::find(self.client, &self.record.id, self.spec, name).await?;
@@ -115,7 +120,7 @@ impl Deployment<'_> {
     }
 
     async fn set_name(&self, container: &Container, name: &str) -> Result<(), Failure> {
-        if container.name == name { Ok(()) } else { self.client.rename(&container.id, name).await }
+        if container.name == name { Ok(()) } else { rename(self.client, &container.id, name).await }
     }
 
     /// Creates a container that is ready to start, and returns its id.
@@ -130,18 +135,19 @@ impl Deployment<'_> {
             return Err(takeover::refusal("a stopped workload has no trial: start it, or use `docker stop` first"));
         }
         let folders = foreign.map(|old| takeover::check(self.spec, old)).transpose()?.unwrap_or_default();
-        volumes::create(self.client, self.nfs, self.record, self.spec, &folders).await?;
+        volumes::create(self.client, self.node, self.nfs, self.record, self.spec, &folders).await?;
         // The new container inherits the anonymous volumes of the old one, also if that was removed.
         let kept = match &old {
-            Some(old) => anonymous::of(old),
+            Some(old) => anonymous_volumes(old),
             None => self.anonymous.load(&self.record.id).await,
         };
         let kept = kept.iter().filter(|(path, _)| !self.spec.mounts_at(path));
         let kept = kept.map(|(path, name)| format!("{name}:{path}")).collect();
-        let mut body = settings::create_body(self.record, self.spec, &self.client.node_id, kept);
+        let mut body = settings::create_body(self.record, self.spec, self.node, kept);
         body.labels
             .get_or_insert_default()
             .extend(foreign.and_then(|old| Some((labels::REPLACES.to_owned(), old.id.clone()?))));
+        labels::add_record(&mut body, self.record).map_err(|error| durable::failure("encrypt the record", &error))?;
         self.files.add(&self.record.id, &self.spec.options, &mut body).await?;
         if self.client.is_podman().await? {
             body.labels.get_or_insert_default().insert(labels::FIXED_RESTART.to_owned(), true.to_string());
@@ -149,11 +155,12 @@ impl Deployment<'_> {
             // Docker must not start the container on its own, as it would after a restart of the daemon.
             body.host_config.get_or_insert_default().restart_policy = Some(settings::restart_policy(Restart::No));
         }
-        let _networks = self.networks.ensure(self.client, &self.record.id, &self.spec.networks).await?;
+        let _networks = self.networks.ensure(self.client, self.node, &self.record.id, self.spec).await?;
         let new = self.create_next(body).await?;
         self.anonymous.add(&self.record.id, &self.client.inspect(&new).await?.unwrap_or_default()).await?;
         for network in self.spec.networks.iter().skip(1) {
-            self.client.connect_to_network(&new, network).await?;
+            let endpoint = self.spec.options.network_options.get(network).map(endpoints::settings);
+            self.client.connect_to_network(&new, network, endpoint).await?;
         }
         Ok(new)
     }
@@ -164,7 +171,7 @@ impl Deployment<'_> {
         loop {
             match self.client.create(&name, body.clone()).await {
                 Err(failure) if failure.cause == Cause::Conflict && Instant::now() < end => {
-                    if let Some(late) = Containers::find(self.client, &self.record.id).await?.next {
+                    if let Some(late) = Containers::find(self.client, self.node, &self.record.id).await?.next {
                         self.client.remove(&late.id, Volumes::Remove).await?;
                     } else if self.client.inspect(&name).await?.is_some() {
                         return Err(failure);
@@ -216,25 +223,21 @@ impl Deployment<'_> {
         stop(self.client, new).await?;
         self.client.remove(new, Volumes::Remove).await?;
         start(self.client, previous).await?;
-        self.client.rename(previous, self.record.id.as_str()).await
+        rename(self.client, previous, self.record.id.as_str()).await
     }
 
     /// Waits for the end of the trial of a container that was just started.
     async fn check(&self, id: &str) -> Result<(), Failure> {
-        let start = Instant::now();
-        let (reason, inspected) = loop {
-            let elapsed = start.elapsed();
-            let inspected = self.client.inspect(id).await?.unwrap_or_default();
-            match trial::judge(&inspected, self.spec.is_job(), 0, elapsed, self.trial) {
-                Verdict::Passed => return Ok(()),
-                Verdict::Open => sleep(trial::INTERVAL).await,
-                Verdict::Failed(reason) => break (self.client.explain(id, reason).await, inspected),
-            }
+        let is_job = self.spec.is_job();
+        let subject = Subject { id: id.to_owned(), title: "the new container".to_owned(), is_job, runs_once: is_job };
+        let rule = Rule::new(self.spec.options.stability, self.trial);
+        let Some(Missed { reason, container }) = trial::watch(self.client, &[subject], &rule).await? else {
+            return Ok(());
         };
-        let output = match instance::state(&inspected) {
+        let output = match instance::state(&container) {
             InstanceState::Unhealthy(output) => output,
-            _ => secrets::with_output("", &instance::redact(&self.client.last_errors(id).await, &inspected)),
+            _ => secrets::with_output("", &instance::redact(&self.client.last_errors(id).await, &container)),
         };
-        Err(Failure::new(Cause::Crashed, format!("the new container {reason}{output}")))
+        Err(Failure::new(Cause::Crashed, format!("{reason}{output}")))
     }
 }

@@ -44,7 +44,8 @@ impl Files {
             body.env.get_or_insert_default().push(format!("{variable}={value}"));
         }
         if !secrets.is_empty() {
-            body.labels.get_or_insert_default().insert(labels::SECRETS.to_owned(), hash(&secrets));
+            let hash = hash(&secrets, labels::key(body.env.as_ref()));
+            body.labels.get_or_insert_default().insert(labels::SECRETS.to_owned(), hash);
         }
         if options.files.is_empty() {
             return Ok(());
@@ -77,7 +78,8 @@ impl Files {
         container: &ContainerInspectResponse,
     ) -> Option<&'static str> {
         let secrets = self.read_secrets(options).await.ok()?;
-        if !secrets.is_empty() && labels::get(container, labels::SECRETS) != Some(&hash(&secrets)) {
+        let key = labels::key(container.config.as_ref().and_then(|config| config.env.as_ref()));
+        if !secrets.is_empty() && labels::get(container, labels::SECRETS) != Some(&hash(&secrets, key)) {
             return Some("a secret has changed");
         }
         let is_lost = |path: &Path| !options.files.is_empty() && path.starts_with(&self.dir) && !path.is_file();
@@ -134,8 +136,9 @@ fn secret_failure(name: &str, reason: &dyn std::fmt::Display) -> Failure {
     Failure::new(Cause::Internal, format!("read the secret {name:?}: {reason}"))
 }
 
-fn hash(secrets: &Secrets) -> String {
-    let hashes = secrets.values().fold(Sha256::new(), |all, value| all.chain_update(Sha256::digest(value)));
+fn hash(secrets: &Secrets, key: &str) -> String {
+    let hashes =
+        secrets.values().fold(Sha256::new_with_prefix(key), |all, value| all.chain_update(Sha256::digest(value)));
     hex::encode(hashes.finalize())
 }
 

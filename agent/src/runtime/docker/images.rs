@@ -1,9 +1,8 @@
 //! Pulls images.
 
-use super::client::Client;
 use super::credentials::Credentials;
-use super::failure::{ApiError, Request};
 use crate::runtime::OnProgress;
+use crate::runtime::client::{ApiError, Client, Request};
 use bollard::models::CreateImageInfo;
 use bollard::query_parameters::CreateImageOptions;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};

@@ -1,10 +1,10 @@
 //! Reads the state of a workload from what Docker reports about its container.
 
 use super::{labels, settings};
-use crate::runtime::trial;
+use crate::runtime::client::{restarts_of, start_of};
 use bollard::models::{ContainerInspectResponse, ContainerStateStatusEnum, HealthStatusEnum, RestartPolicyNameEnum};
 use peat_agent_core::instance::{Instance, InstanceState, Trial};
-use peat_agent_core::record::{Desired, Record};
+use peat_agent_core::record::{Desired, Record, Time};
 use peat_agent_core::secrets;
 use peat_agent_core::spec::{Spec, SpecHash};
 use std::collections::BTreeMap;
@@ -15,32 +15,27 @@ use time::format_description::well_known::Rfc3339;
 /// The instance of a workload, without the length of its trial.
 pub(super) fn instance(container: &ContainerInspectResponse) -> Instance {
     let label = |name| labels::get(container, name).map(str::to_owned);
-    let mut record = record(container);
+    let mut record = labels::record(container);
     let drift = record.as_ref().and_then(|record| edited(record, container));
     if let Some(record) = record.as_mut().filter(|_| drift.is_none() && was_stopped(container)) {
         record.intent.desired = Desired::Stopped;
     }
-    let started_at = seconds(container.state.as_ref().and_then(|state| state.started_at.as_deref()));
+    let started_at = Time(start_of(container).as_millis() as u64);
     Instance {
         revision: label(labels::REVISION).unwrap_or_default(),
         hash: label(labels::SPEC_HASH).map(SpecHash),
         state: state(container),
         drift: drift.unwrap_or_default().to_owned(),
-        started_at,
-        trial: Trial { started_at, length: Duration::ZERO, restarts: trial::restarts(container) },
+        started_at: started_at.seconds(),
+        trial: Trial { started_at, length: Duration::ZERO, restarts: restarts_of(container) },
         details: details(container),
         record: record.map(Box::new),
     }
 }
 
-/// The record that a container was made from. None: its label cannot be read.
-pub(super) fn record(container: &ContainerInspectResponse) -> Option<Record> {
-    Record::from_label(labels::get(container, labels::RECORD)?)
-}
-
 /// The output of a container without the values of the variables in its spec.
 pub(super) fn redact(output: &str, container: &ContainerInspectResponse) -> String {
-    match record(container).map(|record| record.intent.spec) {
+    match labels::record(container).map(|record| record.intent.spec) {
         Some(Spec::Container(mut spec)) => {
             let all = container.config.iter().flat_map(|config| config.env.iter().flatten());
             let secret =
@@ -74,7 +69,7 @@ pub(super) fn state(container: &ContainerInspectResponse) -> InstanceState {
                 Some(true) => "out of memory".to_owned(),
                 _ => state.error.unwrap_or_default(),
             },
-            restarts: trial::restarts(container),
+            restarts: restarts_of(container),
         },
     }
 }

@@ -1,10 +1,11 @@
 //! Settings of a container, as the API of Docker has them.
 
 use super::labels;
-use crate::runtime::LOG_ROTATION;
+use crate::runtime::{LOG_ROTATION, endpoints};
 use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, DeviceMapping, DeviceRequest, HealthConfig, HostConfig,
-    HostConfigLogConfig, PortBinding, PortMap, ResourcesUlimits, RestartPolicy, RestartPolicyNameEnum,
+    HostConfigLogConfig, NetworkingConfig, PortBinding, PortMap, ResourcesUlimits, RestartPolicy,
+    RestartPolicyNameEnum,
 };
 use peat_agent_core::record::Record;
 use peat_agent_core::spec::{Container, Device, Gpus, HealthCheck, Port, Protocol, Restart, Ulimit};
@@ -18,7 +19,11 @@ pub(super) fn create_body(record: &Record, spec: &Container, node_id: &str, kept
     }
     let (mut host, options) = (host_config(spec), &spec.options);
     host.binds.get_or_insert_default().extend(kept);
+    let first = spec.networks.first().and_then(|name| Some((name.clone(), options.network_options.get(name)?)));
     ContainerCreateBody {
+        networking_config: first.map(|(name, options)| NetworkingConfig {
+            endpoints_config: Some([(name, endpoints::settings(options))].into()),
+        }),
         image: Some(spec.image.clone()),
         entrypoint: if_set(&spec.entrypoint),
         cmd: if_set(&spec.command),

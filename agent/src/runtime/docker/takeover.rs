@@ -1,9 +1,9 @@
 //! Finds a container that no agent has created, and checks that a workload can replace it without losing data.
 
-use super::client::{Client, Container};
-use super::containers::previous_name;
+use super::containers::Container;
 use super::labels;
-use crate::runtime::is_anonymous;
+use crate::runtime::client::Client;
+use crate::runtime::{endpoints, is_anonymous};
 use bollard::models::{ContainerInspectResponse, ContainerSummaryStateEnum as State};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
@@ -48,8 +48,8 @@ pub(super) fn is_foreign(container: &ContainerInspectResponse) -> bool {
     labels::get(container, labels::NODE).is_none()
 }
 
-/// Checks that the spec has all that the old container can write to. Returns the folders of the host that become managed
-/// volumes, by the name of the volume: the Persys agent keeps its volumes in such folders.
+/// Checks that the spec has the networks of the old container, and all that it can write to. Returns the folders of the
+/// host that become managed volumes, by the name of the volume: the Persys agent keeps its volumes in such folders.
 pub(super) fn check(spec: &Spec, old: &ContainerInspectResponse) -> Result<BTreeMap<String, String>, Failure> {
     let (mut folders, is_same) = (BTreeMap::new(), |a: &str, b: &str| Path::new(a) == Path::new(b));
     for mount in old.mounts.iter().flatten().filter(|mount| mount.rw != Some(false)) {
@@ -76,16 +76,12 @@ pub(super) fn check(spec: &Spec, old: &ContainerInspectResponse) -> Result<BTree
             return Err(refusal(&format!("it has {source} at {path}: add that to `{key}`")));
         }
     }
+    let options = |name: &str| spec.options.network_options.get(name).cloned().unwrap_or_default();
+    let lost = endpoints::lost(old, |name| spec.networks.iter().any(|it| it == name).then(|| options(name)));
+    if !lost.is_empty() {
+        return Err(refusal(&format!("it has {}: add that to `networks` and `network_options`", lost.join(", "))));
+    }
     Ok(folders)
-}
-
-/// Lets a container run again whose takeover was interrupted by a delete.
-pub(super) async fn give_back(client: &Client, id: &WorkloadId) -> Result<(), Failure> {
-    let Some(old) = client.inspect(&previous_name(id)).await?.filter(is_foreign).and_then(|old| old.id) else {
-        return Ok(());
-    };
-    client.start(&old).await?;
-    client.rename(&old, id.as_str()).await
 }
 
 pub(super) fn refusal(reason: &str) -> Failure {

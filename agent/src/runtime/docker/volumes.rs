@@ -1,8 +1,8 @@
 //! Volumes that the agent creates for its containers.
 
-use super::client::Client;
-use super::failure::Request;
-use super::{Nfs, labels, takeover};
+use super::takeover::refusal;
+use super::{Nfs, labels};
+use crate::runtime::client::{Client, Request};
 use bollard::models::VolumeCreateRequest;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 /// Creates the volumes of a spec that do not exist. `folders`: those that are a folder of the host, by name.
 pub(super) async fn create(
     client: &Client,
+    node: &str,
     nfs: Option<&Nfs>,
     record: &Record,
     spec: &Container,
@@ -27,7 +28,7 @@ pub(super) async fn create(
         let request = |options| VolumeCreateRequest {
             name: Some(volume.name.clone()),
             driver_opts: Some(options),
-            labels: Some(labels::of_volume(record, &client.node_id, volume.delete_with_workload)),
+            labels: Some(labels::of_volume(record, node, volume.delete_with_workload)),
             ..Default::default()
         };
         let mut answer = client.create_volume(request(options.clone())).await;
@@ -38,10 +39,7 @@ pub(super) async fn create(
         let created =
             answer.map_err(|error| error.during(Request::Other, &format!("create the volume {}", volume.name)))?;
         if let Some(folder) = folder.filter(|folder| created.options.get("device") != Some(folder)) {
-            return Err(takeover::refusal(&format!(
-                "its data is in {folder}, and there is another volume {}",
-                volume.name
-            )));
+            return Err(refusal(&format!("its data is in {folder}, and there is another volume {}", volume.name)));
         }
     }
     Ok(())
@@ -69,10 +67,11 @@ fn driver_options(volume: &Volume, nfs: Option<&Nfs>) -> Result<HashMap<String, 
 /// for volumes that a later spec wants to retain.
 pub(super) async fn remove(
     client: &Client,
+    node: &str,
     id: &WorkloadId,
     may_remove: impl Fn(&String) -> bool,
 ) -> Result<(), Failure> {
-    for volume in client.volumes(id).await? {
+    for volume in client.volumes(labels::own(node, Some(id))).await? {
         let is_marked = volume.labels.get(labels::DELETE_WITH_WORKLOAD).is_some_and(|value| value == "true");
         if is_marked && may_remove(&volume.name) {
             client.remove_volume(&volume.name).await?;

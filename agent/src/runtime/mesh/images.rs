@@ -1,11 +1,8 @@
 //! Loads an image of the mesh into Docker. Unlike a pull, that needs no way from Docker to the node.
 
 use super::{MeshSource, Wanted, packing};
-use crate::runtime::{OnProgress, docker_failure, durable};
-use bollard::Docker;
-use bollard::errors::Error;
-use bollard::query_parameters::{ImportImageOptions, ListImagesOptions};
-use futures::TryStreamExt as _;
+use crate::runtime::client::{Client, Filters};
+use crate::runtime::{OnProgress, durable};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::spec::{MeshFile, MeshImage};
@@ -14,10 +11,6 @@ use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-/// Docker answers when it has read the whole archive.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The fetch of one image.
 struct Fetch<'a> {
@@ -39,16 +32,15 @@ impl MeshSource {
         platform: &str,
         progress: OnProgress<'_>,
     ) -> Result<(), Failure> {
-        let docker = Docker::connect_with_host(&self.docker_host).map_err(docker_failure)?;
-        match docker.inspect_image(&image.to_string()).await {
-            Err(Error::DockerResponseServerError { status_code: 404, .. }) => {}
-            found => return found.map(drop).map_err(docker_failure),
+        let docker = Client::new(&self.docker_host);
+        if docker.image(&image.to_string()).await?.is_some() {
+            return Ok(());
         }
         let title = format!("{}:{}", image.repository, image.label);
         let reference = format!("{}@sha256:{}", image.repository, image.digest).parse::<Reference>();
         let prefix = reference.map_err(|reason| invalid(&title, reason))?.path();
         let fetch = Fetch { source: self, title, prefix, folder: self.folder(id), progress };
-        let version = docker.version().await.map_err(docker_failure)?;
+        let version = docker.version().await?;
         let architecture = platform.split('/').nth(1).or(version.arch.as_deref()).unwrap_or_default();
 
         let manifest = fetch.manifest(image.digest, architecture).await?;
@@ -59,12 +51,8 @@ impl MeshSource {
         }
         let layers = manifest["layers"].as_array().into_iter().flatten().map(|layer| fetch.blob(layer, "layer"));
         let layers = layers.collect::<Result<Vec<_>, _>>()?;
-        let is_podman = version.components.iter().flatten().any(|component| component.name.contains("Podman"));
-        let known = if is_podman {
-            0
-        } else {
-            known_layers(&docker, &settings["rootfs"]["diff_ids"]).await.map_err(docker_failure)?
-        };
+        let known =
+            if docker.is_podman().await? { 0 } else { known_layers(&docker, &settings["rootfs"]["diff_ids"]).await? };
         let mut blobs: Vec<_> = layers.iter().skip(known).chain([&config]).cloned().collect();
         blobs.sort_by(|a, b| a.id.cmp(&b.id));
         blobs.dedup_by(|a, b| a.id == b.id);
@@ -75,12 +63,7 @@ impl MeshSource {
         let list = json!([{ "Config": config.id, "RepoTags": [image.to_string()], "Layers": layers }]);
         let tar = archive(&list.to_string(), &fetch.folder, &blobs)
             .map_err(|error| durable::failure(&fetch.title, &error))?;
-        let options = ImportImageOptions { quiet: true, ..Default::default() };
-        let loaded = docker.with_timeout(LOAD_TIMEOUT).import_image_stream(options, packing::stream(tar), None);
-        loaded.try_for_each(async |_| Ok(())).await.map_err(|error| {
-            let failure = docker_failure(error);
-            Failure { message: format!("load the image {}: {}", fetch.title, failure.message), ..failure }
-        })?;
+        docker.load(&fetch.title, packing::stream(tar)).await?;
         for blob in blobs {
             let _ = tokio::fs::remove_file(fetch.folder.join(blob.id)).await;
         }
@@ -154,14 +137,14 @@ fn runs_on(platform: &Value, architecture: &str) -> bool {
 }
 
 /// How many of the first layers Docker has, so that an archive can leave them out. Its store in containerd needs all.
-async fn known_layers(docker: &Docker, diff_ids: &Value) -> Result<usize, Error> {
+async fn known_layers(docker: &Client, diff_ids: &Value) -> Result<usize, Failure> {
     let status = docker.info().await?.driver_status;
     if status.iter().flatten().flatten().any(|text| text.starts_with("io.containerd.snapshotter")) {
         return Ok(0);
     }
     let mut most = 0;
-    for image in docker.list_images(None::<ListImagesOptions>).await? {
-        let layers = docker.inspect_image(&image.id).await.ok().and_then(|image| image.root_fs?.layers);
+    for image in docker.images(Filters::new()).await? {
+        let layers = docker.image(&image.id).await.ok().and_then(|image| image?.root_fs?.layers);
         most = most
             .max(layers.iter().flatten().enumerate().take_while(|(index, layer)| diff_ids[index] == **layer).count());
     }

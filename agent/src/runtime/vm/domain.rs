@@ -38,11 +38,6 @@ impl Definition {
         (self.labels.get(NODE)? == node_id && uuid(node_id, &id) == domain).then_some(id)
     }
 
-    /// The record of the last order that was carried out.
-    pub(super) fn record(&self) -> Option<Record> {
-        Record::from_label(self.labels.get(RECORD)?)
-    }
-
     /// Reads definitions from documents, one after another.
     pub(super) fn read(xml: &str) -> Result<Vec<Self>, Failure> {
         let mut definitions: Vec<Self> = Vec::new();
@@ -69,6 +64,8 @@ impl Definition {
 pub(super) struct Machine<'a> {
     pub(super) node_id: &'a str,
     pub(super) record: &'a Record,
+    /// The value of [`RECORD`].
+    pub(super) label: &'a str,
     pub(super) vm: &'a Vm,
     pub(super) host: &'a Host,
     pub(super) drives: &'a [Drive],
@@ -119,7 +116,7 @@ impl Machine<'_> {
             (NODE, self.node_id),
             (REVISION, &record.intent.revision),
             (SPEC_HASH, &record.hash.0),
-            (RECORD, &record.to_label()),
+            (RECORD, self.label),
             ("persys.managed", "true"),
             ("persys.workload_id", record.id.as_str()),
             ("persys.revision_id", &record.intent.revision),
@@ -270,6 +267,7 @@ mod tests {
         let machine = Machine {
             node_id: "node",
             record,
+            label: &record.to_label(),
             vm,
             host: &Host { arch: arch.to_owned(), has_kvm },
             drives: &super::super::disk::drives(vm, Path::new("/vm"), Some(Path::new("/vm/seed.iso"))).unwrap(),
@@ -284,7 +282,7 @@ mod tests {
         let record = record();
         let documents = format!("<domain/>\n{}\n{}", xml(&record, "x86_64", false), "<domain><name>b</name></domain>");
         let [_, read, other] = <[_; 3]>::try_from(Definition::read(&documents).unwrap()).unwrap();
-        assert_eq!(read.record().as_ref(), Some(&record));
+        assert_eq!(Record::from_label(&read.labels[RECORD]).as_ref(), Some(&record));
         assert_eq!(read.labels[REVISION], HOSTILE);
         assert_eq!(read.macs, ["52:54:00:00:00:01", "52:54:00:00:00:02"]);
         assert!(other.labels.is_empty());

@@ -1,14 +1,15 @@
 //! Parses the spec of a compose project.
 
 use super::SpecError;
-use super::field::{At as _, base64_or_text, distinct, each, error, missing, number, variables, wrong};
+use super::field::{At as _, base64_or_text, distinct, each, error, missing, number, stability, variables, wrong};
 use crate::id::WorkloadId;
-use crate::spec::{Compose, MAX_PROJECT_BYTES, MeshFile, MeshImage, ProjectFile};
+use crate::spec::{Compose, MAX_PROJECT_BYTES, MeshFile, MeshImage, Owner, ProjectFile};
 use crate::yaml::YamlError;
 use peat_proto::agent::persys::agent::v1 as proto;
 use serde::Deserialize as _;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
+use std::path::Path;
 
 /// Files that the agent writes into the folder of a project.
 const OWN_FILE: &str = "compose.yaml";
@@ -28,12 +29,22 @@ pub(super) fn parse(id: &WorkloadId, spec: &proto::ComposeSpec) -> Result<Compos
         env: variables(&spec.env).at("env")?,
         take_over: spec.take_over,
         images: spec.images.clone().into_iter().collect(),
+        stability: stability(spec.stable_seconds, spec.deadline_seconds)?,
         ..Compose::default()
     };
     if let Some((service, image)) = compose.images.iter().find(|(_, image)| MeshImage::parse(image).is_none()) {
         return Err(wrong(image, "no value: `order --with-images` sets it")).at(format_args!("images[{service}]"));
     }
     compose.files = files(&spec.files, compose.yaml.len()).at("files")?;
+    if spec.ignore_owners {
+        compose.files.values_mut().for_each(|file| file.owner = Owner::default());
+    }
+    compose.overwrite = each(&spec.overwrite, |text| {
+        let path = text.trim_start_matches("./").trim_end_matches('/');
+        let is_sent = compose.files.keys().any(|file| !path.is_empty() && Path::new(file).starts_with(path));
+        is_sent.then(|| path.to_owned()).ok_or_else(|| wrong(text, "the path of a file or directory that is sent"))
+    })
+    .at("overwrite")?;
     if spec.overrides.len() > MAX_OVERRIDES {
         return Err(error(format!("write at most {MAX_OVERRIDES}"))).at("overrides");
     }
@@ -78,12 +89,13 @@ fn file(file: &proto::ProjectFile) -> Result<(String, ProjectFile), SpecError> {
         0 => 0o644,
         mode => mode,
     };
+    let owner = Owner(file.uid, file.gid);
     if !file.mesh_file.is_empty() {
         let found = MeshFile::parse(&file.mesh_file).filter(|_| !file.is_folder && file.content.is_empty());
         let found = found.ok_or_else(|| error("write `peat:SHA256:SIZE`, and no other content")).at("mesh_file")?;
-        return Ok((path.clone(), ProjectFile::of_mesh(mode, found)));
+        return Ok((path.clone(), ProjectFile::of_mesh(mode, found).owned_by(owner)));
     }
-    Ok((path.clone(), ProjectFile::new(mode, (!file.is_folder).then_some(&file.content))))
+    Ok((path.clone(), ProjectFile::new(mode, (!file.is_folder).then_some(&file.content)).owned_by(owner)))
 }
 
 fn project(id: &WorkloadId, name: &str) -> Result<String, SpecError> {

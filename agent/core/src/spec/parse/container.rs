@@ -2,7 +2,8 @@
 
 use super::SpecError;
 use super::field::{
-    At as _, MAX_SIZE, distinct, each, error, mount_path, name, number, path, texts, variables, word, wrong,
+    At as _, MAX_SECONDS, MAX_SIZE, distinct, each, error, mount_path, name, number, path, texts, variables, word,
+    wrong,
 };
 use super::{options, volume};
 use crate::spec::{Container, Limits, Mount, Port, Protocol, Restart, Volume};
@@ -11,7 +12,6 @@ use std::collections::BTreeMap;
 
 /// Docker's own default.
 const STOP_SECONDS: u32 = 10;
-const MAX_STOP_SECONDS: i64 = 24 * 60 * 60;
 
 /// Most ports of all ranges. Docker starts a process for each.
 const MAX_PORTS: usize = 10_000;
@@ -45,7 +45,7 @@ pub(super) fn parse(spec: &proto::ContainerSpec) -> Result<Container, SpecError>
         restart: restart(&spec.restart_policy).at("restart_policy")?,
         labels: labels(spec.labels.clone().into_iter().collect()).at("labels")?,
         networks,
-        stop_seconds: match number(spec.stop_timeout_seconds, 0..=MAX_STOP_SECONDS).at("stop_timeout_seconds")? {
+        stop_seconds: match number(spec.stop_timeout_seconds, 0..=MAX_SECONDS).at("stop_timeout_seconds")? {
             0 => STOP_SECONDS,
             seconds => seconds,
         },

@@ -1,6 +1,7 @@
 //! Parses the values of single fields. The callers add the field's path to an error.
 
 use super::SpecError;
+use crate::spec::Stability;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +16,9 @@ const MAX_ITEMS: usize = 10_000;
 
 /// Most memory of a workload in MiB, and most space of a disk in GiB. Later products of them fit into 64 bits.
 pub(super) const MAX_SIZE: i64 = 1 << 24;
+
+/// The longest time in a spec.
+pub(super) const MAX_SECONDS: i64 = 24 * 60 * 60;
 
 /// Adds its place to an error, from the inside out.
 pub(super) trait At<T> {
@@ -76,6 +80,17 @@ pub(super) fn number<T: TryFrom<i64>>(value: impl Into<i64>, range: RangeInclusi
     let right = format_args!("a number from {} to {}", range.start(), range.end());
     let number = T::try_from(value).ok().filter(|_| range.contains(&value));
     number.ok_or_else(|| wrong(&value.to_string(), right))
+}
+
+/// The fields `stable_seconds` and `deadline_seconds`.
+pub(super) fn stability(stable: i32, deadline: i32) -> Result<Stability, SpecError> {
+    let stable_seconds = number(stable, 0..=MAX_SECONDS).at("stable_seconds")?;
+    let deadline_seconds = number(deadline, 0..=MAX_SECONDS).at("deadline_seconds")?;
+    if (1..=stable).contains(&deadline) {
+        return Err(wrong(&deadline.to_string(), "more than `stable_seconds`, which it includes"))
+            .at("deadline_seconds");
+    }
+    Ok(Stability { stable_seconds, deadline_seconds })
 }
 
 /// A word without regard to its case, and to `-` or `_`.

@@ -1,15 +1,16 @@
 //! Parses the devices, privileges, files and secrets of a container.
 
 use super::SpecError;
-use super::field::{At as _, MAX_SIZE, distinct, each, error, mount_path, number, path, text, texts, variables, wrong};
-use crate::spec::{Content, Device, File, Gpus, HealthCheck, MAX_PROJECT_BYTES, Options, Ulimit};
+use super::field::{
+    At as _, MAX_SECONDS, MAX_SIZE, distinct, each, error, mount_path, number, path, stability, text, texts, variables,
+    wrong,
+};
+use crate::spec::{Content, Device, File, Gpus, HealthCheck, MAX_PROJECT_BYTES, NetworkOptions, Options, Ulimit};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use peat_proto::agent::persys::agent::v1 as proto;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-
-const MAX_SECONDS: i64 = 24 * 60 * 60;
 
 /// Each file is a mount of its own.
 const MAX_FILES: usize = 256;
@@ -52,7 +53,26 @@ pub(super) fn parse(spec: &proto::ContainerSpec) -> Result<Options, SpecError> {
         files: files(&spec.files).at("files")?,
         secret_env: secret_env(spec).at("secret_env")?,
         take_over: spec.take_over,
+        stability: stability(spec.stable_seconds, spec.deadline_seconds)?,
+        network_options: network_options(spec).at("network_options")?,
     })
+}
+
+fn network_options(spec: &proto::ContainerSpec) -> Result<BTreeMap<String, NetworkOptions>, SpecError> {
+    let parse = |name: &String, options: &proto::NetworkOptions| {
+        if !spec.networks.contains(name) || ["bridge", "default", "host", "none"].contains(&name.as_str()) {
+            return Err(error("write the name of a user-defined network in `networks`"));
+        }
+        let v4 = |text: &str| text.parse().map(Some).map_err(|_| wrong(text, "an IPv4 address"));
+        let v6 = |text: &str| text.parse().map(Some).map_err(|_| wrong(text, "an IPv6 address"));
+        Ok(NetworkOptions {
+            ipv4_address: optional(&options.ipv4_address, v4).at("ipv4_address")?,
+            ipv6_address: optional(&options.ipv6_address, v6).at("ipv6_address")?,
+            aliases: each(&options.aliases, |alias| one_word(alias)).at("aliases")?,
+        })
+    };
+    let sorted: BTreeMap<_, _> = spec.network_options.iter().collect();
+    sorted.into_iter().map(|(name, it)| Ok((name.clone(), parse(name, it).at(format_args!("[{name}]"))?))).collect()
 }
 
 fn optional<T: Default>(text: &str, parse: impl Fn(&str) -> Result<T, SpecError>) -> Result<T, SpecError> {
@@ -249,6 +269,12 @@ mod tests {
             (json!({ "security_opt": ["seccomp=profile.json"] }), "security_opt[0]"),
             (json!({ "ulimits": ["nofile=-1:2"] }), "ulimits[0]"),
             (json!({ "pid": "container:db" }), "pid"),
+            (json!({ "stable_seconds": 30, "deadline_seconds": 30 }), "deadline_seconds"),
+            (json!({ "network_options": { "lan": {} } }), "network_options[lan]"),
+            (
+                json!({ "networks": ["lan"], "network_options": { "lan": { "ipv4_address": "::1" } } }),
+                "network_options[lan].ipv4_address",
+            ),
             (json!({ "networks": ["host", "front"] }), "networks"),
             (json!({ "files": [{ "container_path": "/a", "text": "a", "secret": "b" }] }), "files[0]"),
             (json!({ "files": [{ "container_path": "/a", "mode": "4755" }] }), "files[0].mode"),

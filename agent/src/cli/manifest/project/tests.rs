@@ -113,3 +113,23 @@ fn overrides_and_unset_variables_are_found() {
     let (spec, findings) = completed(&yaml, &files).unwrap();
     assert_eq!((spec.overrides, findings.unset.len()), (vec!["site/b.yml".into()], 0));
 }
+
+#[test]
+fn an_owner_is_sent_only_if_a_container_needs_it() {
+    use std::os::unix::fs::{PermissionsExt as _, chown};
+    let folder = tempfile::tempdir().unwrap();
+    let yaml = service("volumes: ['./data:/a', './open:/b', './conf:/c:ro', './key:/d:z,ro'], env_file: vars");
+    for (name, mode) in [("data", 0o644), ("open", 0o666), ("conf", 0o644), ("key", 0o640), ("vars", 0o600)] {
+        let path = folder.path().join(name);
+        fs::write(&path, "").unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
+        // Any other user than root owns it already.
+        let _ = chown(path, Some(1000), None);
+    }
+    for (ignore_owners, expected) in [(false, &["data", "key"][..]), (true, &[])] {
+        let mut spec = ComposeSpec { ignore_owners, ..Default::default() };
+        complete(&mut spec, &folder.path().join("compose.yaml"), &yaml, None).unwrap();
+        assert_eq!(Vec::from_iter(spec.files.iter().filter(|file| file.uid != 0).map(|file| &file.path)), expected);
+        assert!(!spec.ignore_owners, "earlier releases would refuse it");
+    }
+}

@@ -5,7 +5,7 @@ use peat_agent_core::failure::{Cause, Failure};
 
 /// A failed request.
 #[derive(Debug)]
-pub(super) enum ApiError {
+pub(crate) enum ApiError {
     /// The daemon answered with this HTTP status and message.
     Answer(u16, String),
     /// There was no answer in time.
@@ -16,7 +16,7 @@ pub(super) enum ApiError {
 
 /// The kind of request, on which the meaning of a status code depends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Request {
+pub(crate) enum Request {
     /// To pull an image.
     Pull,
     /// To create a container.
@@ -35,9 +35,10 @@ impl From<Error> for ApiError {
             Error::DockerStreamError { error } => Self::Answer(200, error),
             Error::RequestTimeoutError => Self::Timeout,
             Error::SocketNotFoundError(path) => Self::Unreachable(format!("there is no socket {path}")),
-            Error::HyperLegacyError { .. } | Error::HyperResponseError { .. } | Error::IOError { .. } => {
-                Self::Unreachable(peat_cli::output::root_cause(&error))
-            }
+            Error::UnsupportedURISchemeError { .. }
+            | Error::HyperLegacyError { .. }
+            | Error::HyperResponseError { .. }
+            | Error::IOError { .. } => Self::Unreachable(peat_cli::output::root_cause(&error)),
             other => Self::Answer(200, other.to_string()),
         }
     }
@@ -45,7 +46,7 @@ impl From<Error> for ApiError {
 
 impl ApiError {
     /// The HTTP status, if there was an answer.
-    pub(super) const fn status(&self) -> Option<u16> {
+    pub(crate) const fn status(&self) -> Option<u16> {
         match self {
             Self::Answer(status, _) => Some(*status),
             Self::Timeout | Self::Unreachable(_) => None,
@@ -53,7 +54,7 @@ impl ApiError {
     }
 
     /// The failure of a step. `action` is for people, such as `start the container`.
-    pub(super) fn during(self, request: Request, action: &str) -> Failure {
+    pub(crate) fn during(self, request: Request, action: &str) -> Failure {
         match self {
             Self::Answer(status, message) => {
                 Failure::new(cause(request, status, &message), format!("{action}: {message}"))
@@ -81,9 +82,14 @@ fn cause(request: Request, status: u16, message: &str) -> Cause {
 }
 
 /// The cause of errors that have the status 500 or come after the status 200. Only their text tells them apart: errors of
-/// the kernel, of Docker's port allocator, and the codes of the registry protocol.
-fn cause_by_text(message: &str) -> Option<Cause> {
-    const TEXTS: [(&str, Cause); 9] = [
+/// the kernel, of Docker's port allocator, and the codes of the registry protocol. Compose prints all of them as text.
+///
+/// No other function reads the text of Docker's errors. [`Cause::Drift`] means that only a new container can start.
+pub(crate) fn cause_by_text(message: &str) -> Option<Cause> {
+    const TEXTS: [(&str, Cause); 11] = [
+        ("is already in use by container", Cause::Conflict),
+        // The container whose network another one shares.
+        ("no such container", Cause::Drift),
         ("port is already allocated", Cause::PortInUse),
         ("address already in use", Cause::PortInUse),
         ("no space left on device", Cause::NoSpace),
@@ -96,7 +102,19 @@ fn cause_by_text(message: &str) -> Option<Cause> {
         ("error from registry: denied", Cause::ImageAccess),
     ];
     let message = message.to_lowercase();
-    TEXTS.into_iter().find(|(text, _)| message.contains(text)).map(|(_, cause)| cause)
+    let words: Vec<_> = message.split_whitespace().collect();
+    // Docker never starts a container whose network was removed, even if there is a new one of that name. Nor does it
+    // start one that has kept its task in containerd, because Docker was killed during a start.
+    let is_stuck = words.windows(4).any(|words| match words {
+        ["network", _, "not", last] => last.starts_with("found"),
+        ["task", _, "already", last] => last.starts_with("exists"),
+        _ => false,
+    });
+    TEXTS
+        .into_iter()
+        .find(|(text, _)| message.contains(text))
+        .map(|(_, cause)| cause)
+        .or_else(|| is_stuck.then_some(Cause::Drift))
 }
 
 #[cfg(test)]
@@ -124,7 +142,8 @@ mod tests {
                  process: exec: \"nothere\": executable file not found in $PATH: unknown",
                 Cause::Crashed,
             ),
-            (Request::Start, 404, "network front not found", Cause::Internal),
+            (Request::Start, 404, "network front not found", Cause::Drift),
+            (Request::Start, 500, "task 692e1cb6: already exists: unknown", Cause::Drift),
             (
                 Request::Start,
                 500,

@@ -1,0 +1,48 @@
+//! The networks of a container, with its fixed addresses and aliases in them.
+
+use bollard::models::{ContainerInspectResponse, EndpointIpamConfig, EndpointSettings};
+use peat_agent_core::spec::NetworkOptions;
+use std::net::IpAddr;
+
+/// The default networks of Docker and Podman, in which a container has neither a fixed address nor a name.
+const DEFAULTS: [&str; 4] = ["bridge", "default", "none", "podman"];
+
+/// The options as Docker takes them.
+pub(super) fn settings(options: &NetworkOptions) -> EndpointSettings {
+    let addresses = EndpointIpamConfig {
+        ipv4_address: options.ipv4_address.map(|address| address.to_string()),
+        ipv6_address: options.ipv6_address.map(|address| address.to_string()),
+        ..Default::default()
+    };
+    let ipam_config = Some(addresses).filter(|addresses| *addresses != EndpointIpamConfig::default());
+    EndpointSettings { ipam_config, aliases: Some(options.aliases.clone()), ..Default::default() }
+}
+
+/// Describes each network, fixed address and alias that a container has and its replacement would lack. `wanted` returns
+/// the options of the replacement for a network that it joins.
+pub(super) fn lost(old: &ContainerInspectResponse, wanted: impl Fn(&str) -> Option<NetworkOptions>) -> Vec<String> {
+    let hostname = old.config.as_ref().and_then(|config| config.hostname.as_deref());
+    // Docker adds these by itself.
+    let is_automatic = |alias: &str| {
+        old.id.as_ref().and_then(|id| id.get(..12)) == Some(alias)
+            || old.name.as_deref().map(|name| name.trim_start_matches('/')) == Some(alias)
+            || hostname == Some(alias)
+    };
+    let mut lost = Vec::new();
+    let networks = old.network_settings.iter().flat_map(|settings| settings.networks.iter().flatten());
+    for (name, endpoint) in networks.filter(|(name, _)| !DEFAULTS.contains(&name.as_str())) {
+        let new = wanted(name).unwrap_or_else(|| {
+            lost.push(format!("the network {name}"));
+            NetworkOptions::default()
+        });
+        let kept = [new.ipv4_address.map(IpAddr::from), new.ipv6_address.map(IpAddr::from)];
+        let fixed = endpoint.ipam_config.iter().flat_map(|it| [&it.ipv4_address, &it.ipv6_address]).flatten();
+        let fixed = fixed.filter_map(|address| address.parse().ok()).filter(|address| !kept.contains(&Some(*address)));
+        lost.extend(fixed.map(|address| format!("the address {address} in {name}")));
+        let aliases = endpoint.aliases.iter().flatten().filter(|it| !is_automatic(it) && !new.aliases.contains(it));
+        lost.extend(aliases.map(|alias| format!("the alias {alias} in {name}")));
+    }
+    lost.sort();
+    lost.dedup();
+    lost
+}

@@ -1,0 +1,85 @@
+//! Receives the large files that `apply` sends ahead of its order. They then stand in for files of the mesh.
+
+use super::{MeshSource, packing};
+use crate::runtime::durable;
+use peat_agent_core::failure::Failure;
+use peat_agent_core::id::WorkloadId;
+use peat_agent_core::spec::MeshFile;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+
+/// Has a folder for each workload. No workload can have this id.
+const UPLOADS: &str = ".uploads";
+
+/// A later upload removes the files that no order has taken in this time.
+const EXPIRY: Duration = Duration::from_secs(24 * 3600);
+
+impl MeshSource {
+    pub(super) fn uploads(&self, id: &WorkloadId) -> PathBuf {
+        self.dir.join(UPLOADS).join(id.as_str())
+    }
+
+    /// See [`crate::runtime::Runtime::put_file`].
+    pub(in crate::runtime) async fn put(
+        &self,
+        id: &WorkloadId,
+        file: &MeshFile,
+        offset: u64,
+        data: &[u8],
+    ) -> Result<u64, Failure> {
+        if self.folder(id).join(file.id()).exists() {
+            return Ok(file.size);
+        }
+        let (all, folder, name, data) = (self.dir.join(UPLOADS), self.uploads(id), file.id(), data.to_vec());
+        let write = move || {
+            if offset == 0 {
+                remove_expired(&all);
+            }
+            create_folder(&folder)?;
+            let part = File::options().write(true).create(true).truncate(false).mode(0o600).open(folder.join(name))?;
+            if part.metadata()?.len() == offset {
+                part.write_all_at(&data, offset)?;
+            }
+            Ok(part.metadata()?.len())
+        };
+        let written: io::Result<_> = spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
+        written.map_err(|error| durable::failure(self.uploads(id).display(), &error))
+    }
+
+    /// Checks the upload of a file, if there is one, and moves it to the files of its workload.
+    pub(super) async fn take_upload(&self, id: &WorkloadId, file: &MeshFile) -> io::Result<()> {
+        let (upload, folder, file) = (self.uploads(id).join(file.id()), self.folder(id), file.clone());
+        let take = move || {
+            if !fs::metadata(&upload).is_ok_and(|found| found.len() >= file.size) {
+                return Ok(());
+            }
+            if packing::describe(&upload)? != file {
+                fs::remove_file(&upload)?;
+                return Err(io::Error::new(ErrorKind::InvalidData, "it changed while it was sent: apply it again"));
+            }
+            create_folder(&folder)?;
+            File::open(&upload)?.sync_all()?;
+            fs::rename(upload, folder.join(file.id()))?;
+            File::open(folder)?.sync_all()
+        };
+        spawn_blocking(take).await?
+    }
+}
+
+/// QEMU's user must be able to pass the folders above.
+fn create_folder(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o711).create(path)
+}
+
+fn remove_expired(uploads: &Path) {
+    for folder in fs::read_dir(uploads).into_iter().flatten().flatten() {
+        if folder.metadata().and_then(|it| it.modified()).is_ok_and(|time| time.elapsed().is_ok_and(|age| age > EXPIRY))
+        {
+            let _ = fs::remove_dir_all(folder.path());
+        }
+    }
+}
