@@ -4,9 +4,6 @@ use crate::id::WorkloadId;
 use crate::order::Refusal;
 use std::path::PathBuf;
 
-/// How the text of [`Refusal::Disk`] begins.
-pub const NO_DISK_SPACE: &str = "no room: the disk";
-
 /// The limits for all workloads together.
 #[derive(Debug)]
 pub struct Capacity {
@@ -45,7 +42,7 @@ impl Capacity {
         }
         let (folder, free, reserve) = (self.folder.display(), free >> 20, reserve >> 20);
         Err(Refusal::Disk(format!(
-            "{NO_DISK_SPACE} of {folder} has {free} MiB left, and new orders need {reserve} MiB; free some space"
+            "no room: the disk of {folder} has {free} MiB left, and new orders need {reserve} MiB; free some space"
         )))
     }
 }

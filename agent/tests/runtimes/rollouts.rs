@@ -11,7 +11,9 @@ fn write(site: &Site, mark: &str, script: &str) {
         r#"{{image: IMAGE, restart: always, command: [sh, -c, "echo {mark} >> /starts; {script}"], volumes: ["{starts}:/starts"]}}"#
     );
     site.write("compose.yaml", &format!("services: {{web: {container}}}"));
-    site.write("one.yaml", &format!("{{id: one, container: {container}}}"));
+    let times = "deadline_seconds: 65";
+    site.write("app.yaml", &format!("{{id: app, compose: {{file: compose.yaml, {times}}}}}"));
+    site.write("one.yaml", &format!("{{id: one, container: {}}}", container.replacen('{', &format!("{{{times}, "), 1)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

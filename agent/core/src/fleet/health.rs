@@ -50,8 +50,7 @@ impl Monitor {
             return if is_soaked { Health::Soaked } else { Health::Healthy };
         }
         self.healthy = None;
-        self.has_crashed |=
-            (self.was_healthy || has_converged(status)) && matches!(reason, "restarting" | "unhealthy" | "crashed");
+        self.has_crashed |= self.was_healthy && matches!(reason, "restarting" | "unhealthy" | "crashed");
         self.failing_since = has_failed(status).then(|| self.failing_since.unwrap_or(now));
         let is_stuck = self.failing_since.is_some_and(|since| now.saturating_sub(since) >= RETRY_TIME);
         if has_given_up(status) || self.has_crashed || is_stuck { Health::Failed } else { Health::Starting }
@@ -77,7 +76,8 @@ mod tests {
             (100, "1", 100, "restarting", TRIAL_ENDS, Failed),
             (101, "1", 101, "running", TRIAL_ENDS, Failed),
             (120, "1", 101, "running", "", Healthy),
-            (130, "2", 101, "unhealthy", "", Failed),
+            (125, "1", 101, "unhealthy", "", Failed),
+            (130, "2", 101, "unhealthy", "", Starting),
             (200, "3", 101, "rolled_back", "target_revision retry_attempts", Starting),
             (800, "3", 101, "rolled_back", "target_revision retry_attempts", Failed),
         ] {
