@@ -163,13 +163,20 @@ pub fn decide(order: Order, command: Option<CommandRecord>, current: &Current, n
     }
     let generation = generation(&order, current, now)?;
     let sets_spec = order.sets_spec();
-    let was_deployed = current.record.as_ref().map(|record| record.follows_deployment);
-    let follows_deployment = if sets_spec { order.follows_deployment } else { was_deployed == Some(true) };
+    let was_deployed = current.record.as_ref().is_some_and(|record| record.follows_deployment);
+    let follows_deployment = if sets_spec { order.follows_deployment } else { was_deployed };
     // A deployment removes only what a deployment has installed.
-    match was_deployed {
-        None if follows_deployment && order.desired == Desired::Deleted => return Ok(Decision::default()),
-        Some(false) if follows_deployment && order.desired == Desired::Deleted => return Err(Refusal::Stale(order.id)),
-        _ => {}
+    if follows_deployment && order.desired == Desired::Deleted {
+        match &current.record {
+            None => return Ok(Decision::default()),
+            Some(_) if !was_deployed => return Err(Refusal::Stale(order.id)),
+            Some(record) if record.is_taking_over() && record.previous.is_some() => {
+                let desired = record.previous.as_ref().map_or(Desired::Running, |previous| previous.desired);
+                let rollback = Order { desired, action: Some(Action::Rollback), follows_deployment: false, ..order };
+                return decide(rollback, command, current, now);
+            }
+            Some(_) => {}
+        }
     }
     let Order { id, desired, mut revision, mut spec, newer_state, ignores_labels, action, is_scheduled, .. } = order;
     let is_delete = desired == Desired::Deleted;
@@ -237,6 +244,7 @@ pub fn decide(order: Order, command: Option<CommandRecord>, current: &Current, n
         }
     }
     record.follows_deployment = follows_deployment;
+    record.replaces_unmanaged = follows_deployment && previous.is_some_and(|it| !was_deployed || it.is_taking_over());
     record.applied_generation = Some(spec_generation).filter(|applied| *applied != generation);
     if let Some(stored) = &current.record {
         record.former_kinds = stored.former_kinds.iter().copied().chain([stored.intent.spec.kind()]).collect();
@@ -247,6 +255,7 @@ pub fn decide(order: Order, command: Option<CommandRecord>, current: &Current, n
 
 /// The revision before `revision`. One that has failed is passed over.
 fn rollback_target(stored: &Record, revision: &str, has_failed: bool) -> Option<Box<Intent>> {
+    let has_failed = has_failed || stored.is_taking_over();
     let is_passed_over = stored.intent.revision == revision || has_failed && stored.previous.is_some();
     let target = if is_passed_over { stored.previous.clone() } else { Some(Box::new(stored.intent.clone())) };
     target.filter(|target| target.revision != revision)

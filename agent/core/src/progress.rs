@@ -4,7 +4,7 @@ use crate::command::{COMMANDS, Command};
 use crate::instance::{KEPT_FILES, describe_kept};
 use crate::order::{Action, Order, Refusal};
 use crate::record::{CommandState, Desired};
-use crate::status::{PULL_FAILURE, generation_of, has_converged, has_given_up, spec_generation_of};
+use crate::status::{FOLLOWS_DEPLOYMENT, PULL_FAILURE, generation_of, has_converged, has_given_up, spec_generation_of};
 use peat_proto::agent::persys::agent::v1::{ActualState, DesiredState, WorkloadStatus};
 use serde::{Deserialize, Serialize};
 
@@ -95,6 +95,8 @@ impl CommandProgress {
         };
         match (desired, status.actual_state.as_known()) {
             _ if latest > order.generation => Self::superseded(),
+            // It has returned to what it was before the deployment.
+            _ if is_delete && order.follows_deployment && metadata(FOLLOWS_DEPLOYMENT).is_none() => Self::superseded(),
             (Desired::Stopped, _) if order.action == Some(Action::Restart) => Self::superseded(),
             _ if is_latest && has_given_up(status) => Self(CommandState::Failed, status.message.clone()),
             (Desired::Running, Some(ActualState::Running)) if is_deployed && metadata("reason") == Some("running") => {

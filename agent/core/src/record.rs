@@ -102,6 +102,9 @@ pub struct Record {
     /// Whether a deployment has set its spec, or has removed it. Such a removal keeps all volumes, disks and files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_deployment: bool,
+    /// Whether no deployment had installed what this spec is to replace. It matters only while `is_update`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaces_unmanaged: bool,
 }
 
 /// What becomes of the data of a workload that is removed.
@@ -171,7 +174,13 @@ impl Record {
             must_restart: false,
             is_scheduled: false,
             follows_deployment: false,
+            replaces_unmanaged: false,
         }
+    }
+
+    /// Whether a deployment has yet to replace a workload that it did not install.
+    pub const fn is_taking_over(&self) -> bool {
+        self.follows_deployment && self.replaces_unmanaged && self.is_update
     }
 
     /// The generation of the latest apply or delete. An apply or delete is stale only if it is older than this one.

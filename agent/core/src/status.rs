@@ -16,6 +16,8 @@ use stability::{Unstable, Verdict, describe_unhealthy};
 
 /// The key in the metadata for the time at which an instance that runs will be stable.
 pub const TRIAL_ENDS: &str = "trial_ends";
+/// The key for [`Record::follows_deployment`].
+pub const FOLLOWS_DEPLOYMENT: &str = "follows_deployment";
 /// The key for [`Record::pull_failure`].
 pub const PULL_FAILURE: &str = "pull_failure";
 /// The key that marks a missed deadline, whatever the cause. Commands of earlier releases know it by this name.
@@ -112,6 +114,9 @@ pub fn status(record: &Record, observation: &Observation, activity: Option<&Step
     set("reason", summary.reason.to_owned());
     set("generation", record.intent.generation.to_string());
     set("spec_hash", record.hash.to_string());
+    if record.follows_deployment {
+        set(FOLLOWS_DEPLOYMENT, true.to_string());
+    }
     if record.is_scheduled {
         set("owner", "scheduler".to_owned());
     }

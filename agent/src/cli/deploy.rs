@@ -3,7 +3,7 @@
 use super::deployment_args::{DeployArgs, NamedArgs, RolloutCommand, SignerArgs};
 use super::headquarters::Headquarters;
 use super::manifest::{self, Sources};
-use super::output::{print, warn};
+use super::output::{one_line, print, warn};
 use super::{CommandError, node, rollout, with_images};
 use crate::clock::now;
 use crate::mesh::controller::Controller;
@@ -36,7 +36,7 @@ pub(super) async fn deploy(args: DeployArgs) -> Result<(), CommandError> {
     workloads.iter().try_for_each(|workload| declare(&args, &name_of(workload), workload, &view).map(drop))?;
     if let Some(sources) = &sources {
         with_images::put(&headquarters.client, &mut workloads, sources).await?;
-        view = headquarters.read_for_change().await?;
+        view = headquarters.read().await?;
     }
     let declared =
         workloads.iter().map(|it| add_revision(declare(&args, &name_of(it), it, &view)?, &name_of(it), it, &view));
@@ -49,6 +49,8 @@ pub(super) async fn deploy(args: DeployArgs) -> Result<(), CommandError> {
         }
         if !view.reporting().any(|(agent, _, heartbeat)| deployment.selects(agent, &heartbeat.labels)) {
             warn(format_args!("{name}: the node knows no machine for --to yet; `peat-agent fleet` lists them"));
+        } else if let Some(wave) = deployment.waves.iter().find(|wave| rollout::is_empty(wave, &deployment, &view)) {
+            warn(format_args!("{name}: the wave {wave} selects no machine, and the rollout waits for one"));
         }
         let pause = if deployment.is_paused { ", but is paused until `peat-agent rollout resume`" } else { "" };
         let text = format!("rolls out revision {} to {}{pause}", workload.revision_id, deployment.selector.join(", "));
@@ -94,12 +96,32 @@ fn declare(
     if let Some(target) = deployment.selector.iter().find(|it| it.contains('=') != it.starts_with("label:")) {
         return Err(usage(&format!("--to: {target:?} is no name and no label; write `label:NAME=VALUE`")));
     }
+    let dropped = dropped(name, &deployment, view);
+    if !dropped.is_empty() && !args.allow_removal {
+        let more = if dropped.len() > 10 { format!(" and {} more", dropped.len() - 10) } else { String::new() };
+        return Err(usage(&format!(
+            "this --to would remove the workload from {}{more}. Add --allow-removal, or --name for a second deployment",
+            one_line(&dropped[..dropped.len().min(10)].join(", "))
+        )));
+    }
     if !args.waves.is_empty() {
         deployment.waves.clone_from(&args.waves);
     }
     deployment.soak_s = args.soak.map_or(deployment.soak_s, |soak| soak.as_secs());
     deployment.max_failures = args.max_failures.unwrap_or(deployment.max_failures);
     Ok(deployment)
+}
+
+/// The members that would lose the workload with a new version of their deployment.
+fn dropped<'a>(name: &str, new: &Deployment, view: &'a View) -> Vec<&'a str> {
+    let others = || {
+        view.deployments.iter().filter(|(other, it)| *other != name && it.workload == new.workload).map(|(_, it)| it)
+    };
+    let members = view
+        .reporting()
+        .filter(|(agent, _, it)| view.deployments.get(name).is_some_and(|old| old.selects(agent, &it.labels)));
+    let dropped = members.filter(|(agent, _, it)| !others().chain([new]).any(|other| other.selects(agent, &it.labels)));
+    dropped.map(|(agent, ..)| agent.as_str()).collect()
 }
 
 /// Makes the spec of a workload the desired revision.

@@ -6,7 +6,7 @@ use super::output::{age, now, one_line, print, table, warn};
 use super::{CommandError, node};
 use crate::mesh::documents;
 use crate::mesh::key_file::KeyFile;
-use peat_agent_core::command::{DESIRED, is_target};
+use peat_agent_core::command::is_target;
 use peat_agent_core::fleet::reconcile::new_key;
 use peat_agent_core::fleet::report::{DEPLOYMENTS, Heartbeat, OrderResult, PLATFORMS, RESULTS, Report};
 use peat_agent_core::fleet::view::{Identity, Machine, Reported};
@@ -131,7 +131,7 @@ const fn or_dash(text: &str) -> &str {
     if text.is_empty() { "-" } else { text }
 }
 
-/// Deletes the reports, the assignments and the recorded key of a machine.
+/// Deletes the reports and the recorded key of a machine. Its assignments stay, in case it returns.
 pub(super) async fn forget(args: ForgetArgs) -> Result<(), CommandError> {
     let (client, agent) = (node::client(args.mesh.node)?, &args.agent);
     let view = documents::read(&client, None).await?;
@@ -145,10 +145,7 @@ pub(super) async fn forget(args: ForgetArgs) -> Result<(), CommandError> {
     let is_online = heartbeat.is_some_and(|heartbeat| !heartbeat.is_away(now()));
     let is_replaced = is_online && machine.is_some_and(|it| it.identity(trust.keys.get(agent)) == Identity::Changed);
     if !is_replaced {
-        // Without its heartbeat, the controller writes no assignment again.
-        documents::write(&client, [documents::delete(PLATFORMS, agent.clone())]).await?;
-        let assigned = machine.into_iter().flat_map(|it| &it.assignments).filter(|(_, it)| it.0.deployment.is_some());
-        let mut edits: Vec<_> = assigned.map(|(id, _)| documents::delete(DESIRED, format!("{agent}:{id}"))).collect();
+        let mut edits = vec![documents::delete(PLATFORMS, agent.clone())];
         for collection in [DEPLOYMENTS, RESULTS] {
             let add = |id: &str, _: &str| edits.push(documents::delete(collection, id.to_owned()));
             documents::for_each(&client, collection, &format!("{agent}:"), add).await?;

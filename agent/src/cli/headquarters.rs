@@ -1,6 +1,7 @@
 //! What the commands for deployments share: a node, a signing key, and the recorded keys of machines.
 
 use super::deployment_args::SignerArgs;
+use super::output::warn;
 use super::{CommandError, Format, node};
 use crate::clock::now;
 use crate::mesh::documents;
@@ -10,6 +11,7 @@ use peat_agent_core::command::{Command, DESIRED};
 use peat_agent_core::fleet::reconcile::{Plan, reconcile};
 use peat_agent_core::fleet::view::View;
 use peat_client::Client;
+use peat_proto::sidecar::peat::sidecar::v1::GetStatusRequest;
 
 pub(super) struct Headquarters {
     pub(super) client: Client,
@@ -47,6 +49,12 @@ impl Headquarters {
 
     pub(super) async fn read_for_change(&self) -> Result<View, CommandError> {
         self.issuer.as_ref().ok_or_else(Self::no_key)?;
+        let call = self.client.sidecar.get_status_with_options(GetStatusRequest::default(), self.client.deadline());
+        if self.client.call(call).await?.into_owned().connected_peers == 0 {
+            warn(
+                "the node has no peer. If it is new or restored, this change replaces later ones that it has not received",
+            );
+        }
         self.read().await
     }
 

@@ -4,11 +4,12 @@ use super::CommandError;
 use super::headquarters::Headquarters;
 use super::output::{age, one_line, print, table, warn};
 use connectrpc::ErrorCode;
+use peat_agent_core::command::is_target;
 use peat_agent_core::fleet::assignment::Assignment;
-use peat_agent_core::fleet::deployment::{Deployment, Revision};
+use peat_agent_core::fleet::deployment::{Deployment, Revision, Wave};
 use peat_agent_core::fleet::reconcile::{Plan, Progress, Row};
 use peat_agent_core::fleet::standing::Standing;
-use peat_agent_core::fleet::view::{Machine, Reported, View};
+use peat_agent_core::fleet::view::View;
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -67,18 +68,14 @@ impl<'a> Status<'a> {
         let is_behind = view.rollouts.get(name) != Some(rollout) || plan.assignments.values().any(is_own);
         let mut counts = BTreeMap::new();
         rows.iter().for_each(|row| *counts.entry(state(row)).or_default() += 1);
-        let has = |it: &&Machine| {
-            it.assignments.get(&deployment.workload).is_some_and(|(assignment, _)| is_own(assignment))
-                && it.reported(&deployment.workload) != Reported::Absent
-        };
-        let left = view.machines.values().filter(|_| deployment.deleted).filter(has).count();
-        counts.extend((left > 0).then(|| ("removing".to_owned(), left)));
         let failed: Vec<_> = rows.iter().filter(|row| row.standing == Standing::Failed).collect();
         let is_open = |row: &Row| row.counts && !matches!(row.standing, Standing::Healthy | Standing::Failed);
         let has_success = rows.iter().any(|row| row.counts && row.standing == Standing::Healthy);
         let explain = |row: &Row| format!("{}: {}", row.agent_id, row.message);
         let (phase, message) = match rollout.state {
-            _ if deployment.deleted => (if left > 0 || is_behind { Phase::Removing } else { Phase::Deleted }, None),
+            _ if deployment.deleted => {
+                (if !rows.is_empty() || is_behind { Phase::Removing } else { Phase::Deleted }, None)
+            }
             state if state.is_halted => (Phase::Halted, Some(rollout.reason.clone())),
             state if !state.is_complete && deployment.is_paused => (Phase::Paused, None),
             state if !state.is_complete && !lacks_members => (Phase::Rolling, None),
@@ -89,9 +86,15 @@ impl<'a> Status<'a> {
             state if state.is_complete && has_success => (Phase::Complete, None),
             _ => (Phase::Waiting, None),
         };
-        // A person may have to help these.
-        let is_held = |row: &&Row| !row.counts && !row.message.is_empty();
-        let waiting = (phase == Phase::Waiting).then(|| "no machine of this wave is online".to_owned());
+        // A person may have to help such a machine.
+        let is_held = |row: &&Row| !row.is_away && !row.message.is_empty();
+        let waiting = (phase == Phase::Waiting).then(|| match deployment.waves.get(rollout.state.wave) {
+            _ if rows.is_empty() => "--to selects no known machine".to_owned(),
+            Some(wave) if !rollout.state.is_complete && is_empty(wave, deployment, view) => {
+                format!("the wave {wave} selects no machine")
+            }
+            _ => "no machine that could pass this wave is online".to_owned(),
+        });
         Ok(Self {
             name,
             revision: deployment.revision().map_or("-", |revision| &revision.name),
@@ -125,6 +128,12 @@ fn state(row: &Row) -> String {
 
 fn word(value: impl Serialize) -> String {
     json!(value).as_str().unwrap_or_default().to_owned()
+}
+
+/// Whether a wave has a name or a label that no member has.
+pub(super) fn is_empty(wave: &Wave, deployment: &Deployment, view: &View) -> bool {
+    let mut members = view.reporting().filter(|(agent, _, it)| deployment.selects(agent, &it.labels));
+    matches!(wave, Wave::Target(target) if !members.any(|(agent, _, it)| is_target(target, agent, &it.labels)))
 }
 
 pub(super) fn find<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, CommandError> {

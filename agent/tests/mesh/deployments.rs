@@ -63,15 +63,22 @@ async fn machines_that_join_leave_return_or_get_a_new_disk_converge() {
 
     // A missing document deletes nothing, and a new selector does.
     hub.delete("desired", "aurora:web").await;
-    headquarters.deploy(&manifest("r3"), "--to=aurora --wait").await.unwrap();
+    let refusal = headquarters.deploy(&manifest("r3"), "--to=aurora").await.unwrap_err();
+    assert!(refusal.contains("remove the workload from boreas."), "{refusal}");
+    headquarters.deploy(&manifest("r3"), "--to=aurora --allow-removal --wait").await.unwrap();
     runs(&replaced, None).await;
     assert_eq!(aurora.steps().iter().filter(|step| *step == "remove web").count(), 1);
-    headquarters.run("rollout delete web").await.unwrap();
-    assert!(headquarters.run("rollout status web").await.unwrap().contains("deleted"));
-    assert_eq!(aurora.container("web"), None);
+
+    // A machine that was forgotten still removes the workload when it returns.
     aurora.stop().await;
+    hub.wait_for("platforms", "aurora", edge.get("platforms", "aurora").await).await;
+    headquarters.run("rollout delete web").await.unwrap();
+    headquarters.sees("rollout status web --watch=false", "aurora - removing").await;
     headquarters.run("forget aurora").await.unwrap();
     assert!(!headquarters.run("fleet").await.unwrap().contains("aurora"));
+    assert!(headquarters.run("rollout status web").await.unwrap().contains("deleted"));
+    aurora.restart().await;
+    runs(&aurora, None).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -105,6 +112,9 @@ async fn a_rollout_pauses_halts_for_an_earlier_wave_and_is_undone_only_where_it_
     // An order wins until `resume`.
     headquarters.run("order delete web --to=c1 --wait").await.unwrap();
     headquarters.sees("rollout status web --watch=false", "overridden a newer order has deleted it").await;
+    let overridden = hub.get("desired", "c1:web").await;
+    headquarters.deploy(&manifest("r1"), "--to=*,label:env=other --wait").await.unwrap();
+    assert_eq!(hub.get("desired", "c1:web").await, overridden);
     headquarters.run("rollout resume web").await.unwrap();
     runs(&c, Some("r1")).await;
 }

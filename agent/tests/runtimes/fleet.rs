@@ -82,7 +82,7 @@ async fn a_rollout_of_a_database_and_its_application_survives_a_restart_of_headq
     assert!(headquarters.run("rollout status app --timeout=200s").await.unwrap().ends_with("complete: 3 healthy\n"));
 
     // One machine leaves the group, and finds its database again when it returns.
-    deploy(&headquarters, "2", "--to=a1,b1").await;
+    deploy(&headquarters, "2", "--to=a1,b1 --allow-removal").await;
     let is_removed = async || c.status("app").await.map_or(Ok(()), |status| Err(status.message));
     wait_for("the removal", is_removed).await;
     assert_eq!(c.run("docker", &["ps", "--all", "--quiet"]).await, "");

@@ -27,7 +27,7 @@ pub enum Size {
 pub struct Policy<'a> {
     /// A last wave with all other members follows these.
     pub waves: &'a [Size],
-    /// The rollout halts if more members have failed.
+    /// The rollout halts if more members have failed, or all.
     pub max_failures: usize,
     /// Whether to send nothing for now.
     pub is_paused: bool,
@@ -91,7 +91,8 @@ pub fn plan(policy: &Policy<'_>, state: State, members: &[Member]) -> Plan {
         plan.send = indexes(&members, |member| member.release.is_none()).into_iter().map(|it| (it, last)).collect();
         return plan;
     }
-    if state.is_halted || having(Outcome::Failed).len() > policy.max_failures {
+    let failures = having(Outcome::Failed).len();
+    if state.is_halted || failures > policy.max_failures || failures > 0 && failures == members.len() {
         (plan.state.is_halted, plan.recall) = (true, having(Outcome::Sent));
         return plan;
     }

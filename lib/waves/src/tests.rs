@@ -72,6 +72,7 @@ fn a_failure_in_any_wave_halts_until_the_caller_clears_it() {
     assert_eq!(plan(&POLICY, halted, &members("0p -")), Plan { state: halted, ..Plan::default() });
     let tolerant = Policy { max_failures: 1, ..POLICY };
     assert_eq!(step(&tolerant, 0, "0f - -"), "wave 0, send [1]");
+    assert_eq!(step(&tolerant, 0, "0f"), "halted, recall []");
     assert_eq!(step(&tolerant, 0, "0f 0f -"), "halted, recall []");
 }
 

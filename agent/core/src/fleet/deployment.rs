@@ -154,12 +154,16 @@ impl Deployment {
             return Err(ChangeError::RevisionReused(new.name));
         }
         let same = self.history.iter().position(|old| old.name == new.name && old.is_stopped == new.is_stopped);
+        // A change of the other settings must not undo what people on site have done.
+        if same.is_none_or(|at| at + 1 < self.history.len()) || rollout.state.is_halted {
+            self.attempt = self.generation;
+        }
         let revision = same.map_or(new, |at| self.history.remove(at));
         let first_kept = (self.history.len() + 1).saturating_sub(MAX_HISTORY);
         let history = std::mem::take(&mut self.history).into_iter().enumerate();
         let kept = history.filter(|(at, old)| *at >= first_kept || rollout.completed.contains(&old.id));
         self.history = kept.map(|(_, old)| old).chain([revision]).collect();
-        (self.attempt, self.is_undo) = (self.generation, false);
+        self.is_undo = false;
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use super::report::Heartbeat;
 use super::standing::Standing;
 use super::view::{Identity, Machine, Reported, View};
 use crate::command::{is_group, is_target};
-use crate::record::Time;
+use crate::record::{CommandState, Time};
 use peat_waves::{Member, Policy, Size, State};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -70,7 +70,8 @@ pub fn reconcile(view: &View, trust: &Trust, now: Time) -> Plan {
         let progress = match deployment.revision().filter(|_| !deployment.deleted) {
             Some(target) => planner.advance(rollout, target, &mut plan),
             None => {
-                Progress { rollout: Rollout { generation: deployment.generation, ..rollout }, ..Progress::default() }
+                let rollout = Rollout { generation: deployment.generation, ..rollout };
+                Progress { rollout, lacks_members: false, rows: planner.removing() }
             }
         };
         plan.progress.insert(name.clone(), progress);
@@ -162,7 +163,11 @@ impl<'a> Planner<'a> {
     }
 
     fn candidates(&self) -> impl Iterator<Item = Candidate<'a>> {
-        let members = self.view.reporting().filter(|(agent, _, it)| self.deployment.selects(agent, &it.labels));
+        let is_member = |(agent, machine, it): &(&String, &Machine, &Heartbeat)| {
+            self.deployment.selects(agent, &it.labels)
+                || is_forged(machine) && self.assigned(machine).is_some_and(|it| !it.deleted)
+        };
+        let members = self.view.reporting().filter(is_member);
         members.map(|(agent, machine, heartbeat)| {
             let assignment = self.own_assignment(machine).filter(|assignment| !assignment.deleted);
             let terms = assignment.and_then(|assignment| assignment.deployment.as_ref());
@@ -237,7 +242,10 @@ impl<'a> Planner<'a> {
             key: it.heartbeat.seal_key.clone(),
             ..self.terms(it.agent)
         };
-        let is_current = same == Some(&terms) && !(is_retry && wave.is_some());
+        // A new assignment would outrank the order that a machine has followed since.
+        let selects = |old: &Terms| old.selector.iter().any(|target| is_target(target, it.agent, &it.heartbeat.labels));
+        let is_overridden = it.standing.0 == Standing::Overridden && same.is_some_and(selects);
+        let is_current = (same == Some(&terms) || is_overridden) && !(is_retry && wave.is_some());
         let has_spec = self.revision(id).is_some_and(|it| self.view.revisions.contains_key(&it.document(self.name)));
         !is_current && has_spec && self.write(it.agent, it.machine, terms, plan)
     }
@@ -245,15 +253,31 @@ impl<'a> Planner<'a> {
     /// Takes the workload from the machines that have it from this deployment, and that no deployment selects.
     fn remove_from_others(&self, plan: &mut Plan) {
         for (agent, machine) in &self.view.machines {
-            let Some(Assignment { deleted, deployment: Some(old), .. }) = self.own_assignment(machine) else {
-                continue;
-            };
-            let has_left =
-                machine.heartbeat.as_ref().map_or(self.deployment.deleted, |it| self.owner(agent, it).is_none());
-            if old.name == *self.name && has_left && (!deleted || old.selector != self.deployment.selector_for(agent)) {
+            let Some(Assignment { deleted, deployment: Some(old), .. }) = self.assigned(machine) else { continue };
+            let heartbeat = machine.heartbeat.as_ref().filter(|_| !is_forged(machine));
+            let has_left = heartbeat.map_or(self.deployment.deleted, |it| self.owner(agent, it).is_none());
+            if has_left && (!deleted || old.selector != self.deployment.selector_for(agent)) {
                 self.write(agent, machine, self.terms(agent), plan);
             }
         }
+    }
+
+    /// The machines that have yet to remove the workload.
+    fn removing(&self) -> Vec<Row> {
+        let row = |(agent, machine, heartbeat): (&String, &Machine, &Heartbeat)| {
+            let (workload, assignment) = (&self.deployment.workload, self.assigned(machine)?);
+            let result = machine.result(workload, assignment.generation).filter(|_| assignment.deleted);
+            let is_declined = result.is_some_and(|result| result.state == CommandState::Cancelled);
+            (machine.reported(workload) != Reported::Absent && !is_declined).then(|| Row {
+                agent_id: agent.clone(),
+                wave: None,
+                standing: Standing::Removing,
+                is_away: heartbeat.is_away(self.now.seconds()),
+                counts: false,
+                message: result.map(|result| result.reason.clone()).unwrap_or_default(),
+            })
+        };
+        self.view.reporting().filter_map(row).collect()
     }
 
     fn write(&self, agent: &str, machine: &Machine, terms: Terms, plan: &mut Plan) -> bool {
@@ -276,6 +300,7 @@ impl<'a> Planner<'a> {
     fn row(&self, it: &Candidate<'_>, wave: Option<usize>, is_written: bool, counts: bool) -> Row {
         let (standing, message) = match &it.exclusion {
             Some(reason) => (Standing::Excluded, reason.as_str()),
+            None if it.identity == Identity::Changed && it.standing.0 != Standing::Failed => (Standing::Unverified, ""),
             None if wave.is_none() => (Standing::Waiting, ""),
             None if is_written
                 || self.own_terms(it).map(|it| it.revision) != self.deployment.revision().map(|it| it.id) =>
@@ -300,6 +325,11 @@ impl<'a> Planner<'a> {
         candidate.terms.filter(|terms| terms.name == *self.name && terms.created == self.deployment.created)
     }
 
+    /// The assignment of a machine, if this deployment has written it.
+    fn assigned<'m>(&self, machine: &'m Machine) -> Option<&'m Assignment> {
+        self.own_assignment(machine).filter(|it| it.deployment.as_ref().is_some_and(|terms| terms.name == *self.name))
+    }
+
     fn own_assignment<'m>(&self, machine: &'m Machine) -> Option<&'m Assignment> {
         machine.assignments.get(&self.deployment.workload).filter(|(_, is_own)| *is_own).map(|(it, _)| it)
     }
@@ -307,6 +337,11 @@ impl<'a> Planner<'a> {
     fn revision(&self, id: u64) -> Option<&'a Revision> {
         self.deployment.history.iter().find(|revision| revision.id == id)
     }
+}
+
+/// Whether its labels say nothing.
+fn is_forged(machine: &Machine) -> bool {
+    machine.identity(None) == Identity::Forged
 }
 
 /// What to do about a machine whose key has changed.

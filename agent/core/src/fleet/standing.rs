@@ -29,6 +29,10 @@ pub enum Standing {
     Overridden,
     /// It gets nothing from this deployment.
     Excluded,
+    /// Its key has changed, so its reports do not count.
+    Unverified,
+    /// It still has the workload of a deleted deployment.
+    Removing,
 }
 
 impl Standing {

@@ -84,3 +84,18 @@ fn a_rollback_passes_over_a_revision_that_has_failed() {
         assert_eq!(after(&latest, rollback.clone()).record.unwrap().intent.revision, expected);
     }
 }
+
+#[test]
+fn a_deployment_removes_only_what_a_deployment_has_installed() {
+    let deployed = |order| Order { follows_deployment: true, ..order };
+    let removal = |generation| deployed(order(Desired::Deleted, generation, None));
+    assert!(matches!(decide(removal(9), None, &running(), NOW), Err(Refusal::Stale(_))));
+    let mut replacing = after(&after(&running(), deployed(update(6))), deployed(update(7)));
+    let kept = after(&replacing, removal(9)).record.unwrap();
+    assert_eq!((&*kept.intent.revision, kept.intent.desired, kept.follows_deployment), ("r1", Desired::Running, false));
+
+    replacing.record.as_mut().unwrap().is_update = false;
+    let stopped = after(&replacing, order(Desired::Stopped, 8, None));
+    let removed = after(&stopped, removal(9));
+    assert!(removed.is_deleted() && removed.record.unwrap().follows_deployment);
+}
