@@ -1,6 +1,7 @@
 //! Orders through a mesh of real nodes, for real agents with a Docker each.
 
 use crate::docker::registry::{Fault, Registry};
+use peat_cluster::{or_skip, packages};
 use peat_proto::agent::persys::agent::v1::ActualState;
 use peat_test_kit::agent::{Machine, SERVE};
 use peat_test_kit::fleet::{Node, pair};
@@ -54,7 +55,8 @@ async fn a_rollout_of_a_database_and_its_application_survives_a_restart_of_headq
     let (mut hub, edge) = pair();
     let mut headquarters = Headquarters::new(&hub).await;
     let (url, issuers) = (edge.url(), headquarters.path("issuers").display().to_string());
-    let flags = ["--node-api", &url, "--mesh-issuers", &issuers];
+    let Some(compose) = or_skip(packages::compose().await) else { return };
+    let flags = ["--node-api", &url, "--mesh-issuers", &issuers, "--compose-binary", &compose];
     let start = async |name| {
         let machine = Machine::start(name, &flags).await?;
         postgres::import(&machine.docker).await.map(|()| machine)
@@ -67,7 +69,7 @@ async fn a_rollout_of_a_database_and_its_application_survives_a_restart_of_headq
         headquarters.deploy(&json!({ "id": "app", "revision": version, "compose": compose }), flags).await.unwrap()
     };
     let starts = async |machine: &Machine| {
-        machine.run("docker", &["exec", "app-app-1", "sh", "-c", postgres::LIST_STARTS]).await
+        machine.run("docker", &["exec", "app-app-1", "sh", "-c", postgres::LIST_STARTS]).await.trim().replace('\n', " ")
     };
     deploy(&headquarters, "1", "--to=* --waves=100% --soak=1s --wait --timeout=200s").await;
     deploy(&headquarters, "2", "--waves=1").await;
@@ -75,7 +77,7 @@ async fn a_rollout_of_a_database_and_its_application_survives_a_restart_of_headq
     headquarters.stop_controller();
     hub.kill();
     edge.wait_for("deployments", "a1:app", json!({ "version": "2", "health": "soaked" })).await;
-    assert_eq!([starts(&a).await, starts(&b).await], ["1\n2", "1"]);
+    assert_eq!([starts(&a).await, starts(&b).await], ["1 2", "1"]);
     hub.restart();
     hub.count("desired").await;
     headquarters.start_controller();
@@ -87,5 +89,5 @@ async fn a_rollout_of_a_database_and_its_application_survives_a_restart_of_headq
     wait_for("the removal", is_removed).await;
     assert_eq!(c.run("docker", &["ps", "--all", "--quiet"]).await, "");
     deploy(&headquarters, "2", "--to=* --wait --timeout=200s").await;
-    assert_eq!([starts(&b).await, starts(&c).await], ["1\n2", "1\n2\n2"]);
+    assert_eq!([starts(&b).await, starts(&c).await], ["1 2", "1 2 2"]);
 }
