@@ -185,8 +185,11 @@ pub fn decide(order: Order, command: Option<CommandRecord>, current: &Current, n
     if is_scheduled && previous.is_some_and(|record| !record.is_scheduled) {
         return Err(Refusal::NotScheduled(id));
     }
-    let spec_generation = previous.filter(|_| !sets_spec).map_or(generation, Record::spec_generation);
-    if let (Some(Action::Rollback), Some(record)) = (action, previous) {
+    // After a failed update, a start or a stop is for the revision that runs, and gives up the other one.
+    let gives_up = !sets_spec && action != Some(Action::Pull) && previous.is_some_and(Record::is_rolled_back);
+    let follows_deployment = follows_deployment && !(gives_up && previous.is_some_and(Record::is_taking_over));
+    let spec_generation = previous.filter(|_| !sets_spec && !gives_up).map_or(generation, Record::spec_generation);
+    if let Some(record) = previous.filter(|_| gives_up || action == Some(Action::Rollback)) {
         let target = record.previous.clone().ok_or_else(|| Refusal::NoPrevious(id.clone()))?;
         (revision, spec) = (target.revision, Some(target.spec));
     }

@@ -178,6 +178,11 @@ impl Record {
         }
     }
 
+    /// Whether its update has failed for good, so that the previous revision stays.
+    pub fn is_rolled_back(&self) -> bool {
+        self.is_update && self.previous.is_some() && self.attempts.is_permanent()
+    }
+
     /// Whether a deployment has yet to replace a workload that it did not install.
     pub const fn is_taking_over(&self) -> bool {
         self.follows_deployment && self.replaces_unmanaged && self.is_update

@@ -171,6 +171,11 @@ impl Reconciler {
 
     /// Stores the result of a step, which sets the back-off for the next one.
     async fn record_attempt(&self, record: &Record, step: &Step, result: Result<(), Failure>) {
+        if let Some(failure) = result.clone().err().filter(|failure| failure.is_final) {
+            // It is durable before anybody sees it, or a restart of the agent would deploy the revision again.
+            let last = move |record: &mut Record| record.attempts.last = Some(failure.clone());
+            self.store(record, last).await;
+        }
         if let Err(failure) = &result {
             warn!(workload = %record.id, cause = %failure.cause, "{}", without_output(&failure.message));
             self.end_action(Some(&failure.message));
@@ -223,7 +228,7 @@ impl Reconciler {
 
     /// Changes a record in memory and in the store, unless a newer order has replaced it.
     async fn update(&self, record: &Record, change: impl Fn(&mut Record) + Send + 'static) {
-        let (id, ordered_at) = (record.id.clone(), record.updated_at);
+        let ordered_at = record.updated_at;
         {
             let mut state = self.workload.state();
             let mut record = Record::clone(&state.record);
@@ -234,6 +239,12 @@ impl Reconciler {
             state.record = Arc::new(record);
         }
         self.manager.notify_change();
+        self.store(record, change).await;
+    }
+
+    /// The same, only in the store.
+    async fn store(&self, record: &Record, change: impl Fn(&mut Record) + Send + 'static) {
+        let (id, ordered_at) = (record.id.clone(), record.updated_at);
         let write = move |tables: &mut Tables<'_>| -> Result<(), redb::Error> {
             if let Some(mut record) = tables.record(&id)?.filter(|record| record.updated_at == ordered_at) {
                 change(&mut record);

@@ -2,7 +2,7 @@
 
 use super::issue::Issuer;
 use connectrpc::ErrorCode;
-use peat_agent_core::command::Command;
+use peat_agent_core::command::{Command, DESIRED};
 use peat_agent_core::fleet::report::PLATFORMS;
 use peat_agent_core::fleet::view::{COLLECTIONS, View};
 use peat_client::{CallError, Client};
@@ -20,7 +20,11 @@ pub(crate) async fn read(client: &Client, issuer: Option<&Issuer>) -> Result<Vie
         let apply = |id: &str, json: &str| {
             view.apply(collection, id, Some(json), |command| issuer.is_none_or(|issuer| issuer.has_signed(command)));
         };
-        for_each(client, collection, "", apply).await?;
+        match for_each(client, collection, "", apply).await {
+            // A partial replica may hold only the reports.
+            Err(error) if error.code == ErrorCode::FailedPrecondition && collection == DESIRED && issuer.is_none() => {}
+            listed => listed?,
+        }
     }
     Ok(view)
 }

@@ -116,7 +116,7 @@ impl Runtime for Compose {
         }
         let mut instances = BTreeMap::new();
         for (id, containers) in projects {
-            if let Some(instance) = self.project(&id).instance(containers, &run_id).await? {
+            if let Some(instance) = self.project(&id).instance(containers, &run_id, false).await? {
                 instances.insert(id, instance);
             }
         }

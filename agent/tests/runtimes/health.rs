@@ -2,6 +2,7 @@
 
 use crate::projects::Site;
 use peat_agent_core::status::{has_converged, has_given_up};
+use peat_test_kit::daemons::BUSYBOX;
 use peat_test_kit::postgres;
 
 #[tokio::test]
@@ -73,4 +74,39 @@ async fn a_first_revision_and_an_update_fail_at_the_deadline() {
     write(&site, "touch /third", "deadline_seconds: 80");
     site.run("apply -f .").await;
     fails("exit 4", "revision").await;
+}
+
+#[tokio::test]
+async fn a_rollback_of_a_project_has_its_volume_and_its_network_and_a_late_failure_shows() {
+    let Some(site) = Site::start(&["--reconcile-enabled=false"]).await else { return };
+    let apply = async |service: &str, script: &str, subnet: u8| {
+        let fields = format!(r#"image: "IMAGE", restart: "no", command: [sh, -c, "{script}"], volumes: [/data]"#);
+        let network = format!("default: {{ipam: {{config: [{{subnet: 10.88.{subnet}.0/24}}]}}}}");
+        site.write("compose.yaml", &format!("{{services: {{{service}: {{{fields}}}}}, networks: {{{network}}}}}"));
+        site.try_run("apply -f app.yaml --wait --timeout=60s").await
+    };
+    assert!(apply("db", "SERVE", 0).await.status.success());
+    site.shell("app-db-1", "echo precious > /data/file").await;
+    assert!(!apply("other", "exit 1", 0).await.status.success());
+    assert_eq!(site.shell("app-db-1", "cat /data/file").await, "precious");
+
+    site.docker(&format!("run --detach --name=guest --network=app_default {BUSYBOX} sleep 1000")).await;
+    site.docker("network disconnect app_default app-db-1").await;
+    site.run("restart app").await;
+    site.shell("guest", "ping -c 1 db").await;
+    assert_eq!(site.shell("app-db-1", "cat /data/file").await, "precious");
+
+    assert!(apply("db", "until [ -e /end ]; do sleep 0.1; done; exit 1", 0).await.status.success());
+    site.docker("exec --detach app-db-1 touch /end").await;
+    site.0.wait_until("app", |status| status.is_some_and(has_given_up)).await;
+    site.run("delete app").await;
+}
+
+#[tokio::test]
+async fn the_syntax_error_of_an_env_file_does_not_show_its_value() {
+    let Some(site) = Site::start(&[]).await else { return };
+    site.write("compose.yaml", "services: {web: {image: IMAGE, env_file: web.env}}");
+    site.write("web.env", "PASSWORD=\"quince-password\n");
+    let said = String::from_utf8(site.try_run("apply -f app.yaml --wait").await.stderr).unwrap();
+    assert!(said.contains("${PASSWORD}") && !said.contains("quince"), "{said}");
 }

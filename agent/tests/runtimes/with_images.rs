@@ -88,12 +88,16 @@ async fn one_order_crosses_a_satellite_and_a_ship_and_a_second_version_moves_its
             weather.set(conditions);
         }
     }));
-    let order = &shell::steps(&shell::read("docs/workloads/images.md"), "## Send images with")[0].command;
+    let mut controller = tokio::process::Command::new(program("peat-agent"));
+    controller.args(["rollout", "run", "--key=harbour.pem", "--known-agents=keys", "--node", &shore.api_url()]);
+    let _controller = controller.current_dir(shore.dir()).kill_on_drop(true).spawn().unwrap();
+    let deploy = &shell::steps(&shell::read("docs/workloads/images.md"), "## Send images with")[0].command;
+    let order = &format!("{deploy} --key harbour.pem --soak 0s");
     for image in ["app:1.2", "app:1.3"] {
         let before = link.there.delivered();
         manifest(&mut bash, image);
         let said = tokio::task::block_in_place(|| bash.run(order));
-        assert!(said.ends_with("aurora: COMPLETED web\n"), "{said}");
+        assert!(said.ends_with("complete: 1 healthy\n"), "{said}");
         assert_eq!(output(&machine).await, format!("{image}\n"));
         // The machine has busybox from elsewhere.
         let bytes = link.there.delivered() - before;

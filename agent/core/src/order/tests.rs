@@ -1,4 +1,5 @@
 use super::*;
+use crate::failure::{Cause, Failure};
 use crate::spec::Container;
 
 const NOW: Time = Time(1000);
@@ -98,4 +99,15 @@ fn a_deployment_removes_only_what_a_deployment_has_installed() {
     let stopped = after(&replacing, order(Desired::Stopped, 8, None));
     let removed = after(&stopped, removal(9));
     assert!(removed.is_deleted() && removed.record.unwrap().follows_deployment);
+}
+
+#[test]
+fn a_stop_after_a_failed_update_keeps_the_revision_that_runs() {
+    let mut failed = after(&running(), update(6));
+    failed.record.as_mut().unwrap().attempts.last =
+        Some(Failure { is_final: true, ..Failure::new(Cause::Crashed, "") });
+    let stopped = after(&Current { has_failed: true, ..failed }, order(Desired::Stopped, 7, None));
+    let intent = &stopped.record.as_ref().unwrap().intent;
+    assert_eq!((&*intent.revision, intent.desired), ("r1", Desired::Stopped));
+    assert!(matches!(decide(update(6), None, &stopped, NOW), Err(Refusal::Stale(_))));
 }

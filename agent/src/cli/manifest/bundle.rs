@@ -141,7 +141,7 @@ impl<'a> Bundle<'a> {
             let reason = match self.sources {
                 Some(_) => "with it the project has more files than an order can list: put them into an image",
                 None => {
-                    "with it the project has more than the 1 MiB that can be sent: use `order --with-images`, or put it \
+                    "with it the project has more than the 1 MiB that can be sent: add `--with-images`, or put it \
                      into an image, or on the agent's machine under an absolute path"
                 }
             };

@@ -22,6 +22,9 @@ const ONE_OFF: &str = "com.docker.compose.oneoff";
 /// The kind of hook that a container runs. Such a container has no [`FOLDER`], and is kept if it fails.
 const HOOK: &str = "com.docker.compose.hook";
 
+/// The network modes of Docker and Podman that name no network of a project.
+const BUILT_IN_NETWORKS: [&str; 8] = ["", "none", "host", "bridge", "default", "private", "pasta", "slirp4netns"];
+
 /// The longest grace period that a stop waits for.
 const GRACE: Duration = Duration::from_secs(300);
 
@@ -40,8 +43,7 @@ pub(super) struct Container {
     pub(super) up_since: Option<Time>,
     /// The container whose network it uses.
     pub(super) network_of: Option<String>,
-    /// Whether that one has started again or is gone, which leaves this one without a network. False until
-    /// [`complete`].
+    /// Whether it runs without a network. After [`complete`], also if that other container has started again or is gone.
     pub(super) is_cut_off: bool,
     /// Whether it is one of `docker compose run` or of a hook, beside those of the services.
     pub(super) is_one_off: bool,
@@ -109,6 +111,13 @@ pub(super) async fn complete(client: &Client, containers: &mut [Container], insp
     for container in containers {
         if container.state.is_bad() || container.up_since.is_some() || inspects_all && container.state.is_up() {
             let inspected = client.inspect(&container.id).await?.unwrap_or_default();
+            // Docker announces an exit before its list shows it.
+            let ended = inspected.state.as_ref().filter(|it| it.running == Some(false) && container.state.is_up());
+            match ended.and_then(|state| state.exit_code) {
+                Some(0) => container.state = State::Completed,
+                Some(code) => container.state = State::Failed(code),
+                None => {}
+            }
             container.restarts = restarts_of(&inspected);
             container.up_since = container.state.is_up().then(|| Time(start_of(&inspected).as_millis() as u64));
         }
@@ -212,6 +221,11 @@ impl From<ContainerSummary> for Container {
         let state = State::new(container.state, &status);
         let mut labels = container.labels.unwrap_or_default();
         let mut label = |name| labels.remove(name).unwrap_or_default();
+        let mode = container.host_config.and_then(|host| host.network_mode).unwrap_or_default();
+        // Compose disconnects containers from a network that it replaces, and does not connect them again if that fails.
+        let is_detached = !mode.contains(':')
+            && !BUILT_IN_NETWORKS.contains(&mode.as_str())
+            && container.network_settings.and_then(|it| it.networks).is_some_and(|networks| networks.is_empty());
         Self {
             id: container.id.unwrap_or_default(),
             name,
@@ -221,10 +235,8 @@ impl From<ContainerSummary> for Container {
             state,
             restarts: 0,
             up_since: (state.is_up() && !trial::is_settled(&status)).then_some(Time(0)),
-            network_of: container
-                .host_config
-                .and_then(|host| Some(host.network_mode?.strip_prefix("container:")?.to_owned())),
-            is_cut_off: false,
+            network_of: mode.strip_prefix("container:").map(str::to_owned),
+            is_cut_off: is_detached && state.is_up(),
             is_one_off: label(ONE_OFF) == "True" || !label(HOOK).is_empty(),
         }
     }

@@ -69,6 +69,9 @@ pub(super) struct Service {
     /// See [`super::model::Service::runs_once`].
     #[serde(default)]
     pub(super) runs_once: bool,
+    /// The anonymous volumes that it had when the latest update began, by path.
+    #[serde(default)]
+    pub(super) volumes: BTreeMap<String, String>,
 }
 
 /// Why containers have ended. Docker's state does not tell a finished job from a service that was stopped.

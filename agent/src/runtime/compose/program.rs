@@ -5,7 +5,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::secrets;
-use peat_agent_core::spec::Compose;
+use peat_agent_core::spec::{Compose, ProjectFile};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -147,9 +147,10 @@ impl Program {
                 || task.args == BUILD.args
                 || BUILD_ERRORS.iter().any(|it| failure.message.contains(it));
             match failure.message.split_once(": ").filter(|_| may_quote && failure.cause != Cause::Timeout) {
-                Some((task, output)) => {
-                    Failure::new(failure.cause, secrets::with_output(&format!("{task} failed"), output))
-                }
+                Some((task, output)) => Failure::new(
+                    failure.cause,
+                    secrets::with_output(&format!("{task} failed"), &without_values(output, file.spec)),
+                ),
                 None => failure,
             }
         })
@@ -247,6 +248,19 @@ fn check_variables(env: &BTreeMap<String, String>) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Replaces what follows a `=` in the files of a project. The syntax error of an `env_file` quotes that.
+fn without_values(output: &str, spec: &Compose) -> String {
+    let contents = spec.files.values().filter_map(ProjectFile::content).filter_map(|it| String::from_utf8(it).ok());
+    contents.fold(output.to_owned(), |output, content| {
+        let is_name = |name: &str| !name.is_empty() && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_');
+        let pairs = content.lines().filter_map(|line| line.trim().trim_start_matches("export ").split_once('='));
+        let values = pairs
+            .filter(|(name, _)| is_name(name))
+            .map(|(name, it)| (name.to_owned(), it.trim_matches(['"', '\'']).to_owned()));
+        secrets::redact(&output, &values.collect())
+    })
 }
 
 /// The last lines of the messages, with the names of variables in place of their values, which may be secrets.

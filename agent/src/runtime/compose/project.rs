@@ -38,10 +38,12 @@ pub(super) struct Project<'a> {
 
 impl Project<'_> {
     /// The state of the project, if it is ours. `containers`: those of its folder. `run_id`: the present run of Docker.
+    /// `is_complete`: whether they have been inspected.
     pub(super) async fn instance(
         &self,
         mut containers: Vec<Container>,
         run_id: &str,
+        is_complete: bool,
     ) -> Result<Option<Instance>, Failure> {
         let saved = match self.folder.saved().await? {
             Some(saved) if saved.node != self.node => return Ok(None),
@@ -51,7 +53,9 @@ impl Project<'_> {
         // A list shows that a container has been up for about an hour, and no more exactly.
         let stable = saved.latest().map_or(0, |record| record.intent.spec.stability().stable_seconds);
         let inspects_all = self.trial.as_secs().max(stable.into()) > 30 * 60;
-        container::complete(self.client, &mut containers, inspects_all).await?;
+        if !is_complete {
+            container::complete(self.client, &mut containers, inspects_all).await?;
+        }
         let mut instance = state::instance(&saved, &self.folder.ended().await?, &containers, run_id);
         instance.trial.length = self.trial;
         Ok(Some(instance))
@@ -59,12 +63,14 @@ impl Project<'_> {
 
     /// As [`Self::instance`]. Also records why containers have ended.
     pub(super) async fn observe(&self) -> Result<Option<Instance>, Failure> {
-        let (containers, run_id) = tokio::try_join!(self.containers(), self.client.run_id())?;
+        let (mut containers, run_id) = tokio::try_join!(self.containers(), self.client.run_id())?;
         let is_settled = |saved: &Saved| saved.node == self.node && saved.unfinished.is_none() && !saved.is_stopped();
+        // Lists lag behind events, also for containers that have been up for long.
+        container::complete(self.client, &mut containers, true).await?;
         if let Some(saved) = self.folder.saved().await?.filter(is_settled) {
             self.record_ends(&saved, &containers, &run_id).await?;
         }
-        self.instance(containers, &run_id).await
+        self.instance(containers, &run_id, true).await
     }
 
     /// Records for each container that has ended whether it did so by itself. Docker soon forgets that.
@@ -96,7 +102,7 @@ impl Project<'_> {
 
     /// Deploys the record, and rolls back to the old revision on failure.
     pub(super) async fn deploy(&self, record: &Record) -> Result<(), Failure> {
-        let before = self.folder.saved().await?.unwrap_or_else(|| Saved::new(self.node));
+        let mut before = self.folder.saved().await?.unwrap_or_else(|| Saved::new(self.node));
         if before.node != self.node {
             let message = format!("{} belongs to the agent {:?}", self.folder.path().display(), before.node);
             return Err(Failure::new(Cause::Conflict, message));
@@ -112,6 +118,10 @@ impl Project<'_> {
         }
         let ids = async || Ok::<_, Failure>(BTreeSet::from_iter(self.containers().await?.into_iter().map(|it| it.id)));
         let old_ids = ids().await?;
+        if before.unfinished.is_none() {
+            let mut volumes = self.anonymous_volumes(&self.containers().await?).await?;
+            before.services.iter_mut().for_each(|(name, it)| it.volumes = volumes.remove(name).unwrap_or_default());
+        }
         let Err(mut failure) = self.bring_up(&before, record).await else { return Ok(()) };
 
         let old = before.record.clone().filter(|old| is_update(old, record) && failure.cause != Cause::Unreachable);
@@ -139,6 +149,13 @@ impl Project<'_> {
         let mut old = old.clone();
         old.intent.desired = desired;
         self.finish_replacements().await?;
+        // The failed revision may have dropped a service, or the mount of a volume.
+        let mounted = self.anonymous_volumes(&self.containers().await?).await?;
+        let lost = before
+            .services
+            .iter()
+            .filter(|(name, it)| !it.volumes.is_empty() && mounted.get(*name) != Some(&it.volumes));
+        self.keep_volumes(lost.map(|(name, it)| (name.clone(), it.volumes.clone())).collect()).await?;
         self.bring_up(&Saved { unfinished: None, ..before.clone() }, &old).await
     }
 
@@ -194,9 +211,13 @@ impl Project<'_> {
     /// Runs a form of `up`. Docker never starts a container whose network is gone, so such containers are replaced.
     async fn up(&self, task: &Task, file: &ComposeFile<'_>, services: &[&str]) -> Result<(), Failure> {
         match self.run(task, file, services).await {
-            Err(failure) if failure.cause == Cause::Drift => self.run(&RECREATE, file, services).await.map(drop),
-            result => result.map(drop),
-        }
+            Err(failure) if failure.cause == Cause::Drift => self.run(&RECREATE, file, services).await?,
+            result => result?,
+        };
+        let containers = self.containers().await?;
+        let detached: Vec<_> =
+            containers.iter().filter(|it| it.is_cut_off && !it.is_one_off).map(|it| &*it.service).collect();
+        if detached.is_empty() { Ok(()) } else { self.run(&RECREATE, file, &detached).await.map(drop) }
     }
 
     /// Writes the files of a record and the agent's override. Also returns the files that were kept, which are never
@@ -230,19 +251,22 @@ impl Project<'_> {
         Ok(kept)
     }
 
-    /// Remembers the anonymous volumes of the services, which compose would not find again without their containers.
-    /// Replicas cannot share one.
-    async fn keep_volumes(&self, containers: &[Container]) -> Result<(), Failure> {
-        let mut kept = self.folder.kept_volumes().await?;
+    /// The anonymous volumes of the services that have one container. Replicas cannot share one.
+    async fn anonymous_volumes(&self, containers: &[Container]) -> Result<KeptVolumes, Failure> {
         let services: Vec<_> = containers.iter().filter(|container| !container.is_one_off).collect();
-        for container in
-            services.iter().filter(|it| services.iter().filter(|other| other.service == it.service).count() == 1)
-        {
+        let is_single = |it: &&&Container| services.iter().filter(|other| other.service == it.service).count() == 1;
+        let mut found = KeptVolumes::new();
+        for container in services.iter().filter(is_single) {
             let volumes = anonymous_volumes(&self.client.inspect(&container.id).await?.unwrap_or_default());
-            if !volumes.is_empty() {
-                kept.entry(container.service.clone()).or_default().extend(volumes);
-            }
+            found.extend((!volumes.is_empty()).then(|| (container.service.clone(), volumes)));
         }
+        Ok(found)
+    }
+
+    /// Remembers anonymous volumes, which compose would not find again without their containers.
+    async fn keep_volumes(&self, volumes: KeptVolumes) -> Result<(), Failure> {
+        let mut kept = self.folder.kept_volumes().await?;
+        volumes.into_iter().for_each(|(service, volumes)| kept.entry(service).or_default().extend(volumes));
         self.folder.save_kept_volumes(&kept).await
     }
 
@@ -262,7 +286,7 @@ impl Project<'_> {
         }
         let containers = self.containers().await?;
         match data {
-            Data::Keep => self.keep_volumes(&containers).await?,
+            Data::Keep => self.keep_volumes(self.anonymous_volumes(&containers).await?).await?,
             Data::ByPolicy => self.folder.save_kept_volumes(&KeptVolumes::new()).await?,
         }
         let mut names = names(&containers);
@@ -451,6 +475,7 @@ impl Project<'_> {
                 image: inspected.config.and_then(|config| config.image).zip(inspected.image),
                 build_hash: declared.and_then(|service| service.build_hash(file.spec, file.folder)),
                 runs_once: declared.is_some_and(|service| service.runs_once()),
+                volumes: BTreeMap::new(),
             };
         }
         Ok(services)
@@ -486,7 +511,11 @@ impl Project<'_> {
                 result => {
                     result?;
                     for network in self.client.networks(of_project(name)).await? {
-                        self.client.remove_network(&network.id.unwrap_or_default()).await?;
+                        // Somebody may have attached a container of their own.
+                        let id = network.id.unwrap_or_default();
+                        if self.client.containers(filters([("network", &id)])).await?.is_empty() {
+                            self.client.remove_network(&id).await?;
+                        }
                     }
                 }
             }

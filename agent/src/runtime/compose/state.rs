@@ -105,7 +105,7 @@ fn drift(known: Known<'_>, services: &BTreeMap<&str, Vec<&Container>>) -> String
         } else if !saved.is_stopped() && containers.iter().any(is_stopped) {
             drift.push(format!("service {name} was stopped"));
         } else if containers.iter().any(|container| container.is_cut_off) {
-            drift.push(format!("service {name} has lost the network that it shares"));
+            drift.push(format!("service {name} has lost its network"));
         }
     }
     drift.join(", ")

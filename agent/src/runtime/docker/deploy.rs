@@ -194,11 +194,14 @@ impl Deployment<'_> {
         if !matches!(failure.cause, Cause::Timeout | Cause::Unreachable) {
             let rolled_back = self.roll_back(new, &previous.id).await;
             // Each further attempt would stop the revision that works.
-            let is_takeover = self.client.inspect(&previous.id).await?.is_some_and(|old| takeover::is_foreign(&old));
+            let old = self.client.inspect(&previous.id).await?;
+            let is_takeover = old.as_ref().is_some_and(takeover::is_foreign);
+            // A record that was adopted does not say that it is an update.
+            let is_other = old.is_some_and(|old| labels::get(&old, labels::SPEC_HASH) != Some(&self.record.hash.0));
             if is_takeover {
                 self.anonymous.forget(&self.record.id).await;
             }
-            let is_change = is_takeover || self.record.is_update || self.record.refresh.is_some();
+            let is_change = is_takeover || is_other || self.record.is_update || self.record.refresh.is_some();
             failure.is_final = rolled_back.is_ok() && is_change;
             let outcome = match rolled_back {
                 Ok(()) => "; the previous revision runs again".to_owned(),

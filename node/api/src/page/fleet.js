@@ -91,8 +91,13 @@ export async function refreshFleet() {
       for (const report of agents.length ? await list(collection) : []) groups.get(report.agent)?.push(report);
       return groups;
     };
-    const groups = [await byAgent("deployments"), await byAgent("command_results"), await byAgent("desired")];
-    machines = await Promise.all(agents.map((it) => withRows(it, ...groups.map((group) => group.get(it.agent)))));
+    // A partial replica may hold only the reports.
+    const desired = await byAgent("desired").catch((error) => {
+      if (error.code !== "failed_precondition") throw error;
+      return new Map();
+    });
+    const groups = [await byAgent("deployments"), await byAgent("command_results"), desired];
+    machines = await Promise.all(agents.map((it) => withRows(it, ...groups.map((group) => group.get(it.agent) ?? []))));
   } catch (error) {
     if (error.code === "unauthenticated") await login(error.token);
     isStale ||= error.code !== "permission_denied";
