@@ -12,6 +12,11 @@ use peat_agent_core::fleet::reconcile::{Plan, reconcile};
 use peat_agent_core::fleet::view::View;
 use peat_client::Client;
 use peat_proto::sidecar::peat::sidecar::v1::GetStatusRequest;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long a command waits for the initial sync of its node.
+const SYNC_TIME: Duration = Duration::from_secs(20);
 
 pub(super) struct Headquarters {
     pub(super) client: Client,
@@ -40,9 +45,13 @@ impl Headquarters {
         if documents::is_partial(&self.client).await? {
             return Err(CommandError::Failed("the node is a partial replica: use one that holds everything".into()));
         }
-        if self.client.lacks_documents().await? {
-            let reason = "the node has not finished its initial sync: see `peat-node first-sync`";
-            return Err(CommandError::Failed(reason.to_owned()));
+        let began = Instant::now();
+        while self.client.lacks_documents().await? {
+            if began.elapsed() >= SYNC_TIME {
+                let reason = "the node has not finished its initial sync: see `peat-node first-sync`";
+                return Err(CommandError::Failed(reason.to_owned()));
+            }
+            sleep(SYNC_TIME / 100).await;
         }
         Ok(documents::read(&self.client, self.issuer.as_ref()).await?)
     }

@@ -95,15 +95,15 @@ impl Controller {
     }
 
     async fn serve(&self, client: Client) -> Result<Infallible, Error> {
-        if client.lacks_documents().await? {
-            return Err(Error::FirstSync);
-        }
+        check_sync(&client).await?;
         let (sender, events) = mpsc::channel(MAX_EVENTS);
         let _watch = AbortOnDropHandle::new(tokio::spawn(watch(client.clone(), sender)));
         let mut session = Session { controller: self, client, events, view: View::default(), unseen: BTreeMap::new() };
         while !session.receive().await? {}
         info!(deployments = session.view.deployments.len(), "the controller advances rollouts");
         loop {
+            // It begins with the first peer, which may come at any time.
+            check_sync(&session.client).await?;
             let began = Instant::now();
             let trust = session.trust()?;
             let plan = reconcile(&session.view, &trust, now());
@@ -212,6 +212,10 @@ impl Session<'_> {
         AgentKeys([(agent.to_owned(), key)].into()).seal(&mut command)?;
         Ok(command)
     }
+}
+
+async fn check_sync(client: &Client) -> Result<(), Error> {
+    if client.lacks_documents().await? { Err(Error::FirstSync) } else { Ok(()) }
 }
 
 fn state_document((name, rollout): &(String, Rollout)) -> Command {
