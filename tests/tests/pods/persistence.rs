@@ -107,6 +107,10 @@ async fn stores_keep_every_write_whichever_pods_end() -> Result<()> {
     for id in &ids {
         member.wait_for_document("soundings", id).await?;
     }
+    // The controller of namespaces would back off for a minute or more while the pods still hold their claims.
+    scale_to_zero(&mesh).await?;
+    kubectl(&mesh, &["delete", "peatmesh", NAME]).await?;
+    wait_until_gone(&mesh, STORES).await?;
     mesh.namespace.delete().await?;
     volumes::remove(cluster, volumes).await
 }
