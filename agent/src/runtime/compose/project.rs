@@ -129,7 +129,7 @@ impl Project<'_> {
             let has_replaced = failure.cause == Cause::Crashed || ids().await? != old_ids;
             let rolled_back = self.roll_back(&before, &old, record.intent.desired).await;
             // Each further attempt would stop the revision that works.
-            failure.is_final |= has_replaced && rolled_back.is_ok();
+            failure.is_final |= rolled_back.is_ok() && (has_replaced || ids().await? != old_ids);
             let outcome = match rolled_back {
                 Ok(()) => format!("revision {:?} is back", old.intent.revision),
                 Err(second) => format!("revision {:?} does not come back: {second}", old.intent.revision),
