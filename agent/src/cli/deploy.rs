@@ -193,7 +193,7 @@ async fn change(
 ) -> Result<(), CommandError> {
     let headquarters = Headquarters::open(&signer)?;
     let view = headquarters.read_for_change().await?;
-    let mut deployment = rollout::find(&view, &name).and_then(|it| rollout::live(it, &name))?.clone();
+    let mut deployment = rollout::find_live(&view, &name)?.clone();
     let rollout = view.rollout(&name, &deployment);
     deployment.begin_change(&rollout, now());
     let text = edit(&mut deployment, &rollout).map_err(|error| CommandError::Failed(format!("{name}: {error}")))?;

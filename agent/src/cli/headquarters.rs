@@ -11,7 +11,6 @@ use peat_agent_core::command::{Command, DESIRED};
 use peat_agent_core::fleet::reconcile::{Plan, reconcile};
 use peat_agent_core::fleet::view::View;
 use peat_client::Client;
-use peat_proto::sidecar::peat::sidecar::v1::GetStatusRequest;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -58,8 +57,7 @@ impl Headquarters {
 
     pub(super) async fn read_for_change(&self) -> Result<View, CommandError> {
         self.issuer.as_ref().ok_or_else(Self::no_key)?;
-        let call = self.client.sidecar.get_status_with_options(GetStatusRequest::default(), self.client.deadline());
-        if self.client.call(call).await?.into_owned().connected_peers == 0 {
+        if !documents::has_peers(&self.client).await? {
             warn(
                 "the node has no peer. If it is new or restored, this change replaces later ones that it has not received",
             );

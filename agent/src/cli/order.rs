@@ -135,11 +135,12 @@ async fn unhealthy(
             if let Some(Reported::Current(report)) = view.machines.get(agent).map(|it| it.reported(&workload.id))
                 && report.is_unhealthy()
             {
-                failed.push((agent.clone(), format!("{agent}: {} is unhealthy: {}", workload.id, report.message)));
+                warn(one_line(&format!("{agent}: {} is unhealthy: {}", workload.id, report.message)));
+                failed.push(agent.clone());
             }
         }
     }
-    Ok(failed.into_iter().inspect(|(_, text)| warn(one_line(text))).map(|(agent, _)| agent).collect())
+    Ok(failed)
 }
 
 /// Records the keys that the agents of `targets` report. A key that has changed is refused.

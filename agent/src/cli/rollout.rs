@@ -136,12 +136,13 @@ pub(super) fn is_empty(wave: &Wave, deployment: &Deployment, view: &View) -> boo
     matches!(wave, Wave::Target(target) if !members.any(|(agent, _, it)| is_target(target, agent, &it.labels)))
 }
 
-pub(super) fn find<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, CommandError> {
+fn find<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, CommandError> {
     let advice = "`peat-agent rollout status` lists those of this signer";
     view.deployments.get(name).ok_or_else(|| CommandError::Failed(format!("there is no deployment {name:?}; {advice}")))
 }
 
-pub(super) fn live<'a>(deployment: &'a Deployment, name: &str) -> Result<&'a Deployment, CommandError> {
+pub(super) fn find_live<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, CommandError> {
+    let deployment = find(view, name)?;
     if deployment.deleted { Err(CommandError::Failed(format!("{name} was deleted"))) } else { Ok(deployment) }
 }
 
@@ -242,7 +243,7 @@ pub(super) async fn wait(
 
 pub(super) async fn history(headquarters: &Headquarters, name: &str) -> Result<(), CommandError> {
     let view = headquarters.read().await?;
-    let deployment = live(find(&view, name)?, name)?;
+    let deployment = find_live(&view, name)?;
     let completed = view.rollout(name, deployment).completed;
     let row = |it: &Revision| {
         let notes = [

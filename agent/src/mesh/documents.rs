@@ -8,12 +8,13 @@ use peat_agent_core::fleet::view::{COLLECTIONS, View};
 use peat_client::{CallError, Client};
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
 use peat_proto::sidecar::peat::node::v1::{Edit, Error, ListRequest, WriteRequest};
+use peat_proto::sidecar::peat::sidecar::v1::GetStatusRequest;
 
 /// The most edits of one call, and the bytes after which it takes no more.
 const MAX_EDITS: usize = 500;
 const MAX_BYTES: usize = 1 << 20;
 
-/// The fleet as a node has it. Without an issuer, all deployments count, whoever has signed them.
+/// The fleet as a node has it. Without an issuer, it has the deployments of all signers.
 pub(crate) async fn read(client: &Client, issuer: Option<&Issuer>) -> Result<View, CallError> {
     let mut view = View::default();
     for collection in COLLECTIONS {
@@ -33,6 +34,12 @@ pub(crate) async fn read(client: &Client, issuer: Option<&Issuer>) -> Result<Vie
 pub(crate) async fn is_partial(client: &Client) -> Result<bool, CallError> {
     let request = ListRequest { collection: PLATFORMS.to_owned(), page_size: 1, ..Default::default() };
     Ok(client.call(client.node.list_with_options(request, client.deadline())).await?.view().partial)
+}
+
+/// Whether the node is connected to others.
+pub(crate) async fn has_peers(client: &Client) -> Result<bool, CallError> {
+    let call = client.sidecar.get_status_with_options(GetStatusRequest::default(), client.deadline());
+    Ok(client.call(call).await?.into_owned().connected_peers > 0)
 }
 
 /// Calls `visit` with the id and the JSON of each document of a collection whose id begins with `prefix`.

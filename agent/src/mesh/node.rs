@@ -9,8 +9,8 @@ use peat_client::{CallError, Client, StreamError};
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
 use peat_proto::sidecar::peat::node::v1::{Edit, ListRequest, ReadRequest, WatchRequest};
 use peat_proto::sidecar::peat::sidecar::v1::{
-    self as sidecar, ChangeType, DeleteDocumentRequest, GetCommandsRequest, GetDocumentRequest, GetStatusRequest,
-    ListDocumentsRequest, PutDocumentRequest, SubscribeRequest,
+    self as sidecar, ChangeType, DeleteDocumentRequest, GetCommandsRequest, GetDocumentRequest, ListDocumentsRequest,
+    PutDocumentRequest, SubscribeRequest,
 };
 use serde_json::{Map, Value};
 use std::sync::Arc;
@@ -178,8 +178,7 @@ impl Node {
 
     /// Whether the node is connected to others.
     pub(super) async fn has_peers(&self) -> Result<bool, CallError> {
-        let call = self.client.sidecar.get_status_with_options(GetStatusRequest::default(), self.client.deadline());
-        Ok(self.client.call(call).await?.into_owned().connected_peers > 0)
+        documents::has_peers(&self.client).await
     }
 
     /// Writes edits. Returns for each edit the error, if the node refused it.

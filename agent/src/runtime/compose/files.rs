@@ -139,7 +139,7 @@ pub(super) fn install(
     Ok(kept)
 }
 
-/// Creates or updates one file or folder, of which the agent has written the versions `old`. Returns false if data is in
+/// Creates or updates one file or folder. `old` has the versions that the agent wrote earlier. Returns false if data is in
 /// its place.
 fn place(
     root: &File,
