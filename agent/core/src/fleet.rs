@@ -7,6 +7,7 @@
 pub mod assignment;
 pub mod deployment;
 pub mod health;
+pub mod phase;
 pub mod reconcile;
 pub mod report;
 pub mod standing;

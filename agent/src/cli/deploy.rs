@@ -74,6 +74,7 @@ fn declare(
     let old = view.deployments.get(name);
     let mut deployment = old.filter(|old| !old.deleted).cloned().unwrap_or_else(|| Deployment {
         generation: old.map_or(0, |old| old.generation),
+        removals: old.map_or(0, |old| old.removals),
         workload: old.map_or(&workload.id, |old| &old.workload).clone(),
         ..Deployment::default()
     });
@@ -103,6 +104,9 @@ fn declare(
             "this --to would remove the workload from {}{more}. Add --allow-removal, or --name for a second deployment",
             one_line(&dropped[..dropped.len().min(10)].join(", "))
         )));
+    }
+    if args.allow_removal {
+        deployment.removals = deployment.generation;
     }
     if !args.waves.is_empty() {
         deployment.waves.clone_from(&args.waves);
@@ -177,7 +181,7 @@ pub(super) async fn run(command: RolloutCommand) -> Result<(), CommandError> {
         }
         RolloutCommand::Delete(args) => {
             change(args, |deployment, _| {
-                (deployment.deleted, deployment.history) = (true, Vec::new());
+                deployment.delete();
                 Ok("is deleted; its machines remove the workload, and keep its data".to_owned())
             })
             .await

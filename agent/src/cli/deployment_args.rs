@@ -17,8 +17,8 @@ pub struct DeployArgs {
     /// Name of an agent, `*` for all, or `label:NAME=VALUE` for those with a label. Separate several by commas
     #[arg(long, value_name = "AGENT", value_parser = targets)]
     pub to: Vec<Targets>,
-    /// Let a changed --to remove the workload from machines. They keep its data
-    #[arg(long, requires = "to")]
+    /// Remove the workload from the machines that --to no longer selects. They keep its data
+    #[arg(long)]
     pub allow_removal: bool,
     /// Name of the deployment, to give groups different versions of one workload [default: the id of the workload]
     #[arg(long, value_name = "NAME")]

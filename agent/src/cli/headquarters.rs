@@ -58,9 +58,7 @@ impl Headquarters {
     pub(super) async fn read_for_change(&self) -> Result<View, CommandError> {
         self.issuer.as_ref().ok_or_else(Self::no_key)?;
         if !documents::has_peers(&self.client).await? {
-            warn(
-                "the node has no peer. If it is new or restored, this change replaces later ones that it has not received",
-            );
+            warn("the node has no peer. If it is new or restored, `rollout undo` loses the revisions that it lacks");
         }
         self.read().await
     }

@@ -7,6 +7,7 @@ use connectrpc::ErrorCode;
 use peat_agent_core::command::is_target;
 use peat_agent_core::fleet::assignment::Assignment;
 use peat_agent_core::fleet::deployment::{Deployment, Revision, Wave};
+use peat_agent_core::fleet::phase::Phase;
 use peat_agent_core::fleet::reconcile::{Plan, Progress, Row};
 use peat_agent_core::fleet::standing::Standing;
 use peat_agent_core::fleet::view::View;
@@ -23,23 +24,6 @@ const CONTROLLER_TIME: Duration = Duration::from_secs(5);
 
 const NO_CONTROLLER: &str = "no controller has followed the latest change yet. Start the agent on the machine where \
                              `init` created the signing key, or run `peat-agent rollout run`";
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Phase {
-    Rolling,
-    /// No machine of the open wave is online.
-    Waiting,
-    Paused,
-    Halted,
-    /// Every machine that can answer is healthy.
-    Complete,
-    /// All waves have passed, and too many machines have failed since.
-    Degraded,
-    /// Machines still have the workload of a deleted deployment.
-    Removing,
-    Deleted,
-}
 
 /// A deployment as it is shown.
 #[derive(Serialize)]
@@ -63,28 +47,17 @@ impl<'a> Status<'a> {
     fn of(name: &'a str, view: &'a View, plan: &'a Plan) -> Result<Self, CommandError> {
         let deployment = find(view, name)?;
         let replayed = || CommandError::Failed(format!("{name}: an older version has replaced it; deploy it again"));
-        let Progress { rollout, lacks_members, rows } = plan.progress.get(name).ok_or_else(replayed)?;
+        let progress @ Progress { rollout, rows, .. } = plan.progress.get(name).ok_or_else(replayed)?;
         let is_own = |it: &Assignment| it.deployment.as_ref().is_some_and(|it| it.name == name);
         let is_behind = view.rollouts.get(name) != Some(rollout) || plan.assignments.values().any(is_own);
         let mut counts = BTreeMap::new();
         rows.iter().for_each(|row| *counts.entry(state(row)).or_default() += 1);
-        let failed: Vec<_> = rows.iter().filter(|row| row.standing == Standing::Failed).collect();
-        let is_open = |row: &Row| row.counts && !matches!(row.standing, Standing::Healthy | Standing::Failed);
-        let has_success = rows.iter().any(|row| row.counts && row.standing == Standing::Healthy);
+        let phase = Phase::of(deployment, progress, is_behind);
         let explain = |row: &Row| format!("{}: {}", row.agent_id, row.message);
-        let (phase, message) = match rollout.state {
-            _ if deployment.deleted => {
-                (if !rows.is_empty() || is_behind { Phase::Removing } else { Phase::Deleted }, None)
-            }
-            state if state.is_halted => (Phase::Halted, Some(rollout.reason.clone())),
-            state if !state.is_complete && deployment.is_paused => (Phase::Paused, None),
-            state if !state.is_complete && !lacks_members => (Phase::Rolling, None),
-            state if state.is_complete && failed.len() > deployment.max_failures => {
-                (Phase::Degraded, failed.first().map(|it| explain(it)))
-            }
-            state if state.is_complete && (is_behind || rows.iter().any(is_open)) => (Phase::Rolling, None),
-            state if state.is_complete && has_success => (Phase::Complete, None),
-            _ => (Phase::Waiting, None),
+        let message = match phase {
+            Phase::Halted => Some(rollout.reason.clone()),
+            Phase::Degraded => rows.iter().find(|row| row.standing == Standing::Failed).map(explain),
+            _ => None,
         };
         // A person may have to help such a machine.
         let is_held = |row: &&Row| !row.is_away && !row.message.is_empty();

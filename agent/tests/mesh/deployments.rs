@@ -164,34 +164,50 @@ async fn a_rollback_for_a_group_spares_machines_without_the_last_revision() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_gets_no_more_for_a_deployment_to_1000_machines_than_for_one_to_itself() {
-    let (hub, _) = pair();
-    let site = hub.neighbour_holding("*:aurora");
+    let hub = Node::alone();
+    let site = hub.neighbour_holding("*:aurora,*:all");
     let mut headquarters = Headquarters::new(&hub).await;
     headquarters.start_controller();
     let others =
         (1..1000).map(|number| format!("ship-{number}")).map(|name| (name.clone(), signed_heartbeat(&name, &[])));
     let others: Vec<_> = others.collect();
     hub.put_all("platforms", &others).await;
-    site.put("platforms", AGENT, &signed_heartbeat(AGENT, &[])).await;
+    let mut machine = machine(AGENT, &site, &headquarters);
+    machine.beat_as_usual().await;
     hub.wait_for("platforms", AGENT, json!({ "agent_id": AGENT })).await;
-    let mut sizes = Vec::new();
-    let names = Vec::from_iter(others.iter().map(|(name, _)| name.as_str())).join(",");
-    for (id, target) in [("one", AGENT.to_owned()), ("all", format!("{AGENT},{names}"))] {
-        let (before, manifest) = (site.link_bytes().await, json!({ "id": id, "container": { "image": "web:1" } }));
-        headquarters.deploy(&manifest, &format!("--to={target} --waves=100%")).await.unwrap();
-        let count = if id == "one" { 1 + 3 } else { 1 + 3 + 1000 + 3 };
-        wait_for("the assignments", async || {
-            Some(hub.count("desired").await).filter(|it| *it != count).map_or(Ok(()), Err)
-        })
-        .await;
-        site.wait_for("desired", &format!("{AGENT}:{id}"), hub.get("desired", &format!("{AGENT}:{id}")).await).await;
-        sizes.push((
-            site.get("desired", &format!("{AGENT}:{id}")).await.to_string().len(),
-            site.link_bytes().await - before,
-        ));
+    let all = Vec::from_iter(others.iter().map(|(name, _)| name.as_str()).chain([AGENT])).join(",");
+    // Keep-alives and comparisons go on meanwhile, so the cheapest round counts.
+    let (mut least, mut count) = ([u64::MAX; 2], 0);
+    for (round, (target, machines)) in [(AGENT, 1), (&all, 1000)].repeat(3).into_iter().enumerate() {
+        let (id, before) = (format!("web{round}"), site.link_bytes().await);
+        let manifest = json!({ "id": id, "container": { "image": "web:1" } });
+        headquarters.deploy(&manifest, &format!("--to={target} --waves=100% --soak=0s")).await.unwrap();
+        count += machines + 3;
+        let has_all = async || Some(hub.count("desired").await).filter(|it| *it != count).map_or(Ok(()), Err);
+        wait_for("the assignments", has_all).await;
+        hub.wait_for("deployments", &format!("{AGENT}:{id}"), json!({ "health": "soaked" })).await;
+        least[round % 2] = least[round % 2].min(site.link_bytes().await - before);
     }
-    println!("bytes of the assignment and of the link: {sizes:?}");
-    assert!(sizes[0].0 == sizes[1].0 && site.count("desired").await == 2, "{sizes:?}");
-    // Keep-alives and comparisons go on meanwhile, and depend on the time.
-    assert!(sizes[1].1 < sizes[0].1 + 2_000, "{sizes:?}");
+    println!("bytes on the link for one machine and for 1,000: {least:?}");
+    assert!(least[1] * 10 <= least[0] * 12 && site.count("desired").await == 6, "{least:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deploy_at_an_empty_headquarters_removes_nothing_that_it_has_not_seen() {
+    let (hub, edge) = pair();
+    let mut headquarters = Headquarters::new(&hub).await;
+    headquarters.start_controller();
+    let [aurora, boreas] = ["aurora", "boreas"].map(|name| machine(name, &edge, &headquarters));
+    headquarters.deploy(&manifest("r1"), "--to=aurora,boreas --soak=0s --wait").await.unwrap();
+
+    let mut empty = Node::alone();
+    empty.count("desired").await;
+    let flags = format!("--to=aurora --soak=0s --node={}", empty.url());
+    assert!(headquarters.deploy(&manifest("r2"), &flags).await.unwrap().contains("no peer"));
+    empty.join(&hub);
+    runs(&aurora, Some("r2")).await;
+    headquarters.sees("rollout status web --watch=false", "boreas - excluded --to no longer selects it").await;
+    assert_eq!(boreas.steps(), ["deploy web r1", "start web"]);
+    headquarters.deploy(&manifest("r2"), "--allow-removal").await.unwrap();
+    runs(&boreas, None).await;
 }

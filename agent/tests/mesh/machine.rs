@@ -52,6 +52,12 @@ impl Machine {
         machine
     }
 
+    /// Restarts the agent with the default interval of heartbeats, in place of a second.
+    pub(crate) async fn beat_as_usual(&mut self) {
+        self.config.heartbeat = Duration::from_secs(300);
+        self.restart().await;
+    }
+
     fn start_agent(&mut self) {
         let store = Store::open(&self.folder.path().join("state.db")).unwrap();
         let runtimes: Runtimes = [(Kind::Container, Arc::new(self.containers.clone()) as _)].into();

@@ -16,12 +16,23 @@ pub struct Node(node::Node);
 
 /// Starts a node for a hub and one for an agent, connected to each other.
 pub fn pair() -> (Node, Node) {
-    let hub = Node::start(&[]);
+    let hub = Node::alone();
     let edge = hub.neighbour();
     (hub, edge)
 }
 
 impl Node {
+    /// Starts a node without peers.
+    pub fn alone() -> Self {
+        Self::start(&[])
+    }
+
+    /// Restarts the node with a peer.
+    pub fn join(&mut self, peer: &Self) {
+        self.kill();
+        self.0.spawn(&["--peer", &peer.0.address()]);
+    }
+
     /// Starts a node that is connected to this one only.
     pub fn neighbour(&self) -> Self {
         Self::start(&["--peer", &self.0.address()])

@@ -44,6 +44,8 @@ pub struct Terms {
     pub soak_s: u64,
     /// The key that the spec is sealed to.
     pub key: String,
+    /// The [`Deployment::removals`](super::deployment::Deployment::removals) when the machine got the revision.
+    pub removals: u64,
 }
 
 impl Assignment {

@@ -32,6 +32,9 @@ pub struct Deployment {
     pub workload: String,
     /// Names of agents, `*`, or `label:KEY=VALUE`. A machine that any of them selects is a member.
     pub selector: Vec<String>,
+    /// The generation that last allowed the selector to drop machines. A change at a restored node may replace a wider
+    /// selector that it has never seen.
+    pub removals: u64,
     /// A last wave with all other machines follows these.
     pub waves: Vec<Wave>,
     /// Seconds for which the machines of a wave must stay healthy.
@@ -112,6 +115,7 @@ impl Default for Deployment {
             created: 0,
             workload: String::new(),
             selector: Vec::new(),
+            removals: 0,
             waves: vec![Wave::Sized(Size::Count(1)), Wave::Sized(Size::Percent(25))],
             soak_s: 60,
             max_failures: 0,
@@ -184,6 +188,11 @@ impl Deployment {
         self.is_undo = true;
         self.resume();
         Ok(())
+    }
+
+    /// Makes all machines remove the workload.
+    pub fn delete(&mut self) {
+        (self.deleted, self.removals, self.history) = (true, self.generation, Vec::new());
     }
 
     /// Ends a pause and a halt. Machines that have failed, or have followed another order, get their revision again.

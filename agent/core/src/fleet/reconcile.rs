@@ -66,9 +66,9 @@ pub fn reconcile(view: &View, trust: &Trust, now: Time) -> Plan {
             continue;
         }
         let planner = Planner { view, trust, name, deployment, now };
-        planner.remove_from_others(&mut plan);
+        let kept = planner.remove_from_others(&mut plan);
         let progress = match deployment.revision().filter(|_| !deployment.deleted) {
-            Some(target) => planner.advance(rollout, target, &mut plan),
+            Some(target) => planner.advance(rollout, target, kept, &mut plan),
             None => {
                 let rollout = Rollout { generation: deployment.generation, ..rollout };
                 Progress { rollout, lacks_members: false, rows: planner.removing() }
@@ -102,7 +102,7 @@ struct Candidate<'a> {
 }
 
 impl<'a> Planner<'a> {
-    fn advance(&self, rollout: Rollout, target: &'a Revision, plan: &mut Plan) -> Progress {
+    fn advance(&self, rollout: Rollout, target: &'a Revision, mut rows: Vec<Row>, plan: &mut Plan) -> Progress {
         let is_retry = rollout.attempt != self.deployment.attempt;
         let mut rollout = self.begin(rollout, target);
         let needs_retry =
@@ -139,7 +139,7 @@ impl<'a> Planner<'a> {
         let mut waves: Vec<_> = candidates.iter().map(wave_of).collect();
         step.send.iter().for_each(|(index, wave)| waves[*index] = Some(*wave));
         step.recall.iter().for_each(|index| waves[*index] = None);
-        let mut rows: Vec<_> = excluded.iter().map(|it| self.row(it, None, false, false)).collect();
+        rows.extend(excluded.iter().map(|it| self.row(it, None, false, false)));
         for ((candidate, wave), member) in candidates.iter().zip(waves).zip(members) {
             let is_written =
                 candidate.exclusion.is_none() && self.assign(candidate, wave, &rollout, needs_retry(candidate), plan);
@@ -223,7 +223,10 @@ impl<'a> Planner<'a> {
     ) -> bool {
         let old = self.own_terms(it);
         let is_received = !matches!(it.standing.0, Standing::Sent | Standing::Blocked);
-        let unfinished = old.filter(|old| is_received && !rollout.completed.contains(&old.revision));
+        // A change at a restored node may have dropped a later revision from the history.
+        let is_lost = |id| self.revision(id).is_none() && rollout.completed.last().is_some_and(|last| *last < id);
+        let unfinished =
+            old.filter(|old| (is_received || is_lost(old.revision)) && !rollout.completed.contains(&old.revision));
         let id = wave.map(|_| rollout.revision).or_else(|| Some(unfinished?.revision));
         let Some(id) = id.or_else(|| rollout.completed.last().copied()) else {
             // It must not install a revision that it has not got yet.
@@ -240,6 +243,7 @@ impl<'a> Planner<'a> {
                 _ => self.deployment.soak_s,
             },
             key: it.heartbeat.seal_key.clone(),
+            removals: same.map_or(self.deployment.removals, |same| same.removals),
             ..self.terms(it.agent)
         };
         // A new assignment would outrank the order that a machine has followed since.
@@ -250,16 +254,27 @@ impl<'a> Planner<'a> {
         !is_current && has_spec && self.write(it.agent, it.machine, terms, plan)
     }
 
-    /// Takes the workload from the machines that have it from this deployment, and that no deployment selects.
-    fn remove_from_others(&self, plan: &mut Plan) {
+    /// Takes the workload from the machines that have it from this deployment, and that no deployment selects. Returns
+    /// those that keep it, because nobody has allowed the selector to drop them.
+    fn remove_from_others(&self, plan: &mut Plan) -> Vec<Row> {
+        let mut kept = Vec::new();
         for (agent, machine) in &self.view.machines {
             let Some(Assignment { deleted, deployment: Some(old), .. }) = self.assigned(machine) else { continue };
             let heartbeat = machine.heartbeat.as_ref().filter(|_| !is_forged(machine));
-            let has_left = heartbeat.map_or(self.deployment.deleted, |it| self.owner(agent, it).is_none());
-            if has_left && (!deleted || old.selector != self.deployment.selector_for(agent)) {
+            if !heartbeat.map_or(self.deployment.deleted, |it| self.owner(agent, it).is_none()) {
+                continue;
+            }
+            let is_allowed = *deleted || self.deployment.deleted || self.deployment.removals > old.removals;
+            let is_dropped = |it: &&Heartbeat| old.selector.iter().any(|target| is_target(target, agent, &it.labels));
+            if let Some(heartbeat) = heartbeat.filter(|it| !is_allowed && is_dropped(it)) {
+                let (agent_id, is_away) = (agent.clone(), heartbeat.is_away(self.now.seconds()));
+                let message = "--to no longer selects it: add it again, or deploy with --allow-removal".to_owned();
+                kept.push(Row { agent_id, wave: None, standing: Standing::Excluded, is_away, counts: false, message });
+            } else if !deleted || old.selector != self.deployment.selector_for(agent) {
                 self.write(agent, machine, self.terms(agent), plan);
             }
         }
+        kept
     }
 
     /// The machines that have yet to remove the workload.

@@ -1,0 +1,73 @@
+//! The status of a whole rollout, in one word.
+
+use super::deployment::Deployment;
+use super::reconcile::{Progress, Row};
+use super::standing::Standing;
+use serde::Serialize;
+
+/// How far a rollout is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Phase {
+    /// The waves go on, or a machine that can answer is not healthy yet.
+    Rolling,
+    /// No machine of the open wave is online.
+    Waiting,
+    /// A person has stopped the waves.
+    Paused,
+    /// Failures have stopped the waves.
+    Halted,
+    /// Every machine that can answer is healthy.
+    Complete,
+    /// All waves have passed, and too many machines have failed since.
+    Degraded,
+    /// Machines still have the workload of a deleted deployment.
+    Removing,
+    /// No machine has it any more.
+    Deleted,
+}
+
+impl Phase {
+    /// `is_behind`: whether the controller has yet to write something.
+    pub fn of(deployment: &Deployment, Progress { rollout, lacks_members, rows }: &Progress, is_behind: bool) -> Self {
+        let failures = rows.iter().filter(|row| row.standing == Standing::Failed).count();
+        let is_open = |row: &Row| row.counts && !matches!(row.standing, Standing::Healthy | Standing::Failed);
+        let has_success = rows.iter().any(|row| row.counts && row.standing == Standing::Healthy);
+        match rollout.state {
+            _ if deployment.deleted && (!rows.is_empty() || is_behind) => Self::Removing,
+            _ if deployment.deleted => Self::Deleted,
+            state if state.is_halted => Self::Halted,
+            state if !state.is_complete && deployment.is_paused => Self::Paused,
+            state if !state.is_complete && !lacks_members => Self::Rolling,
+            state if !state.is_complete => Self::Waiting,
+            _ if failures > deployment.max_failures => Self::Degraded,
+            _ if is_behind || rows.iter().any(is_open) => Self::Rolling,
+            _ if has_success => Self::Complete,
+            _ => Self::Waiting,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn complete_needs_a_healthy_machine_and_no_other_that_can_answer() {
+        let phase = |machines: &[(Standing, bool)], is_behind| {
+            let row = |&(standing, counts): &(Standing, bool)| {
+                let (agent_id, message) = Default::default();
+                Row { agent_id, wave: None, standing, is_away: !counts, counts, message }
+            };
+            let mut progress = Progress { rows: machines.iter().map(row).collect(), ..Progress::default() };
+            progress.rollout.state.is_complete = true;
+            Phase::of(&Deployment::default(), &progress, is_behind)
+        };
+        let healthy = (Standing::Healthy, true);
+        assert_eq!(phase(&[healthy, (Standing::Sent, false)], false), Phase::Complete);
+        assert_eq!(phase(&[healthy], true), Phase::Rolling);
+        assert_eq!(phase(&[healthy, (Standing::Soaking, true)], false), Phase::Rolling);
+        assert_eq!(phase(&[healthy, (Standing::Failed, false)], false), Phase::Degraded);
+        assert_eq!(phase(&[(Standing::Healthy, false)], false), Phase::Waiting);
+    }
+}
