@@ -223,10 +223,9 @@ impl Mesh {
                     if count == 0 {
                         return watch.await.map_or(Ok(()), Err);
                     }
-                    for Batch { changes, is_snapshot, token } in received.drain(..) {
-                        self.executor.receive(changes, is_snapshot, &node).await;
-                        self.token = token;
-                    }
+                    let Batch { changes, is_snapshot, token } = Batch::merge(received.drain(..));
+                    self.executor.receive(changes, is_snapshot, &node).await;
+                    self.token = token;
                 }
                 _ = beats.tick() => self.heartbeat.beat(&node, &self.manager).await?,
                 _ = peer_checks.tick() => {

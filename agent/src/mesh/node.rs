@@ -38,6 +38,23 @@ pub(super) struct Batch {
     pub(super) token: Vec<u8>,
 }
 
+impl Batch {
+    /// One batch in place of several, with only the last version of each command.
+    pub(super) fn merge(batches: impl Iterator<Item = Self>) -> Self {
+        let mut merged = Self::default();
+        for batch in batches {
+            if batch.is_snapshot {
+                merged = batch;
+                continue;
+            }
+            merged.changes.retain(|old| batch.changes.iter().all(|new| new.key != old.key));
+            merged.changes.extend(batch.changes);
+            merged.token = batch.token;
+        }
+        merged
+    }
+}
+
 /// A command that was created, changed or deleted.
 #[derive(Debug)]
 pub(super) struct Change {

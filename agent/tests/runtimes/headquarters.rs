@@ -50,11 +50,9 @@ async fn a_rollout_stops_at_a_failure_which_the_fleet_and_the_logs_show() {
     assert_eq!((is_done, said.lines().next()), (false, Some("away: NO ANSWER: the order waits in the mesh")));
 
     let (_, table) = run(&hub, "fleet").await;
-    let rows = table
-        .lines()
-        .skip(1)
-        .filter(|row| !row.contains("warning: anybody may have written the reports of away"))
-        .map(|row| row.split_whitespace().enumerate().filter(|(at, _)| *at != 2 && *at < 6));
+    let (warnings, rows): (Vec<_>, Vec<_>) = table.lines().skip(1).partition(|row| row.contains("warning: "));
+    assert!(matches!(warnings[..], [it] if it.contains("anybody may have written the reports of away")), "{table}");
+    let rows = rows.iter().map(|row| row.split_whitespace().enumerate().filter(|(at, _)| *at != 2 && *at < 6));
     let rows: Vec<_> = rows.map(|cells| Vec::from_iter(cells.map(|(_, cell)| cell)).join(" ")).collect();
     let expected = [
         "aurora ready web rolled_back r1",
