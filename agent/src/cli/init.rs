@@ -77,6 +77,10 @@ pub(super) fn run(InitArgs { invitation, issuer: mut lines, node_config, dir }: 
             "\nTo deploy to other machines from here, run there: peat-agent init --issuer '{}'",
             issuer.line()
         );
+    } else if folders.setting("order-key").or_else(|| of_node("hold")).or_else(|| of_node("join-file")).is_none() {
+        next += &format!(
+            "\nIts node holds the documents of all machines. To spare its link: peat-node init --hold '*:{name},*:all'"
+        );
     }
     let follows = match add_issuers(&folders, &lines)?.join(", ") {
         nobody if nobody.is_empty() => {

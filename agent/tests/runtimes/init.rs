@@ -26,6 +26,11 @@ async fn machine_runs_signed_and_sealed_orders_and_no_others() {
         )
     };
     assert!(!bash.run(&add("one")).contains("has replaced") && bash.run(&add("two")).contains("has replaced"));
+    bash.run("peat-node init --dir ship && peat-agent issuer-key hq.key > issuer");
+    let join = "peat-agent init --dir agent --node-config ship/config.yaml --issuer \"$(cat issuer)\"";
+    let advice = bash.run(join).split_once("To spare its link: ").unwrap().1.trim().to_owned();
+    bash.run(&format!("{advice} --dir ship && grep \"^hold: '.:$(hostname),.:all'\" ship/config.yaml"));
+    assert!(!bash.run(join).contains("--hold"));
     let start = |name: &str, flags: &[&str]| {
         let mut command = Command::new(program(name));
         command.arg("--config").arg(home.path().join(format!(".config/{name}/config.yaml"))).args(flags);

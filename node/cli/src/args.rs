@@ -238,6 +238,9 @@ pub struct InitArgs {
     /// The key of an existing mesh without a hub [default: a new one]
     #[arg(long, value_name = "FILE", conflicts_with = "invitation")]
     pub shared_key_file: Option<String>,
+    /// Hold only these documents, such as `*:aurora,*:all` on the machine aurora of a fleet [default: everything]
+    #[arg(long, value_name = "PART", conflicts_with = "invitation")]
+    pub hold: Option<String>,
     /// Put configuration, data and socket into this directory. Other subcommands then need --config
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,

@@ -20,7 +20,7 @@ const SOCKET: &str = "/run/peat-node/api.sock";
 const INVITATION: &str = "invite";
 const KEY: &str = "key";
 
-pub(super) fn run(InitArgs { invitation, shared_key_file, dir }: InitArgs) -> Result<(), CommandError> {
+pub(super) fn run(InitArgs { invitation, shared_key_file, hold, dir }: InitArgs) -> Result<(), CommandError> {
     let failed = |error: io::Error| CommandError::Failed(error.to_string());
     let folders = Folders::new("peat-node", SOCKET, dir.as_deref()).map_err(failed)?;
     folders.check_is_own("state-path").map_err(failed)?;
@@ -40,6 +40,11 @@ pub(super) fn run(InitArgs { invitation, shared_key_file, dir }: InitArgs) -> Re
             "Documents of all other collections merge by field.",
         ),
     ];
+    if let Some(hold) = hold {
+        let entries = peat_names::hold::entries(peat_names::hold::split(&hold));
+        entries.map_err(|error| CommandError::Usage(format!("--hold: {error}")))?;
+        settings.push(("hold", hold, "It stores only these documents, and needs a peer that has them all."));
+    }
     let joined = match (invitation, shared_key_file) {
         (Some(_), _) if has(KEY) => {
             let advice = "A node has either that or an invitation: see docs/kubernetes/sites.md";
