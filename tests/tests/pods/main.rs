@@ -10,6 +10,7 @@ mod node_chart;
 mod operator_outage;
 mod parts;
 mod persistence;
+mod rollouts;
 mod several_nodes;
 mod stateful;
 mod store_faults;
