@@ -67,6 +67,7 @@ nav:
       - docs/kubernetes/sidecars.md
       - docs/kubernetes/persistence.md
       - docs/kubernetes/sites.md
+      - docs/kubernetes/deliveries.md
       - docs/kubernetes/network-policies.md
       - docs/kubernetes/gitops.md
       - docs/kubernetes/air-gap.md
@@ -109,6 +110,7 @@ nav:
       - docs/reference/workloads.md
       - docs/reference/images.md
       - docs/reference/deployments.md
+      - docs/reference/deliveries.md
       - docs/reference/orders.md
       - docs/reference/compatibility.md
       - Migration: docs/reference/migration.md
@@ -123,6 +125,7 @@ nav:
       - docs/internals/protocol.md
       - docs/internals/files.md
       - docs/internals/path-of-an-order.md
+      - docs/internals/deliveries.md
       - docs/internals/benchmarks.md
       - docs/internals/fuzzing.md
       - docs/internals/releasing.md

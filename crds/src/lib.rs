@@ -1,7 +1,9 @@
-//! The custom resources `PeatMesh` and `PeatPeer`.
+//! The custom resources `PeatMesh`, `PeatPeer` and `PeatDelivery`.
 //!
 //! Whatever a schema or a CEL rule can reject is rejected here, so that no validating webhook is needed.
 
+#[expect(unreachable_pub, reason = "as above")]
+pub mod delivery;
 #[expect(
     unreachable_pub,
     clippy::duplicated_attributes,
@@ -16,6 +18,7 @@ mod schema;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt as _;
 
+pub use delivery::PeatDelivery;
 pub use mesh::{PeatMesh, PeatMeshSpec, PeatMeshStatus};
 pub use peer::{PeatPeer, PeatPeerSpec, PeatPeerStatus};
 
@@ -24,5 +27,5 @@ pub use peer::{PeatPeer, PeatPeerSpec, PeatPeerStatus};
 /// Use these instead of `PeatMesh::crd()`, which marks optional fields as nullable and requires a `spec`.
 pub fn all() -> Vec<CustomResourceDefinition> {
     let mesh = schema::with_initial_status(schema::with_optional_spec(PeatMesh::crd()));
-    [mesh, PeatPeer::crd()].map(schema::without_nullable).into()
+    [mesh, PeatPeer::crd(), schema::with_initial_status(PeatDelivery::crd())].map(schema::without_nullable).into()
 }

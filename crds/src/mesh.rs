@@ -3,6 +3,7 @@
 pub mod federation;
 mod persistence;
 mod profile;
+mod registry;
 mod resources;
 pub mod sidecar;
 pub mod status;
@@ -19,6 +20,7 @@ use crate::{names, schema};
 use federation::{ExchangeSpec, ExposeSpec, JoinSpec};
 pub use persistence::PersistenceSpec;
 pub use profile::{Profile, SitesSpec};
+pub use registry::RegistrySpec;
 pub use resources::Resources;
 use sidecar::{ObjectName, PodOverrides, SidecarVolume, ValueSource};
 pub use status::PeatMeshStatus;
@@ -79,7 +81,11 @@ pub use status::PeatMeshStatus;
     validation = Rule::new("!has(self.expose) || has(self.persistence) || has(self.profile)")
         .message("expose needs persistence, because the stores are the gateways; write persistence: {}"),
     validation = Rule::new("!has(self.join) || !has(self.join.relay) || has(self.persistence) || has(self.profile)")
-        .message("join.relay needs persistence, because only stores use the relay; write persistence: {}")
+        .message("join.relay needs persistence, because only stores use the relay; write persistence: {}"),
+    validation = Rule::new("!has(self.registry) || has(self.profile)")
+        .message("registry needs stores with files, and sites that cannot change images; write profile: Production"),
+    validation = Rule::new("!has(self.join) || !has(self.registry) || !has(self.registry.pushSecretName)")
+        .message("a site serves only what its hub delivers; remove registry.pushSecretName, and push to the hub")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct PeatMeshSpec {
@@ -119,6 +125,11 @@ pub struct PeatMeshSpec {
     /// What applies to all sites of this hub. Changing it needs the verb `federate`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sites: Option<SitesSpec>,
+
+    /// Makes the stores serve an OCI registry: at a hub all images of the mesh, at a site what PeatDeliveries bring.
+    /// Setting or changing it needs the verb `federate`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub registry: Option<RegistrySpec>,
 
     /// Which pods may join.
     #[serde(default)]

@@ -210,6 +210,11 @@ pub struct PeatPeerStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection: Option<SiteConnection>,
 
+    /// Where a site stands with each PeatDelivery that selects it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub deliveries: Vec<crate::delivery::SiteDelivery>,
+
     /// Values of the columns of `kubectl get`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<PeerSummary>,

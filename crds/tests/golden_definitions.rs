@@ -42,7 +42,7 @@ fn every_field_has_a_description() {
             walk(&format!("{path}[]"), &property["items"]);
         }
     }
-    for plural in ["peatmeshes", "peatpeers"] {
+    for plural in ["peatmeshes", "peatpeers", "peatdeliveries"] {
         walk("", &schema(plural, ""));
     }
 }

@@ -1,5 +1,9 @@
 //! The command line of `kubectl peat`.
 
+mod deliveries;
+
+pub use deliveries::{ChangeArgs, DeliverArgs, DeliveryCommand, Goal, Program, RegistryCommand, WaitArgs};
+
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,6 +21,10 @@ Commands:
   invite            Admit a cluster or a machine as a site of a hub
   join              Make a mesh a site of a hub
   sites             Show the sites of a hub, or the hub of a site
+  deliver           Send a release with its images to the clusters of a hub
+  deliveries        Show how far deliveries are
+  delivery          Pause, resume, roll back or withdraw a delivery
+  registry          Print how containerd, Flux or Argo CD use a site's registry
   rotate-authority  Give the CA of a mesh a new key
   backup            Write an encrypted archive of a mesh
   verify-backup     Check an archive
@@ -51,6 +59,9 @@ Examples:
     kubectl peat invite aurora --type cluster -n harbour > aurora.invite
     kubectl peat join aurora.invite --context aurora -n ship
     kubectl peat sites -n harbour
+  Send a release to all clusters of a hub, and see how far each is:
+    kubectl peat deliver web apps/web:1.4.0 --include ghcr.io/acme/web:1.4.0 --to '*' -n harbour
+    kubectl peat deliveries web -n harbour
   Back up a mesh, and rebuild it in another cluster:
     kubectl peat backup coast.peat --key-file backup.key -n harbour
     kubectl peat restore coast.peat --key-file backup.key --context standby
@@ -223,6 +234,26 @@ pub enum Command {
         /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
         mesh: Option<String>,
     },
+    /// Send a release with its images to the clusters that are sites of a hub, by creating or changing a PeatDelivery
+    ///
+    /// Push everything to the hub's registry first. Each site switches when it has all, and its Flux or Argo CD then
+    /// applies the artifact. Flags that you leave out keep their values. You need the verb `federate` for the mesh.
+    #[command(after_help = "Examples:\n  \
+        kustomize build . | kubectl peat deliver web apps/web:1.4.0 --images-from - --to kind=ship --wait\n  \
+        kubectl peat deliver web apps/web:1.4.1 --include ghcr.io/acme/web:1.4.1 --waves ring=canary,25% --soak 1h")]
+    Deliver(DeliverArgs),
+    /// List the deliveries of a hub, or show where each site stands with one
+    #[command(after_help = "Examples:\n  kubectl peat deliveries -n harbour\n  kubectl peat deliveries web -o json")]
+    Deliveries {
+        /// Name of the PeatDelivery
+        name: Option<String>,
+    },
+    /// Pause, resume, roll back or withdraw a delivery
+    #[command(subcommand, after_help = "Example:\n  kubectl peat delivery rollback web --wait -n harbour")]
+    Delivery(DeliveryCommand),
+    /// Use the registry that the stores of a site serve
+    #[command(subcommand, after_help = "Example:\n  kubectl peat registry setup containerd -n ship")]
+    Registry(RegistryCommand),
     /// Give the CA of a mesh a new key. Pods and sites follow without an outage
     #[command(after_help = "Example:\n  kubectl peat rotate-authority coast -n harbour")]
     RotateAuthority {

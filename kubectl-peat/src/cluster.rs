@@ -163,6 +163,9 @@ impl Cluster {
         objects.network_policies = unreadable.or_note("network_policies", of_users.1);
         objects.quotas = unreadable.or_note("quotas", of_users.2);
         objects.config_maps = unreadable.or_note("config_maps", of_users.3);
+        if objects.meshes.iter().any(|mesh| mesh.spec.registry.is_some()) {
+            objects.deliveries = unreadable.or_note("deliveries", list(self.listed(), &all).await?);
+        }
         self.add_controllers(&mut objects).await?;
         Ok(objects)
     }

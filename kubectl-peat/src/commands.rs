@@ -2,6 +2,8 @@
 
 mod backup;
 mod check;
+mod deliver;
+mod deliveries;
 mod doc;
 mod explain;
 mod gather;
@@ -9,6 +11,7 @@ mod inject;
 mod invite;
 mod join;
 mod peers;
+mod registry;
 mod restore;
 mod rotate;
 mod sites;
@@ -55,6 +58,10 @@ pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
         Command::Invite(args) => invite::run(&cluster, format, args).await,
         Command::Join(args) => join::run(&cluster, args).await,
         Command::Sites { mesh } => sites::run(&cluster, format, mesh.as_deref()).await,
+        Command::Deliver(args) => deliver::deliver(&cluster, format, args).await,
+        Command::Deliveries { name } => deliveries::run(&cluster, format, name.as_deref()).await,
+        Command::Delivery(command) => deliver::run(&cluster, format, command).await,
+        Command::Registry(command) => registry::run(&cluster, command).await,
         Command::RotateAuthority { mesh } => rotate::run(&cluster, mesh.as_deref()).await,
         Command::Backup(args) => backup::run(&cluster, format, args).await,
         Command::Restore(restore) => restore::run(&cluster, &args, restore).await,

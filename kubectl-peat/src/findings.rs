@@ -1,6 +1,7 @@
 //! Finds what is wrong in an installation and its meshes, as a pure function of the objects that were read.
 
 mod controllers;
+mod deliveries;
 mod installation;
 mod members;
 mod meshes;
@@ -85,6 +86,7 @@ pub fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
         .into_iter()
         .chain(meshes::find(objects, now))
         .chain(sites::find(objects, now))
+        .chain(deliveries::find(objects))
         .chain(controllers::find(objects, now))
         .chain(pods::find(objects, now))
         .chain(members::find(objects, now));

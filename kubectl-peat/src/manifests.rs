@@ -85,6 +85,26 @@ impl<'a> Manifests<'a> {
         Ok(Self { documents })
     }
 
+    /// The value of each field `image`, also in custom resources and image volumes.
+    pub fn images(&self) -> Vec<String> {
+        let (mut rest, mut images) = (Vec::from_iter(self.documents.iter().map(|it| &it.value)), Vec::new());
+        while let Some(value) = rest.pop() {
+            // These have data and schemas, in which the word means anything.
+            if !["ConfigMap", "Secret", "CustomResourceDefinition"].contains(&kind(value)) {
+                let image = value["image"].as_str().or_else(|| value["image"]["reference"].as_str());
+                images.extend(image.map(str::trim).filter(|image| !image.is_empty()).map(str::to_owned));
+                rest.extend(
+                    value
+                        .as_sequence()
+                        .into_iter()
+                        .flatten()
+                        .chain(value.as_mapping().into_iter().flat_map(Mapping::values)),
+                );
+            }
+        }
+        images
+    }
+
     /// Adds the meshes and namespaces of the manifests to those of the cluster. They win, as they will be applied, but a
     /// mesh keeps its UID in the cluster.
     ///
@@ -294,6 +314,15 @@ mod tests {
         let mut objects = Objects::default();
         manifests.complete(&mut objects, "harbour").unwrap();
         manifests.inject(&objects, &inject_config(None), "harbour").unwrap()
+    }
+
+    #[test]
+    fn images_are_found_in_pods_custom_resources_and_volumes_but_not_in_data() {
+        let others = "kind: ConfigMap\ndata: {image: logo.png}\n---\nkind: List\nitems:\n- {kind: Prometheus, spec: {image: 'b:1'}}\n\
+                      - {kind: Pod, spec: {volumes: [{image: {reference: 'c:1'}}]}}\n";
+        let mut images = Manifests::parse(&format!("{}---\n{others}", deployment("coast"))).unwrap().images();
+        images.sort();
+        assert_eq!(images, ["app", "b:1", "c:1"]);
     }
 
     #[test]

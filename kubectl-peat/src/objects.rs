@@ -14,7 +14,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::{Selector, SelectorExt as _};
 use peat_crds::names::{annotation, env, label, port, sidecar};
-use peat_crds::{PeatMesh, PeatPeer};
+use peat_crds::{PeatDelivery, PeatMesh, PeatPeer};
 use peat_operator_core::inject::{InjectConfig, InjectRequest, Injection, Limits, mutate_within};
 use peat_operator_core::mesh::{KnownUids, MeshIndex, NamespaceView, validate};
 use peat_operator_core::names::NamespacedName;
@@ -25,7 +25,7 @@ use peat_operator_core::names::NamespacedName;
 pub struct Objects {
     /// The only namespace that is looked at. None: all.
     pub scope: Option<String>,
-    /// The definitions of `PeatMesh` and `PeatPeer`.
+    /// Peat's CRDs.
     pub definitions: Vec<CustomResourceDefinition>,
     /// All webhook configurations of the cluster.
     pub webhooks: Vec<MutatingWebhookConfiguration>,
@@ -41,6 +41,8 @@ pub struct Objects {
     pub meshes: Vec<PeatMesh>,
     /// PeatPeers.
     pub peers: Vec<PeatPeer>,
+    /// PeatDeliveries. Only read if a mesh has a registry.
+    pub deliveries: Vec<PeatDelivery>,
     /// Pods.
     pub pods: Vec<Pod>,
     /// Deployments.

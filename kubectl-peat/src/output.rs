@@ -2,6 +2,8 @@
 
 use std::io::{self, Write as _};
 
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 pub use peat_cli::output::table;
 use serde::Serialize;
 
@@ -44,6 +46,16 @@ pub fn plural(count: usize, noun: &str) -> String {
         _ => "s",
     };
     format!("{count} {noun}{suffix}")
+}
+
+/// The age of a time, for a table.
+pub fn ago(time: &Time, now: Timestamp) -> String {
+    match (now.as_second() - time.0.as_second()).max(0) {
+        seconds @ ..120 => format!("{seconds} s ago"),
+        seconds @ ..7200 => format!("{} min ago", seconds / 60),
+        seconds @ ..172_800 => format!("{} h ago", seconds / 3600),
+        seconds => format!("{} days ago", seconds / 86_400),
+    }
 }
 
 #[cfg(test)]

@@ -128,6 +128,10 @@ pub(crate) fn peer(peer: &PeatPeer) -> Value {
     json!({"metadata": meta(&peer.metadata), "spec": spec, "status": status})
 }
 
+pub(crate) fn delivery(delivery: &peat_crds::PeatDelivery) -> Value {
+    json!({"metadata": meta(&delivery.metadata), "spec": delivery.spec, "status": delivery.status})
+}
+
 /// `own`: the name of Peat's container in this pod.
 pub(crate) fn pod(pod: &Pod, own: &str) -> Value {
     let status = pod.status.as_ref();

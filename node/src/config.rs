@@ -10,6 +10,7 @@ mod files;
 mod hold;
 mod join;
 mod mesh;
+mod registry;
 mod relay;
 mod unsupported;
 
@@ -88,6 +89,8 @@ pub struct Config {
     pub first_sync_without_hub: bool,
     /// The API.
     pub api: ApiConfig,
+    /// The registry of `spec.registry`.
+    pub registry: Option<ApiConfig>,
     /// Sync with a UDS Remote Agent.
     pub agent_sync: Option<AgentSyncConfig>,
     /// The log.
@@ -161,6 +164,10 @@ impl Config {
             warnings
                 .push("encrypted documents do not merge by field: concurrent writes are last-writer-wins".to_owned());
         }
+        let (role, registry) = registry::parse(managed, &api)?;
+        if role.is_some() && !matches!(mode, Mode::Managed(_)) {
+            return Err(invalid("deliveries", "is only for the stores that the operator runs"));
+        }
         warnings.extend(hold::warnings(&mesh.part.hold));
         let attachments = attachments::parse(attachments, &mut warnings);
         if attachments.is_on() {
@@ -178,7 +185,7 @@ impl Config {
             mode,
             mesh,
             admin_listen,
-            files: files::parse(files, api.has_registry, attachments.is_on(), &mut warnings)?,
+            files: files::parse(files, api.has_registry, attachments.is_on(), role, &mut warnings)?,
             attachments,
             quotas: quotas(documents)?,
             disk_limit: limit(flags::DISK_LIMIT, &documents.disk_limit_bytes)?,
@@ -188,6 +195,7 @@ impl Config {
             first_sync_timeout: seconds(flags::FIRST_SYNC_TIMEOUT, &node.first_sync_timeout_secs)?,
             first_sync_without_hub: boolean("first-sync-without-hub", &node.first_sync_without_hub, false)?,
             api,
+            registry,
             log: log(node)?,
             otlp_endpoint: otlp_endpoint(&node.otlp_endpoint)?,
             print: boolean("print-config", &node.print_config, false)?,

@@ -4,6 +4,7 @@
 mod access_policy;
 pub mod admin;
 pub mod config;
+mod deliveries;
 mod discovery;
 mod federation;
 pub mod membership;

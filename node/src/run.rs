@@ -81,6 +81,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), RunError> {
 pub struct Node {
     handle: NodeHandle,
     api: Api,
+    registry: Option<Api>,
     admin: Option<AdminServer>,
     mesh: Mesh,
     watchdog: Watchdog,
@@ -124,6 +125,9 @@ impl Node {
         };
         let sender = Sender::new(&config.attachments, &handle);
         let api = Api::start(&config.api, node_id.clone(), handle.clone(), sender.clone(), Arc::clone(&metrics.calls))?;
+        let registry = |config| Api::start(config, node_id.clone(), handle.clone(), None, Arc::default());
+        let registry = config.registry.as_ref().map(registry).transpose()?;
+        registry.iter().for_each(|registry| info!(listen = ?registry.addresses(), "the store serves a registry"));
         let version = env!("CARGO_PKG_VERSION");
         info!(endpoint = %identity.id(), version, listen = ?api.addresses(), "peat-node starts");
         let stop = CancellationToken::new();
@@ -162,7 +166,7 @@ impl Node {
         }
         let (writers_guard, grace) = (stop_writers.drop_guard(), config.grace_period);
         let abort = CancellationToken::new();
-        Ok(Self { handle, api, admin, mesh, watchdog, writers_guard, guard, grace, abort })
+        Ok(Self { handle, api, registry, admin, mesh, watchdog, writers_guard, guard, grace, abort })
     }
 
     /// The node's handle.
@@ -196,7 +200,7 @@ impl Node {
     /// Shuts down in order: running calls finish, a peer gets the documents that only this node has, and connections
     /// are closed.
     pub async fn shut_down(self) {
-        let Self { handle, api, admin, mesh, watchdog: _, writers_guard, guard, grace, abort } = self;
+        let Self { handle, api, registry, admin, mesh, watchdog: _, writers_guard, guard, grace, abort } = self;
         drop(writers_guard);
         handle.set_stopping();
         let (for_calls, for_peers) = (calls_timeout(grace), drain_timeout(grace));
@@ -204,7 +208,8 @@ impl Node {
             "the node waits up to {for_calls:.0?} for running calls, then up to {for_peers:.0?} until a peer has stored all \
              documents; Ctrl-C (again) stops it at once"
         );
-        abort.run_until_cancelled(api.stop(for_calls)).await;
+        let stops = [Some(api), registry].into_iter().flatten().map(|api| api.stop(for_calls));
+        abort.run_until_cancelled(futures::future::join_all(stops)).await;
         mesh.leave(for_peers, &abort).await;
         drop(guard);
         if let Some(admin) = admin {

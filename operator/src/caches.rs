@@ -11,8 +11,8 @@ use peat_operator_core::store::claim_ordinal;
 
 use crate::peers::{PeerDirectory, SessionTable};
 use crate::records::{
-    ClaimRecord, LimitRangeRecord, MeshRecord, MeshState, NamespaceRecord, NodeRecord, PeerRecord, PodRecord,
-    QuotaRecord, SecretRecord, UninjectedPodRecord,
+    ClaimRecord, DeliveryRecord, LimitRangeRecord, MeshRecord, MeshState, NamespaceRecord, NodeRecord, PeerRecord,
+    PodRecord, QuotaRecord, SecretRecord, UninjectedPodRecord,
 };
 use crate::reflector::{Cache, Uid};
 
@@ -42,6 +42,10 @@ pub struct Caches {
     pub secrets: Arc<Cache<SecretRecord>>,
     /// PeatPeers, indexed by UID of the pod; those of external nodes by key of the mesh.
     pub peers: Arc<Cache<PeerRecord>>,
+    /// PeatDeliveries, indexed by key of the mesh.
+    pub deliveries: Arc<Cache<DeliveryRecord>>,
+    /// Whether they are all known. The operator is ready without them, because their CRD may be missing.
+    pub(crate) has_deliveries: std::sync::atomic::AtomicBool,
     /// Claims of stores, indexed by namespace.
     pub claims: Arc<Cache<ClaimRecord>>,
     /// LimitRanges, indexed by namespace.

@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::authority::mesh::MeshAuthorities;
 use crate::controller::{
-    Context, ExternalPeerController, FederationController, MeshController, PeerController, UninjectedPodController,
-    Workers,
+    Context, DeliveryController, ExternalPeerController, FederationController, MeshController, PeerController,
+    UninjectedPodController, Workers,
 };
 use crate::lease::{Claim, LeaderLease};
 use crate::metrics::Metrics;
@@ -100,6 +100,7 @@ impl Leadership {
             MeshController::new(context.clone(), authorities, settings.clone(), webhook_state, Arc::clone(metrics));
         workers.start(meshes, metrics);
         workers.start(FederationController::new(context.clone(), Arc::clone(&self.authorities)), metrics);
+        workers.start(DeliveryController(context.clone()), metrics);
         workers.start(PeerController::new(context.clone()), metrics);
         let uninjected_pods = UninjectedPodController::new(context.clone(), settings.clone(), Arc::clone(metrics));
         workers.start(uninjected_pods, metrics);

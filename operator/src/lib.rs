@@ -16,6 +16,7 @@
 //! - **Injecting.** The [`webhook`] adds the sidecar to a pod, with the operator's [`settings`] for nodes.
 //! - **Joining.** A node opens one stream to [`membership`]. It gets a certificate from the [`authority`] of its mesh,
 //!   and the addresses of its [`peers`]. The webhook and this server share one certificate ([`tls`]).
+//! - **Delivering.** On that stream, a store passes on the orders and reports of PeatDeliveries (`deliveries`).
 //! - **Standing back.** Only the first `installation` of a cluster does all this. A later one waits (`standby`).
 //! - **Other subcommands.** [`check`] tests an installation, and [`cleanup`] prepares its removal.
 
@@ -27,6 +28,7 @@ pub mod cleanup;
 pub mod cli;
 pub mod config;
 pub mod controller;
+mod deliveries;
 pub mod error;
 mod installation;
 mod leadership;

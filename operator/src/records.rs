@@ -157,6 +157,33 @@ pub struct PeerRecord {
     pub object: PeatPeer,
 }
 
+/// A PeatDelivery.
+#[derive(Debug, Clone, PartialEq)]
+pub struct DeliveryRecord {
+    /// UID.
+    pub uid: Uid,
+    /// `namespace/name` of its mesh.
+    pub mesh: String,
+    /// The object, without managed fields.
+    pub object: peat_crds::PeatDelivery,
+}
+
+impl Indexed for DeliveryRecord {
+    const CACHE_NAME: &'static str = "deliveries";
+
+    fn index_key(&self) -> Option<&str> {
+        Some(&self.mesh)
+    }
+}
+
+/// The record of a PeatDelivery.
+pub fn delivery(mut object: peat_crds::PeatDelivery) -> (Uid, Option<DeliveryRecord>) {
+    object.managed_fields_mut().clear();
+    let mesh = format!("{}/{}", object.namespace().unwrap_or_default(), object.spec.mesh_ref.name);
+    let uid = object.uid().unwrap_or_default();
+    (uid.clone(), Some(DeliveryRecord { uid, mesh, object }))
+}
+
 /// A registered node in a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegisteredNode {

@@ -1,7 +1,7 @@
 {{- $name := printf "%s-federate" (include "peat-operator.fullname" .) }}
 {{- $labels := include "peat-operator.labels" (dict "context" $ "component" "rbac") }}
-# Inviting, joining and exposing take documents out of the cluster. They need the verb `federate`, which the roles edit
-# and admin lack. Bind this role to the users who need it.
+# Inviting, joining and exposing take documents out of the cluster, and delivering changes other clusters. They need the
+# verb `federate`, which the roles edit and admin lack. Bind this role to the users who need it.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -26,24 +26,25 @@ spec:
       - apiGroups: [peat.mesh]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
-        resources: [peatmeshes, peatpeers]
+        resources: [peatmeshes, peatpeers, peatdeliveries]
   matchConditions:
     - name: changes-a-protected-field
       expression: >-
-        ['site', 'sites', 'expose', 'join', 'exchange'].exists(field,
+        request.resource.resource == 'peatdeliveries' && (oldObject == null || object.spec != oldObject.spec)
+        || ['site', 'sites', 'expose', 'join', 'exchange', 'registry'].exists(field,
         object.?spec[?field] != (oldObject == null ? optional.none() : oldObject.?spec[?field]))
         || oldObject != null && oldObject.?spec[?'profile'].hasValue() && !object.?spec[?'profile'].hasValue()
         && (oldObject.?status[?'hub'].hasValue() || oldObject.?spec[?'expose'].hasValue())
   variables:
     - name: mesh
-      expression: "request.resource.resource == 'peatpeers' ? dyn(object).spec.meshRef.name : object.metadata.name"
+      expression: "request.resource.resource != 'peatmeshes' ? dyn(object).spec.meshRef.name : object.metadata.name"
   validations:
     - expression: >-
         authorizer.group('peat.mesh').resource('peatmeshes').namespace(request.namespace).name(variables.mesh)
         .check('federate').allowed()
       reason: Forbidden
       message: >-
-        sites, spec.sites, spec.expose, spec.join, spec.exchange and the removal of a hub's profile
+        sites, deliveries, spec.sites, spec.expose, spec.join, spec.exchange, spec.registry and the removal of a hub's profile
         need the verb federate for the PeatMesh: ask for the ClusterRole {{ $name }} in its namespace
 ---
 apiVersion: admissionregistration.k8s.io/v1

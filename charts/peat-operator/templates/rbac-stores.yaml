@@ -25,7 +25,7 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [list]
-  # For spec.expose.
+  # For spec.expose and spec.registry.
   - apiGroups: [""]
     resources: [services]
     verbs: [get, create, patch, delete]

@@ -27,8 +27,16 @@ rules:
     resources: [peatpeers]
     verbs: [list, watch, create, delete]
   - apiGroups: [peat.mesh]
-    resources: [peatmeshes/status, peatpeers/status]
+    resources: [peatdeliveries]
+    verbs: [list, watch]
+  - apiGroups: [peat.mesh]
+    resources: [peatmeshes/status, peatpeers/status, peatdeliveries/status]
     verbs: [patch]
+  # Only for a site with spec.registry: to report what Flux or Argo CD makes of a delivery, and to ask it by an annotation
+  # to reconcile at once.
+  - apiGroups: [source.toolkit.fluxcd.io, kustomize.toolkit.fluxcd.io, helm.toolkit.fluxcd.io, argoproj.io]
+    resources: [ocirepositories, kustomizations, helmreleases, applications]
+    verbs: [list, patch]
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch]

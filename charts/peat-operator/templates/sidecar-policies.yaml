@@ -20,6 +20,7 @@ spec:
         - { port: 11204, protocol: UDP }
         {{- if eq $direction "Ingress" }}
         - { port: 11205, protocol: TCP }
+        - { port: 11206, protocol: TCP }
         {{- else }}
         - { port: 53, protocol: UDP }
         - { port: 53, protocol: TCP }

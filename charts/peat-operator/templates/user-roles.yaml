@@ -13,7 +13,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [peat.mesh]
-    resources: [peatmeshes, peatpeers]
+    resources: [peatmeshes, peatpeers, peatdeliveries]
     verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -26,6 +26,6 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [peat.mesh]
-    resources: [peatmeshes, peatpeers]
+    resources: [peatmeshes, peatpeers, peatdeliveries]
     verbs: [create, update, patch, delete, deletecollection]
 {{- end }}

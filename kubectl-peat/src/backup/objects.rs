@@ -34,7 +34,7 @@ pub(crate) struct MeshObjects {
     pub(crate) authority: Secret,
     /// The invitation of a site, if that still exists.
     pub(crate) invitation: Option<Secret>,
-    /// Those in the namespace of the mesh that `spec.sidecar` names, such as the keys of an encrypted store.
+    /// Those in the namespace of the mesh that its spec names, such as the keys of an encrypted store.
     pub(crate) secrets: Vec<Secret>,
     pub(crate) config_maps: Vec<ConfigMap>,
 }
@@ -75,13 +75,15 @@ impl MeshObjects {
     }
 }
 
-/// The names of the Secrets and of the ConfigMaps in `spec.sidecar`.
+/// The names of the Secrets and of the ConfigMaps in `spec.sidecar` and `spec.registry`.
 fn named_by(mesh: &PeatMesh) -> (BTreeSet<&str>, BTreeSet<&str>) {
     let sidecar = &mesh.spec.sidecar;
     let sources = || sidecar.env.iter().filter_map(|var| var.value_from.as_ref());
     let secrets = sources().filter_map(|source| Some(&source.secret_key_ref.as_ref()?.name));
     let secrets = secrets.chain(sidecar.volumes.iter().filter_map(|volume| Some(&volume.secret.as_ref()?.secret_name)));
     let secrets = secrets.chain(sidecar.image_pull_secrets.iter().map(|secret| &secret.name));
+    let of_registry = mesh.spec.registry.iter().flat_map(|it| it.push_secret_name.iter().chain(&it.tls_secret_name));
+    let secrets = secrets.chain(of_registry);
     let maps = sources().filter_map(|source| Some(&source.config_map_key_ref.as_ref()?.name));
     let maps = maps.chain(sidecar.volumes.iter().filter_map(|volume| Some(&volume.config_map.as_ref()?.name)));
     (secrets.map(String::as_str).collect(), maps.map(String::as_str).collect())

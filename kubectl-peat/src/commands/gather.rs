@@ -65,6 +65,7 @@ fn state(objects: &Objects, now: Timestamp) -> Vec<(String, String)> {
         ("findings.json", json!(findings)),
         ("peatmeshes.json", objects.meshes.iter().map(redacted::mesh).collect()),
         ("peatpeers.json", objects.peers.iter().map(redacted::peer).collect()),
+        ("peatdeliveries.json", objects.deliveries.iter().map(redacted::delivery).collect()),
         ("pods.json", pods.map(|pod| redacted::pod(pod, sidecar::CONTAINER)).collect()),
         ("workloads.json", workloads.map(redacted::workload).collect()),
         ("namespaces.json", namespaces.collect()),

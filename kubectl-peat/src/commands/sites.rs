@@ -1,7 +1,6 @@
 //! `kubectl peat sites`.
 
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use peat_crds::PeatPeer;
 use peat_crds::mesh::federation::{JoinStatus, NotAtHub};
@@ -15,7 +14,7 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::federation::generations;
 use crate::objects::mesh_key;
-use crate::output;
+use crate::output::{self, ago};
 
 /// A mesh with its sites or its hub.
 #[derive(Debug, Serialize)]
@@ -101,13 +100,4 @@ fn row(peer: &PeatPeer, now: Timestamp) -> [String; 9] {
         if spec.may_order { "yes" } else { "no" }.to_owned(),
         text(status.site.map(|site| site.certificate_not_after.0.strftime("%F").to_string())),
     ]
-}
-
-fn ago(time: &Time, now: Timestamp) -> String {
-    match (now.as_second() - time.0.as_second()).max(0) {
-        seconds @ ..120 => format!("{seconds} s ago"),
-        seconds @ ..7200 => format!("{} min ago", seconds / 60),
-        seconds @ ..172_800 => format!("{} h ago", seconds / 3600),
-        seconds => format!("{} days ago", seconds / 86_400),
-    }
 }

@@ -43,6 +43,7 @@ fn parse(cluster: &Value) -> Objects {
         namespaces: field(cluster, "namespaces"),
         meshes: field(cluster, "meshes"),
         peers: field(cluster, "peers"),
+        deliveries: field(cluster, "deliveries"),
         pods: field(cluster, "pods"),
         deployments: field(cluster, "deployments"),
         stateful_sets: field(cluster, "stateful_sets"),
@@ -130,8 +131,11 @@ fn every_planted_fault_is_found_and_explained() {
     let store =
         json!([{"name": "store", "mountPath": "/var/lib/peat", "subPathExpr": "peat-data-$(PEAT_NODE_POD_NAME)"}]);
     let claim = json!({"name": "store", "persistentVolumeClaim": {"claimName": "store"}});
+    let halted = json!({"metadata": {"name": "web"}, "spec": {"meshRef": {"name": "coast"}, "artifact": "web", "sites": {}},
+        "status": {"conditions": [condition("Ready", "Halted"), condition("Stalled", "Halted")]}});
     let faults: Vec<Fault> = vec![
         ("DefinitionMissing", "peatpeers.peat.mesh", vec![("/definitions/1", Value::Null)]),
+        ("DeliveryStalled", "Halted: as said", vec![("/deliveries/-", halted)]),
         ("DefinitionOutdated", "no field spec.paused", vec![(schema, Value::Null)]),
         ("WebhookAfterZarf", "zone", vec![("/webhooks/0/metadata/name", json!("zone")), ("/webhooks/-", zarf())]),
         ("OperatorMissing", "helm install", vec![("/operators/0", Value::Null)]),

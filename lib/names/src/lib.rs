@@ -8,6 +8,8 @@ pub use join::join_message;
 
 /// API group of both custom resources.
 pub const GROUP: &str = "peat.mesh";
+/// The collection in which the stores of a site record what they serve. It never leaves the site.
+pub const STORE_COLLECTION: &str = "peat.stores";
 /// Served and stored version.
 pub const VERSION: &str = "v1alpha1";
 
@@ -139,6 +141,8 @@ pub mod port {
     pub const MESH: u16 = 11204;
     /// TCP port of the node's health and metrics, on the pod IP.
     pub const NODE_ADMIN: u16 = 11205;
+    /// TCP port at which a store serves the registry of `spec.registry`.
+    pub const REGISTRY: u16 = 11206;
     /// TCP port of the operator's admission webhook.
     pub const WEBHOOK: u16 = 9443;
     /// TCP port of the operator's membership server.
@@ -216,6 +220,17 @@ pub mod env {
     pub const RELAY: &str = "PEAT_NODE_RELAY";
     /// PEM of the relay's certificate authorities, in stores. `spec.sidecar.env` may override it.
     pub const RELAY_CA: &str = "PEAT_NODE_RELAY_CA";
+
+    /// Whether a store with a registry is that of a hub or of a site.
+    pub const DELIVERIES: &str = "PEAT_NODE_DELIVERIES";
+    /// The address of that registry.
+    pub const REGISTRY_LISTEN: &str = "PEAT_NODE_REGISTRY_LISTEN";
+    /// Its passwords.
+    pub const REGISTRY_TOKEN_FILE: &str = "PEAT_NODE_REGISTRY_TOKEN_FILE";
+    /// Its certificate.
+    pub const REGISTRY_TLS_CERT: &str = "PEAT_NODE_REGISTRY_TLS_CERT";
+    /// The key of that.
+    pub const REGISTRY_TLS_KEY: &str = "PEAT_NODE_REGISTRY_TLS_KEY";
 
     /// Variables that the operator always sets and that `spec.sidecar.env` must not set.
     pub const INJECTED: [&str; 17] = [

@@ -11,6 +11,8 @@ use std::time::Duration;
 pub struct ApiConfig {
     /// At least one listener.
     pub listen: Vec<Listen>,
+    /// What they serve.
+    pub surface: Surface,
     /// Permission bits of Unix sockets.
     pub socket_mode: u32,
     /// Whether callers from beyond loopback may call without authentication.
@@ -41,6 +43,17 @@ pub struct ApiConfig {
     pub keepalive_timeout: Duration,
     /// Most concurrent calls on one HTTP/2 connection.
     pub max_streams: u32,
+}
+
+/// What an API serves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Surface {
+    /// Everything.
+    All,
+    /// Only the registry, with the images of the mesh.
+    Registry,
+    /// Only the registry, with the releases that the hub has delivered.
+    Deliveries,
 }
 
 /// Address of a listener of the API.

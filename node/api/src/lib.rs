@@ -17,7 +17,7 @@ mod status;
 mod unknown_fields;
 
 pub use access::check_files;
-pub use config::{AccessConfig, ApiConfig, AuthRule, Listen};
+pub use config::{AccessConfig, ApiConfig, AuthRule, Listen, Surface};
 pub use metrics::ApiMetrics;
 pub use server::ListenError;
 

@@ -366,6 +366,21 @@ pub struct ManagedFlags {
     /// when they drain or hold less [default: false without an operator or if the pod's name starts with `peat-store-`]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub ephemeral: Option<String>,
+    /// The part of a store in PeatDeliveries: `hub` or `site` [default: none]
+    #[arg(long, value_name = "ROLE")]
+    pub deliveries: Option<String>,
+    /// Address at which such a store serves only its registry
+    #[arg(long, value_name = "IP:PORT")]
+    pub registry_listen: Option<String>,
+    /// Tokens of that registry, as in --api-token-file. It then takes pushes
+    #[arg(long, value_name = "FILE")]
+    pub registry_token_file: Option<String>,
+    /// Certificate chain of that registry, as PEM
+    #[arg(long, value_name = "FILE")]
+    pub registry_tls_cert: Option<String>,
+    /// Its private key, as PEM
+    #[arg(long, value_name = "FILE")]
+    pub registry_tls_key: Option<String>,
     /// UID of the mesh, the trust domain of its certificates
     #[arg(long, value_name = "UID")]
     pub mesh_uid: Option<String>,

@@ -37,6 +37,8 @@ pub struct Claim {
     pub is_leftover: bool,
     /// Whether even a node that keeps all files fetches it only on demand, such as a layer for another platform.
     pub is_optional: bool,
+    /// Whether such a node then does not keep it either.
+    pub is_transient: bool,
 }
 
 /// How a content stays that needs no description for that.
@@ -102,6 +104,8 @@ pub(crate) struct Content {
     targeted: u32,
     /// The number of those that are not optional.
     required: u32,
+    /// The number of those that are not transient.
+    lasting: u32,
     /// The number of its descriptions by partition.
     partitions: Vec<(Box<str>, u32)>,
 }
@@ -123,6 +127,7 @@ impl Content {
         add(&mut self.descriptions[described.priority as usize], true);
         add(&mut self.targeted, described.is_target);
         add(&mut self.required, !described.is_optional);
+        add(&mut self.lasting, !described.is_transient);
         add(&mut self.leftovers, described.is_leftover);
         let partition = partition_of(FILE_COLLECTION, name);
         match self.partitions.binary_search_by(|(other, _)| (**other).cmp(partition)) {
@@ -195,7 +200,8 @@ impl Content {
 
     fn is_kept(&self, mode: Mode) -> bool {
         self.retained[Retention::Firm as usize] > 0
-            || self.is_described() && (mode == Mode::All || self.targeted > 0 || self.is_unconfirmed)
+            || self.is_described()
+                && (mode == Mode::All && self.lasting > 0 || self.targeted > 0 || self.is_unconfirmed)
     }
 
     pub(crate) fn may_give_way(&self, mode: Mode) -> bool {
@@ -226,10 +232,18 @@ struct Described {
     is_target: bool,
     is_leftover: bool,
     is_optional: bool,
+    is_transient: bool,
 }
+
+/// The name under which releases claim their contents. No file can have it.
+const RELEASES: &str = "";
 
 #[derive(Debug)]
 pub(crate) struct Catalog {
+    /// Whether the claims of releases have yet to come. Nothing gives way before that.
+    pub(crate) awaits_releases: bool,
+    /// Contents that releases claim no longer, and that are not discarded yet.
+    released: BTreeSet<Id>,
     pub(crate) mode: Mode,
     contents: BTreeMap<Id, Content>,
     /// A tag or a pin has several contents. Its own comes first.
@@ -262,6 +276,8 @@ impl Catalog {
         let (contents, names, names_by_content, unreported, changed, flipped, removed) = Default::default();
         let (used, freeable, kept) = (0, u64::MAX, 0);
         Self {
+            awaits_releases: false,
+            released: BTreeSet::new(),
             mode,
             contents,
             names,
@@ -325,6 +341,7 @@ impl Catalog {
             descriptions: Default::default(),
             targeted: 0,
             required: 0,
+            lasting: 0,
             partitions: Vec::new(),
         });
         content.touched = now;
@@ -334,8 +351,8 @@ impl Catalog {
 
     /// The file `name` is new, has changed, or is gone.
     pub(crate) fn describe(&mut self, name: &str, claims: impl IntoIterator<Item = Claim>, now: Duration) {
-        let describe = |Claim { spec, priority, is_target, is_leftover, is_optional }| {
-            (spec, Described { id: spec.id(), priority, is_target, is_leftover, is_optional })
+        let describe = |Claim { spec, priority, is_target, is_leftover, is_optional, is_transient }| {
+            (spec, Described { id: spec.id(), priority, is_target, is_leftover, is_optional, is_transient })
         };
         let (specs, after): (Vec<_>, Vec<_>) = claims.into_iter().map(describe).unzip();
         if self.names.get(name).map_or(&[][..], |before| before) == after {
@@ -360,6 +377,18 @@ impl Catalog {
         }
         if was_reported || self.copy_of(&name) != FileCopy::NotNeeded {
             self.unreported.insert(name);
+        }
+    }
+
+    /// Replaces the claims of releases. `discards`: whether to remove what only earlier ones have kept.
+    pub(crate) fn keep_for_releases(&mut self, claims: Vec<Claim>, discards: bool, now: Duration) {
+        self.released.extend(self.names.get(RELEASES).into_iter().flatten().map(|old| old.id));
+        self.describe(RELEASES, claims, now);
+        self.awaits_releases = false;
+        for id in if discards { std::mem::take(&mut self.released) } else { BTreeSet::new() } {
+            if self.get(id).is_some_and(|content| content.may_give_way(self.mode)) {
+                self.remove(id);
+            }
         }
     }
 
@@ -417,7 +446,7 @@ impl Catalog {
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.names.keys().map(|name| &**name)
+        self.names.keys().map(|name| &**name).filter(|name| *name != RELEASES)
     }
 
     /// Bytes that are free, or can be freed.
@@ -443,7 +472,7 @@ impl Catalog {
         if lacking(self) == 0 {
             return true;
         }
-        if lacking(self) > self.freeable || self.room() < bytes {
+        if self.awaits_releases || lacking(self) > self.freeable || self.room() < bytes {
             return false;
         }
         self.evict(bytes);
@@ -453,7 +482,7 @@ impl Catalog {
     /// Frees space until `bytes` more fit, or nothing is left that may give way.
     pub(crate) fn evict(&mut self, bytes: u64) {
         let fits = |catalog: &Self| catalog.used + bytes <= catalog.capacity;
-        if fits(self) {
+        if fits(self) || self.awaits_releases {
             return;
         }
         let contents = self.contents.iter().filter(|(_, content)| content.may_give_way(self.mode));
@@ -498,7 +527,7 @@ impl Catalog {
     /// Removes old content without a description, and ends the obstacles that are over.
     pub(crate) fn sweep(&mut self, now: Duration) {
         let is_old = |found: &Content| found.is_orphan() && now >= found.touched + ORPHAN_TIME;
-        for id in self.ids(|content| is_old(content) && content.leases == 0) {
+        for id in self.ids(|content| is_old(content) && content.leases == 0 && !self.awaits_releases) {
             self.remove(id);
         }
         // Documents may have taken the disk, or the limit is lower than at the last start.

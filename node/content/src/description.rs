@@ -78,6 +78,9 @@ pub struct Description {
     /// Whether it is a blob in the directory of an image, which stays and travels by its tags and pins.
     #[serde(default, rename = "member", skip_serializing_if = "Not::not")]
     pub(crate) is_member: bool,
+    /// Whether it belongs to an image that was put at a hub with a registry. The stores of sites do not keep that.
+    #[serde(default, rename = "onDemand", skip_serializing_if = "Not::not")]
+    pub(crate) is_on_demand: bool,
     /// For a file of an image: the time to live with which it is written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_secs: Option<u64>,
@@ -192,8 +195,8 @@ impl Description {
 
     /// Describes plain content, and says nothing else.
     pub(crate) fn of(content: Spec) -> Self {
-        let (priority, targets, content_type, encrypted, image, is_member, ttl_secs) = Default::default();
-        Self { content, priority, targets, content_type, encrypted, image, is_member, ttl_secs }
+        let (priority, targets, content_type, encrypted, image, is_member, is_on_demand, ttl_secs) = Default::default();
+        Self { content, priority, targets, content_type, encrypted, image, is_member, is_on_demand, ttl_secs }
     }
 
     /// Whether a reader needs more of it than its content.

@@ -11,6 +11,7 @@ mod exchange;
 mod library;
 #[cfg(feature = "sim")]
 pub mod memory;
+mod release;
 mod service;
 mod spec;
 mod wire;
@@ -22,7 +23,8 @@ pub use disk::{OpenError, has_content};
 pub use encryption::ContentKey;
 pub use exchange::{Conditions, State, Status, Violation};
 pub use library::{Holder, ImageError, ImageOptions, Listed, NewImage, Plan, Removal, Write};
-pub use service::{Config, Contents, Draining, Lease, Link, PutError, Reader, Upload};
+pub use release::{Delivered, LOCKS, Lock, Locked, Role};
+pub use service::{Config, Contents, Draining, Lease, Link, Progress, PutError, Reader, Upload};
 pub use spec::{Hash, MAX_BYTES, Spec};
 
 /// The folder of the content, in the data folder.

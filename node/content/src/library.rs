@@ -12,9 +12,11 @@ mod version;
 
 pub use changes::{ImageError, ImageOptions, NewImage, Plan, Removal, Write};
 pub use lookup::Listed;
+pub(crate) use version::{Need, needs};
 
 use crate::catalog::{Catalog, Claim, Mode, Retention};
 use crate::description::{Description, Record, View, file_key};
+use crate::release::LOCKS;
 use collected::Collected;
 use complete::Complete;
 use peat_images::{FOLDER, Repository};
@@ -24,7 +26,7 @@ use peat_store::encryption::documents::DocumentCipher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use version::{BlobKey, Kind, Known, Need, Version};
+use version::{BlobKey, Kind, Known, Version};
 
 /// How long an uploaded blob waits for its manifest.
 const STAGING_TIME: Duration = Duration::from_secs(6 * 3600);
@@ -47,6 +49,7 @@ pub struct Holder {
 pub(crate) struct Rules {
     pub(crate) platforms: Vec<String>,
     pub(crate) protects_tags: bool,
+    pub(crate) is_hub: bool,
 }
 
 #[derive(Debug)]
@@ -139,7 +142,7 @@ impl Library {
             self.dirty.insert(name.to_owned());
         } else {
             // The tag or pin says which blobs of its image this node needs.
-            let claim = self.claim(name, &known.document.description);
+            let claim = self.claim(name, &known.document.description, catalog);
             let is_member = known.document.description.is_member;
             let (is_target, is_optional) = (claim.is_target && !is_member, is_member && self.skips_platforms(catalog));
             catalog.describe(name, [Claim { is_target, is_optional, ..claim }], now);
@@ -157,7 +160,7 @@ impl Library {
             let version = Version(vec![self.read(Record { name: name.to_owned(), description, written })]);
             self.set_complete(name, Some(Complete::superseded(version)), catalog, now);
         }
-        catalog.describe(name, new.as_ref().map(|new| self.claim(name, new)), now);
+        catalog.describe(name, new.as_ref().map(|new| self.claim(name, new, catalog)), now);
         self.details.extend(new.filter(Description::has_details).map(|new| (name.to_owned(), new)));
     }
 
@@ -183,12 +186,19 @@ impl Library {
     }
 
     fn reconcile_image(&mut self, name: &str, version: &Version, catalog: &mut Catalog, now: Duration) {
+        let claim = self.claim(name, &version.head().document.description, catalog);
+        if claim.is_transient {
+            // It follows no such tag, although a release has brought all its blobs.
+            self.set_complete(name, None, catalog, now);
+            self.followed.remove(name);
+            return catalog.describe(name, version.specs().map(|spec| Claim { spec, ..claim }), now);
+        }
         if version.head().kind() == Some(Kind::Tag) {
             self.update_complete(version, catalog, now);
         }
         let is_followed = |known: &Arc<Known>| known.name() != name && self.followed.contains(known.name());
         let subject = version.head().subject().and_then(|subject| self.holders.get(&subject));
-        let (claim, complete) = (self.claim(name, &version.head().document.description), self.complete.get(name));
+        let complete = self.complete.get(name);
         let is_target = claim.is_target
             || complete.is_some_and(|complete| complete.is_superseded)
             || subject.is_some_and(|holders| holders.iter().any(is_followed));
@@ -238,16 +248,14 @@ impl Library {
         Arc::new(Known::new(document, &self.holder.cipher))
     }
 
-    fn claim(&self, name: &str, description: &Description) -> Claim {
+    fn claim(&self, name: &str, description: &Description, catalog: &Catalog) -> Claim {
         let Holder { node_id, endpoint, hold, .. } = &self.holder;
         let is_leftover = !hold.is_all() && file_key(name).is_some_and(|key| !hold.has(&key));
-        Claim {
-            spec: description.content,
-            priority: description.priority,
-            is_target: description.is_for(node_id, endpoint),
-            is_leftover,
-            is_optional: false,
-        }
+        let is_target = description.is_for(node_id, endpoint);
+        let is_on_demand = description.is_on_demand || name.starts_with(LOCKS);
+        let is_transient = is_on_demand && !is_target && self.skips_platforms(catalog);
+        let Description { content: spec, priority, .. } = *description;
+        Claim { spec, priority, is_target, is_leftover, is_optional: is_transient, is_transient }
     }
 
     /// Whether the node keeps all files, but only some platforms of images.

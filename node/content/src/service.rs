@@ -3,11 +3,13 @@
 mod connection;
 mod images;
 mod reader;
+mod releases;
 mod space;
 mod upload;
 
 pub use connection::Link;
 pub use reader::Reader;
+pub use releases::Progress;
 pub use upload::{PutError, Upload};
 
 use crate::catalog::{Catalog, Content, Held, Mode, Totals};
@@ -15,6 +17,7 @@ use crate::description::Description;
 use crate::disk::{Checked, Disk, Found, OpenError};
 use crate::exchange::{Exchange, Status};
 use crate::library::{Holder, Library, Rules};
+use crate::release::{Delivered, Role};
 use crate::spec::{Id, Spec};
 use connection::Wakers;
 use peat_node_core::DrainFor;
@@ -29,7 +32,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, warn};
 
@@ -54,6 +57,8 @@ pub struct Config {
     pub platforms: Vec<String>,
     /// Whether it refuses to move and delete what other nodes have tagged.
     pub protects_tags: bool,
+    /// Its part in deliveries.
+    pub role: Option<Role>,
 }
 
 struct State {
@@ -82,6 +87,8 @@ struct Shared {
     received: AtomicU64,
     /// Bytes that the disk budget leaves for content.
     allowance: AtomicU64,
+    /// What the registry of a site serves, once that is known.
+    delivered: watch::Sender<Option<Arc<Delivered>>>,
 }
 
 impl Shared {
@@ -173,7 +180,9 @@ impl Contents {
                 content.set_origin(origin);
             });
         }
-        let rules = Rules { platforms: config.platforms.clone(), protects_tags: config.protects_tags };
+        catalog.awaits_releases = config.role.is_some();
+        let (platforms, is_hub) = (config.platforms.clone(), config.role == Some(Role::Hub));
+        let rules = Rules { platforms, protects_tags: config.protects_tags, is_hub };
         let (library, (is_saving, wakers, checking)) =
             (Library::new(holder, rules, saved, &mut catalog), Default::default());
         let state = State { library, is_saving, exchange: Exchange::new(catalog), wakers, checking };
@@ -192,6 +201,7 @@ impl Contents {
             sent,
             received,
             allowance: AtomicU64::new(u64::MAX),
+            delivered: watch::Sender::new(None),
         }));
         contents.measure_disk().await?;
         Ok(contents)

@@ -97,9 +97,18 @@ pub const FILE_COLLECTION: &str = "peat.files";
 /// The collection in which nodes record the attachments that they send and get. Applications cannot write to it.
 pub const RECEIPT_COLLECTION: &str = "peat.receipts";
 
+/// The collection of the signed orders and reports of PeatDeliveries. Applications cannot write to it.
+pub const DELIVERY_COLLECTION: &str = "peat.deliveries";
+
 /// Whether `collection` has documents of the nodes themselves.
 pub fn is_reserved(collection: &str) -> bool {
-    matches!(collection, POLICY_COLLECTION | ADDRESS_COLLECTION | FILE_COLLECTION | RECEIPT_COLLECTION)
+    is_plain(collection)
+        || matches!(collection, RECEIPT_COLLECTION | DELIVERY_COLLECTION | peat_names::STORE_COLLECTION)
+}
+
+/// Whether the documents of `collection` are never encrypted, because nodes without the key need them.
+pub fn is_plain(collection: &str) -> bool {
+    matches!(collection, POLICY_COLLECTION | ADDRESS_COLLECTION | FILE_COLLECTION)
 }
 
 /// Whether a node with a full disk takes documents of `collection`. They are few, and a policy may free space.

@@ -7,6 +7,7 @@
 mod documents;
 mod files;
 mod images;
+mod releases;
 mod scan;
 mod sync_state;
 

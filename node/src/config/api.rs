@@ -35,6 +35,7 @@ pub(super) fn parse(
         return Err(invalid("registry", "would be open to the network: listen on loopback, or set --api-token-file"));
     }
     Ok(ApiConfig {
+        surface: peat_node_api::Surface::All,
         has_registry,
         accepts_pushes,
         socket_mode: socket_mode(&flags.socket_mode)?,

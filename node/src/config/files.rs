@@ -1,6 +1,6 @@
 //! The flags of files.
 
-use peat_content::{Config, Mode};
+use peat_content::{Config, Mode, Role};
 use peat_images::platform;
 use peat_names::flags::{FILES_MAX_BYTES, FILES_MODE, FILES_RATE};
 use peat_node_cli::FileFlags;
@@ -12,6 +12,7 @@ pub(super) fn parse(
     flags: &FileFlags,
     has_registry: bool,
     has_attachments: bool,
+    role: Option<Role>,
     warnings: &mut Vec<String>,
 ) -> Result<Option<Config>, ConfigError> {
     let mode = choice(FILES_MODE, &flags.files, [None, Some(Mode::Wanted), Some(Mode::All)])?;
@@ -23,12 +24,22 @@ pub(super) fn parse(
     if mode.is_none() && has_registry {
         return Err(invalid("registry", "needs `--files wanted` or `--files all`"));
     }
+    if role.is_some() && mode != Some(Mode::All) {
+        return Err(invalid("deliveries", "needs `--files all`"));
+    }
     if mode.is_none() && max_bytes.or(rate).is_some() {
         warnings.push("--files-max-bytes and --files-rate have no effect without `--files wanted` or `all`".to_owned());
     }
     let (platforms, protects_tags) =
         (platforms(&flags.image_platforms, mode)?, boolean("protect-tags", &flags.protect_tags, false)?);
-    Ok(mode.map(|mode| Config { mode, max_bytes, rate: rate.and_then(NonZeroU64::new), platforms, protects_tags }))
+    Ok(mode.map(|mode| Config {
+        mode,
+        max_bytes,
+        rate: rate.and_then(NonZeroU64::new),
+        platforms,
+        protects_tags,
+        role,
+    }))
 }
 
 /// Empty: all.

@@ -71,6 +71,8 @@ pub struct Membership {
     /// True once the driver has the peers of this node, from the operator or from the saved state, unless the operator
     /// expects more.
     pub peers_known: watch::Sender<bool>,
+    /// What a store with a registry has to send.
+    pub(crate) deliveries: crate::deliveries::Requests,
     /// Counters and gauges.
     pub metrics: Arc<MembershipMetrics>,
 }

@@ -6,6 +6,7 @@ use super::mounts::{Server, TokenError, read_server, read_token};
 use super::sites::SiteSession;
 use super::storage::StorageReport;
 use super::{Membership, PeerAddresses};
+use crate::deliveries::Answer;
 use peat_names::join_message;
 use peat_node_core::ids::PeerId;
 use peat_node_messages::address::parse_relay_url;
@@ -19,7 +20,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedMutexGuard, mpsc};
 use tokio::time::{Instant, Interval, interval, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
@@ -134,6 +135,9 @@ pub(super) struct Session {
     credentials: Arc<MeshCredentials>,
     turned_away_interval: Interval,
     sites: SiteSession,
+    deliveries: OwnedMutexGuard<mpsc::Receiver<(Vec<u8>, Answer)>>,
+    /// For the update of those that the operator has not answered yet.
+    delivery_answer: Option<Answer>,
     /// Whether the operator expects further peers, as of the last update.
     pub(super) expects_peers: bool,
 }
@@ -168,6 +172,8 @@ impl Session {
             credentials: Arc::clone(credentials),
             turned_away_interval: interval(TURNED_AWAY_INTERVAL),
             sites: SiteSession::new(&membership.federation(), node).await,
+            deliveries: Arc::clone(&membership.deliveries).lock_owned().await,
+            delivery_answer: None,
             expects_peers: false,
         };
         let Response::Challenge(challenge) = session.receive().await? else { return Err(SessionError::OutOfOrder) };
@@ -199,12 +205,22 @@ impl Session {
                     Some(JoinResponse { message: Some(Response::Federation(state)) }) => self.sites.install(state).await,
                     Some(JoinResponse { message: Some(Response::SiteAnswer(site)) }) => self.sites.answer(site.answer),
                     Some(JoinResponse { message: Some(Response::Drain(drain)) }) => self.storage.set_draining(drain.wanted),
+                    Some(JoinResponse { message: Some(Response::Deliveries(tasks)) }) => {
+                        // The store may have stopped waiting.
+                        let _ = self.delivery_answer.take().map(|answer| answer.send(tasks.json));
+                    }
                     Some(JoinResponse { message: Some(message) }) => return self.parse(message),
                     // A message of a later release.
                     Some(JoinResponse { message: None }) => {}
                     None => return Err(SessionError::Closed),
                 },
                 request = self.sites.next() => send(&self.requests, request).await?,
+                Some((json, answer)) = self.deliveries.recv(), if self.delivery_answer.is_none() => {
+                    if !answer.is_closed() {
+                        self.delivery_answer = Some(answer);
+                        send(&self.requests, Request::Deliveries(proto::Deliveries { json })).await?;
+                    }
+                }
                 _ = self.link_state_interval.tick() => self.report_link_state(named).await?,
                 _ = self.turned_away_interval.tick() => self.report_turned_away().await?,
             }
@@ -276,7 +292,11 @@ impl TryFrom<Response> for Update {
 
     fn try_from(response: Response) -> Result<Self, SessionError> {
         Ok(match response {
-            Response::Challenge(_) | Response::Federation(_) | Response::SiteAnswer(_) | Response::Drain(_) => {
+            Response::Challenge(_)
+            | Response::Federation(_)
+            | Response::SiteAnswer(_)
+            | Response::Drain(_)
+            | Response::Deliveries(_) => {
                 return Err(SessionError::OutOfOrder);
             }
             Response::Joined(joined) => Self::Joined {

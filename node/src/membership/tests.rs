@@ -59,6 +59,7 @@ fn membership(folder: &Path) -> (Membership, mpsc::Receiver<Message>) {
     let identity = Identity::generate(folder).unwrap();
     let (messages, inputs) = mpsc::channel(16);
     let membership = Membership {
+        deliveries: crate::deliveries::Operator::new().1,
         managed: managed(None),
         key_dir: folder.to_owned(),
         port: 11204,

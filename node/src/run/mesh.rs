@@ -3,6 +3,7 @@
 use super::{RunError, termination};
 use crate::access_policy;
 use crate::config::{Config, ConfiguredPeer, Join, ManagedMesh, MeshKey, Mode, UnmanagedMesh};
+use crate::deliveries;
 use crate::discovery::{self, DiscoveryTasks};
 use crate::federation::{self, Federation};
 use crate::membership::Membership;
@@ -158,9 +159,10 @@ impl Mesh {
         tokio::spawn(setup.stop.child_token().run_until_cancelled_owned(strays));
         transport.listen();
         info!(udp = ?transport.bound_sockets(), "the node accepts connections of peers");
+        let requests = setup.start_deliveries(&authentication);
         let discovery = match authentication {
             Authentication::Managed(mesh, credentials) => {
-                setup.start_membership(mesh, credentials, &messages, &transport, set_peers_known);
+                setup.start_membership((mesh, credentials), &messages, &transport, set_peers_known, requests);
                 None
             }
             Authentication::Unmanaged(mesh, _) | Authentication::Machine(mesh, ..) => {
@@ -430,14 +432,28 @@ impl Setup<'_> {
         Ok(())
     }
 
+    /// Returns what a store with a registry has to send to its operator.
+    fn start_deliveries(&self, authentication: &Authentication<'_>) -> deliveries::Requests {
+        let (operator, requests) = deliveries::Operator::new();
+        let store = match authentication {
+            Authentication::Managed(mesh, it) => Some((Arc::clone(&it.sites), operator, mesh.pod_name.clone())),
+            Authentication::Unmanaged(..) | Authentication::Machine(..) => None,
+        };
+        if let Some(config) = self.config.files.clone() {
+            let run = deliveries::run(self.node.clone(), config, store);
+            tokio::spawn(self.stop.child_token().run_until_cancelled_owned(run));
+        }
+        requests
+    }
+
     /// Starts to follow the operator, which issues the certificate and names the peers to dial.
     fn start_membership(
         &self,
-        mesh: &ManagedMesh,
-        credentials: Arc<MeshCredentials>,
+        (mesh, credentials): (&ManagedMesh, Arc<MeshCredentials>),
         messages: &mpsc::Sender<Message>,
         transport: &Transport,
         peers_known: watch::Sender<bool>,
+        deliveries: deliveries::Requests,
     ) {
         let membership = Membership {
             managed: mesh.clone(),
@@ -449,6 +465,7 @@ impl Setup<'_> {
             messages: messages.clone(),
             node: self.node.clone(),
             peers_known,
+            deliveries,
             metrics: Arc::clone(&self.metrics.membership),
         };
         tokio::spawn(membership.run(self.stop.child_token()));

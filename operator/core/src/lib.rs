@@ -5,6 +5,8 @@
 //! | [`inject`] | how the admission webhook changes a pod |
 //! | [`mesh`] | the ConfigMaps and the status of a PeatMesh |
 //! | [`store`] | the StatefulSet of `spec.persistence` |
+//! | [`registry`] | what `spec.registry` adds to the stores |
+//! | [`delivery`] | the orders and the status of a PeatDelivery, and the reports of a site |
 //! | [`peer`] | the PeatPeer of a pod, and the status of a PeatPeer |
 //! | [`federation`] | the Services of `spec.expose`, and the status of a hub and its sites |
 //! | [`discovery`] | which peers each node dials |
@@ -17,6 +19,7 @@
 
 pub mod backoff;
 pub mod conditions;
+pub mod delivery;
 pub mod discovery;
 pub mod disk;
 pub mod federation;
@@ -29,6 +32,7 @@ pub mod names;
 mod node_flags;
 pub mod peer;
 mod quantity;
+pub mod registry;
 pub mod replacement;
 pub mod resources;
 pub mod store;

@@ -17,6 +17,7 @@ use crate::{
     labels,
     mesh::{StorePlan, ValidatedMesh, check_resources, requirements},
     names::{NamespacedName, store_name, store_ordinal},
+    registry,
 };
 
 /// Value of the label `app.kubernetes.io/component`.
@@ -33,6 +34,8 @@ pub struct StoreObjects {
     pub stateful_set: Value,
     /// The PodDisruptionBudget.
     pub budget: Value,
+    /// The Service of `spec.registry`.
+    pub registry: Option<Value>,
 }
 
 /// Whether the operator created an object with these labels for stores.
@@ -100,7 +103,8 @@ pub fn build(
         "metadata": metadata,
         "spec": {"selector": selector, "maxUnavailable": 1, "unhealthyPodEvictionPolicy": "AlwaysAllow"},
     });
-    Ok(StoreObjects { stateful_set, budget })
+    let registry = mesh.registry.as_ref().map(|spec| registry::service(mesh, spec, &metadata));
+    Ok(StoreObjects { stateful_set, budget, registry })
 }
 
 /// The claim of the first store, and a pod that fills it with the archive on its standard input. The pod runs where and
@@ -156,6 +160,12 @@ fn pod_spec(
         SidecarTemplate::for_store(mesh, config, spec.run_as_user).map_err(|error| error.to_string())?;
     use_claim(&mut container, &mut volumes);
     use_relay(&mut container, mesh);
+    if let Some(registry) = &mesh.registry {
+        if container.env.iter().flatten().all(|var| var.name != env::FILES || var.value.as_deref() != Some("all")) {
+            return Err(format!("spec.registry needs files: remove {} from spec.sidecar.env", env::FILES));
+        }
+        registry::serve(&mut container, &mut volumes, (registry, mesh.join.is_some()), config.has_ipv6);
+    }
     if let Some(resources) = &spec.resources {
         check_resources("spec.persistence", resources).map_err(|error| error.to_string())?;
         container.resources = Some(requirements(resources));

@@ -257,6 +257,11 @@ impl CertificateAuthority {
         ))
     }
 
+    /// The document of an order or a report, signed by the newest key.
+    pub fn sign_statement(&self, statement: &impl peat_delivery::Statement) -> String {
+        peat_delivery::sign(statement, &self.federation.lineage, self.newest().as_ref())
+    }
+
     /// Whether both would be stored alike.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         self.federation == other.federation && self.bundle_pem() == other.bundle_pem()

@@ -1,6 +1,7 @@
 //! The controllers: each processes the keys of a work queue and brings the objects of a key to their desired state.
 
 mod config_maps;
+mod delivery;
 mod external_peer;
 mod federation;
 mod gateways;
@@ -22,6 +23,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub use delivery::DeliveryController;
 pub use external_peer::ExternalPeerController;
 pub use federation::FederationController;
 pub use mesh::MeshController;
@@ -52,6 +54,8 @@ pub struct Queues {
     pub federations: WorkQueue<Uid>,
     /// UIDs of pods that request a sidecar, for [`UninjectedPodController`]. It reports those outside their mesh.
     pub uninjected_pods: WorkQueue<Uid>,
+    /// UIDs of PeatDeliveries, for [`DeliveryController`].
+    pub deliveries: WorkQueue<Uid>,
     /// Pods that ended with unconfirmed writes, for [`MeshController`].
     losses: losses::Losses,
 }
@@ -76,7 +80,7 @@ impl std::fmt::Debug for Context {
 impl Queues {
     /// Clears the queues that only the leader processes.
     pub(crate) fn clear_leader_queues(&self) {
-        for queue in [&self.meshes, &self.federations, &self.pods, &self.uninjected_pods] {
+        for queue in [&self.meshes, &self.federations, &self.pods, &self.uninjected_pods, &self.deliveries] {
             queue.clear();
         }
     }
@@ -98,6 +102,7 @@ impl Context {
         caches.pods.all().iter().for_each(|pod| queues.pods.add(pod.uid.clone()));
         caches.uninjected_pods.all().iter().for_each(|pod| queues.uninjected_pods.add(pod.uid.clone()));
         caches.all_meshes().iter().for_each(|mesh| queues.federations.add(mesh.key.to_string()));
+        caches.deliveries.all().iter().for_each(|delivery| queues.deliveries.add(delivery.uid.clone()));
         for peer in caches.peers.all() {
             match &peer.object.spec.pod_ref {
                 Some(pod) => queues.pods.add(pod.uid.clone()),

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use kube::core::NamespaceResourceScope;
@@ -70,6 +70,7 @@ impl StoreApplier {
             None => write::<StatefulSet>(client, mesh, name, None).await.map(|_| Written::default())?,
         };
         write::<PodDisruptionBudget>(client, mesh, name, objects.as_ref().map(|objects| &objects.budget)).await?;
+        self.write_registry(mesh, stores, objects.as_ref().and_then(|objects| objects.registry.clone())).await?;
         // Until then the StatefulSet may change, or get an Event, without a change of any pod or claim.
         let is_settled = |set: &StoreSet| set.revision.is_some() && !lacks_pod(stores, set.replicas);
         if objects.is_none() || written.set.as_ref().is_some_and(is_settled) && written.claim_refusals.is_empty() {
@@ -77,6 +78,29 @@ impl StoreApplier {
             self.lock().insert(mesh.uid.0.clone(), Applied { objects, stores, at: Instant::now() });
         }
         Ok(written)
+    }
+
+    async fn write_registry(
+        &self,
+        mesh: &ValidatedMesh,
+        stores: &Stores,
+        mut service: Option<Value>,
+    ) -> Result<(), Problem> {
+        let name = peat_operator_core::registry::service_name(&mesh.key.name);
+        if let Some(spec) = service.as_mut().map(|service| &mut service["spec"]) {
+            // All requests of an upload must reach one store.
+            if mesh.registry.as_ref().is_some_and(|registry| registry.push_secret_name.is_some()) {
+                let pod = stores.pod_name(stores.first().unwrap_or_default());
+                spec["selector"]["statefulset.kubernetes.io/pod-name"] = json!(pod);
+            }
+            let api = Api::<Service>::namespaced(self.client.clone(), &mesh.key.namespace);
+            let address = read_own(&api, mesh, &name).await?.and_then(|service| service.spec?.cluster_ip);
+            // The address of a Service cannot change.
+            if address.zip(spec.get("clusterIP")).is_some_and(|(old, new)| *new != old) {
+                write::<Service>(&self.client, mesh, &name, None).await?;
+            }
+        }
+        write::<Service>(&self.client, mesh, &name, service.as_ref()).await.map(drop)
     }
 
     async fn write_set(

@@ -46,6 +46,9 @@ const DELETION_DELAY: Duration = Duration::from_secs(5);
 /// Delay before the sites of a mesh are reconciled, to combine the changes of many.
 const SITES_DELAY: Duration = Duration::from_millis(200);
 
+/// Interval at which the operator looks for the CRD of PeatDeliveries while that is missing.
+const CRD_POLL_INTERVAL: Duration = Duration::from_secs(10);
+
 /// The watches of the API server.
 #[derive(Clone, Debug)]
 pub struct Watches {
@@ -83,6 +86,19 @@ impl Watches {
         self.watch(self.api(), all(), &caches.limit_ranges, records::limit_range, affects_stores);
         self.watch(self.api(), all().labels(label::STORE), &caches.claims, records::claim, affects_stores);
         self.watch(self.api(), all(), &caches.quotas, records::quota, |_, _, _| {});
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(self.clone().watch_deliveries()));
+    }
+
+    /// Waits for the CRD first, which an upgrade may not have installed.
+    async fn watch_deliveries(self) {
+        let (api, Context { caches, queues, .. }) = (self.api::<peat_crds::PeatDelivery>(), &self.context);
+        while api.list(&kube::api::ListParams::default().limit(1)).await.is_err() {
+            tokio::time::sleep(CRD_POLL_INTERVAL).await;
+        }
+        let on_change = |change: Change<records::DeliveryRecord>| queues.deliveries.add(change.record().uid.clone());
+        let on_synced = || caches.has_deliveries.store(true, std::sync::atomic::Ordering::Relaxed);
+        let (events, cache) = (watcher(api, Config::default()), Arc::clone(&caches.deliveries));
+        reflect(events, cache, records::delivery, on_change, on_synced, self.stop.clone()).await;
     }
 
     /// The API of a kind in all namespaces.

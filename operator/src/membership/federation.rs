@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use peat_crds::PeatMeshStatus;
 use peat_crds::mesh::federation::ExchangeSpec;
+use peat_crds::names::STORE_COLLECTION;
 use peat_federation::{Answer, Message as _, Passport, Request, Signed};
 use peat_operator_core::conditions;
 use peat_operator_core::federation::{join, not_at_hub, site};
@@ -22,7 +23,9 @@ pub(super) fn state(mesh: &ValidatedMesh, authority: &CertificateAuthority) -> O
     let list = |names: &Option<Vec<String>>| names.clone().map(|names| wire::Collections { names });
     let standing = authority.federation.standing()?.encode_to_vec();
     let ExchangeSpec { send, receive, local } = &mesh.exchange;
-    Some(wire::Federation { standing, send: list(send), receive: list(receive), local: local.clone() })
+    let of_stores = mesh.join.as_ref().and(mesh.registry.as_ref()).map(|_| STORE_COLLECTION.to_owned());
+    let local = local.iter().cloned().chain(of_stores).collect();
+    Some(wire::Federation { standing, send: list(send), receive: list(receive), local })
 }
 
 async fn update<T>(

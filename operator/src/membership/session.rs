@@ -282,6 +282,9 @@ impl Session {
             let answer = Box::pin(federation::answer(&self.context, &mesh, &site.request)).await;
             return outbound.send(Response::SiteAnswer(answer)).await;
         }
+        if let Some(Request::Deliveries(update)) = request.as_ref().filter(|_| self.store.is_some()) {
+            return Box::pin(self.answer_deliveries(outbound, &update.json)).await;
+        }
         if !self.rate_limit.allows(Instant::now()) {
             return Err(JoinError::TooManyMessages(MAX_BURST));
         }
@@ -320,11 +323,22 @@ impl Session {
                 Ok(Box::pin(federation::store_evidence(&self.context, &*self.mesh()?, evidence)).await?)
             }
             // Only stores are gateways.
-            Some(Request::SiteRequest(_) | Request::Evidence(_)) => Ok(()),
+            Some(Request::SiteRequest(_) | Request::Evidence(_) | Request::Deliveries(_)) => Ok(()),
             Some(Request::Hello(_) | Request::Proof(_)) => Err(ProtocolError::Repeated.into()),
             // A message that only a newer version of the protocol has.
             None => Ok(()),
         }
+    }
+
+    async fn answer_deliveries(&mut self, outbound: &Outbound, update: &[u8]) -> Result<(), JoinError> {
+        let mesh = self.mesh()?;
+        let authority = authority(&self.context, &mesh).await?;
+        let (Context { client, caches, .. }, Some(store)) = (&self.context, &mut self.store) else { return Ok(()) };
+        let context = crate::deliveries::Context { client, caches, mesh: &mesh, authority: &authority };
+        let update = serde_json::from_slice(update).unwrap_or_default();
+        let tasks = store.deliveries.get_or_insert_default().answer(context, store.ordinal, update).await;
+        let json = serde_json::to_vec(&tasks).unwrap_or_default();
+        outbound.send(Response::Deliveries(wire::Deliveries { json })).await
     }
 
     /// Tells the node which of the revoked peers that it refused are members again. Ignores invalid IDs.

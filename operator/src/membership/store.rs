@@ -11,7 +11,9 @@ use crate::caches::Caches;
 
 /// The state of a store's session.
 pub(super) struct StoreSession {
-    ordinal: i32,
+    pub(super) ordinal: i32,
+    /// `None` until the store sends anything about deliveries.
+    pub(super) deliveries: Option<Box<crate::deliveries::Link>>,
     is_draining: bool,
     /// The last report. `None` of an earlier release.
     storage: Option<Box<StorageState>>,
@@ -21,7 +23,7 @@ impl StoreSession {
     /// `None` unless `pod` is a store of `mesh`.
     pub(super) fn of(mesh: &ValidatedMesh, pod: &PodIdentity) -> Option<Self> {
         let ordinal = store_ordinal(&mesh.key, &pod.namespace, &pod.name)?;
-        Some(Self { ordinal, is_draining: false, storage: None })
+        Some(Self { ordinal, deliveries: None, is_draining: false, storage: None })
     }
 
     pub(super) fn receive(&mut self, storage: Option<StorageState>) {

@@ -12,7 +12,8 @@ mod uploads;
 pub(super) use error::Refused;
 pub(super) use uploads::Uploads;
 
-use super::{FileApi, Reply, empty, is_under, json};
+use super::{FileApi, Reply, WAIT, empty, is_under, json};
+use crate::Surface;
 use crate::access::Scope;
 use crate::status::OrStatus as _;
 use base64::Engine as _;
@@ -22,11 +23,12 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::{Body, Bytes};
-use peat_content::{Contents, Hash};
+use peat_content::{Contents, Delivered, Hash};
 use peat_images::{FOLDER, Reference, Repository, Version, digest_hex};
 use peat_node_core::ids::FILE_COLLECTION;
 use percent_encoding::percent_decode_str;
 use serde_json::json;
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 const PATH: &str = "/v2";
@@ -85,6 +87,8 @@ struct Call<'a> {
     request: &'a Parts,
     /// Whether it came to `/images/`.
     is_own: bool,
+    /// At the registry of a site: all that it serves.
+    delivered: Option<Arc<Delivered>>,
     revoked: CancellationToken,
 }
 
@@ -116,7 +120,12 @@ impl FileApi {
             self.check_right(&request.method, scope)?;
         }
         self.node.holds_part_of(FILE_COLLECTION, FOLDER).or_status()?;
-        let call = Call { api: self, contents: self.node.contents()?, request: &request, is_own, revoked };
+        let (contents, mut delivered) = (self.node.contents()?, None);
+        if self.config.surface == Surface::Deliveries {
+            let unknown = || ConnectError::unavailable("this store has no certificate of its site yet");
+            delivered = Some(contents.delivered(WAIT / 2).await.ok_or_else(unknown)?);
+        }
+        let call = Call { api: self, contents, request: &request, is_own, delivered, revoked };
         match (&request.method, &*path) {
             (&Method::GET, "") => return call.list(),
             (&Method::GET, "_catalog") => return call.catalog(),
@@ -153,7 +162,11 @@ impl FileApi {
         } else if self.config.accepts_pushes {
             ConnectError::permission_denied("this token may only pull images")
         } else {
-            let advice = "start it with --registry-push, or use `peat-node image put`";
+            let advice = match self.config.surface {
+                Surface::All => "start it with --registry-push, or use `peat-node image put`",
+                Surface::Registry => "set spec.registry.pushSecretName in its PeatMesh",
+                Surface::Deliveries => "push to the hub, and name the image in a PeatDelivery",
+            };
             ConnectError::unimplemented(format!("this node does not accept pushes and deletes: {advice}"))
         })
     }

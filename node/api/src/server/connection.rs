@@ -192,6 +192,9 @@ impl Responder {
 
     /// The response to a request that does not reach the service.
     fn respond_early(&self, request: &mut Request<Incoming>) -> Option<Response<ConnectRpcBody>> {
+        if self.config.surface != crate::Surface::All && !registry::is_for(request) {
+            return Some(registry::refuse(ConnectError::not_found("this port serves only the registry at /v2/")));
+        }
         // Before authentication: the page asks for the token.
         if let Some(response) = page::respond(request) {
             return Some(response);

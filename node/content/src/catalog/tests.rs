@@ -8,7 +8,14 @@ fn spec(number: u8) -> Spec {
 }
 
 fn claim(number: u8, is_target: bool) -> Option<Claim> {
-    Some(Claim { spec: spec(number), priority: Priority::Routine, is_target, is_leftover: false, is_optional: false })
+    Some(Claim {
+        spec: spec(number),
+        priority: Priority::Routine,
+        is_target,
+        is_leftover: false,
+        is_optional: false,
+        is_transient: false,
+    })
 }
 
 fn seconds(seconds: u8) -> Duration {

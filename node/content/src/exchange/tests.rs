@@ -81,7 +81,14 @@ impl World {
         for (number, (node, _)) in self.nodes.iter_mut().enumerate() {
             node.catalog.describe(
                 &spec.id().to_string(),
-                Some(Claim { spec, priority, is_target: false, is_leftover: false, is_optional: false }),
+                Some(Claim {
+                    spec,
+                    priority,
+                    is_target: false,
+                    is_leftover: false,
+                    is_optional: false,
+                    is_transient: false,
+                }),
                 self.now,
             );
             if holders.contains(&number) {
@@ -192,8 +199,14 @@ fn fetch_through_skipping_stores(mode: Mode) {
     let file = spec(1, 3 * CHUNK_BYTES);
     world.put(file, Priority::Routine, &[]);
     for store in [1, 2] {
-        let claim =
-            Claim { spec: file, priority: Priority::Routine, is_target: false, is_leftover: false, is_optional: true };
+        let claim = Claim {
+            spec: file,
+            priority: Priority::Routine,
+            is_target: false,
+            is_leftover: false,
+            is_optional: true,
+            is_transient: false,
+        };
         world.nodes[store].0.catalog.describe(&file.id().to_string(), [claim], STEP);
     }
     // The hub itself searches far at first.
@@ -290,8 +303,14 @@ fn site_gets_the_content_of_its_own_partition_only() {
     world.nodes[0].0.set_conditions(conn(1), site);
     let files = [("aurora:a", spec(1, 10)), ("borealis:a", spec(2, 10))];
     for (name, spec) in files {
-        let claim =
-            Claim { spec, priority: Priority::Routine, is_target: false, is_leftover: false, is_optional: false };
+        let claim = Claim {
+            spec,
+            priority: Priority::Routine,
+            is_target: false,
+            is_leftover: false,
+            is_optional: false,
+            is_transient: false,
+        };
         world.nodes.iter_mut().for_each(|(node, _)| node.catalog.describe(name, Some(claim), STEP));
         world.nodes[0].0.catalog.update(spec.id(), Content::set_put);
     }

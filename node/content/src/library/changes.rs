@@ -107,6 +107,7 @@ impl Library {
             let mut description = Description::new(&key, view, &self.holder.cipher)?;
             (description.targets, description.priority, description.ttl_secs) =
                 (targets.clone(), priority, options.ttl_secs);
+            description.is_on_demand = self.rules.is_hub;
             Ok::<_, DescriptionError>((key, description))
         };
         let member = |view: &View| {

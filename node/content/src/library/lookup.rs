@@ -4,6 +4,7 @@ use super::Library;
 use super::version::{BlobKey, Kind, Known, Version};
 use crate::catalog::Catalog;
 use crate::description::View;
+use crate::release::Locked;
 use crate::spec::{Hash, Spec};
 use peat_images::{Entry, Reference, Repository, Version as Name, is_manifest_type};
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,6 +104,23 @@ impl Library {
         let all = self.deleted_referrers(&subject).into_iter().chain(self.referrers_of(subject));
         let views = all.filter(|known| known.kind() == Some(Kind::Pin)).filter_map(|known| known.view());
         views.map(|view| (view.sha256, view.clone())).collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+
+    /// The referrers of some manifests, and theirs in turn, that are whole here.
+    pub(crate) fn locked_referrers(&self, subjects: Vec<BlobKey>, catalog: &Catalog) -> Vec<Locked> {
+        let lock = |known: &Arc<Known>| {
+            let (_, Reference { repository, version }) = known.place.as_ref()?;
+            let parts = known.blobs[1..].iter().map(|blob| Some((blob.view.clone()?, blob.usage.clone())));
+            Some(Locked {
+                repository: repository.to_string(),
+                tag: if let Name::Tag(tag) = version { Some(tag.clone()) } else { None },
+                subject: known.document.description.image.as_ref()?.subject,
+                manifest: known.view()?.clone(),
+                parts: parts.collect::<Option<_>>()?,
+            })
+        };
+        let referrers = self.all_referrers(subjects).into_iter().filter_map(|name| self.images.get(name));
+        referrers.filter(|known| known.blobs.iter().all(|blob| catalog.is_whole(&blob.spec))).filter_map(lock).collect()
     }
 
     /// The repositories after a name, in byte order.

@@ -113,13 +113,28 @@ pub(super) struct Version(pub(super) Vec<Arc<Known>>);
 
 /// What a blob of an image is to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Need {
+pub(crate) enum Need {
     /// A layer for other platforms.
     None,
     /// Some clients ask for it: the manifests of other platforms, and attestations.
     Optional,
     /// No pull works without it.
     Required,
+}
+
+/// What each blob of an image is to a node with these platforms. If the image has none of them, the node needs all.
+pub(crate) fn needs<'a>(
+    blobs: impl Iterator<Item = &'a Usage> + Clone + 'a,
+    platforms: &'a [String],
+) -> impl Iterator<Item = Need> + 'a {
+    let is_own =
+        |usage: &Usage| usage.platforms.iter().any(|it| platforms.iter().any(|own| platform::matches(own, it)));
+    let has_own = blobs.clone().any(is_own);
+    blobs.map(move |usage| match !has_own || usage.platforms.is_empty() || is_own(usage) {
+        true if !usage.is_attestation => Need::Required,
+        false if usage.is_layer => Need::None,
+        _ => Need::Optional,
+    })
 }
 
 impl Version {
@@ -136,20 +151,10 @@ impl Version {
         self.head().blobs.iter().filter(|blob| !blob.usage.is_attestation).flat_map(|blob| &blob.usage.platforms)
     }
 
-    /// Its blobs for a node with these platforms. If the image has none of them, the node needs all.
+    /// Its blobs for a node with these platforms.
     pub(super) fn blobs<'a>(&'a self, platforms: &'a [String]) -> impl Iterator<Item = (&'a Blob, Need)> {
         let blobs = || self.0.iter().flat_map(|known| &known.blobs);
-        let is_own =
-            |blob: &Blob| blob.usage.platforms.iter().any(|it| platforms.iter().any(|own| platform::matches(own, it)));
-        let has_own = blobs().any(is_own);
-        blobs().map(move |blob| {
-            let need = match !has_own || blob.usage.platforms.is_empty() || is_own(blob) {
-                true if !blob.usage.is_attestation => Need::Required,
-                false if blob.usage.is_layer => Need::None,
-                _ => Need::Optional,
-            };
-            (blob, need)
-        })
+        blobs().zip(needs(blobs().map(|blob| &blob.usage), platforms))
     }
 
     pub(super) fn required<'a>(&'a self, platforms: &'a [String]) -> impl Iterator<Item = &'a Blob> {

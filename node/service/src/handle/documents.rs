@@ -11,7 +11,7 @@ use peat_node_core::docs::rules::RuleError;
 use peat_node_core::docs::{Document, Kind, encrypted};
 use peat_node_core::event::{Condition, Edit, Reply, RequestError, WriteConcern, WriteOptions};
 use peat_node_core::hold::Hold;
-use peat_node_core::ids::{Collection, Key, RECEIPT_COLLECTION, is_reserved};
+use peat_node_core::ids::{Collection, Key, is_plain};
 use peat_node_identity::hold::{self, Part};
 use peat_node_messages::Request;
 use peat_store::backup::Encoder;
@@ -170,9 +170,7 @@ impl NodeHandle {
             None => edit,
         };
         let options @ WriteOptions { condition, ttl } = options.into();
-        // Nodes without the key need the other reserved collections.
-        let is_plain = is_reserved(key.collection()) && key.collection() != RECEIPT_COLLECTION;
-        if !backend.document_cipher.is_enabled() || is_plain {
+        if !backend.document_cipher.is_enabled() || is_plain(key.collection()) {
             return self.submit(key, edit, options).await;
         }
         loop {

@@ -62,8 +62,8 @@ pub struct NewManifest<'a> {
 
 /// The blobs that a manifest leads to.
 #[derive(Default)]
-struct Parts {
-    found: BTreeMap<Hash, (View, Usage)>,
+pub(super) struct Parts {
+    pub(super) found: BTreeMap<Hash, (View, Usage)>,
     /// They keep those blobs that are here, until the image is described.
     leases: Vec<Lease>,
 }
@@ -102,7 +102,7 @@ impl NodeHandle {
             .map_err(|reason| ManifestError::Invalid(format!("sha256:{}: {reason}", view.sha256)))
     }
 
-    async fn read_blob(&self, view: &View, limit: Duration) -> Result<Vec<u8>, ManifestError> {
+    pub(super) async fn read_blob(&self, view: &View, limit: Duration) -> Result<Vec<u8>, ManifestError> {
         let contents = self.contents()?;
         let lease = contents.request(view.content);
         let state = || contents.status(&view.content).state;
@@ -141,7 +141,7 @@ impl NodeHandle {
         Ok(self.write(file_key(name)?, Edit::Put(description.to_document()?), options).await.map(drop)?)
     }
 
-    async fn parts_of(&self, manifest: &Manifest, new: &NewManifest<'_>) -> Result<Parts, ManifestError> {
+    pub(super) async fn parts_of(&self, manifest: &Manifest, new: &NewManifest<'_>) -> Result<Parts, ManifestError> {
         let (mut parts, mut seen, mut lacking) = (Parts::default(), BTreeSet::new(), None);
         let platform = self.platform_of(manifest, &new.from).await;
         let with_platform =

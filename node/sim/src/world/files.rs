@@ -104,6 +104,7 @@ impl World {
                     is_target: false,
                     is_leftover: !here.hold.has(key),
                     is_optional: false,
+                    is_transient: false,
                 };
                 files.contents.describe(key.doc_id(), is_stored.then_some(claim));
             }

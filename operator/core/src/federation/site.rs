@@ -237,6 +237,12 @@ pub fn reported(peer: &PeatPeer, gateway: &str, link: Option<Link>, now: &Time) 
     Some(with_connection(peer, connection, Some(link), now))
 }
 
+/// When a site was last connected, in seconds. 0 if it never was.
+pub fn last_seen(peer: &PeatPeer, now: &Time) -> u64 {
+    let last = peer.status.as_ref().and_then(|status| status.connection.as_ref()).map(|it| &it.last_seen);
+    live_connection(peer).map(|_| now).or(last).map_or(0, seconds)
+}
+
 /// The connection's part of the status if its gateway has ended or fallen silent.
 pub fn abandoned(peer: &PeatPeer, is_running: impl Fn(&str) -> bool, now: &Time) -> Option<PeatPeerStatus> {
     let live = live_connection(peer)?;

@@ -128,6 +128,11 @@ impl Stores {
         synced.map(|(ordinal, _)| *ordinal).filter(|ordinal| !self.is_claim_deleted(*ordinal))
     }
 
+    /// The store that takes pushes, and passes on the orders and reports of deliveries.
+    pub fn first(&self) -> Option<i32> {
+        self.healthy().next()
+    }
+
     /// Why the store with this ordinal keeps no documents, and how to resolve it.
     pub fn problem(&self, ordinal: i32) -> Option<Problem> {
         let (reason, text) = match self.pods.get(&ordinal) {

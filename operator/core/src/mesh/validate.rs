@@ -137,6 +137,8 @@ pub struct ValidatedMesh {
     pub join: Option<JoinSpec>,
     /// The collections that leave and enter the cluster.
     pub exchange: ExchangeSpec,
+    /// The registry that its stores serve.
+    pub registry: Option<peat_crds::mesh::RegistrySpec>,
     /// What applies to all its sites.
     pub sites: SitesSpec,
     /// Whether all of them are restricted.
@@ -249,6 +251,7 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
         expose,
         join,
         exchange,
+        registry,
         injection,
         discovery,
         identity,
@@ -275,6 +278,7 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
         restricts_sites: mesh.spec.is_production(),
         expose: expose.clone(),
         join: join.clone(),
+        registry: registry.clone(),
         exchange: exchange.clone().unwrap_or_default(),
         site_certificate_ttl: duration("spec.identity.siteCertificateTTL", site_ttl, Duration::from_secs(10), "10s")?,
         rotate_authority: metadata.annotations.as_ref().and_then(|all| all.get(annotation::ROTATE_AUTHORITY)).cloned(),

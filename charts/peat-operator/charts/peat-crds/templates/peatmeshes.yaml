@@ -392,6 +392,41 @@ spec:
                 enum:
                 - Production
                 type: string
+              registry:
+                description: |-
+                  Makes the stores serve an OCI registry: at a hub all images of the mesh, at a site what PeatDeliveries bring.
+                  Setting or changing it needs the verb `federate`.
+                properties:
+                  clusterIP:
+                    description: A fixed address for its Service. Set it at a site, because the kubelet cannot use the cluster's DNS.
+                    maxLength: 45
+                    minLength: 2
+                    pattern: ^[0-9a-f.:]+$
+                    type: string
+                  host:
+                    description: |-
+                      At a hub: the host under which CI pushes to it, such as `registry.example.org`. Manifests may then name images
+                      by that host.
+                    maxLength: 255
+                    minLength: 1
+                    pattern: ^[a-z0-9][a-z0-9.-]*(:[0-9]+)?$
+                    type: string
+                  pushSecretName:
+                    description: |-
+                      At a hub: a Secret whose key `tokens` has one password on each line. All clients then need one, and may push
+                      unless the word `pull` follows it. Without the Secret, anybody in the cluster may pull, and nobody may push.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  tlsSecretName:
+                    description: A Secret of the type `kubernetes.io/tls`. Without it, the registry speaks plain HTTP.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                type: object
+                x-kubernetes-validations:
+                - message: pushSecretName needs tlsSecretName, so that nobody can read the tokens on their way
+                  rule: '!has(self.pushSecretName) || has(self.tlsSecretName)'
               sidecar:
                 default:
                   apiPort: 50051
@@ -693,6 +728,10 @@ spec:
               rule: '!has(self.expose) || has(self.persistence) || has(self.profile)'
             - message: 'join.relay needs persistence, because only stores use the relay; write persistence: {}'
               rule: '!has(self.join) || !has(self.join.relay) || has(self.persistence) || has(self.profile)'
+            - message: 'registry needs stores with files, and sites that cannot change images; write profile: Production'
+              rule: '!has(self.registry) || has(self.profile)'
+            - message: a site serves only what its hub delivers; remove registry.pushSecretName, and push to the hub
+              rule: '!has(self.join) || !has(self.registry) || !has(self.registry.pushSecretName)'
           status:
             default:
               observedGeneration: -1

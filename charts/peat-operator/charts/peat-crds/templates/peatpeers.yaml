@@ -308,6 +308,43 @@ spec:
                 - lastSeen
                 - roundTripMilliseconds
                 type: object
+              deliveries:
+                description: Where a site stands with each PeatDelivery that selects it.
+                items:
+                  description: Where one site stands with a delivery.
+                  properties:
+                    bytesToGo:
+                      description: The bytes that it has yet to fetch.
+                      format: int64
+                      type: integer
+                    message:
+                      description: Why it is in that state. For a failure, the words of Flux or Argo CD.
+                      type: string
+                    name:
+                      description: Name of the PeatDelivery.
+                      type: string
+                    reportedAt:
+                      description: When it wrote its last report, by its own clock. It reports only changes.
+                      format: date-time
+                      type: string
+                    serving:
+                      description: The release that the site serves, as of its last report.
+                      type: string
+                    state:
+                      description: |-
+                        With its present release: Sent, Fetching, NoSpace, Staged, Applying, Soaking, Ready, Failed or Withdrawn. Away
+                        if the site is out of contact, and has not failed.
+                      type: string
+                    wave:
+                      description: The wave in which it was told to switch, from 1.
+                      format: int32
+                      type: integer
+                  required:
+                  - name
+                  - state
+                  type: object
+                type: array
+                x-kubernetes-list-type: atomic
               endpointID:
                 description: Ed25519 public key of the node, 64 lower-case hexadecimal digits. Never changes once set.
                 maxLength: 64

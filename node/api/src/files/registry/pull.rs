@@ -25,11 +25,15 @@ const CONCURRENT_READS: usize = 64;
 impl Call<'_> {
     pub(super) async fn get_manifest(&self, place: &Place<'_>, version: &str) -> Result<Reply, Refused> {
         let image = place.image(version)?;
-        let view = match &image.version {
-            Version::Digest(_) => self.contents.blob(&place.repository, hash(version)?, true),
-            Version::Tag(_) if self.is_own => self.contents.newest(&image),
-            Version::Tag(_) => self.contents.resolve(&image, BRIEF_WAIT).await,
+        let view = match (&image.version, &self.delivered) {
+            (Version::Digest(_), _) => self.blob(place, hash(version)?, true),
+            (Version::Tag(tag), Some(delivered)) => delivered.tag(&place.repository, tag),
+            (Version::Tag(_), None) if self.is_own => self.contents.newest(&image),
+            (Version::Tag(_), None) => self.contents.resolve(&image, BRIEF_WAIT).await,
         };
+        if view.is_none() && self.delivered.is_some() {
+            return Err(ConnectError::not_found(format!("no PeatDelivery has brought {image} to this site")).into());
+        }
         if view.is_none() && self.contents.lacks_key(&image) {
             // Any other status would keep clients from pushing the tag again.
             return Err(ConnectError::not_found(format!("{image}: {}", DescriptionError::NoKey)).into());
@@ -38,8 +42,7 @@ impl Call<'_> {
     }
 
     pub(super) async fn get_blob(&self, place: &Place<'_>, digest: Hash, scope: Scope) -> Result<Reply, Refused> {
-        let view = self.contents.blob(&place.repository, digest, false);
-        let view = view.map(|view| View { content_type: String::new(), ..view });
+        let view = self.blob(place, digest, false).map(|view| View { content_type: String::new(), ..view });
         // Such a caller asks whether it must upload the blob. The answer must hold until its manifest comes, whatever
         // is deleted meanwhile.
         let is_probe = self.request.method == Method::HEAD && (self.is_own || self.api.may_push(scope));
@@ -47,6 +50,13 @@ impl Call<'_> {
         let lacks = || ConnectError::not_found(format!("the mesh has no blob sha256:{digest} in {}", place.repository));
         let view = view.ok_or_else(|| Refused::new("BLOB_UNKNOWN", lacks()))?;
         self.send(view).await
+    }
+
+    fn blob(&self, Place { repository, .. }: &Place<'_>, digest: Hash, is_manifest: bool) -> Option<View> {
+        match &self.delivered {
+            Some(delivered) => delivered.blob(repository, digest, is_manifest),
+            None => self.contents.blob(repository, digest, is_manifest),
+        }
     }
 
     /// Answers with a blob, and sends its bytes as they arrive.
@@ -77,7 +87,11 @@ impl Call<'_> {
     }
 
     pub(super) async fn referrers(&self, place: &Place<'_>, subject: Hash) -> Result<Reply, Refused> {
-        let (views, end) = (self.contents.referrers(&place.repository, subject), Instant::now() + BRIEF_WAIT);
+        let views = match &self.delivered {
+            Some(delivered) => delivered.referrers(&place.repository, subject),
+            None => self.contents.referrers(&place.repository, subject),
+        };
+        let end = Instant::now() + BRIEF_WAIT;
         let read = async |view: View| {
             let manifest = self.api.node.read_manifest(&view, end.saturating_duration_since(Instant::now())).await?;
             Ok::<_, ManifestError>((view, manifest))
@@ -111,15 +125,23 @@ impl Call<'_> {
     pub(super) fn tags(&self, place: &Place<'_>) -> Result<Reply, Refused> {
         let (after, limit) = self.page()?;
         let lacks = || ConnectError::not_found(format!("the mesh has no repository {}", place.repository));
-        let tags = self.contents.tags(&place.repository, &after, limit.saturating_add(1));
+        let tags = match &self.delivered {
+            Some(delivered) => delivered.tags(&place.repository, &after),
+            None => self.contents.tags(&place.repository, &after, limit.saturating_add(1)),
+        };
         let (tags, link) = self.cut(tags.ok_or_else(|| Refused::new("NAME_UNKNOWN", lacks()))?, limit);
         Ok(with_headers(json(&json!({ "name": place.name, "tags": tags }))?, link))
     }
 
     pub(super) fn catalog(&self) -> Result<Reply, Refused> {
         let (after, limit) = self.page()?;
-        let names = self.contents.repositories(&after, limit.saturating_add(1));
-        let (names, link) = self.cut(names.iter().map(ToString::to_string).collect(), limit);
+        let names = match &self.delivered {
+            Some(delivered) => delivered.repositories(&after),
+            None => {
+                self.contents.repositories(&after, limit.saturating_add(1)).iter().map(ToString::to_string).collect()
+            }
+        };
+        let (names, link) = self.cut(names, limit);
         Ok(with_headers(json(&json!({ "repositories": names }))?, link))
     }
 

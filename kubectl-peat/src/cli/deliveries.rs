@@ -1,0 +1,127 @@
+//! The arguments of the commands for PeatDeliveries.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+use peat_cli::value::duration;
+
+/// `kubectl peat deliver`.
+#[derive(Debug, Clone, Args)]
+pub struct DeliverArgs {
+    /// Name of the PeatDelivery
+    pub name: String,
+    /// What Flux or Argo CD applies, by its name in the hub's registry, such as apps/web:1.4.0
+    pub artifact: String,
+    /// An image or chart that it needs. Can be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub include: Vec<String>,
+    /// Include each `image:` of these rendered manifests; `-` reads standard input. Images in arguments and environment
+    /// variables need --include
+    #[arg(long, value_name = "FILE")]
+    pub images_from: Option<String>,
+    /// The clusters whose PeatPeers have all these labels, such as kind=ship, or `*` for all. A new delivery needs it
+    #[arg(long, value_name = "LABELS")]
+    pub to: Option<String>,
+    /// The waves before the rest: numbers of sites, shares or labels. `none` is all at once [default: 1,25%]
+    #[arg(long, value_name = "WAVES", value_delimiter = ',')]
+    pub waves: Vec<String>,
+    /// How long the sites of each wave must stay ready [default: 1m]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub soak: Option<Duration>,
+    /// Halt if more sites fail [default: 0]
+    #[arg(long, value_name = "COUNT")]
+    pub max_failures: Option<u16>,
+    /// When a site has succeeded [default: ready]
+    #[arg(long, value_name = "GOAL")]
+    pub goal: Option<Goal>,
+    /// The hub, as MESH or NAMESPACE/MESH [default: the only mesh of the namespace]
+    #[arg(long, value_name = "MESH")]
+    pub mesh: Option<String>,
+    /// Print the PeatDelivery as YAML instead of applying it
+    #[arg(long, conflicts_with = "wait")]
+    pub dry_run: bool,
+    /// Waiting.
+    #[command(flatten)]
+    pub wait: WaitArgs,
+}
+
+/// Whether a command follows the rollout.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct WaitArgs {
+    /// Wait until the rollout is complete. Exit code 1 if it halts
+    #[arg(long)]
+    pub wait: bool,
+    /// Stop waiting after this time, with exit code 1. The rollout goes on [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = duration, requires = "wait")]
+    pub timeout: Option<Duration>,
+}
+
+/// When a site has succeeded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Goal {
+    /// When Flux or Argo CD reports the release as healthy
+    Ready,
+    /// When it serves the release, which people deploy themselves
+    Staged,
+}
+
+/// `kubectl peat delivery`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum DeliveryCommand {
+    /// Let no further site switch to the release. All go on fetching it
+    Pause {
+        /// Name of the PeatDelivery
+        name: String,
+    },
+    /// Go on after a pause or a halt. Sites that have failed try again
+    Resume(ChangeArgs),
+    /// Return all sites at once to the last other release that has passed all waves
+    Rollback(ChangeArgs),
+    /// Make the sites stop serving a delivery, and free its space. It uninstalls nothing
+    Withdraw(ChangeArgs),
+}
+
+/// A change of one delivery.
+#[derive(Debug, Clone, Args)]
+pub struct ChangeArgs {
+    /// Name of the PeatDelivery
+    pub name: String,
+    /// Waiting.
+    #[command(flatten)]
+    pub wait: WaitArgs,
+}
+
+/// `kubectl peat registry`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum RegistryCommand {
+    /// Print the configuration by which a program of this cluster uses the registry of its mesh
+    #[command(after_help = "Examples:\n  kubectl peat registry setup containerd -n ship\n  \
+                            kubectl peat registry setup flux apps/web -n ship | kubectl apply -f -")]
+    Setup {
+        /// The program
+        program: Program,
+        /// For Flux and Argo CD: the artifact of the delivery, such as apps/web
+        #[arg(required_if_eq_any = [("program", "flux"), ("program", "flux-helm"), ("program", "argocd")])]
+        artifact: Option<String>,
+        /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
+        #[arg(long, value_name = "MESH")]
+        mesh: Option<String>,
+    },
+}
+
+/// A client of the registry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Program {
+    /// A hosts.toml
+    Containerd,
+    /// A registries.yaml, also for RKE2
+    K3s,
+    /// A patch of the machine configuration
+    Talos,
+    /// An OCIRepository and a Kustomization
+    Flux,
+    /// An OCIRepository and a HelmRelease, if the artifact is a chart
+    FluxHelm,
+    /// A repository and an Application
+    Argocd,
+}

@@ -1,0 +1,134 @@
+//! `kubectl peat deliveries`: how far deliveries are.
+
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use kube::ResourceExt as _;
+use kube::api::ListParams;
+use peat_cli::output::{printable, size};
+use peat_crds::delivery::{PeatDelivery, SiteDelivery};
+use peat_operator_core::delivery::status::READY;
+use serde_json::json;
+
+use crate::cli::{Format, WaitArgs};
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::federation::OPERATOR_TIMEOUT;
+use crate::output::{self, ago};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+pub(super) async fn run(cluster: &Cluster, format: Format, name: Option<&str>) -> Result<(), Error> {
+    let Some(name) = name else {
+        let all = cluster.listed::<PeatDelivery>().list(&ListParams::default()).await.map_err(refused(""))?.items;
+        let row = |it: &PeatDelivery| {
+            let ((reason, message), sites) = (verdict(it), it.status.as_ref().and_then(|status| status.sites.clone()));
+            let place = if cluster.scope.is_none() {
+                format!("{}/", it.namespace().unwrap_or_default())
+            } else {
+                String::new()
+            };
+            [place + &it.name_any(), release(it).to_owned(), reason.to_owned(), dash(sites), printable(message)]
+        };
+        return output::print(format, &all, || match &Vec::from_iter(all.iter().map(row))[..] {
+            [] => "no deliveries: `kubectl peat deliver` at a hub creates one".to_owned(),
+            rows => output::table(["DELIVERY", "RELEASE", "STATUS", "SITES", "MESSAGE"], rows),
+        });
+    };
+    let object = get(cluster, name).await?;
+    let peers = cluster.peers_of(&cluster.mesh(Some(&object.spec.mesh_ref.name)).await?).await?;
+    let of_peer = |peer: peat_crds::PeatPeer| {
+        Some((peer.name_any(), peer.status?.deliveries.into_iter().find(|delivery| delivery.name == name)?))
+    };
+    let sites: std::collections::BTreeMap<_, _> = peers.into_iter().filter_map(of_peer).collect();
+    let row = |(site, it): (&String, &SiteDelivery)| {
+        [
+            site.clone(),
+            dash(it.wave.map(|wave| wave.to_string())),
+            it.state.clone(),
+            dash(it.bytes_to_go.map(|bytes| size(bytes.unsigned_abs()))),
+            dash(it.serving.as_deref().map(printable)),
+            dash(it.reported_at.as_ref().map(|time| ago(time, Timestamp::now()))),
+            printable(it.message.as_deref().unwrap_or_default()),
+        ]
+    };
+    output::print(format, &json!({ "delivery": object, "sites": sites }), || {
+        let head = ["SITE", "WAVE", "STATE", "TO GO", "SERVES", "REPORTED", "MESSAGE"];
+        format!("{}\n\n{}", line(&object), output::table(head, &Vec::from_iter(sites.iter().map(row))))
+    })
+}
+
+/// Prints how the hub takes a change, and with `wait` each further step.
+pub(super) async fn follow(
+    cluster: &Cluster,
+    format: Format,
+    object: &PeatDelivery,
+    wait: WaitArgs,
+) -> Result<(), Error> {
+    let (name, began, mut printed) = (object.name_any(), Instant::now(), String::new());
+    loop {
+        let object = get(cluster, &name).await?;
+        let (reason, _) = verdict(&object);
+        let is_known = !["Unknown", "Resolving"].contains(&reason);
+        if is_known && std::mem::replace(&mut printed, line(&object)) != printed {
+            output::print(format, &object, || printed.clone())?;
+        }
+        let advice = match reason {
+            "Complete" | "Withdrawn" => return Ok(()),
+            "NotFound" => "push it to the hub's registry; the delivery then goes on by itself".to_owned(),
+            "Invalid" | "NoMesh" | "NoRegistry" => "correct that; the delivery then goes on by itself".to_owned(),
+            _ if is_known && !wait.wait => return Ok(()),
+            "Halted" | "Degraded" => {
+                format!("deliver a correction, or run `kubectl peat delivery rollback {name}` or `resume {name}`")
+            }
+            _ if !is_known && began.elapsed() >= OPERATOR_TIMEOUT => {
+                "the hub has not taken it up yet: see `kubectl peat check`".to_owned()
+            }
+            _ if wait.timeout.is_some_and(|limit| began.elapsed() >= limit) => {
+                "it is not complete after --timeout, and goes on".to_owned()
+            }
+            _ => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+        };
+        return Err(Error::No(format!("{name}: {advice}")));
+    }
+}
+
+pub(super) async fn get(cluster: &Cluster, name: &str) -> Result<PeatDelivery, Error> {
+    let found = cluster.within::<PeatDelivery>(&cluster.namespace).get_opt(name).await.map_err(refused(name))?;
+    found.ok_or_else(|| Error::No(format!("namespace {} has no PeatDelivery {name}", cluster.namespace)))
+}
+
+/// For `map_err` after a request about a PeatDelivery.
+pub(super) fn refused(name: &str) -> impl FnOnce(kube::Error) -> Error + use<'_> {
+    move |error| match error {
+        kube::Error::Api(status) if status.code == 404 && !status.message.contains("namespaces") => Error::No(
+            "the cluster lacks the CRD of PeatDeliveries: upgrade the chart, or apply the files in crds/yaml".into(),
+        ),
+        error => Error::api(format!("PeatDelivery {name}").trim_end())(error),
+    }
+}
+
+/// The reason and the message of the condition Ready.
+fn verdict(object: &PeatDelivery) -> (&str, &str) {
+    object
+        .condition(READY)
+        .map_or(("Unknown", "the operator has not seen the last change"), |it| (&it.reason, &it.message))
+}
+
+fn release(object: &PeatDelivery) -> &str {
+    object.status.as_ref().and_then(|status| status.release.as_ref()).map_or("-", |release| &release.id)
+}
+
+fn line(object: &PeatDelivery) -> String {
+    let (reason, message) = verdict(object);
+    // The last release that was resolved is not the one that such a message is about.
+    let release = if ["NotFound", "Invalid"].contains(&reason) { &object.spec.artifact } else { release(object) };
+    printable(&format!("{} {release}: {reason}: {message}", object.name_any()))
+}
+
+fn dash(text: Option<String>) -> String {
+    text.unwrap_or_else(|| "-".to_owned())
+}

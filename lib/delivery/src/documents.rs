@@ -1,0 +1,139 @@
+//! The documents of the collection `peat.deliveries`. Both are in the partition of their site.
+
+use crate::signature::Statement;
+use serde::{Deserialize, Serialize};
+
+/// The id of a document: `SITE:KIND:DELIVERY`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Id<'a> {
+    /// The name of the site.
+    pub site: &'a str,
+    /// The [`Statement::KIND`].
+    pub kind: &'a str,
+    /// The name of the PeatDelivery.
+    pub delivery: &'a str,
+}
+
+/// An artifact with all that it includes, each by its digest.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Release {
+    /// Follows from the names and digests.
+    pub id: String,
+    /// The SHA-256 of the file that lists its blobs. It changes when a signature is added.
+    pub lock: String,
+    /// The name of the artifact, with its digest.
+    pub artifact: String,
+}
+
+/// What the hub wants of a site. Without any release, the site keeps what it has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Order {
+    /// The name of the site.
+    pub site: String,
+    /// The name of the PeatDelivery.
+    pub delivery: String,
+    /// Grows with each change, and is at least its time in milliseconds.
+    pub generation: u64,
+    /// The release to serve.
+    pub live: Option<Release>,
+    /// The release to fetch in advance.
+    pub next: Option<Release>,
+    /// The id of the release that a rollback would return to. A site that has it keeps it.
+    pub keep: Option<String>,
+    /// The wave in which the site got `live`, from 0.
+    pub wave: usize,
+    /// Seconds for which `live` must stay ready.
+    pub soak: u64,
+    /// With a new value, the site tries a failed release again.
+    pub retry: i64,
+    /// Whether the site stops serving the delivery, and frees its space.
+    pub withdrawn: bool,
+}
+
+/// How far a site is with a release.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// A store lacks blobs.
+    #[default]
+    Fetching,
+    /// They do not fit, or a disk has failed.
+    NoSpace,
+    /// The stores have all, and nothing applies it.
+    Staged,
+    /// Flux or Argo CD works on it.
+    Applying,
+    /// It reports the release as applied and healthy.
+    Ready,
+    /// It reports a failure.
+    Failed,
+    /// The site has no release.
+    Withdrawn,
+}
+
+/// What a site says about its order.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Report {
+    /// The name of the site.
+    pub site: String,
+    /// The name of the PeatDelivery.
+    pub delivery: String,
+    /// That of the order.
+    pub generation: u64,
+    /// That of the order.
+    pub retry: i64,
+    /// The id of the release that `phase` is about.
+    pub release: String,
+    /// The release that the site serves.
+    pub serving: Option<Release>,
+    /// How far it is.
+    pub phase: Phase,
+    /// The bytes that it has yet to fetch.
+    pub missing: u64,
+    /// Why it is in that phase.
+    pub message: String,
+    /// When that phase began, in seconds by the site's clock.
+    pub since: u64,
+    /// Whether it has been ready for the soak time.
+    pub soaked: bool,
+    /// When it was written, in seconds by the site's clock.
+    pub at: u64,
+}
+
+impl<'a> Id<'a> {
+    /// None if it has another form.
+    pub fn parse(id: &'a str) -> Option<Self> {
+        let (site, rest) = id.split_once(':')?;
+        rest.split_once(':').map(|(kind, delivery)| Self { site, kind, delivery })
+    }
+}
+
+impl std::fmt::Display for Id<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}:{}", self.site, self.kind, self.delivery)
+    }
+}
+
+impl Order {
+    /// The newest release that it names.
+    pub fn newest(&self) -> Option<&Release> {
+        self.next.as_ref().or(self.live.as_ref())
+    }
+}
+
+impl Statement for Order {
+    const KIND: &'static str = "order";
+
+    fn id(&self) -> Id<'_> {
+        Id { site: &self.site, kind: Self::KIND, delivery: &self.delivery }
+    }
+}
+
+impl Statement for Report {
+    const KIND: &'static str = "report";
+
+    fn id(&self) -> Id<'_> {
+        Id { site: &self.site, kind: Self::KIND, delivery: &self.delivery }
+    }
+}

@@ -1,0 +1,155 @@
+//! The releases of a PeatDelivery: their locks, and what the registry of a site answers from them. No I/O.
+//!
+//! A lock is a file that lists every blob of a release. An order names it by its hash, so a site depends on no tag and no
+//! other description that somebody could change.
+
+use crate::description::{Usage, View};
+use crate::library::{Need, needs};
+use crate::spec::{Hash, Spec};
+use peat_images::{Repository, is_manifest_type};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The beginning of the name of a lock. Its hash follows.
+pub const LOCKS: &str = "peat.releases/";
+
+/// The part of a store in deliveries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// It takes pushes, which sites fetch only when a delivery names them.
+    Hub,
+    /// It serves the releases that the hub orders.
+    Site,
+}
+
+/// The content of a lock.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lock {
+    /// [`Self::FORMAT`].
+    pub format: u32,
+    /// The host of the hub's registry, or nothing. Names may begin with it.
+    pub host: String,
+    /// The artifact, what it includes, and the referrers of those.
+    pub images: Vec<Locked>,
+}
+
+/// One image of a lock.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Locked {
+    /// Its repository.
+    pub repository: String,
+    /// Its tag.
+    pub tag: Option<String>,
+    /// The manifest that it is about.
+    pub subject: Option<Hash>,
+    /// Its manifest or index.
+    pub manifest: View,
+    /// All that this refers to.
+    pub parts: Vec<(View, Usage)>,
+}
+
+/// What the registry of a site serves.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Delivered {
+    hosts: BTreeSet<String>,
+    repositories: BTreeMap<String, Served>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Served {
+    tags: BTreeMap<String, View>,
+    blobs: BTreeMap<Hash, View>,
+    /// The manifests of referrers, by their subject and their own hash.
+    referrers: BTreeMap<Hash, BTreeMap<Hash, View>>,
+}
+
+impl Lock {
+    /// The format that this release writes and reads.
+    pub const FORMAT: u32 = 1;
+
+    /// Each content, and whether a node with these platforms needs it for a pull.
+    pub fn contents<'a>(&'a self, platforms: &'a [String]) -> impl Iterator<Item = (Spec, bool)> + 'a {
+        self.images.iter().flat_map(move |image| {
+            let needs = needs(image.parts.iter().map(|(_, usage)| usage), platforms);
+            let parts = image.parts.iter().zip(needs).map(|((view, _), need)| (view.content, need == Need::Required));
+            parts.chain([(image.manifest.content, true)])
+        })
+    }
+
+    /// Adds a referrer, or replaces the one with its tag. None is ever removed, since sites may depend on it.
+    pub fn extend(&mut self, new: Locked) {
+        let is_same = |old: &&mut Locked| {
+            (&old.repository, &old.tag) == (&new.repository, &new.tag)
+                && (new.tag.is_some() || old.manifest.sha256 == new.manifest.sha256)
+        };
+        match self.images.iter_mut().find(is_same) {
+            Some(old) if old.manifest.sha256 != new.manifest.sha256 => *old = new,
+            Some(_) => {}
+            None => self.images.push(new),
+        }
+    }
+}
+
+impl Locked {
+    /// Its manifest, and its parts.
+    pub fn views(&self) -> impl Iterator<Item = &View> {
+        self.parts.iter().map(|(view, _)| view).chain([&self.manifest])
+    }
+}
+
+impl Delivered {
+    /// Adds a release. Its tags replace those of earlier ones. `alias`: a further tag for its artifact.
+    pub fn add(&mut self, lock: &Lock, alias: Option<&str>) {
+        self.hosts.insert(lock.host.replace(':', "_"));
+        for (index, image) in lock.images.iter().enumerate() {
+            let (served, manifest) = (self.repositories.entry(image.repository.clone()).or_default(), &image.manifest);
+            let tags = image.tag.as_deref().into_iter().chain(alias.filter(|_| index == 0));
+            served.tags.extend(tags.map(|tag| (tag.to_owned(), manifest.clone())));
+            for view in image.views() {
+                let known = served.blobs.entry(view.sha256).or_insert_with(|| view.clone());
+                if !is_manifest_type(&known.content_type) {
+                    known.clone_from(view);
+                }
+            }
+            if let Some(subject) = image.subject {
+                served.referrers.entry(subject).or_default().insert(manifest.sha256, manifest.clone());
+            }
+        }
+    }
+
+    /// The manifest of a tag.
+    pub fn tag(&self, repository: &Repository, tag: &str) -> Option<View> {
+        self.served(repository)?.tags.get(tag).cloned()
+    }
+
+    /// A blob. `is_manifest`: only if it is a manifest or an index.
+    pub fn blob(&self, repository: &Repository, digest: Hash, is_manifest: bool) -> Option<View> {
+        self.served(repository)?
+            .blobs
+            .get(&digest)
+            .filter(|it| !is_manifest || is_manifest_type(&it.content_type))
+            .cloned()
+    }
+
+    /// The manifests that are about a manifest.
+    pub fn referrers(&self, repository: &Repository, subject: Hash) -> Vec<View> {
+        let referrers = self.served(repository).and_then(|served| served.referrers.get(&subject));
+        referrers.into_iter().flat_map(BTreeMap::values).cloned().collect()
+    }
+
+    /// The tags after one, in byte order. None if the repository does not exist.
+    pub fn tags(&self, repository: &Repository, after: &str) -> Option<Vec<String>> {
+        Some(self.served(repository)?.tags.keys().filter(|tag| tag.as_str() > after).cloned().collect())
+    }
+
+    /// The repositories after a name, in byte order.
+    pub fn repositories(&self, after: &str) -> Vec<String> {
+        self.repositories.keys().filter(|name| name.as_str() > after).cloned().collect()
+    }
+
+    fn served(&self, repository: &Repository) -> Option<&Served> {
+        let at_hub = repository.as_str().split_once('/').filter(|(host, _)| self.hosts.contains(*host));
+        let at_hub = at_hub.and_then(|(_, name)| self.repositories.get(name.parse::<Repository>().ok()?.as_str()));
+        at_hub.or_else(|| self.repositories.get(repository.as_str()))
+    }
+}

@@ -1,0 +1,92 @@
+//! What the tasks that deliver releases ask of a node's content.
+
+use super::Contents;
+use crate::catalog::{Claim, disk_bytes};
+use crate::description::Priority;
+use crate::exchange::State;
+use crate::release::{Delivered, Lock, Locked};
+use crate::spec::Spec;
+use peat_images::is_manifest_type;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How far a node is with some contents.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Whether all are whole here.
+    pub is_complete: bool,
+    /// The bytes that it has yet to fetch.
+    pub missing: u64,
+    /// The bytes by which they do not fit.
+    pub excess: u64,
+    /// Whether its disk has failed to store one.
+    pub has_disk_error: bool,
+}
+
+impl Contents {
+    /// The platforms whose layers this node needs. Empty: all.
+    pub fn platforms(&self) -> &[String] {
+        &self.0.config.platforms
+    }
+
+    /// Replaces the contents that stay for releases, whatever happens to their images. Those without a priority are
+    /// fetched only on demand. `discards`: whether to remove now what no release needs any more.
+    pub fn keep(&self, contents: impl IntoIterator<Item = (Spec, Option<Priority>)>, discards: bool) {
+        let mut highest = BTreeMap::new();
+        for (spec, priority) in contents {
+            let known = highest.entry(spec.id()).or_insert((spec, priority));
+            known.1 = known.1.max(priority);
+        }
+        let claims = highest.into_values().map(|(spec, priority)| Claim {
+            spec,
+            priority: priority.unwrap_or_default(),
+            is_target: priority.is_some(),
+            is_leftover: false,
+            is_optional: priority.is_none(),
+            is_transient: priority.is_none(),
+        });
+        self.step(|exchange, now| exchange.catalog.keep_for_releases(claims.collect(), discards, now));
+    }
+
+    /// How far this node is with some contents.
+    pub fn progress(&self, specs: impl IntoIterator<Item = Spec>) -> Progress {
+        let specs: BTreeMap<_, _> = specs.into_iter().map(|spec| (spec.id(), spec)).collect();
+        self.step(|exchange, now| {
+            let (mut progress, mut unreserved, mut is_short) = (Progress::default(), 0, false);
+            progress.is_complete = specs.values().all(|spec| exchange.catalog.is_whole(spec));
+            for (id, spec) in &specs {
+                let status = exchange.status(spec, now);
+                progress.missing += spec.size - status.bytes_here;
+                progress.has_disk_error |= status.state == State::DiskError;
+                is_short |= status.state == State::NoSpace;
+                unreserved +=
+                    exchange.catalog.get(*id).filter(|it| it.held.is_none()).map_or(0, |_| disk_bytes(spec.size));
+            }
+            let excess = if is_short { unreserved.saturating_sub(exchange.catalog.room()).max(1) } else { 0 };
+            Progress { excess, ..progress }
+        })
+    }
+
+    /// Adds the signatures and other referrers that the images of a lock have now.
+    pub fn add_referrers(&self, lock: &mut Lock) {
+        let manifests = |image: &Locked| {
+            let views = image.views().filter(|view| is_manifest_type(&view.content_type));
+            Vec::from_iter(views.filter_map(|view| Some((image.repository.parse().ok()?, view.sha256))))
+        };
+        let subjects = lock.images.iter().flat_map(manifests).collect();
+        let referrers = self.with_state(|it, _| it.library.locked_referrers(subjects, &it.exchange.catalog));
+        referrers.into_iter().for_each(|referrer| lock.extend(referrer));
+    }
+
+    /// Replaces what the registry of a site serves.
+    pub fn set_delivered(&self, delivered: Delivered) {
+        self.0.delivered.send_replace(Some(Arc::new(delivered)));
+    }
+
+    /// What the registry of a site serves. None if that is not known within `limit`.
+    pub async fn delivered(&self, limit: Duration) -> Option<Arc<Delivered>> {
+        timeout(limit, self.0.delivered.subscribe().wait_for(Option::is_some)).await.ok()?.ok()?.clone()
+    }
+}

@@ -1,0 +1,177 @@
+//! What the stores of a site have accepted and serve of one delivery. No I/O.
+//!
+//! They share it as one document, so they switch together. It consists of the hub's signed orders, so no other member of
+//! the site can make them serve anything else, or take a running store back to an earlier release.
+
+use peat_content::View;
+use peat_delivery::{Id, Order, Release, open};
+use peat_federation::Lineage;
+use serde::{Deserialize, Serialize};
+
+/// In the document of an order, beside what is signed: the files of its locks, by their hashes.
+pub(super) const LOCKS_FIELD: &str = "locks";
+
+/// An order that has been verified, with its document.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Accepted {
+    pub(super) order: Order,
+    json: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct State {
+    /// The newest order.
+    pub(super) accepted: Option<Accepted>,
+    /// The orders by which it has switched, the present one last, each with the file of its lock. One that withdraws the
+    /// delivery has none.
+    switches: Vec<(Accepted, Option<View>)>,
+}
+
+/// Format 1 of the document.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Stored {
+    order: String,
+    switches: Vec<(String, Option<View>)>,
+}
+
+impl Accepted {
+    fn open(id: Id<'_>, json: &str, hub: &Lineage, now: u64) -> Option<Self> {
+        open(id, json, hub, now).map(|(order, _)| Self { order, json: json.to_owned() })
+    }
+}
+
+impl State {
+    /// Takes the document of an order if the hub has signed it, and it is newer. `now` is in seconds.
+    pub(super) fn accept(&mut self, id: Id<'_>, json: &str, hub: &Lineage, now: u64) {
+        let is_newer = |new: &Accepted| Some(new.order.generation) > self.order().map(|old| old.generation);
+        let Some(new) = Accepted::open(id, json, hub, now).filter(is_newer) else { return };
+        self.accepted = Some(new);
+    }
+
+    /// Takes from the shared document what is not older. `id`: that of the order.
+    pub(super) fn merge(&mut self, id: Id<'_>, json: &str, hub: &Lineage) {
+        // What was accepted stays valid when the hub retires its key.
+        const ALWAYS: u64 = 0;
+        let Stored { order, switches } = serde_json::from_str(json).unwrap_or_default();
+        self.accept(id, &order, hub, ALWAYS);
+        let verify = |(json, view): (String, Option<View>)| {
+            let accepted = Accepted::open(id, &json, hub, ALWAYS)?;
+            let lock = accepted.order.live.as_ref().map(|live| live.lock.clone());
+            let is_valid = lock == view.as_ref().map(|view| view.sha256.to_string());
+            (is_valid && lock.is_none() == accepted.order.withdrawn).then_some((accepted, view))
+        };
+        let switches: Vec<_> = switches.into_iter().filter_map(verify).collect();
+        let last = |switches: &[(Accepted, _)]| switches.last().map(|(accepted, _)| accepted.order.generation);
+        if last(&switches) >= last(&self.switches) {
+            self.switches = switches;
+        }
+    }
+
+    /// Switches to the release that the order names, if `staged` has the file of its lock. Of the earlier ones, it keeps
+    /// the last, whose pods may still run, and the one that a rollback needs.
+    pub(super) fn advance(&mut self, staged: impl Fn(&Release) -> Option<View>) {
+        let Some(accepted) = self.accepted.clone() else { return };
+        let (order, serving) =
+            (accepted.order.clone(), self.releases().next_back().map(|(release, _)| release.clone()));
+        if order.withdrawn && serving.is_some() {
+            self.switches = vec![(accepted, None)];
+        } else if let Some(live) = order.live.as_ref().filter(|live| serving.as_ref() != Some(live))
+            && let Some(view) = staged(live)
+        {
+            self.switches.retain(|(old, _)| old.order.live.as_ref().is_some_and(|old| old.id != live.id));
+            self.switches.push((accepted, Some(view)));
+        }
+        let needed = [order.keep.as_ref(), order.live.as_ref().map(|it| &it.id), order.next.as_ref().map(|it| &it.id)];
+        let last_two = self.switches.split_off(self.switches.len().saturating_sub(2));
+        self.switches.retain(|(old, _)| old.order.live.as_ref().is_some_and(|old| needed.contains(&Some(&old.id))));
+        self.switches.extend(last_two);
+    }
+
+    pub(super) fn order(&self) -> Option<&Order> {
+        self.accepted.as_ref().map(|accepted| &accepted.order)
+    }
+
+    /// The file of a lock, as it came with the order.
+    pub(super) fn lock(&self, hash: &str) -> Option<View> {
+        let mut document: serde_json::Value = serde_json::from_str(&self.accepted.as_ref()?.json).ok()?;
+        let view = serde_json::from_value(document.get_mut(LOCKS_FIELD)?.get_mut(hash)?.take()).ok();
+        view.filter(|view: &View| view.sha256.to_string() == hash)
+    }
+
+    /// The releases that it serves, the present one last, each with the file of its lock.
+    pub(super) fn releases(&self) -> impl DoubleEndedIterator<Item = (&Release, &View)> {
+        self.switches.iter().filter_map(|(accepted, view)| accepted.order.live.as_ref().zip(view.as_ref()))
+    }
+
+    /// The generation of the order by which it has last switched.
+    pub(super) fn switched(&self) -> u64 {
+        self.switches.last().map_or(0, |(accepted, _)| accepted.order.generation)
+    }
+
+    /// The shared document.
+    pub(super) fn document(&self) -> serde_json::Value {
+        let switches = self.switches.iter().map(|(accepted, view)| (accepted.json.clone(), view.clone())).collect();
+        serde_json::json!(Stored {
+            order: self.accepted.as_ref().map(|it| it.json.clone()).unwrap_or_default(),
+            switches
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use peat_delivery::{Statement as _, sign};
+    use peat_federation::{SecretKey, Signer as _};
+    use serde_json::json;
+
+    fn release(number: u8) -> Release {
+        Release { id: format!("r{number}"), lock: hex::encode([number; 32]), artifact: String::new() }
+    }
+
+    fn view(Release { lock, .. }: &Release) -> Option<View> {
+        let content = json!({ "size": 1, "sha256": lock, "root": lock });
+        Some(
+            serde_json::from_value(json!({ "size": 1, "sha256": lock, "contentType": "", "content": content }))
+                .unwrap(),
+        )
+    }
+
+    #[test]
+    fn only_newer_orders_of_the_hub_switch_and_three_releases_stay_at_most() {
+        let [hub, other] = [1, 2].map(|seed| SecretKey::from_seed(&[seed; 32]).unwrap());
+        let (keys, blank) = (Lineage::new(hub.key()), Order::default());
+        let order = |number: u8| Order {
+            generation: number.into(),
+            live: Some(release(number)),
+            keep: Some("r1".into()),
+            ..blank.clone()
+        };
+        let follow = |state: &mut State, order: Order, key: &SecretKey| {
+            state.accept(blank.id(), &sign(&order, &keys, key), &keys, 0);
+            state.advance(view);
+            Vec::from_iter(state.releases().map(|(release, _)| release.id.as_str())).join(" ")
+        };
+        let mut state = State::default();
+        assert_eq!(follow(&mut state, order(1), &hub), "r1");
+        let earlier = state.document().to_string();
+        (2..20).for_each(|number| drop(follow(&mut state, order(number), &hub)));
+        assert_eq!(follow(&mut state, order(20), &other), "r1 r18 r19");
+        assert_eq!(follow(&mut state, order(5), &hub), "r1 r18 r19");
+        assert_eq!(follow(&mut state, Order { live: None, ..order(21) }, &hub), "r1 r18 r19");
+
+        let (before, mut sibling) = (state.clone(), State::default());
+        state.merge(blank.id(), &earlier, &keys);
+        sibling.merge(blank.id(), &state.document().to_string(), &keys);
+        assert_eq!([&state, &sibling], [&before; 2]);
+        let mut forged = state.document();
+        forged["switches"][2][1] = json!(view(&release(66)));
+        state.merge(blank.id(), &forged.to_string(), &keys);
+        assert_eq!(state, before);
+
+        assert_eq!(follow(&mut state, Order { live: None, withdrawn: true, ..order(22) }, &hub), "");
+        state.merge(blank.id(), &sibling.document().to_string(), &keys);
+        assert_eq!(follow(&mut state, order(23), &hub), "r23");
+    }
+}

@@ -1,0 +1,236 @@
+//! Reads what Flux and Argo CD say about the artifact that a site serves.
+//!
+//! Only a status that names the artifact's digest counts, so neither a success nor a failure of an earlier one does.
+
+use k8s_openapi::jiff::Timestamp;
+use peat_delivery::{CURRENT, Name, Phase};
+use serde_json::{Value, json};
+
+/// A kind of object that applies artifacts, or fetches them for that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Kind {
+    /// Its API group.
+    pub group: &'static str,
+    /// Its versions, the newest first.
+    pub versions: &'static [&'static str],
+    /// Its name.
+    pub name: &'static str,
+    /// Its resource.
+    pub plural: &'static str,
+}
+
+const SOURCE: Kind = Kind {
+    group: "source.toolkit.fluxcd.io",
+    versions: &["v1", "v1beta2"],
+    name: "OCIRepository",
+    plural: "ocirepositories",
+};
+const KUSTOMIZATION: Kind =
+    Kind { group: "kustomize.toolkit.fluxcd.io", versions: &["v1"], name: "Kustomization", plural: "kustomizations" };
+const HELM_RELEASE: Kind =
+    Kind { group: "helm.toolkit.fluxcd.io", versions: &["v2"], name: "HelmRelease", plural: "helmreleases" };
+const APPLICATION: Kind =
+    Kind { group: "argoproj.io", versions: &["v1alpha1"], name: "Application", plural: "applications" };
+
+/// All that are read.
+pub const KINDS: [Kind; 4] = [SOURCE, KUSTOMIZATION, HELM_RELEASE, APPLICATION];
+
+const REQUESTED_AT: &str = "reconcile.fluxcd.io/requestedAt";
+const RESET_AT: &str = "reconcile.fluxcd.io/resetAt";
+const REFRESH: &str = "argocd.argoproj.io/refresh";
+
+/// Seconds between two requests to a source that lacks the artifact. Flux itself would wait for up to 15 minutes.
+const WAKE_INTERVAL: i64 = 15;
+
+/// Seconds for which a source may fail to fetch, as it does while a store restarts.
+const FETCH_TIME: i64 = 60;
+
+/// An object of one of the [`KINDS`].
+#[derive(Debug, Clone, PartialEq)]
+pub struct Object(pub Kind, pub Value);
+
+/// What the objects that use an artifact say.
+#[derive(Debug, PartialEq)]
+pub struct Outcome<'a> {
+    /// The worst of them.
+    pub phase: Phase,
+    /// In the words of that object.
+    pub message: String,
+    /// The objects to annotate, so that they look for the artifact now.
+    pub wake: Vec<(&'a Object, Value)>,
+}
+
+struct Reader<'a> {
+    /// With `sha256:`.
+    digest: String,
+    /// Whether the objects have yet to be asked to try it.
+    is_new: bool,
+    now: Timestamp,
+    wake: Vec<(&'a Object, Value)>,
+}
+
+/// `is_new`: whether the site has switched, or is to try again, since the last call.
+pub fn read<'a>(objects: &'a [Object], artifact: &Name, is_new: bool, now: Timestamp) -> Outcome<'a> {
+    let digest = format!("sha256:{}", artifact.digest.as_deref().unwrap_or_default());
+    let (mut reader, mut states) = (Reader { digest, is_new, now, wake: Vec::new() }, Vec::new());
+    let follows = |url: &Value, tag: &Value| {
+        let path = url.as_str().and_then(|url| url.strip_prefix("oci://")?.trim_end_matches('/').split_once('/'));
+        *tag == CURRENT && path.is_some_and(|(_, path)| path.parse().as_ref() == Ok(&artifact.repository))
+    };
+    for object @ Object(kind, json) in objects {
+        let spec = &json["spec"];
+        if *kind == SOURCE && follows(&spec["url"], &spec["ref"]["tag"]) {
+            let problem = reader.source(object);
+            let appliers: Vec<_> = objects.iter().filter(|other| other.is_fed_by(object)).collect();
+            match problem {
+                Some((Phase::Applying, _)) | None if appliers.is_empty() => {
+                    states.push(object.says(Phase::Staged, "no Kustomization or HelmRelease uses it"));
+                }
+                Some(problem) => states.push(problem),
+                None => states.extend(appliers.into_iter().map(|applier| reader.flux(applier))),
+            }
+        } else if *kind == APPLICATION {
+            let sources =
+                spec["sources"].as_array().map_or_else(|| std::slice::from_ref(&spec["source"]), Vec::as_slice);
+            if sources.iter().any(|source| follows(&source["repoURL"], &source["targetRevision"])) {
+                states.push(reader.argo(object));
+            }
+        }
+    }
+    let worst = [Phase::Failed, Phase::Applying, Phase::Staged, Phase::Ready]
+        .into_iter()
+        .find_map(|phase| states.iter().find(|(other, _)| *other == phase));
+    let unused = format!("no OCIRepository or Application follows {}:{CURRENT}", artifact.repository);
+    let (phase, message) = worst.cloned().unwrap_or((Phase::Staged, unused));
+    Outcome { phase, message, wake: reader.wake }
+}
+
+impl<'a> Reader<'a> {
+    /// None if it has the artifact.
+    fn source(&mut self, source: &'a Object) -> Option<(Phase, String)> {
+        if self.is_ours(&source.status()["artifact"]["revision"]) {
+            return None;
+        }
+        if source.1["spec"]["suspend"] == true {
+            return Some(source.says(Phase::Staged, "it is suspended"));
+        }
+        let age = |time: &Value| Some(self.now.as_second() - time.as_str()?.parse::<Timestamp>().ok()?.as_second());
+        let (ready, is_asked) = (source.ready(), source.is_asked());
+        let is_lasting =
+            ready["reason"] == "VerificationError" || age(&ready["lastTransitionTime"]) >= Some(FETCH_TIME);
+        let has_failed = ready["status"] == "False" && is_lasting && !is_asked && !self.is_new;
+        let is_due = age(source.annotation(REQUESTED_AT)).is_none_or(|age| !(0..WAKE_INTERVAL).contains(&age));
+        if self.is_new || is_due && !is_asked {
+            self.wake.push((source, json!({ REQUESTED_AT: self.now.to_string() })));
+        }
+        let message = if has_failed { text(&ready["message"]) } else { "it has not fetched the release yet" };
+        Some(source.says(if has_failed { Phase::Failed } else { Phase::Applying }, message))
+    }
+
+    /// A Kustomization or a HelmRelease, whose source has the artifact.
+    fn flux(&mut self, object: &'a Object) -> (Phase, String) {
+        let (status, ready, spec) = (object.status(), object.ready(), &object.1["spec"]);
+        let (attempted, applied) = if object.0 == HELM_RELEASE {
+            (&status["lastAttemptedRevisionDigest"], &status["history"][0]["ociDigest"])
+        } else {
+            (&status["lastAttemptedRevision"], &status["lastAppliedRevision"])
+        };
+        let is_current = self.is_ours(attempted) && ready["observedGeneration"] == object.1["metadata"]["generation"];
+        if is_current && ready["status"] == "True" && self.is_ours(applied) {
+            let is_unchecked = object.0 == KUSTOMIZATION && spec["wait"] != true && spec["healthChecks"].is_null();
+            let note = object.says(Phase::Ready, "it checks no health, because it lacks `wait: true`");
+            return if is_unchecked { note } else { (Phase::Ready, String::new()) };
+        }
+        if spec["suspend"] == true {
+            return object.says(Phase::Staged, "it is suspended");
+        }
+        if self.is_new {
+            let mut annotations = json!({ REQUESTED_AT: self.now.to_string() });
+            if object.0 == HELM_RELEASE {
+                annotations[RESET_AT] = self.now.to_string().into();
+            }
+            self.wake.push((object, annotations));
+        }
+        let is_waiting = ready["reason"] == "DependencyNotReady";
+        let has_failed = is_current && ready["status"] == "False" && !is_waiting && !object.is_asked() && !self.is_new;
+        let message = if is_current || is_waiting { text(&ready["message"]) } else { "it has not begun yet" };
+        object.says(if has_failed { Phase::Failed } else { Phase::Applying }, message)
+    }
+
+    fn argo(&mut self, object: &'a Object) -> (Phase, String) {
+        let status = object.status();
+        let (operation, health) = (&status["operationState"], &status["health"]);
+        let has_ours = |it: &Value| {
+            it["revisions"].as_array().into_iter().flatten().chain([&it["revision"]]).any(|it| self.is_ours(it))
+        };
+        let (is_compared, is_tried) = (has_ours(&status["sync"]), has_ours(&operation["syncResult"]));
+        let is_synced = is_compared && status["sync"]["status"] == "Synced";
+        if is_synced && health["status"] == "Healthy" && operation["phase"] != "Running" {
+            return (Phase::Ready, String::new());
+        }
+        if self.is_new {
+            self.wake.push((object, json!({ REFRESH: "hard" })));
+        }
+        let mut conditions = status["conditions"].as_array().into_iter().flatten();
+        let error = conditions.find(|condition| text(&condition["type"]).ends_with("Error"));
+        let automated = &object.1["spec"]["syncPolicy"]["automated"];
+        let (phase, message) = match text(&operation["phase"]) {
+            _ if self.is_new || !object.annotation(REFRESH).is_null() => (Phase::Applying, "it has not begun yet"),
+            "Failed" | "Error" if is_tried && !is_synced => (Phase::Failed, text(&operation["message"])),
+            "Running" => (Phase::Applying, text(&operation["message"])),
+            _ if is_synced && health["status"] == "Degraded" => (Phase::Failed, "its resources are degraded"),
+            _ if error.is_some() => (Phase::Failed, error.map_or("", |error| text(&error["message"]))),
+            _ if is_compared && !is_synced && (automated.is_null() || automated["enabled"] == false) => {
+                (Phase::Staged, "it waits for a person to sync it")
+            }
+            _ => (Phase::Applying, text(&health["status"])),
+        };
+        object.says(phase, message)
+    }
+
+    /// Flux writes `TAG@DIGEST`.
+    fn is_ours(&self, revision: &Value) -> bool {
+        text(revision).ends_with(&self.digest)
+    }
+}
+
+impl Object {
+    /// Its namespace and name.
+    pub fn key(&self) -> (&str, &str) {
+        (text(&self.1["metadata"]["namespace"]), text(&self.1["metadata"]["name"]))
+    }
+
+    fn status(&self) -> &Value {
+        &self.1["status"]
+    }
+
+    fn annotation(&self, name: &str) -> &Value {
+        &self.1["metadata"]["annotations"][name]
+    }
+
+    fn ready(&self) -> &Value {
+        let mut conditions = self.status()["conditions"].as_array().into_iter().flatten();
+        conditions.find(|condition| condition["type"] == "Ready").unwrap_or(&Value::Null)
+    }
+
+    /// Whether Flux has yet to follow a request to reconcile it.
+    fn is_asked(&self) -> bool {
+        let request = self.annotation(REQUESTED_AT);
+        !request.is_null() && *request != self.status()["lastHandledReconcileAt"]
+    }
+
+    fn is_fed_by(&self, source: &Self) -> bool {
+        let reference = &self.1["spec"][if self.0 == HELM_RELEASE { "chartRef" } else { "sourceRef" }];
+        let namespace = reference["namespace"].as_str().unwrap_or_else(|| self.key().0);
+        reference["kind"] == SOURCE.name && (namespace, text(&reference["name"])) == source.key()
+    }
+
+    fn says(&self, phase: Phase, message: &str) -> (Phase, String) {
+        let (namespace, name) = self.key();
+        (phase, format!("{} {namespace}/{name}: {message}", self.0.name))
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}

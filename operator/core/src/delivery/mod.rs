@@ -1,0 +1,13 @@
+//! The decisions about a PeatDelivery.
+//!
+//! At the hub, [`release`] turns the spec into a release, [`rollout`] derives the order of each site from the reports,
+//! and [`status`] sums them up. At a site, [`appliers`] reads the objects of Flux and Argo CD for the [`report`].
+
+pub mod appliers;
+pub mod release;
+pub mod report;
+pub mod rollout;
+pub mod spec;
+pub mod status;
+#[cfg(test)]
+mod tests;

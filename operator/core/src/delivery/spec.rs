@@ -1,0 +1,86 @@
+//! Parses the spec of a PeatDelivery.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kube::core::{Selector, SelectorExt as _};
+use peat_crds::delivery::{Goal, PeatDeliverySpec, Wave};
+use peat_delivery::Name;
+use peat_waves::Size;
+use sha2::{Digest as _, Sha256};
+
+/// The labels of a site's PeatPeer.
+pub type Labels = BTreeMap<String, String>;
+
+/// A valid spec.
+#[derive(Debug)]
+pub struct Delivery {
+    pub(super) name: String,
+    /// The artifact, and then the others in a fixed order.
+    pub(super) names: Vec<Name>,
+    pub(super) host: String,
+    /// Changes when the names must be resolved again.
+    pub(super) source: String,
+    sites: Selector,
+    /// Each with its labels, and its soak time in seconds.
+    pub(super) waves: Vec<(Size, Option<Labels>, u64)>,
+    pub(super) goal: Goal,
+    pub(super) max_failures: usize,
+    /// In seconds.
+    pub(super) away_after: u64,
+    pub(super) is_paused: bool,
+    pub(super) retry: i64,
+    pub(super) is_withdrawn: bool,
+}
+
+impl Delivery {
+    /// `host`: that of the hub's registry, or nothing. The error names the field.
+    pub fn parse(name: &str, spec: &PeatDeliverySpec, host: &str) -> Result<Self, String> {
+        let parse = |field, text: &str| Name::parse(text, host).map_err(|why| format!("spec.{field}: {text}: {why}"));
+        let mut names = spec.include.iter().map(|text| parse("include", text)).collect::<Result<Vec<_>, _>>()?;
+        let artifact = parse("artifact", &spec.artifact)?;
+        names.retain(|name| *name != artifact);
+        names.sort();
+        names.dedup();
+        names.insert(0, artifact);
+        let wave = |wave: &Wave| {
+            let share = wave.share.as_ref().and_then(|share| share.strip_suffix('%')?.parse().ok()).map(Size::Percent);
+            let size = share.or_else(|| wave.count?.try_into().ok().map(Size::Count)).unwrap_or(Size::Selected);
+            Ok((size, wave.match_labels.clone(), seconds("waves.soak", wave.soak.as_deref().unwrap_or("1m"))?))
+        };
+        Ok(Self {
+            name: name.to_owned(),
+            source: hash(names.iter().map(Name::to_string).chain(spec.revision.clone()).chain([host.to_owned()])),
+            names,
+            host: host.to_owned(),
+            sites: spec.sites.clone().try_into().map_err(|error| format!("spec.sites: {error}"))?,
+            waves: spec.waves.iter().map(wave).collect::<Result<_, String>>()?,
+            goal: spec.goal,
+            max_failures: spec.max_failures.try_into().unwrap_or_default(),
+            away_after: seconds("awayAfter", &spec.away_after)?,
+            is_paused: spec.paused,
+            retry: spec.retry.unwrap_or_default(),
+            is_withdrawn: spec.withdrawn,
+        })
+    }
+
+    pub(super) fn selects(&self, labels: &Labels) -> bool {
+        self.sites.matches(labels)
+    }
+
+    /// The first wave that names these labels.
+    pub(super) fn wave_for(&self, labels: &Labels) -> Option<usize> {
+        let matches = |wanted: &Labels| wanted.iter().all(|(key, value)| labels.get(key) == Some(value));
+        self.waves.iter().position(|(_, wanted, _)| wanted.as_ref().is_some_and(matches))
+    }
+}
+
+/// Ten hexadecimal digits.
+pub(super) fn hash(lines: impl IntoIterator<Item = String>) -> String {
+    hex::encode(&Sha256::digest(Vec::from_iter(lines).join("\n"))[..5])
+}
+
+fn seconds(field: &str, text: &str) -> Result<u64, String> {
+    let parsed: kube::core::Duration = text.parse().map_err(|_| format!("spec.{field}: {text} is no duration"))?;
+    Ok(Duration::from(parsed).as_secs())
+}

@@ -1,0 +1,82 @@
+//! The conditions of a PeatDelivery.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use peat_crds::delivery::PeatDeliveryStatus;
+use peat_waves::Outcome;
+
+use super::rollout::{Row, Step};
+use super::spec::Delivery;
+use crate::conditions::{self, NewCondition};
+use crate::mesh::ValidatedMesh;
+
+/// The type of the condition whose reason is the status of a delivery.
+pub const READY: &str = "Ready";
+
+/// The reasons that last until a person acts.
+const STALLED: [&str; 7] = ["Invalid", "NoMesh", "NoRegistry", "NotFound", "Halted", "Degraded", "Paused"];
+
+/// The reason and the message of the condition Ready.
+pub type Verdict = (&'static str, String);
+
+/// Why no store can advance a delivery. `mesh`: None if it is missing or invalid.
+pub fn obstacle(name: &str, mesh: Option<&ValidatedMesh>, has_store: bool) -> Option<Verdict> {
+    Some(match mesh {
+        None => ("NoMesh", format!("this namespace has no valid PeatMesh {name}")),
+        Some(mesh) if mesh.join.is_some() => {
+            ("NoMesh", format!("{name} is a site: create the PeatDelivery at its hub"))
+        }
+        Some(mesh) if mesh.registry.is_none() => ("NoRegistry", format!("set spec.registry in the PeatMesh {name}")),
+        Some(_) if !has_store => ("NoStore", format!("no store of {name} runs: see `kubectl peat status`")),
+        Some(_) => return None,
+    })
+}
+
+/// Sets the conditions.
+pub fn conclude(status: &mut PeatDeliveryStatus, (reason, message): Verdict, generation: Option<i64>, now: &Time) {
+    let new = if ["Complete", "Withdrawn"].contains(&reason) {
+        vec![NewCondition::met(READY, reason, message)]
+    } else {
+        let kind = if STALLED.contains(&reason) { "Stalled" } else { "Reconciling" };
+        vec![NewCondition::unmet(READY, reason, message), NewCondition::met(kind, reason, "")]
+    };
+    status.conditions = conditions::merge(&status.conditions, new, generation, now);
+    status.observed_generation = generation;
+}
+
+impl Delivery {
+    /// Sums up a step. `error`: why the hub's store could not lock the release.
+    pub fn verdict(&self, status: &mut PeatDeliveryStatus, step: &Step, error: Option<&String>) -> Verdict {
+        let having = |outcome| step.rows.iter().filter(move |row| row.outcome == Some(outcome));
+        let (passed, failed) = (having(Outcome::Passed).count(), having(Outcome::Failed).count());
+        status.sites = Some(format!("{passed}/{}", step.rows.len()));
+        let mut counts = BTreeMap::<_, usize>::new();
+        step.rows.iter().for_each(|row| *counts.entry(row.status.state.to_lowercase()).or_default() += 1);
+        let counts = Vec::from_iter(counts.iter().map(|(state, count)| format!("{count} {state}"))).join(", ");
+        let explain = |row: &Row| Some(format!("{counts}; {}: {}", row.site, row.status.message.as_ref()?));
+        let is_open = |row: &&Row| !row.is_away && !matches!(row.outcome, Some(Outcome::Passed | Outcome::Failed));
+        let text = step.rows.iter().filter(is_open).find_map(explain).unwrap_or_else(|| counts.clone());
+        let rollout = status.rollout.clone().unwrap_or_default();
+        let in_wave = format!("wave {} of {}: {text}", rollout.wave, self.waves.len() + 1);
+        match (error, rollout.halted) {
+            _ if self.is_withdrawn && step.rows.iter().all(|row| row.status.state == "Withdrawn") => {
+                ("Withdrawn", counts)
+            }
+            _ if self.is_withdrawn => ("Withdrawing", counts),
+            (Some(error), _) => ("NotFound", error.clone()),
+            _ if !self.is_resolved(status) => ("Resolving", "the hub looks up the names".to_owned()),
+            _ if step.rows.is_empty() => ("Waiting", "spec.sites selects no cluster that has joined".to_owned()),
+            (_, Some(reason)) => ("Halted", reason),
+            _ if !rollout.complete && self.is_paused => ("Paused", in_wave),
+            _ if !rollout.complete && step.lacks_members => ("Waiting", format!("no site can pass {in_wave}")),
+            _ if !rollout.complete => ("Rolling", in_wave),
+            _ if failed > self.max_failures => {
+                ("Degraded", having(Outcome::Failed).find_map(explain).unwrap_or(counts))
+            }
+            _ if step.rows.iter().any(|row| is_open(&row)) => ("Rolling", text),
+            _ if passed == 0 => ("Waiting", text),
+            _ => ("Complete", counts),
+        }
+    }
+}

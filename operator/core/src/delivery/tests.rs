@@ -1,0 +1,208 @@
+use k8s_openapi::jiff::Timestamp;
+use peat_crds::delivery::PeatDeliveryStatus;
+use peat_delivery::link::{Facts, Resolved};
+use peat_delivery::{Name, Order, Phase, Report};
+use serde_json::{Value, json};
+
+use super::appliers::{self, KINDS, Object};
+use super::report;
+use super::rollout::Site;
+use super::spec::{Delivery, Labels};
+
+fn digest(version: u8) -> String {
+    hex::encode([version; 32])
+}
+
+/// A hub, and sites that switch as soon as they are told.
+struct World {
+    spec: Value,
+    status: PeatDeliveryStatus,
+    /// Each with its name, order and report, and whether it is connected.
+    sites: Vec<(String, Option<Order>, Option<Report>, bool)>,
+    /// In seconds.
+    now: u64,
+}
+
+impl World {
+    fn new(sites: usize) -> Self {
+        let spec =
+            json!({ "meshRef": { "name": "coast" }, "sites": {}, "waves": [{ "count": 1 }, { "share": "50%" }] });
+        let sites = (0..sites).map(|index| (format!("s{index}"), None, None, true)).collect();
+        Self { spec, status: PeatDeliveryStatus::default(), sites, now: 1_800_000_000 }
+    }
+
+    fn delivery(&self) -> Delivery {
+        Delivery::parse("web", &serde_json::from_value(self.spec.clone()).unwrap(), "").unwrap()
+    }
+
+    fn deliver(&mut self, version: u8) {
+        self.spec["artifact"] = format!("apps/web:{version}").into();
+        let resolved = Resolved { lock: digest(version), digests: vec![digest(version)], size: 1 };
+        self.delivery().resolved(&mut self.status, resolved);
+    }
+
+    /// Returns the reason of the condition Ready.
+    fn plan(&mut self) -> &'static str {
+        let (labels, now, delivery) = (Labels::new(), self.now, self.delivery());
+        let sites = self.sites.iter().map(|(name, order, report, is_connected)| {
+            let last_seen = if *is_connected { now } else { 0 };
+            Site { name, labels: &labels, last_seen, order: order.as_ref(), report: report.as_ref() }
+        });
+        let step = delivery.advance(&mut self.status, &Vec::from_iter(sites), now * 1000);
+        for order in &step.orders {
+            self.sites.iter_mut().find(|site| site.0 == order.site).unwrap().1 = Some(order.clone());
+        }
+        delivery.verdict(&mut self.status, &step, None).0
+    }
+
+    /// Runs for two hours. `bad`: the version that fails.
+    fn run(&mut self, bad: u8) -> &'static str {
+        for _ in 0..120 {
+            self.now += 60;
+            self.plan();
+            for (_, order, old, _) in self.sites.iter_mut().filter(|site| site.3) {
+                let order = order.clone().unwrap();
+                let serving = order.live.clone().or_else(|| old.as_ref()?.serving.clone());
+                let revision = serving.as_ref().map(|it| it.artifact.clone()).unwrap_or_default();
+                let objects = flux(&revision, if revision.ends_with(&digest(bad)) { "False" } else { "True" });
+                let facts = Facts { order, serving, is_staged: true, ..Facts::default() };
+                let now = Timestamp::from_second(self.now.cast_signed()).unwrap();
+                *old = report::next(&facts, old.as_ref(), Ok(&objects), now).0.or_else(|| old.take());
+            }
+        }
+        self.plan()
+    }
+
+    /// The version that each site serves.
+    fn serving(&self) -> String {
+        let version = |report: &Option<Report>| report.as_ref()?.serving.as_ref()?.id.chars().next();
+        self.sites.iter().map(|(_, _, report, _)| version(report).unwrap_or('-')).collect()
+    }
+}
+
+/// A source and a Kustomization that have tried this revision.
+fn flux(revision: &str, ready: &str) -> Vec<Object> {
+    let metadata = json!({ "namespace": "flux-system", "name": "web", "generation": 1 });
+    let spec = json!({ "url": "oci://registry:5000/apps/web", "ref": { "tag": "current" } });
+    let source = json!({ "metadata": metadata, "spec": spec, "status": { "artifact": { "revision": revision } } });
+    let ready = json!({ "type": "Ready", "status": ready, "observedGeneration": 1, "message": "health check failed" });
+    let status = json!({ "lastAttemptedRevision": revision, "lastAppliedRevision": revision, "conditions": [ready] });
+    let spec = json!({ "sourceRef": { "kind": "OCIRepository", "name": "web" }, "wait": true });
+    vec![Object(KINDS[0], source), Object(KINDS[1], json!({ "metadata": metadata, "spec": spec, "status": status }))]
+}
+
+#[test]
+fn broken_canary_halts_the_rollout_and_a_rollback_has_no_waves() {
+    let mut world = World::new(5);
+    world.sites[0].3 = false;
+    world.deliver(1);
+    assert_eq!((world.run(2), world.serving().as_str()), ("Complete", "-1111"));
+    world.deliver(2);
+    assert_eq!((world.run(2), world.serving().as_str()), ("Halted", "-2111"));
+    let reason = world.status.rollout.as_ref().unwrap().halted.as_deref();
+    assert_eq!(reason, Some("s1: Kustomization flux-system/web: health check failed"));
+    // A site that returns meanwhile gets the release that has passed.
+    world.sites[0].3 = true;
+    assert_eq!((world.run(2), world.serving().as_str()), ("Halted", "12111"));
+
+    let earlier = world.status.rollback_target().unwrap().clone();
+    world.spec["artifact"] = earlier.names[0].clone().into();
+    assert_eq!(world.delivery().request(&world.status).1.base, Some(earlier.lock.clone()));
+    world.delivery().resolved(&mut world.status, Resolved { lock: earlier.lock, ..Resolved::default() });
+    world.plan();
+    assert!(world.sites.iter().all(|site| site.1.as_ref().unwrap().live.as_ref().unwrap().id == earlier.id));
+    assert_eq!((world.run(2), world.serving().as_str()), ("Complete", "11111"));
+}
+
+#[test]
+fn halt_lasts_until_a_retry_and_a_pause_holds_back_only_the_switch() {
+    let mut world = World::new(3);
+    world.deliver(1);
+    assert_eq!((world.run(1), world.serving().as_str()), ("Halted", "1--"));
+    assert_eq!(world.run(0), "Halted");
+    (world.spec["retry"], world.spec["paused"]) = (1.into(), true.into());
+    assert_eq!((world.run(0), world.serving().as_str()), ("Paused", "1--"));
+    assert_eq!(world.sites[2].2.as_ref().unwrap().phase, Phase::Staged);
+    world.spec["paused"] = false.into();
+    assert_eq!((world.run(0), world.serving().as_str()), ("Complete", "111"));
+    assert_eq!(world.run(1), "Degraded");
+}
+
+#[test]
+fn hub_that_has_lost_its_state_outranks_later_orders_and_takes_nothing_back() {
+    let mut world = World::new(3);
+    world.deliver(1);
+    world.run(0);
+    let backup: Vec<_> = world.sites.iter().map(|site| site.1.clone()).collect();
+    world.deliver(2);
+    world.run(0);
+    let known = world.sites[0].1.as_ref().unwrap().generation;
+    world.sites.iter_mut().zip(backup).for_each(|(site, order)| site.1 = order);
+    (world.status, world.now) = (PeatDeliveryStatus::default(), world.now - 86_400);
+    world.deliver(2);
+    world.plan();
+    for order in world.sites.iter().map(|site| site.1.as_ref().unwrap()) {
+        assert!(order.generation > known && order.live.iter().all(|live| live.id.starts_with('2')), "{order:?}");
+    }
+    assert_eq!((world.run(0), world.serving().as_str()), ("Complete", "222"));
+}
+
+#[test]
+fn only_a_status_about_the_served_digest_counts() {
+    let [old, ours] = [1, 2].map(|version| format!("sha256:{}", digest(version)));
+    let (artifact, now) =
+        (Name::parse(&format!("apps/web@{ours}"), "").unwrap(), Timestamp::from_second(3600).unwrap());
+    let read = |objects: &[Object], is_new| {
+        let outcome = appliers::read(objects, &artifact, is_new, now);
+        (outcome.phase, Vec::from_iter(outcome.wake.iter().map(|(object, _)| object.0.name)).join(" "))
+    };
+    assert_eq!(read(&[], false).0, Phase::Staged);
+    assert_eq!(read(&flux(&old, "True"), false), (Phase::Applying, "OCIRepository".into()));
+    assert_eq!(read(&[flux(&ours, "").remove(0), flux(&old, "False").remove(1)], false).0, Phase::Applying);
+    assert_eq!(read(&flux(&ours, "False"), true), (Phase::Applying, "Kustomization".into()));
+    let mut asked = flux(&ours, "False");
+    asked[1].1["metadata"]["annotations"] = json!({ "reconcile.fluxcd.io/requestedAt": "now" });
+    assert_eq!(read(&asked, false).0, Phase::Applying);
+
+    for (reason, since, expected) in [
+        ("VerificationError", "00:59:59", Phase::Failed),
+        ("OCIArtifactPullFailed", "00:59:59", Phase::Applying),
+        ("OCIArtifactPullFailed", "00:58:00", Phase::Failed),
+    ] {
+        let (mut objects, since) = (flux(&old, "True"), format!("1970-01-01T{since}Z"));
+        let ready = json!({ "type": "Ready", "status": "False", "reason": reason, "lastTransitionTime": since });
+        objects[0].1["status"]["conditions"] = json!([ready]);
+        assert_eq!(read(&objects, false).0, expected, "{reason} since {since}");
+    }
+    for (revision, sync, health, operation, expected) in [
+        (&old, "Synced", "Healthy", "Succeeded", Phase::Applying),
+        (&old, "OutOfSync", "Degraded", "Failed", Phase::Applying),
+        (&ours, "Synced", "Progressing", "Succeeded", Phase::Applying),
+        (&ours, "Synced", "Degraded", "Succeeded", Phase::Failed),
+        (&ours, "OutOfSync", "Healthy", "Failed", Phase::Failed),
+        (&ours, "Synced", "Healthy", "Succeeded", Phase::Ready),
+    ] {
+        let source = json!({ "repoURL": "oci://registry:5000/apps/web", "targetRevision": "current" });
+        let status = json!({
+            "sync": { "status": sync, "revisions": ["main", revision] }, "health": { "status": health },
+            "operationState": { "phase": operation, "syncResult": { "revisions": ["main", revision] } },
+        });
+        let spec = json!({ "sources": [{}, source], "syncPolicy": { "automated": {} } });
+        assert_eq!(read(&[Object(KINDS[3], json!({ "spec": spec, "status": status }))], false).0, expected, "{status}");
+    }
+}
+
+#[test]
+fn progress_is_reported_rarely() {
+    let next = Some(peat_delivery::Release { id: "1".into(), ..Default::default() });
+    let (mut old, mut count) = (None, 0);
+    // An hour at 9.6 kbit/s.
+    for second in 0..3600 {
+        let order = Order { next: next.clone(), ..Order::default() };
+        let facts = Facts { order, missing: 1200 * (3600 - second), ..Facts::default() };
+        let new = report::next(&facts, old.as_ref(), Ok(&[]), Timestamp::from_second(second.cast_signed()).unwrap()).0;
+        count += usize::from(new.is_some());
+        old = new.or(old);
+    }
+    assert!((10..20).contains(&count), "{count}");
+}

@@ -1,0 +1,115 @@
+//! A site: adds what Flux or Argo CD says to the facts of its stores, and signs that as a report.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use kube::Client;
+use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams};
+use peat_delivery::link::{Facts, Tasks};
+use peat_delivery::{Id, Phase, Report, Statement as _, open};
+use peat_operator_core::delivery::appliers::{KINDS, Kind, Object};
+use peat_operator_core::delivery::report;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::Context;
+use crate::error::{api_message, is_forbidden, is_not_found};
+
+/// How often the objects are listed while no release is being applied. They are not watched, because their CRDs may
+/// come and go.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct Site {
+    /// The objects of Flux and Argo CD, or why the operator may not read them.
+    objects: Option<(Instant, Result<Vec<Object>, String>)>,
+}
+
+impl Site {
+    /// `all`: each with its last report.
+    fn must_list(&self, mut all: Vec<(&Facts, Option<&Report>)>) -> bool {
+        all.retain(|(facts, _)| report::is_served(facts));
+        let is_old = self.objects.as_ref().is_none_or(|(at, _)| at.elapsed() >= INTERVAL);
+        let is_applying = |old: Option<&Report>| old.is_some_and(|old| old.phase == Phase::Applying);
+        all.into_iter().any(|(facts, old)| is_old || report::is_new(facts, old) || is_applying(old))
+    }
+
+    pub(super) async fn answer(&mut self, context: Context<'_>, all: Vec<Facts>) -> Tasks {
+        let (Context { client, authority, .. }, now) = (context, Timestamp::now());
+        let (mut tasks, keys) = (Tasks::default(), &authority.federation.lineage);
+        let read = |facts: &Facts| {
+            let id = Id { kind: Report::KIND, ..facts.order.id() };
+            open::<Report>(id, facts.report.as_ref()?, keys, now.as_second().unsigned_abs())
+        };
+        let all: Vec<_> = all.iter().map(|facts| (facts, read(facts).unzip())).collect();
+        if self.must_list(all.iter().map(|(facts, (old, _))| (*facts, old.as_ref())).collect()) {
+            let listed = match list(client).await {
+                Err(error) if is_forbidden(&error) => Err(format!("the site's operator: {}", api_message(&error))),
+                Err(error) => {
+                    tracing::warn!(error = api_message(&error), "cannot read the objects of Flux and Argo CD");
+                    return tasks;
+                }
+                Ok(objects) => Ok(objects),
+            };
+            self.objects = Some((Instant::now(), listed));
+        }
+        let objects =
+            self.objects.as_ref().map_or(Ok(&[][..]), |(_, objects)| objects.as_deref().map_err(String::as_str));
+        let mut has_woken = false;
+        for (facts, (old, signer)) in all {
+            let (new, wake) = report::next(facts, old.as_ref(), objects, now);
+            for (object, annotations) in wake {
+                has_woken = true;
+                if let Err(error) = annotate(client, object, annotations).await {
+                    tracing::warn!(
+                        kind = object.0.name,
+                        name = object.key().1,
+                        error = api_message(&error),
+                        "cannot ask for a reconciliation"
+                    );
+                }
+            }
+            // The hub stops trusting an earlier key.
+            let new = new.or_else(|| old.filter(|_| signer != Some(keys.newest())));
+            tasks.writes.extend(new.map(|report| (report.id().to_string(), authority.sign_statement(&report))));
+        }
+        self.objects.take_if(|_| has_woken);
+        tasks
+    }
+}
+
+/// A kind without a CRD has no objects.
+async fn list(client: &Client) -> Result<Vec<Object>, kube::Error> {
+    let mut objects = Vec::new();
+    for kind in KINDS {
+        for version in kind.versions {
+            match Api::<DynamicObject>::all_with(client.clone(), &resource(kind, version))
+                .list(&ListParams::default())
+                .await
+            {
+                Err(error) if is_not_found(&error) => continue,
+                listed => objects.extend(listed?.into_iter().map(|it| Object(kind, without_fields(it, version)))),
+            }
+            break;
+        }
+    }
+    Ok(objects)
+}
+
+fn without_fields(mut object: DynamicObject, version: &str) -> Value {
+    object.metadata.managed_fields = None;
+    let mut object = json!(object);
+    object["version"] = version.into();
+    object
+}
+
+async fn annotate(client: &Client, object: &Object, annotations: Value) -> Result<(), kube::Error> {
+    let ((namespace, name), version) = (object.key(), object.1["version"].as_str().unwrap_or_default());
+    let api = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &resource(object.0, version));
+    let patch = Patch::Merge(json!({ "metadata": { "annotations": annotations } }));
+    api.patch(name, &PatchParams::default(), &patch).await.map(drop)
+}
+
+fn resource(kind: Kind, version: &str) -> ApiResource {
+    ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(kind.group, version, kind.name), kind.plural)
+}
