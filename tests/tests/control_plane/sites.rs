@@ -1,6 +1,7 @@
 //! Hubs and sites: a real API server and operator, the plugin, and node processes on loopback. Each mesh stands for a
 //! cluster; `pods` has two real ones.
 
+mod deliveries;
 mod gateways;
 mod hub_outage;
 mod joining;

@@ -105,7 +105,7 @@ async fn machine_of_another_hub_is_refused() -> Result<()> {
 
 /// With its own cluster, because the policy is for all namespaces.
 #[tokio::test]
-async fn editors_can_neither_invite_nor_join_nor_expose() -> Result<()> {
+async fn editors_can_neither_invite_nor_join_nor_expose_nor_deliver() -> Result<()> {
     let cluster = Cluster::envtest(EnvtestOptions::default()).await?;
     install_definitions(&cluster.client().await?).await?;
     let templates = ["--show-only=templates/user-roles.yaml", "--show-only=templates/federation.yaml"];
@@ -125,6 +125,8 @@ async fn editors_can_neither_invite_nor_join_nor_expose() -> Result<()> {
         object("PeatPeer", site),
         object("PeatMesh", json!({ "join": { "invitationSecretName": "s" } })),
         object("PeatMesh", json!({ "persistence": {}, "expose": {}, "exchange": { "send": ["logs"] } })),
+        object("PeatMesh", json!({ "profile": "Production", "registry": {} })),
+        object("PeatDelivery", json!({ "meshRef": { "name": "coast" }, "artifact": "web:1", "sites": {} })),
     ];
     for object in &protected {
         let is_refused = async || match apply(object, &["--dry-run=server"]).await {
