@@ -1,5 +1,5 @@
 # The few commands a newcomer needs. Every other job is a subcommand of `cargo xtask` (see `cargo xtask help`).
-.PHONY: demo demo-down test test-kind test-long test-disks test-cgroup2 test-release image lint docs check
+.PHONY: demo demo-down test test-kind test-long test-deliveries test-disks test-cgroup2 test-release image lint docs check
 
 demo: ## two real clusters and a machine that share documents through an outage
 	@sh xtask/src/prerequisites.sh demo
@@ -39,12 +39,15 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	PEAT_CHAOS_SECS=$(CHAOS_SECONDS) cargo xtask test --only pods --filter chaos::
 	PEAT_STORE_STEPS=$(STORE_STEPS) cargo xtask test --only pods --filter store_faults::
 	PEAT_SITE_FAULTS=1 cargo xtask test --only pods --filter site_faults::
+	$(MAKE) test-deliveries
+	PEAT_DELIVERY_SITES=$(NODES) cargo xtask test --only control-plane --filter many_sites
 	PEAT_SITES=$(SITES) cargo xtask test --only control-plane --filter all_sites_are_back
 	PEAT_KUBERNETES=compiled cargo xtask test --only pods --only chart --only control-plane
 	$(MAKE) test-cgroup2
 	$(MAKE) test-kind
 	$(MAKE) test-kind PEAT_KIND_VERSION=1.33.4
 	$(MAKE) test-release
+	PEAT_FLEET_SEEDS=20 cargo xtask test --only unit --filter all_machines_end
 	cargo xtask sim --seeds $(SEEDS)
 	cargo xtask sim --seeds $(SEEDS) --files --nodes 8
 	cargo xtask sim --seeds 1 --gossip --nodes $(NODES)
@@ -54,6 +57,9 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	cargo xtask sim --seeds $(SEEDS) --combined --nodes 4
 	python3 -B bench/links --node target/debug/peat-node $(LINKS)
 	cargo xtask soak --for $(SOAK)
+
+test-deliveries: ## a release from a hub to a second cluster with Flux, over a thin link with outages; compiles Flux once
+	PEAT_DELIVERIES=1 cargo xtask test --only pods --filter fleet::deliveries
 
 test-disks: export PEAT_EARLIER_NODE ?= $(CURDIR)/target/f2beaf90/target/debug/peat-node
 test-disks: ## random faults of four nodes, whose disks are removed whenever `drain` succeeds; PEAT_SEED repeats the steps

@@ -98,8 +98,32 @@ impl Cluster {
 
     /// Puts a local cluster behind address translation, apart from the pods of others. Unless `is_up`, no UDP passes.
     pub async fn set_site_link(&self, is_up: bool) -> Result<()> {
-        let Origin::Named(Flavor::Local, state) = &self.origin else { bail!("only a local cluster has such a link") };
-        local::set_site_link(state, is_up).await
+        local::set_site_link(self.local()?, is_up).await
+    }
+
+    /// Limits the UDP of that link to so many kbit/s in each direction.
+    pub async fn limit_site_link(&self, kilobits: u32) -> Result<()> {
+        local::limit_site_link(self.local()?, kilobits).await
+    }
+
+    /// The bytes that have passed that limit in both directions.
+    pub async fn site_link_bytes(&self) -> Result<u64> {
+        local::site_link_bytes(self.local()?).await
+    }
+
+    /// Sets the `hosts.toml` that containerd uses for all registries.
+    pub fn set_registry_hosts(&self, hosts: &str) -> Result<()> {
+        local::set_registry_hosts(self.local()?, hosts)
+    }
+
+    /// Removes an image from the node.
+    pub async fn remove_image(&self, name: &str) -> Result<()> {
+        local::remove_image(self.local()?, name).await
+    }
+
+    fn local(&self) -> Result<&StateDir> {
+        let Origin::Named(Flavor::Local, state) = &self.origin else { bail!("only a local cluster can do that") };
+        Ok(state)
     }
 
     /// Runs kubectl and returns its standard output.

@@ -23,6 +23,7 @@ mod control_plane;
 pub mod docker;
 mod envtest;
 mod files;
+pub mod flux;
 pub mod image;
 pub mod kind;
 mod kubeconfig;

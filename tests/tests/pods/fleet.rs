@@ -1,6 +1,7 @@
 //! Two clusters with a UDS Remote Agent each see each other's packages: by nodes with a shared key, and as a hub and its
 //! site. `fleet/agent.go` stands in for the agents.
 
+mod deliveries;
 mod site_faults;
 pub(crate) mod sites;
 

@@ -130,6 +130,28 @@ pub(crate) async fn load_image(state: &StateDir, archive: &Path) -> Result<()> {
     node::import(&sandbox, archive).await
 }
 
+/// See [`Cluster::remove_image`](crate::Cluster::remove_image).
+pub(crate) async fn remove_image(state: &StateDir, name: &str) -> Result<()> {
+    node::remove_image(&Sandbox::find(state, node::SANDBOX).context("the cluster is not up")?, name).await
+}
+
+/// See [`Cluster::set_registry_hosts`](crate::Cluster::set_registry_hosts).
+pub(crate) fn set_registry_hosts(state: &StateDir, hosts: &str) -> Result<()> {
+    let folder = node::registries_dir(state).join("_default");
+    files::create_dir(&folder)?;
+    files::write(&folder.join("hosts.toml"), hosts)
+}
+
+/// See [`Cluster::limit_site_link`](crate::Cluster::limit_site_link).
+pub(crate) async fn limit_site_link(state: &StateDir, kilobits: u32) -> Result<()> {
+    network::limit_site_link(slot_of(state)?, kilobits).await
+}
+
+/// See [`Cluster::site_link_bytes`](crate::Cluster::site_link_bytes).
+pub(crate) async fn site_link_bytes(state: &StateDir) -> Result<u64> {
+    network::site_link_bytes(slot_of(state)?).await
+}
+
 /// Whether both sandboxes run.
 pub(crate) fn is_running(state: &StateDir) -> bool {
     [node::SANDBOX, CONTROL_PLANE].iter().all(|name| Sandbox::find(state, name).is_some())

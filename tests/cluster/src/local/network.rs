@@ -48,6 +48,29 @@ pub(crate) async fn set_site_link(slot: Slot, is_up: bool) -> Result<()> {
     ip(&["netns", "exec", &slot.netns(), "sh", "-c", &script, &rules]).await
 }
 
+/// Limits the UDP of the link in each direction, behind a queue of 32 kB.
+pub(crate) async fn limit_site_link(slot: Slot, kilobits: u32) -> Result<()> {
+    let script =
+        "tc qdisc add dev $0 root handle 1: htb && tc class add dev $0 parent 1: classid 1:1 htb rate $1kbit &&
+        tc qdisc add dev $0 parent 1:1 bfifo limit 32k &&
+        tc filter add dev $0 parent 1: protocol ip u32 match ip protocol 17 0xff flowid 1:1 &&
+        ip link set $0 gso_max_segs 1";
+    on_both_ends(slot, script, &kilobits.to_string()).await.map(drop)
+}
+
+/// The bytes that have passed that limit, with the headers of their packets.
+pub(crate) async fn site_link_bytes(slot: Slot) -> Result<u64> {
+    let counts = on_both_ends(slot, "tc -statistics class show dev $0", "").await?;
+    Ok(counts.split("Sent ").skip(1).filter_map(|rest| rest.split(' ').next()?.parse::<u64>().ok()).sum())
+}
+
+/// Runs a script with the name of each end of the link as `$0`.
+async fn on_both_ends(slot: Slot, script: &str, argument: &str) -> Result<String> {
+    let outside = Run::new("sh").args(["-c", script, &slot.link(), argument]).output().await?;
+    let inside = ["netns", "exec", &slot.netns(), "sh", "-c", script, "eth0", argument];
+    Ok(outside + &Run::new("ip").args(inside).output().await?)
+}
+
 /// Removes the link and the namespace, if they exist. No process may be left in the namespace.
 pub(crate) async fn remove(slot: Slot) -> Result<()> {
     // The link first: the kernel may remove the namespace late, and the next cluster of this slot needs the link's name.

@@ -112,6 +112,22 @@ fn ctr(sandbox: &Sandbox) -> Run {
     Run::new(&line[0]).args(&line[1..]).args(["ctr", "--address", CONTAINERD])
 }
 
+/// Removes an image, with the layers that no other has.
+pub(crate) async fn remove_image(sandbox: &Sandbox, name: &str) -> Result<()> {
+    let ctr = |args: &[&str]| ctr(sandbox).args(["--namespace", "k8s.io", "images"]).args(args).output();
+    // The kubelet has it under its name, its digest and its id.
+    let listed = ctr(&["list"]).await?;
+    let rows: Vec<Vec<_>> = listed.lines().map(|line| line.split_whitespace().take(3).collect()).collect();
+    let digest = rows.iter().find(|row| row.first() == Some(&name)).and_then(|row| row.last());
+    let names = rows.iter().filter(|row| row.last() == digest).flat_map(|row| row.first().copied());
+    ctr(&Vec::from_iter(["remove", "--sync"].into_iter().chain(names))).await.map(drop)
+}
+
+/// containerd's `config_path`.
+pub(crate) fn registries_dir(state: &StateDir) -> std::path::PathBuf {
+    state.path().join("certs.d")
+}
+
 fn cni_config_dir(state: &StateDir) -> std::path::PathBuf {
     state.path().join("cni")
 }
@@ -141,7 +157,8 @@ fn cni(slot: Slot) -> serde_json::Value {
 /// Version 2 of the format is read by containerd 1.6 to 2.x.
 fn containerd(state: &StateDir, tools: &HostTools) -> String {
     let (cni_bin, cni_conf) = (tools.cni_dir.display(), cni_config_dir(state));
-    let cni_conf = cni_conf.display();
+    let (cni_conf, registries) = (cni_conf.display(), registries_dir(state));
+    let registries = registries.display();
     format!(
         r#"version = 2
 root = "/var/lib/containerd"
@@ -154,6 +171,8 @@ state = "/run/containerd"
   # Without CAP_SYS_RESOURCE, lowering an OOM score fails, and with it every pod.
   restrict_oom_score_adj = true
   sandbox_image = "{PAUSE}"
+  [plugins."io.containerd.grpc.v1.cri".registry]
+    config_path = "{registries}"
   [plugins."io.containerd.grpc.v1.cri".cni]
     bin_dir = "{cni_bin}"
     conf_dir = "{cni_conf}"
