@@ -67,7 +67,7 @@ pub(crate) fn hub(mesh: &PeatMesh) -> Option<Hub> {
 /// Writes `objects` as YAML that only the user can read.
 pub(crate) fn write_manifests(path: &Path, objects: &[Value]) -> Result<(), Error> {
     let write = || {
-        let documents: Result<Vec<String>, _> = objects.iter().map(serde_yaml::to_string).collect();
+        let documents: Result<Vec<String>, _> = objects.iter().map(serde_saphyr::to_string).collect();
         let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
         file.write_all(documents.map_err(std::io::Error::other)?.join("---\n").as_bytes())
     };

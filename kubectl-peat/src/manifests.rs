@@ -1,5 +1,9 @@
 //! Adds sidecars to manifests, as the operator's webhook does to pods. Documents without a request stay as they are.
 
+mod images;
+
+pub use images::Images;
+
 use std::borrow::Cow;
 
 use json_patch::jsonptr::PointerBuf;
@@ -83,26 +87,6 @@ impl<'a> Manifests<'a> {
         }
         add(separator, &text[start..])?;
         Ok(Self { documents })
-    }
-
-    /// The value of each field `image`, also in custom resources and image volumes.
-    pub fn images(&self) -> Vec<String> {
-        let (mut rest, mut images) = (Vec::from_iter(self.documents.iter().map(|it| &it.value)), Vec::new());
-        while let Some(value) = rest.pop() {
-            // These have data and schemas, in which the word means anything.
-            if !["ConfigMap", "Secret", "CustomResourceDefinition"].contains(&kind(value)) {
-                let image = value["image"].as_str().or_else(|| value["image"]["reference"].as_str());
-                images.extend(image.map(str::trim).filter(|image| !image.is_empty()).map(str::to_owned));
-                rest.extend(
-                    value
-                        .as_sequence()
-                        .into_iter()
-                        .flatten()
-                        .chain(value.as_mapping().into_iter().flat_map(Mapping::values)),
-                );
-            }
-        }
-        images
     }
 
     /// Adds the meshes and namespaces of the manifests to those of the cluster. They win, as they will be applied, but a
@@ -314,15 +298,6 @@ mod tests {
         let mut objects = Objects::default();
         manifests.complete(&mut objects, "harbour").unwrap();
         manifests.inject(&objects, &inject_config(None), "harbour").unwrap()
-    }
-
-    #[test]
-    fn images_are_found_in_pods_custom_resources_and_volumes_but_not_in_data() {
-        let others = "kind: ConfigMap\ndata: {image: logo.png}\n---\nkind: List\nitems:\n- {kind: Prometheus, spec: {image: 'b:1'}}\n\
-                      - {kind: Pod, spec: {volumes: [{image: {reference: 'c:1'}}]}}\n";
-        let mut images = Manifests::parse(&format!("{}---\n{others}", deployment("coast"))).unwrap().images();
-        images.sort();
-        assert_eq!(images, ["app", "b:1", "c:1"]);
     }
 
     #[test]

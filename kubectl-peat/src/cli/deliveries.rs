@@ -12,11 +12,11 @@ pub struct DeliverArgs {
     pub name: String,
     /// What Flux or Argo CD applies, by its name in the hub's registry, such as apps/web:1.4.0
     pub artifact: String,
-    /// An image or chart that it needs. Can be repeated
+    /// An image or chart that it needs. Can be repeated. Together with --images-from, it replaces the earlier list
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub include: Vec<String>,
-    /// Include each `image:` of these rendered manifests; `-` reads standard input. Images in arguments and environment
-    /// variables need --include
+    /// Include each `image:` of these rendered manifests; `-` reads standard input. Images in arguments, environment
+    /// variables and ConfigMaps need --include
     #[arg(long, value_name = "FILE")]
     pub images_from: Option<String>,
     /// The clusters whose PeatPeers have all these labels, such as kind=ship, or `*` for all. A new delivery needs it
@@ -73,7 +73,7 @@ pub enum DeliveryCommand {
         /// Name of the PeatDelivery
         name: String,
     },
-    /// Go on after a pause or a halt. Sites that have failed try again
+    /// Go on after a pause, a halt or a withdrawal. Sites that have failed try again
     Resume(ChangeArgs),
     /// Return all sites at once to the last other release that has passed all waves
     Rollback(ChangeArgs),

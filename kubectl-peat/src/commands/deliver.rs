@@ -1,6 +1,6 @@
 //! `kubectl peat deliver` and `delivery`: the commands that change a PeatDelivery.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 
@@ -8,7 +8,9 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::ResourceExt as _;
 use kube::api::PostParams;
+use peat_cli::output::printable;
 use peat_crds::delivery::{self, PeatDelivery, PeatDeliverySpec, Wave};
+use peat_delivery::Name;
 use peat_files::text;
 use peat_operator_core::delivery::spec::Delivery;
 use serde_json::json;
@@ -24,19 +26,24 @@ use crate::output;
 const ATTEMPTS: usize = 10;
 
 pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs) -> Result<(), Error> {
-    let mut include = args.include.clone();
-    include.extend(args.images_from.as_deref().map(images_in).transpose()?.unwrap_or_default());
-    include.sort();
-    include.dedup();
+    let mut include: BTreeSet<_> = args.include.iter().map(|name| as_pushed(name)).collect();
+    if let Some(file) = &args.images_from {
+        add_images(&mut include, file)?;
+    }
     let in_mesh = args.mesh.as_ref().and_then(|mesh| mesh.split_once('/')).map(|(namespace, _)| namespace.to_owned());
     let cluster = &Cluster { namespace: in_mesh.unwrap_or_else(|| cluster.namespace.clone()), ..cluster.clone() };
     let api = cluster.within::<PeatDelivery>(&cluster.namespace);
     let old = api.get_opt(&args.name).await.map_err(refused(&args.name))?;
+    let before = old.iter().flat_map(|old| &old.spec.include);
+    if include.is_empty() {
+        note_names("it still includes", before);
+    } else {
+        let repositories: Vec<_> = include.iter().map(|name| repository(name)).collect();
+        note_names("it no longer includes", before.filter(|name| !repositories.contains(&repository(name))));
+    }
     let edit = |object: &mut PeatDelivery| {
-        if include.is_empty() && !object.spec.include.is_empty() {
-            output::note(&format!("it still includes {}", object.spec.include.join(", ")));
-        } else {
-            object.spec.include.clone_from(&include);
+        if !include.is_empty() {
+            object.spec.include = include.iter().cloned().collect();
         }
         end_halt(object);
         declare(&mut object.spec, &args)
@@ -45,13 +52,15 @@ pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs
         change(cluster, &args.name, edit).await?
     } else {
         let mut object = match old {
-            Some(old) => PeatDelivery::new(&args.name, old.spec),
+            Some(old) => PeatDelivery::new(&args.name, PeatDeliverySpec { paused: false, ..old.spec }),
             None => new(cluster, &args).await?,
         };
+        // They are those of the CRD.
+        object.metadata.labels = None;
         edit(&mut object)?;
         if args.dry_run {
             (object.metadata.namespace, object.spec.revision) = (Some(cluster.namespace.clone()), None);
-            return output::print(format, &object, || serde_yaml::to_string(&object).unwrap_or_default());
+            return output::print(format, &object, || serde_saphyr::to_string(&object).unwrap_or_default());
         }
         api.create(&PostParams::default(), &object).await.map_err(refused(&args.name))?
     };
@@ -69,7 +78,7 @@ async fn new(cluster: &Cluster, args: &DeliverArgs) -> Result<PeatDelivery, Erro
 
 /// Flags that are not given keep their values.
 fn declare(spec: &mut PeatDeliverySpec, args: &DeliverArgs) -> Result<(), Error> {
-    (spec.artifact, spec.withdrawn) = (args.artifact.clone(), false);
+    (spec.artifact, spec.withdrawn) = (as_pushed(&args.artifact), false);
     spec.revision = Some(Timestamp::now().to_string());
     if let Some(to) = &args.to {
         let match_labels = (to != "*").then(|| labels("--to", to)).transpose()?;
@@ -81,6 +90,9 @@ fn declare(spec: &mut PeatDeliverySpec, args: &DeliverArgs) -> Result<(), Error>
         spec.waves = waves.map(|text| Ok(Wave { soak: soak.clone(), ..wave(text)? })).collect::<Result<_, Error>>()?;
     }
     if let Some(soak) = args.soak {
+        if spec.waves.is_empty() {
+            return Err(Error::Usage("--soak needs waves, such as `--waves 1`".to_owned()));
+        }
         spec.waves.iter_mut().for_each(|wave| wave.soak = Some(format!("{}s", soak.as_secs())));
     }
     spec.max_failures = args.max_failures.map_or(spec.max_failures, i32::from);
@@ -111,7 +123,23 @@ fn labels(flag: &str, text: &str) -> Result<BTreeMap<String, String>, Error> {
     text.split(',').map(label).collect()
 }
 
-fn images_in(file: &str) -> Result<Vec<String>, Error> {
+/// Helm writes the `+` of a chart's version as `_`.
+fn as_pushed(name: &str) -> String {
+    name.replace('+', "_")
+}
+
+fn repository(name: &str) -> Option<String> {
+    Name::parse(name, "").ok().map(|name| name.repository.to_string())
+}
+
+fn note_names<'a>(text: &str, names: impl Iterator<Item = &'a String>) {
+    let names = Vec::from_iter(names.map(|name| printable(name)));
+    if !names.is_empty() {
+        output::note(&format!("{text} {}", names.join(", ")));
+    }
+}
+
+fn add_images(include: &mut BTreeSet<String>, file: &str) -> Result<(), Error> {
     let (from, text) = match file {
         "-" => ("standard input", text::read(io::stdin())),
         path => (path, File::open(path).and_then(text::read)),
@@ -119,7 +147,13 @@ fn images_in(file: &str) -> Result<Vec<String>, Error> {
     let text = text.map_err(|source| Error::Read { from: from.to_owned(), source })?;
     let images = Manifests::parse(&text).map_err(|source| Error::Manifests { from: from.to_owned(), source })?.images();
     // The command before it in a pipe may have failed.
-    if images.is_empty() { Err(Error::Usage(format!("--images-from: {from} names no image"))) } else { Ok(images) }
+    if images.certain.is_empty() {
+        return Err(Error::Usage(format!("--images-from: {from} names no image")));
+    }
+    include.extend(images.certain);
+    note_names(&format!("{from} has fields `image` that name none:"), images.invalid.iter());
+    note_names("if the release needs these too, add them with --include:", images.possible.difference(include));
+    Ok(())
 }
 
 pub(super) async fn run(cluster: &Cluster, format: Format, command: DeliveryCommand) -> Result<(), Error> {
@@ -131,7 +165,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, command: DeliveryComm
         }),
         DeliveryCommand::Resume(args) => (args, |it| {
             end_halt(it);
-            it.spec.paused = false;
+            (it.spec.paused, it.spec.withdrawn) = (false, false);
             Ok(())
         }),
         DeliveryCommand::Rollback(args) => (args, roll_back),

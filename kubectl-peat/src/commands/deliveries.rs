@@ -31,12 +31,16 @@ pub(super) async fn run(cluster: &Cluster, format: Format, name: Option<&str>) -
             [place + &it.name_any(), release(it).to_owned(), reason.to_owned(), dash(sites), printable(message)]
         };
         return output::print(format, &all, || match &Vec::from_iter(all.iter().map(row))[..] {
-            [] => "no deliveries: `kubectl peat deliver` at a hub creates one".to_owned(),
+            [] => "no PeatDeliveries here: they exist only at the hub, where `kubectl peat deliver` creates one"
+                .to_owned(),
             rows => output::table(["DELIVERY", "RELEASE", "STATUS", "SITES", "MESSAGE"], rows),
         });
     };
     let object = get(cluster, name).await?;
-    let peers = cluster.peers_of(&cluster.mesh(Some(&object.spec.mesh_ref.name)).await?).await?;
+    let peers = match cluster.meshes(Some(&object.spec.mesh_ref.name)).await?.pop() {
+        Some(mesh) => cluster.peers_of(&mesh).await?,
+        None => Vec::new(),
+    };
     let of_peer = |peer: peat_crds::PeatPeer| {
         Some((peer.name_any(), peer.status?.deliveries.into_iter().find(|delivery| delivery.name == name)?))
     };
@@ -76,7 +80,9 @@ pub(super) async fn follow(
         let advice = match reason {
             "Complete" | "Withdrawn" => return Ok(()),
             "NotFound" => "push it to the hub's registry; the delivery then goes on by itself".to_owned(),
-            "Invalid" | "NoMesh" | "NoRegistry" => "correct that; the delivery then goes on by itself".to_owned(),
+            "Invalid" | "Conflict" | "NoMesh" | "NoRegistry" => {
+                "correct that; the delivery then goes on by itself".to_owned()
+            }
             _ if is_known && !wait.wait => return Ok(()),
             "Halted" | "Degraded" => {
                 format!("deliver a correction, or run `kubectl peat delivery rollback {name}` or `resume {name}`")

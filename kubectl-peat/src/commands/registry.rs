@@ -32,15 +32,13 @@ pub(super) async fn run(cluster: &Cluster, command: RegistryCommand) -> Result<(
         let name = artifact.repository.as_str().rsplit('/').next().unwrap_or_default().replace(['_', '.'], "-");
         return output::line(&applier(program, &name, &url, is_plain));
     }
-    let address = if let Some(address) = spec.cluster_ip {
-        address
-    } else {
-        let found = cluster.within::<Service>(&key.namespace).get(&service).await;
-        let found = found.map_err(Error::api(format!("read Service {service}")))?;
-        let address = found.spec.and_then(|spec| spec.cluster_ip).unwrap_or_default();
+    let found = cluster.within::<Service>(&key.namespace).get_opt(&service).await;
+    let found = found.map_err(Error::api(format!("read Service {service}")))?.and_then(|it| it.spec?.cluster_ip);
+    let missing = || Error::No(format!("Service {service} lacks its address: `kubectl peat status` says why"));
+    let address = found.filter(|it| spec.cluster_ip.as_ref().is_none_or(|wanted| wanted == it)).ok_or_else(missing)?;
+    if spec.cluster_ip.is_none() {
         output::note(&format!("set spec.registry.clusterIP to {address}, so that the address outlasts the Service"));
-        address
-    };
+    }
     let host = if address.contains(':') { format!("[{address}]") } else { address };
     output::line(&mirror(program, &format!("{}://{host}:{PORT}", if is_plain { "http" } else { "https" })))
 }
