@@ -82,7 +82,7 @@ pub struct PeatDeliverySpec {
     #[schemars(range(min = 0))]
     pub max_failures: i32,
 
-    /// A site that has been out of contact for this long neither blocks a wave nor lets it pass.
+    /// A site that has been out of contact for this long, such as `72h`, neither blocks a wave nor lets it pass.
     #[serde(default = "default_away_after")]
     #[schemars(length(max = 32), regex(pattern = r"^([0-9]+(h|m|s))+$"))]
     #[x_kube(validation = schema::duration_between("1s", "8760h", "1h"))]

@@ -84,8 +84,15 @@ pub use status::PeatMeshStatus;
         .message("join.relay needs persistence, because only stores use the relay; write persistence: {}"),
     validation = Rule::new("!has(self.registry) || has(self.profile)")
         .message("registry needs stores with files, and sites that cannot change images; write profile: Production"),
-    validation = Rule::new("!has(self.join) || !has(self.registry) || !has(self.registry.pushSecretName)")
-        .message("a site serves only what its hub delivers; remove registry.pushSecretName, and push to the hub")
+    validation = Rule::new("!has(self.registry) || !has(self.join) || !has(self.registry.pushSecretName)")
+        .message("a site serves only what its hub delivers; remove registry.pushSecretName, and push to the hub"),
+    validation = Rule::new(
+        "!has(self.registry) || !has(self.exchange) || (!has(self.exchange.send) \
+         || 'peat.deliveries' in self.exchange.send && (has(self.join) || 'peat.files' in self.exchange.send)) \
+         && (!has(self.exchange.receive) \
+         || 'peat.deliveries' in self.exchange.receive && (!has(self.join) || 'peat.files' in self.exchange.receive))"
+    )
+    .message("deliveries must cross: add peat.deliveries to both lists of exchange, and peat.files to send at a hub or to receive at a site")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct PeatMeshSpec {

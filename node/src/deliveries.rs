@@ -13,12 +13,22 @@ use peat_node_service::handle::NodeHandle;
 use peat_node_transport::Sites;
 use std::sync::Arc;
 
-/// Runs until it is dropped. `store`: None unless the operator has given the node a registry.
+/// Runs until it is dropped. `store`: None unless an operator manages the node.
 pub(crate) async fn run(node: NodeHandle, config: peat_content::Config, store: Option<(Arc<Sites>, Operator, String)>) {
     match (config.role, store) {
         (Some(Role::Site), Some((sites, operator, pod))) => site::run(&node, &sites, &operator, &pod).await,
         (Some(Role::Hub), Some((_, operator, _))) => drop(tokio::join!(hub::run(&node, &operator), keeper::run(&node))),
-        _ if config.mode == Mode::All && config.platforms.is_empty() => keeper::run(&node).await,
-        _ => {}
+        _ if config.mode != Mode::All || !config.platforms.is_empty() => {}
+        (_, None) => keeper::run(&node).await,
+        // A store reaches its new hub before it restarts with the settings of a site.
+        (_, Some((sites, ..))) => {
+            let mut state = sites.state.subscribe();
+            tokio::select! {
+                biased;
+                _ = state.wait_for(|state| state.as_ref().is_some_and(|it| it.standing.site().is_some())) => {}
+                () = keeper::run(&node) => {}
+            }
+            node.contents().iter().for_each(|contents| contents.set_site());
+        }
     }
 }

@@ -18,7 +18,9 @@ spec:
         resources: [ocirepositories, kustomizations, helmreleases, applications]
   matchConditions:
     - name: is-the-operator
-      expression: request.userInfo.username == 'system:serviceaccount:{{ .Release.Namespace }}:{{ include "peat-operator.serviceAccount" . }}'
+      expression: >-
+        request.userInfo.username.split(':')
+        == ['system', 'serviceaccount', '{{ .Release.Namespace }}', '{{ include "peat-operator.serviceAccount" . }}']
   validations:
     - expression: >-
         ['spec', 'operation'].all(field, dyn(object)[?field] == dyn(oldObject)[?field])

@@ -22,8 +22,8 @@ pub use disk::backup::{ContentFolder, restore_content};
 pub use disk::{OpenError, has_content};
 pub use encryption::ContentKey;
 pub use exchange::{Conditions, State, Status, Violation};
-pub use library::{Holder, ImageError, ImageOptions, Listed, NewImage, Plan, Removal, Write};
-pub use release::{Delivered, LOCKS, Lock, Locked, Role};
+pub use library::{Holder, ImageError, ImageOptions, LOCKS, Listed, NewImage, Plan, Removal, Write};
+pub use release::{Delivered, Lock, Locked, Role};
 pub use service::{Config, Contents, Draining, Lease, Link, Progress, PutError, Reader, Upload};
 pub use spec::{Hash, MAX_BYTES, Spec};
 

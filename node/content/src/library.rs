@@ -16,7 +16,6 @@ pub(crate) use version::{Need, needs};
 
 use crate::catalog::{Catalog, Claim, Mode, Retention};
 use crate::description::{Description, Record, View, file_key};
-use crate::release::LOCKS;
 use collected::Collected;
 use complete::Complete;
 use peat_images::{FOLDER, Repository};
@@ -27,6 +26,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use version::{BlobKey, Kind, Known, Version};
+
+/// The beginning of the name of a release's lock. Its hash follows.
+pub const LOCKS: &str = "peat.releases/";
 
 /// How long an uploaded blob waits for its manifest.
 const STAGING_TIME: Duration = Duration::from_secs(6 * 3600);
@@ -50,12 +52,14 @@ pub(crate) struct Rules {
     pub(crate) platforms: Vec<String>,
     pub(crate) protects_tags: bool,
     pub(crate) is_hub: bool,
+    /// Whether its cluster is a site, which fetches pushes only for a delivery.
+    pub(crate) is_site: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Library {
     holder: Holder,
-    rules: Rules,
+    pub(crate) rules: Rules,
     /// Until all stored descriptions are known, nothing can be said about an image.
     is_loaded: bool,
     /// The tags, pins and members of images.
@@ -144,7 +148,8 @@ impl Library {
             // The tag or pin says which blobs of its image this node needs.
             let claim = self.claim(name, &known.document.description, catalog);
             let is_member = known.document.description.is_member;
-            let (is_target, is_optional) = (claim.is_target && !is_member, is_member && self.skips_platforms(catalog));
+            let is_target = claim.is_target && !is_member;
+            let is_optional = claim.is_optional || is_member && self.skips_platforms(catalog);
             catalog.describe(name, [Claim { is_target, is_optional, ..claim }], now);
             self.set_complete(name, None, catalog, now);
         }
@@ -253,7 +258,8 @@ impl Library {
         let is_leftover = !hold.is_all() && file_key(name).is_some_and(|key| !hold.has(&key));
         let is_target = description.is_for(node_id, endpoint);
         let is_on_demand = description.is_on_demand || name.starts_with(LOCKS);
-        let is_transient = is_on_demand && !is_target && self.skips_platforms(catalog);
+        let is_selective = self.skips_platforms(catalog) || catalog.mode == Mode::All && self.rules.is_site;
+        let is_transient = is_on_demand && !is_target && is_selective;
         let Description { content: spec, priority, .. } = *description;
         Claim { spec, priority, is_target, is_leftover, is_optional: is_transient, is_transient }
     }

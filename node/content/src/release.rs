@@ -10,9 +10,6 @@ use peat_images::{Repository, is_manifest_type};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The beginning of the name of a lock. Its hash follows.
-pub const LOCKS: &str = "peat.releases/";
-
 /// The part of a store in deliveries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {

@@ -182,7 +182,8 @@ impl Contents {
         }
         catalog.awaits_releases = config.role.is_some();
         let (platforms, is_hub) = (config.platforms.clone(), config.role == Some(Role::Hub));
-        let rules = Rules { platforms, protects_tags: config.protects_tags, is_hub };
+        let rules =
+            Rules { platforms, protects_tags: config.protects_tags, is_hub, is_site: config.role == Some(Role::Site) };
         let (library, (is_saving, wakers, checking)) =
             (Library::new(holder, rules, saved, &mut catalog), Default::default());
         let state = State { library, is_saving, exchange: Exchange::new(catalog), wakers, checking };

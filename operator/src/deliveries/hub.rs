@@ -9,13 +9,13 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 use peat_crds::PeatPeerStatus;
-use peat_crds::delivery::{PeatDelivery, PeatDeliveryStatus, SiteDelivery};
+use peat_crds::delivery::{PeatDeliveryStatus, SiteDelivery};
 use peat_delivery::link::{Resolved, Tasks, Update};
 use peat_delivery::{Id, Order, Report, Statement as _, open};
 use peat_federation::{Key, Lineage};
 use peat_operator_core::delivery::rollout::{Site, Step};
 use peat_operator_core::delivery::spec::Delivery;
-use peat_operator_core::delivery::status::conclude;
+use peat_operator_core::delivery::status::{Verdict, conclude};
 use peat_operator_core::federation::site::last_seen;
 use tokio::time::Instant;
 
@@ -119,12 +119,32 @@ impl Hub {
         peers.retain(|it| it.namespace == mesh.key.namespace && clusters.is_some_and(|all| all.contains_key(&it.name)));
         peers.sort_by(|a, b| a.name.cmp(&b.name));
         let mut records = caches.deliveries.by_index(&mesh.key.to_string());
-        records.sort_by_key(|record| record.object.name_any());
+        records.sort_by_key(|it| (it.object.metadata.creation_timestamp.clone(), it.object.name_any()));
+        let host = mesh.registry.as_ref().and_then(|registry| registry.host.as_deref()).unwrap_or_default();
+        let parsed =
+            Vec::from_iter(records.iter().map(|it| Delivery::parse(&it.object.name_any(), &it.object.spec, host)));
+        let all = parsed
+            .iter()
+            .zip(&records)
+            .filter_map(|(delivery, it)| delivery.as_ref().ok().zip(it.object.status.as_ref()));
+        let (all, labels) = (Vec::from_iter(all), Vec::from_iter(peers.iter().map(|peer| peer.object.labels())));
         let (mut tasks, mut rows, mut steps) = (Tasks::default(), BTreeMap::<_, Vec<_>>::new(), Vec::new());
         let (mut statuses, mut resolved) = (std::mem::take(&mut self.statuses), std::mem::take(&mut self.resolved));
-        for record in &records {
+        for (index, record) in records.iter().enumerate() {
             let old = statuses.remove(&record.uid).or_else(|| record.object.status.clone()).unwrap_or_default();
-            let (new, step) = self.advance(context, &record.object, old.clone(), &peers, &mut resolved, &mut tasks);
+            let (mut new, mut older) = (old.clone(), parsed[..index].iter().flatten());
+            let (verdict, step) = match &parsed[index] {
+                Err(reason) => (("Invalid", reason.clone()), Step::default()),
+                Ok(delivery) if let Some(conflict) = older.find_map(|it| delivery.conflict(it, &labels)) => {
+                    (conflict, Step::default())
+                }
+                Ok(delivery) => {
+                    let (mut verdict, step) = self.advance(delivery, &mut new, &peers, &mut resolved, &mut tasks);
+                    verdict.1.extend(delivery.warning(&new, &all, &labels).map(|text| format!("; warning: {text}")));
+                    (verdict, step)
+                }
+            };
+            conclude(&mut new, verdict, record.object.metadata.generation, &now());
             step.rows.into_iter().for_each(|row| rows.entry(row.site).or_default().push(row.status));
             steps.push((record, old, new, step.orders));
         }
@@ -153,35 +173,25 @@ impl Hub {
         Tasks { keep: Some(self.locks()), ..tasks }
     }
 
-    /// The new status of one delivery. Adds its request to `tasks`.
+    /// Advances one delivery. Adds its request to `tasks`.
     fn advance(
         &self,
-        Context { mesh, .. }: Context<'_>,
-        object: &PeatDelivery,
-        mut status: PeatDeliveryStatus,
+        delivery: &Delivery,
+        status: &mut PeatDeliveryStatus,
         peers: &[Arc<PeerRecord>],
         resolved: &mut BTreeMap<String, Result<Resolved, String>>,
         tasks: &mut Tasks,
-    ) -> (PeatDeliveryStatus, Step) {
-        let (name, generation, time) = (object.name_any(), object.metadata.generation, now());
-        let host = mesh.registry.as_ref().and_then(|registry| registry.host.as_deref()).unwrap_or_default();
-        let delivery = match Delivery::parse(&name, &object.spec, host) {
-            Ok(delivery) => delivery,
-            Err(reason) => {
-                conclude(&mut status, ("Invalid", reason), generation, &time);
-                return (status, Step::default());
-            }
-        };
-        let error = match resolved.remove(&delivery.request(&status).0) {
+    ) -> (Verdict, Step) {
+        let error = match resolved.remove(&delivery.request(status).0) {
             Some(Ok(answer)) => {
-                delivery.resolved(&mut status, answer);
+                delivery.resolved(status, answer);
                 None
             }
             Some(Err(error)) => Some(error),
             None => None,
         };
-        tasks.resolve.extend([delivery.request(&status)]);
-        let (orders, reports) = (self.orders.get(&name), self.reports.get(&name));
+        tasks.resolve.extend([delivery.request(status)]);
+        let (orders, reports, time) = (self.orders.get(&delivery.name), self.reports.get(&delivery.name), now());
         let sites = peers.iter().map(|peer| Site {
             name: &peer.name,
             labels: peer.object.labels(),
@@ -190,10 +200,8 @@ impl Hub {
             report: reports.and_then(|reports| reports.get(&peer.name)),
         });
         let now = Timestamp::now().as_millisecond().unsigned_abs();
-        let step = delivery.advance(&mut status, &Vec::from_iter(sites), now);
-        let verdict = delivery.verdict(&mut status, &step, error.as_ref());
-        conclude(&mut status, verdict, generation, &time);
-        (status, step)
+        let step = delivery.advance(status, &Vec::from_iter(sites), now);
+        (delivery.verdict(status, &step, error.as_ref()), step)
     }
 
     /// The locks that a delivery has, or that a site serves or was sent.

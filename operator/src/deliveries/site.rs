@@ -35,7 +35,7 @@ impl Site {
     }
 
     pub(super) async fn answer(&mut self, context: Context<'_>, all: Vec<Facts>) -> Tasks {
-        let (Context { client, authority, .. }, now) = (context, Timestamp::now());
+        let (Context { client, authority, mesh, .. }, now) = (context, Timestamp::now());
         let (mut tasks, keys) = (Tasks::default(), &authority.federation.lineage);
         let read = |facts: &Facts| {
             let id = Id { kind: Report::KIND, ..facts.order.id() };
@@ -49,7 +49,7 @@ impl Site {
                     tracing::warn!(error = api_message(&error), "cannot read the objects of Flux and Argo CD");
                     return tasks;
                 }
-                Ok(objects) => Ok(objects),
+                Ok(objects) => Ok(objects.into_iter().filter(|it| !it.names_other_registry(&mesh.key)).collect()),
             };
             self.objects = Some((Instant::now(), listed));
         }

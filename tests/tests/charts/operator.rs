@@ -362,7 +362,7 @@ async fn check_upgrade_keeps_ca_bundle(cluster: &Cluster, namespace: &TestNamesp
 }
 
 async fn check_only_crds_are_left(cluster: &Cluster, namespace: &TestNamespace) -> Result<()> {
-    ensure!(crds(cluster).await?.len() == 2);
+    ensure!(crds(cluster).await?.len() == peat_crds::all().len());
     let ours = "app.kubernetes.io/part-of=peat";
     let kinds = "deployments,services,serviceaccounts,roles,rolebindings,secrets,jobs";
     let left = cluster.kubectl(["get", kinds, "-l", ours, "-o=name", "-n", namespace.name()]).await?;

@@ -158,7 +158,7 @@ impl Responder {
         meter: BodyMeter,
         incoming: IncomingRequest,
     ) -> (Response<ConnectRpcBody>, Encoding) {
-        let text_mode = TextMode::detect(request.headers_mut());
+        let (text_mode, is_head) = (TextMode::detect(request.headers_mut()), request.method() == Method::HEAD);
         let (page, early) = match origin::check(&request, &self.config.cors_origins) {
             Ok(Some(page)) if request.method() == Method::OPTIONS => (Some(page), Some(origin::preflight())),
             Ok(page) => (page, self.respond_early(&mut request)),
@@ -179,6 +179,10 @@ impl Responder {
             }
             None => self.call(request, meter, incoming, text_mode).await,
         };
+        // hyper drops the body only in HTTP/1.
+        if is_head && !response.status().is_success() {
+            *response.body_mut() = ConnectRpcBody::Full(http_body_util::Full::default());
+        }
         if let Some(page) = page {
             origin::allow(response.headers_mut(), page);
         }

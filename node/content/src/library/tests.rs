@@ -92,7 +92,7 @@ impl Node {
         let platforms = [&[][..], &[AMD], &[ARM]][usize::from(id)].iter().map(|it| (*it).to_owned()).collect();
         let library = Library::new(
             holder,
-            Rules { platforms, protects_tags: false, is_hub: false },
+            Rules { platforms, protects_tags: false, is_hub: false, is_site: false },
             saved.values().cloned().collect(),
             &mut catalog,
         );

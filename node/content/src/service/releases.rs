@@ -31,6 +31,11 @@ impl Contents {
         &self.0.config.platforms
     }
 
+    /// Its cluster has joined a hub. From now on, it fetches the hub's pushes only for a delivery.
+    pub fn set_site(&self) {
+        self.with_state(|state, _| state.library.rules.is_site = true);
+    }
+
     /// Replaces the contents that stay for releases, whatever happens to their images. Those without a priority are
     /// fetched only on demand. `discards`: whether to remove now what no release needs any more.
     pub fn keep(&self, contents: impl IntoIterator<Item = (Spec, Option<Priority>)>, discards: bool) {

@@ -6,6 +6,9 @@ use k8s_openapi::jiff::Timestamp;
 use peat_delivery::{CURRENT, Name, Phase};
 use serde_json::{Value, json};
 
+use crate::names::NamespacedName;
+use crate::registry::service_name;
+
 /// A kind of object that applies artifacts, or fetches them for that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kind {
@@ -198,6 +201,13 @@ impl Object {
     /// Its namespace and name.
     pub fn key(&self) -> (&str, &str) {
         (text(&self.1["metadata"]["namespace"]), text(&self.1["metadata"]["name"]))
+    }
+
+    /// Whether it follows the registry of another mesh of the cluster.
+    pub fn names_other_registry(&self, mesh: &NamespacedName) -> bool {
+        let (spec, service) = (self.1["spec"].to_string(), service_name(&mesh.name));
+        let own = [":".to_owned(), format!(".{}.", mesh.namespace), format!(".{}:", mesh.namespace)];
+        spec.contains("oci://peat-registry-") && !own.iter().any(|end| spec.contains(&format!("oci://{service}{end}")))
     }
 
     fn status(&self) -> &Value {

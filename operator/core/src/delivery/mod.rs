@@ -4,6 +4,7 @@
 //! and [`status`] sums them up. At a site, [`appliers`] reads the objects of Flux and Argo CD for the [`report`].
 
 pub mod appliers;
+mod overlap;
 pub mod release;
 pub mod report;
 pub mod rollout;

@@ -46,6 +46,7 @@ pub fn next<'a>(
     if let Some(old) = old.filter(|old| !is_new && phase == Phase::Applying && is_final(old.phase)) {
         (phase, message) = (old.phase, old.message.clone());
     }
+    message.truncate(message.trim_end().len());
     message.truncate(message.floor_char_boundary(MAX_MESSAGE));
     // The hub ignores an older report on the same order, so this time never goes back.
     let at = old.filter(|old| old.generation == order.generation).map_or(0, |old| old.at);
@@ -61,7 +62,7 @@ pub fn next<'a>(
         release,
         serving: serving.clone(),
         phase,
-        missing: facts.missing,
+        missing: if phase == Phase::Fetching || phase == Phase::NoSpace { facts.missing } else { 0 },
         message,
         since,
         soaked: phase == Phase::Ready && at - since >= order.soak,
@@ -79,7 +80,9 @@ fn is_news(new: &Report, old: &Report) -> bool {
     // Messages of Flux have durations and counts, which change with each attempt.
     let has_details = moved > 0 || new.message != old.message;
     let is_due = PROGRESS.iter().any(|(seconds, bytes)| age >= *seconds && moved >= *bytes);
-    let is_first = old.missing == 0 && moved > 0 || new.phase != Phase::Failed && moved == 0 && age >= PROGRESS[0].0;
+    let words = |report: &Report| report.message.replace(|c: char| !c.is_alphabetic(), "");
+    let has_new_cause = new.phase != Phase::Failed || words(new) != words(old);
+    let is_first = old.missing == 0 && moved > 0 || has_new_cause && moved == 0 && age >= PROGRESS[0].0;
     *old != Report { missing: old.missing, message: old.message.clone(), at: old.at, ..new.clone() }
         || has_details && (is_due || is_first)
 }

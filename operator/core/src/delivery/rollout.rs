@@ -103,6 +103,7 @@ impl Delivery {
         plan.send.iter().for_each(|(index, wave)| waves[*index] = Some(*wave));
         plan.recall.iter().for_each(|index| waves[*index] = None);
         for (standing, wave) in selected.iter().zip(waves) {
+            let wave = wave.filter(|_| !self.is_paused || standing.outcome() != Outcome::Sent);
             step.orders.extend(standing.change(standing.order(wave, status)));
             step.rows.push(standing.row(wave));
         }
@@ -161,7 +162,9 @@ impl Standing<'_> {
     }
 
     fn is_late(&self) -> bool {
-        self.site.order.is_some_and(|order| self.now >= order.generation.saturating_add(ANSWER_TIME * 1000))
+        let awaited = (!self.delivery.is_withdrawn).then_some(&self.target.id);
+        let order = self.site.order.filter(|order| order.newest().map(|release| &release.id) == awaited);
+        order.is_some_and(|order| self.now >= order.generation.saturating_add(ANSWER_TIME * 1000))
     }
 
     fn member(&self) -> Member {
@@ -182,6 +185,8 @@ impl Standing<'_> {
         let target = Some(self.target.clone());
         let (live, next) = match wave {
             Some(_) => (target, None),
+            // It keeps what it serves, also if its report of a switch is still on the way.
+            None if self.delivery.is_paused => (None, target),
             None => (self.unfinished(status).cloned().or_else(|| status.history.last().map(for_sites)), target),
         };
         let soak = if status.rollout.as_ref().is_some_and(|rollout| rollout.complete) {

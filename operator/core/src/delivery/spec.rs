@@ -15,7 +15,8 @@ pub type Labels = BTreeMap<String, String>;
 /// A valid spec.
 #[derive(Debug)]
 pub struct Delivery {
-    pub(super) name: String,
+    /// That of the PeatDelivery.
+    pub name: String,
     /// The artifact, and then the others in a fixed order.
     pub(super) names: Vec<Name>,
     pub(super) host: String,

@@ -15,7 +15,7 @@ use crate::mesh::ValidatedMesh;
 pub const READY: &str = "Ready";
 
 /// The reasons that last until a person acts.
-const STALLED: [&str; 7] = ["Invalid", "NoMesh", "NoRegistry", "NotFound", "Halted", "Degraded", "Paused"];
+const STALLED: [&str; 8] = ["Invalid", "Conflict", "NoMesh", "NoRegistry", "NotFound", "Halted", "Degraded", "Paused"];
 
 /// The reason and the message of the condition Ready.
 pub type Verdict = (&'static str, String);
@@ -56,6 +56,7 @@ impl Delivery {
         let counts = Vec::from_iter(counts.iter().map(|(state, count)| format!("{count} {state}"))).join(", ");
         let explain = |row: &Row| Some(format!("{counts}; {}: {}", row.site, row.status.message.as_ref()?));
         let is_open = |row: &&Row| !row.is_away && !matches!(row.outcome, Some(Outcome::Passed | Outcome::Failed));
+        let may_answer = |row: &Row| row.status.state == "Sent" && row.status.message.is_none();
         let text = step.rows.iter().filter(is_open).find_map(explain).unwrap_or_else(|| counts.clone());
         let rollout = status.rollout.clone().unwrap_or_default();
         let in_wave = format!("wave {} of {}: {text}", rollout.wave, self.waves.len() + 1);
@@ -69,7 +70,10 @@ impl Delivery {
             _ if step.rows.is_empty() => ("Waiting", "spec.sites selects no cluster that has joined".to_owned()),
             (_, Some(reason)) => ("Halted", reason),
             _ if !rollout.complete && self.is_paused => ("Paused", in_wave),
-            _ if !rollout.complete && step.lacks_members => ("Waiting", format!("no site can pass {in_wave}")),
+            _ if self.is_paused && passed < step.rows.len() => ("Paused", text),
+            _ if !rollout.complete && step.lacks_members && !step.rows.iter().any(may_answer) => {
+                ("Waiting", format!("no site can pass {in_wave}"))
+            }
             _ if !rollout.complete => ("Rolling", in_wave),
             _ if failed > self.max_failures => {
                 ("Degraded", having(Outcome::Failed).find_map(explain).unwrap_or(counts))

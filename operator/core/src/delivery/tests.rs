@@ -206,3 +206,47 @@ fn progress_is_reported_rarely() {
     }
     assert!((10..20).contains(&count), "{count}");
 }
+
+#[test]
+fn pause_takes_back_the_order_of_a_site_that_is_offline() {
+    for waves in [json!([]), json!([{ "count": 1 }])] {
+        let mut world = World::new(2);
+        world.spec["waves"] = waves;
+        world.deliver(1);
+        world.run(0);
+        world.deliver(2);
+        assert_eq!(world.plan(), "Rolling");
+        world.sites[1].3 = false;
+        world.run(0);
+        world.spec["paused"] = true.into();
+        world.plan();
+        world.sites[1].3 = true;
+        assert_eq!((world.run(0), world.serving().as_str()), ("Paused", "21"));
+        world.spec["paused"] = false.into();
+        assert_eq!((world.run(0), world.serving().as_str()), ("Complete", "22"));
+    }
+}
+
+#[test]
+fn shared_artifacts_conflict_and_tags_with_two_images_are_named() {
+    let release = |name: &str, artifact: &str, sites: Value, redis: u8| {
+        let spec =
+            json!({ "meshRef": { "name": "coast" }, "artifact": artifact, "include": ["redis:7"], "sites": sites });
+        let (delivery, mut status) =
+            (Delivery::parse(name, &serde_json::from_value(spec).unwrap(), "").unwrap(), PeatDeliveryStatus::default());
+        delivery.resolved(&mut status, Resolved { digests: vec![digest(0), digest(redis)], ..Resolved::default() });
+        (delivery, status)
+    };
+    let (web, mut status) = release("web", "apps/web:1", json!({}), 1);
+    let sites = [&Labels::new()];
+    let conflict = |artifact, selector| web.conflict(&release("old", artifact, selector, 1).0, &sites);
+    assert!(conflict("apps/web:2", json!({})).unwrap().1.contains("old"));
+    assert_eq!(conflict("apps/db:1", json!({})), None);
+    assert_eq!(conflict("apps/web:2", json!({ "matchLabels": { "a": "b" } })), None);
+
+    let [same, other] = [1, 2].map(|redis| release("db", "apps/db:1", json!({}), redis));
+    assert_eq!(web.warning(&status, &[(&same.0, &same.1)], &sites), None);
+    assert!(web.warning(&status, &[(&other.0, &other.1)], &sites).unwrap().contains("delivery db has another redis:7"));
+    status.history.extend(other.1.release);
+    assert!(web.warning(&status, &[], &sites).unwrap().contains("redis:7 has moved"));
+}

@@ -29,7 +29,7 @@ struct Hub {
     place: Place<'static>,
     store: Node,
     shell: Shell,
-    _files: Files,
+    files: Files,
 }
 
 /// A cluster that has joined.
@@ -60,7 +60,7 @@ impl Hub {
         bash.env("SSL_CERT_FILE", files.write("ca", &authority.pem())).env("COSIGN_PASSWORD", "");
         let mut shell = Shell::start(bash.current_dir(files.path("")).args(["-o", "pipefail"]));
         shell.run(FUNCTIONS);
-        let mut hub = Self { place, store, shell, _files: files };
+        let mut hub = Self { place, store, shell, files };
         hub.log_in();
         Ok(hub)
     }
@@ -179,9 +179,10 @@ async fn run_store(place: &Place<'_>, index: usize, store: &mut Node) -> Result<
         let flag = variable.name.trim_start_matches("PEAT_NODE_").to_lowercase().replace('_', "-");
         if ["files", "deliveries", "image-platforms"].contains(&flag.as_str()) {
             store.add_flags(&[&format!("--{flag}={}", variable.value.unwrap_or_default())]);
+        } else if flag == "registry-listen" {
+            store.add_flags(&["--registry-listen=127.0.0.1:0"]);
         }
     }
-    store.add_flags(&["--registry-listen=127.0.0.1:0"]);
     place.run_store(index, store, LOOPBACK).await
 }
 

@@ -60,7 +60,7 @@ spec:
                 type: string
               awayAfter:
                 default: 1h
-                description: A site that has been out of contact for this long neither blocks a wave nor lets it pass.
+                description: A site that has been out of contact for this long, such as `72h`, neither blocks a wave nor lets it pass.
                 maxLength: 32
                 pattern: ^([0-9]+(h|m|s))+$
                 type: string

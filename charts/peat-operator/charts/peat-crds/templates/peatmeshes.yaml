@@ -731,7 +731,9 @@ spec:
             - message: 'registry needs stores with files, and sites that cannot change images; write profile: Production'
               rule: '!has(self.registry) || has(self.profile)'
             - message: a site serves only what its hub delivers; remove registry.pushSecretName, and push to the hub
-              rule: '!has(self.join) || !has(self.registry) || !has(self.registry.pushSecretName)'
+              rule: '!has(self.registry) || !has(self.join) || !has(self.registry.pushSecretName)'
+            - message: 'deliveries must cross: add peat.deliveries to both lists of exchange, and peat.files to send at a hub or to receive at a site'
+              rule: '!has(self.registry) || !has(self.exchange) || (!has(self.exchange.send) || ''peat.deliveries'' in self.exchange.send && (has(self.join) || ''peat.files'' in self.exchange.send)) && (!has(self.exchange.receive) || ''peat.deliveries'' in self.exchange.receive && (!has(self.join) || ''peat.files'' in self.exchange.receive))'
           status:
             default:
               observedGeneration: -1

@@ -32,6 +32,13 @@ async fn invalid_deliveries_are_refused_and_the_operator_may_only_annotate() -> 
         assert!(refused.contains(expected), "{refused}");
     }
 
+    let mesh = |receive: &[&str]| {
+        let spec = json!({ "profile": "Production", "registry": {}, "exchange": { "receive": receive } });
+        json!({ "apiVersion": "peat.mesh/v1alpha1", "kind": "PeatMesh", "metadata": { "name": "coast" }, "spec": spec })
+    };
+    assert!(refusal(cluster.apply(&mesh(&["peat.files"]).to_string()).await).contains("deliveries must cross"));
+    cluster.apply(&mesh(&["peat.files", "peat.deliveries"]).to_string()).await?;
+
     cluster.apply(&definition("argoproj.io", "Application", "applications").to_string()).await?;
     cluster.kubectl(["wait", "crd/applications.argoproj.io", "--for=condition=Established"]).await?;
     let object = json!({ "apiVersion": "argoproj.io/v1", "kind": "Application", "metadata": { "name": "web" }, "spec": { "project": "a" } });

@@ -3,10 +3,10 @@
 use anyhow::Result;
 use peat_cluster::wait_for;
 use peat_test_kit::node::{Node, put};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::super::place::{TIMEOUT, invited, refusal, wait_for_log};
-use super::{Hub, content_bytes, registry};
+use super::super::place::{Place, TIMEOUT, invited, refusal, wait_for_log};
+use super::{Hub, content_bytes, registry, run_store};
 
 /// The bytes that a node has sent and received on its present connections.
 fn link_bytes(node: &Node) -> u64 {
@@ -196,4 +196,41 @@ async fn site_that_may_not_order_carries_a_release_there_and_the_report_back() -
     hub.restart().await?;
     hub.sees("app", "Complete: 1 staged").await?;
     tokio::try_join!(hub.place.namespace.delete(), ship.place.namespace.delete()).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn store_that_joins_before_its_restart_fetches_no_push_and_no_release() -> Result<()> {
+    let mut hub = Hub::start(&[]).await?;
+    let log = hub.shell.run("image app:1 500000 2>&1");
+    assert!(!log.contains("protocol error"), "{log}");
+    hub.peat("deliver app app:1 --to=kind=ship").await?;
+    assert!(refusal(hub.peat("deliver twin app:2 --to=kind=ship").await).contains("NotFound"));
+    // With this variable the join does not replace the pod, so the store stays as it is before its restart.
+    let sidecar = json!({ "env": [{ "name": "PEAT_NODE_IMAGE_PLATFORMS", "value": "all" }] });
+    let place =
+        Place::new(json!({ "profile": "Production", "persistence": { "replicas": 1 }, "sidecar": sidecar })).await?;
+    let mut store = Node::prepare(&[]);
+    run_store(&place, 0, &mut store).await?;
+    place.join(&hub.peat("invite dora --type=cluster").await?, &["--timeout=60s"]).await?;
+    // An ordinary file of the lowest priority comes after all that the store wants.
+    let file = hub.files.write("marker", "last");
+    peat_test_kit::run(&mut hub.store.command(&[
+        "file",
+        "put",
+        &file,
+        "marker",
+        "--priority=bulk",
+        "--api",
+        &hub.store.api_url(),
+    ]));
+    let has_marker = async || {
+        let files = peat_test_kit::run(&mut store.command(&["file", "list", "--api", &store.api_url()]));
+        files.lines().any(|line| line.contains("marker") && line.contains("here")).then_some(()).ok_or(files)
+    };
+    wait_for(TIMEOUT, "the marker", has_marker).await?;
+    assert!(content_bytes(&store) < 100_000, "{}", content_bytes(&store));
+
+    hub.place.kubectl(&["label", "peatpeer/dora", "kind=ship"]).await?;
+    hub.sees("twin", "Conflict: delivery app").await?;
+    tokio::try_join!(hub.place.namespace.delete(), place.namespace.delete()).map(drop)
 }

@@ -1,0 +1,48 @@
+//! Releases that share names. A site has one registry, in which a tag names one image.
+
+use peat_crds::delivery::{PeatDeliveryStatus, ReleaseStatus};
+use peat_delivery::CURRENT;
+
+use super::spec::{Delivery, Labels};
+use super::status::Verdict;
+
+impl Delivery {
+    /// Why it must wait for an older delivery. `sites`: the labels of each.
+    pub fn conflict(&self, older: &Self, sites: &[&Labels]) -> Option<Verdict> {
+        let artifact = &self.names[0].repository;
+        let message = || {
+            let advice = "change that delivery instead, withdraw it, or select other sites";
+            format!("delivery {} sets {artifact}:{CURRENT} at the same site: {advice}", older.name)
+        };
+        (*artifact == older.names[0].repository && self.shares_a_site(older, sites)).then(|| ("Conflict", message()))
+    }
+
+    /// Why pods may run another image than the release has.
+    pub fn warning(
+        &self,
+        status: &PeatDeliveryStatus,
+        all: &[(&Self, &PeatDeliveryStatus)],
+        sites: &[&Labels],
+    ) -> Option<String> {
+        let release = status.release.as_ref().filter(|_| !self.is_withdrawn)?;
+        self.names[1..].iter().filter(|name| name.digest.is_none()).find_map(|name| {
+            let prefix = format!("{name}@");
+            let own = release.names.iter().find(|it| it.starts_with(&prefix))?;
+            let differs = |other: &ReleaseStatus| other.names.iter().any(|it| it != own && it.starts_with(&prefix));
+            let has_other = |(other, status): &&(&Self, &PeatDeliveryStatus)| {
+                other.name != self.name
+                    && status.release.as_ref().is_some_and(differs)
+                    && self.shares_a_site(other, sites)
+            };
+            if let Some((other, _)) = all.iter().find(has_other) {
+                return Some(format!("delivery {} has another {name}, and a site serves the later one", other.name));
+            }
+            let advice = "Kubernetes nodes keep the earlier image unless imagePullPolicy is Always";
+            status.rollback_target().is_some_and(differs).then(|| format!("{name} has moved, and {advice}"))
+        })
+    }
+
+    fn shares_a_site(&self, other: &Self, sites: &[&Labels]) -> bool {
+        !self.is_withdrawn && !other.is_withdrawn && sites.iter().any(|site| self.selects(site) && other.selects(site))
+    }
+}
