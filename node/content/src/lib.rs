@@ -11,6 +11,7 @@ mod exchange;
 mod library;
 #[cfg(feature = "sim")]
 pub mod memory;
+mod platforms;
 mod release;
 mod service;
 mod spec;

@@ -12,10 +12,10 @@ mod version;
 
 pub use changes::{ImageError, ImageOptions, NewImage, Plan, Removal, Write};
 pub use lookup::Listed;
-pub(crate) use version::{Need, needs};
 
 use crate::catalog::{Catalog, Claim, Mode, Retention};
 use crate::description::{Description, Record, View, file_key};
+use crate::platforms::Need;
 use collected::Collected;
 use complete::Complete;
 use peat_images::{FOLDER, Repository};

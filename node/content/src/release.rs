@@ -4,7 +4,7 @@
 //! other description that somebody could change.
 
 use crate::description::{Usage, View};
-use crate::library::{Need, needs};
+use crate::platforms::{Need, needs};
 use crate::spec::{Hash, Spec};
 use peat_images::{Repository, is_manifest_type};
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,9 @@
 //! The descriptions that make up one version of a file or an image.
 
 use crate::description::{Record, Usage, View, file_key};
+use crate::platforms::{Need, needs};
 use crate::spec::{Hash, Spec};
-use peat_images::{Entry, Reference, Repository, Version as Name, is_manifest_type, platform};
+use peat_images::{Entry, Reference, Repository, Version as Name, is_manifest_type};
 use peat_store::encryption::documents::DocumentCipher;
 use std::sync::Arc;
 
@@ -110,32 +111,6 @@ impl Known {
 /// A description that lists all its blobs, or a tag of an earlier release followed by the files of its directory.
 #[derive(Debug, Clone)]
 pub(super) struct Version(pub(super) Vec<Arc<Known>>);
-
-/// What a blob of an image is to a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Need {
-    /// A layer for other platforms.
-    None,
-    /// Some clients ask for it: the manifests of other platforms, and attestations.
-    Optional,
-    /// No pull works without it.
-    Required,
-}
-
-/// What each blob of an image is to a node with these platforms. If the image has none of them, the node needs all.
-pub(crate) fn needs<'a>(
-    blobs: impl Iterator<Item = &'a Usage> + Clone + 'a,
-    platforms: &'a [String],
-) -> impl Iterator<Item = Need> + 'a {
-    let is_own =
-        |usage: &Usage| usage.platforms.iter().any(|it| platforms.iter().any(|own| platform::matches(own, it)));
-    let has_own = blobs.clone().any(is_own);
-    blobs.map(move |usage| match !has_own || usage.platforms.is_empty() || is_own(usage) {
-        true if !usage.is_attestation => Need::Required,
-        false if usage.is_layer => Need::None,
-        _ => Need::Optional,
-    })
-}
 
 impl Version {
     pub(super) fn head(&self) -> &Known {
