@@ -211,7 +211,7 @@ pub struct SiteDelivery {
     /// The release that the site serves, as of its last report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving: Option<String>,
-    /// The wave in which it was told to switch, from 1.
+    /// The wave in which the hub ordered it to switch, from 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wave: Option<i32>,
     /// The bytes that it has yet to fetch.

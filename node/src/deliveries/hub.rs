@@ -127,7 +127,7 @@ async fn lock_images(node: &NodeHandle, names: &[String]) -> Result<Vec<Locked>,
     if errors.is_empty() { Ok(images) } else { Err(format!("the hub's registry lacks {}{more}", errors.join(", "))) }
 }
 
-/// Deletes the locks that were `unneeded` at the last call too. A new one is not needed until the operator hears of it.
+/// Deletes the locks that were `unneeded` at the last call too. The operator does not list a new one at once.
 async fn collect(
     node: &NodeHandle,
     needed: &BTreeSet<String>,

@@ -52,7 +52,7 @@ struct Site<'a> {
     states: BTreeMap<String, State>,
     /// By their hashes, once they have arrived.
     locks: BTreeMap<String, (View, Option<Lock>)>,
-    /// The hashes of the locks that it has read, and their priorities, when it last told its content.
+    /// The hashes and priorities of the locks at the last call of `Contents::keep`, and whether each was read.
     kept: Option<Vec<(String, Priority, bool)>>,
     /// The locks that its registry serves. None until it does.
     served: Option<Vec<(String, bool)>>,

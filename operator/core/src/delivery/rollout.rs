@@ -122,7 +122,7 @@ impl Standing<'_> {
         self.site.report?.serving.as_ref()
     }
 
-    /// The wave in which it was told to switch. If its order is lost, its report shows that it was.
+    /// The wave in which the hub ordered it to switch. If that order is lost, its report shows the switch.
     fn wave(&self) -> Option<usize> {
         let (live, wave) =
             self.site.order.map_or_else(|| (self.serving(), 0), |order| (order.live.as_ref(), order.wave));

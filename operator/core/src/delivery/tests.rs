@@ -13,7 +13,7 @@ fn digest(version: u8) -> String {
     hex::encode([version; 32])
 }
 
-/// A hub, and sites that switch as soon as they are told.
+/// A hub, and sites that switch as soon as they have an order.
 struct World {
     spec: Value,
     status: PeatDeliveryStatus,

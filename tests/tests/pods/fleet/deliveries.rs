@@ -79,20 +79,20 @@ async fn run(harbour: &Cluster, ship: &Cluster) -> Result<()> {
     bash.env("HUB_NAMESPACE", namespace.name()).env("SSL_CERT_FILE", folder.path().join("ca.crt"));
     let mut story = Story { bash: Shell::start(bash.args(["-o", "pipefail"])), ship, began: Instant::now() };
     story.run(FUNCTIONS)?;
-    let told = async {
+    let outcome = async {
         story.set_up().await?;
         ship.limit_site_link(256).await?;
         let (link, cluster) =
             (tokio_util::sync::CancellationToken::new(), ClusterId::new("ship")?.up(Flavor::Local).await?);
         let outages = tokio::spawn(link.clone().run_until_cancelled_owned(outages(cluster)));
-        let told = story.deliver().await;
+        let outcome = story.deliver().await;
         link.cancel();
         outages.await?.transpose()?;
-        told.and(story.restart_offline().await)
+        outcome.and(story.restart_offline().await)
     };
-    let told = told.await;
+    let outcome = outcome.await;
     story.run("kill $FORWARD")?;
-    told?;
+    outcome?;
     namespace.delete().await?;
     volumes::remove(harbour, volumes).await
 }

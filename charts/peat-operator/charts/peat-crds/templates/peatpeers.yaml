@@ -336,7 +336,7 @@ spec:
                         if the site is out of contact, and has not failed.
                       type: string
                     wave:
-                      description: The wave in which it was told to switch, from 1.
+                      description: The wave in which the hub ordered it to switch, from 1.
                       format: int32
                       type: integer
                   required:
