@@ -31,8 +31,8 @@ pub(super) struct State {
     pub(super) action: Option<u64>,
     /// Whether the latest order's `CommandRecord` is marked as finished in the state file.
     pub(super) is_command_finished: bool,
-    /// The instance in the runtime's latest list. Used only to detect changes.
-    listed: Option<Instance>,
+    /// The instance in the runtime's latest list. None if the observation has changed since, so that list is outdated.
+    listed: Option<Observed>,
 }
 
 /// A step, and the order that it is executed for.
@@ -85,9 +85,10 @@ impl Workload {
 
     /// Records an observation. Returns whether it differs from the previous one.
     pub(super) fn set_observed(&self, observed: Observed) -> bool {
-        let observation = &mut self.state().observation;
+        let State { observation, listed, .. } = &mut *self.state();
         let before = observation.clone();
         observation.update(observed, now());
+        listed.take_if(|_| observation.latest != before.latest);
         observation.latest != before.latest || observation.outage != before.outage
     }
 
@@ -105,11 +106,35 @@ impl Workload {
         if let Some(instance) = &mut instance {
             instance.record = None;
         }
-        let mut state = self.state();
-        if state.listed != instance {
-            state.listed = instance;
-            drop(state);
+        let listed = Some(instance.map_or(Observed::Absent, Observed::Present));
+        if std::mem::replace(&mut self.state().listed, listed.clone()) != listed {
             self.wake();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt as _;
+    use peat_agent_core::id::WorkloadId;
+    use peat_agent_core::record::{Desired, Intent};
+    use peat_agent_core::spec::Spec;
+
+    #[test]
+    fn a_list_reveals_an_instance_that_came_and_went_since_the_last_one() {
+        let (revision, spec) = ("r1".to_owned(), Spec::Container(Default::default()));
+        let intent = Intent { desired: Desired::Running, revision, generation: 1, spec };
+        let workload = Workload::new(Arc::new(Record::new(WorkloadId::parse("web").unwrap(), intent, now())), None);
+        let is_woken_by_list = || {
+            workload.set_listed(None);
+            workload.woken().now_or_never().is_some()
+        };
+        assert_eq!([is_woken_by_list(), is_woken_by_list()], [true, false]);
+        let (revision, hash, drift, started_at, trial, details, record) = Default::default();
+        let instance =
+            Instance { revision, hash, state: InstanceState::Running, drift, started_at, trial, details, record };
+        workload.set_observed(Observed::Present(instance));
+        assert!(is_woken_by_list());
     }
 }

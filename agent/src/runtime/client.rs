@@ -77,6 +77,7 @@ impl Client {
         let failure = |error: ApiError| error.during(Request::Other, "watch containers");
         let time = |time: Duration| format!("{}.{:09}", time.as_secs(), time.subsec_nanos());
         filters.insert("type".to_owned(), vec!["container".to_owned()]);
+        filters.get_mut("event").into_iter().for_each(podman::add_event_names);
         let options = EventsOptions { since: Some(time(since)), until: until.map(time), filters: Some(filters) };
         let events = self.connect(DEADLINE).map_err(failure)?.events(Some(options));
         Ok(events.map(move |event| event.map_err(|error| failure(error.into()))).boxed())

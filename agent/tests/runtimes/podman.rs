@@ -7,7 +7,9 @@ use peat_test_kit::daemons::Docker;
 #[tokio::test]
 async fn a_container_is_left_alone_rolled_back_repaired_and_deleted() {
     let Some(podman) = Docker::podman().await else { return };
-    let site = Site(Machine::beside(podman, "site", &["--compose-enabled=false", "--trial-time=10s"]).await);
+    // Without regular lists, only Podman's events can cause the repair.
+    let flags = ["--compose-enabled=false", "--trial-time=10s", "--reconcile-enabled=false"];
+    let site = Site(Machine::beside(podman, "site", &flags).await);
     let write = |mark: &str, script: &str| {
         let [starts, project] = ["starts", "project"].map(|name| site.0.path(name).display().to_string());
         let volumes = format!(r#"volumes: ["{starts}:/starts", "{project}:/project:ro"], ports: ["0:80"]"#);

@@ -1,8 +1,17 @@
-//! Reads answers of Podman that have states which Docker's API does not know.
+//! Podman's names for states and events, where they differ from those of Docker's API.
 
 use bollard::errors::Error;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+/// Podman's filter compares with its own names. Docker ignores those.
+pub(super) fn add_event_names(events: &mut Vec<String>) {
+    for (docker, podman) in [("die", "died"), ("destroy", "remove")] {
+        if events.iter().any(|event| event == docker) {
+            events.push(podman.to_owned());
+        }
+    }
+}
 
 /// Reads a list of containers, or an inspected one, that the client has failed to read.
 pub(super) fn reread<T: DeserializeOwned>(error: Error) -> Result<T, Error> {
