@@ -47,10 +47,13 @@ impl Batch {
                 merged = batch;
                 continue;
             }
-            merged.changes.retain(|old| batch.changes.iter().all(|new| new.key != old.key));
             merged.changes.extend(batch.changes);
             merged.token = batch.token;
         }
+        let mut later = std::collections::HashSet::new();
+        merged.changes.reverse();
+        merged.changes.retain(|change| later.insert(change.key.clone()));
+        merged.changes.reverse();
         merged
     }
 }

@@ -29,7 +29,7 @@ pub struct Policy<'a> {
     pub waves: &'a [Size],
     /// The rollout halts if more members have failed, or all.
     pub max_failures: usize,
-    /// Whether to send nothing for now.
+    /// Whether no further member may switch to the release for now.
     pub is_paused: bool,
 }
 
@@ -76,7 +76,7 @@ pub struct Plan {
     pub state: State,
     /// The members that get the release now, each with its wave.
     pub send: Vec<(usize, usize)>,
-    /// The members to take the release back from, because the rollout has halted before they reported on it.
+    /// The members to take the release back from, because the rollout has halted or paused before they reported on it.
     pub recall: Vec<usize>,
     /// Whether the open wave has no member that is online and may pass.
     pub lacks_members: bool,
@@ -87,6 +87,12 @@ pub fn plan(policy: &Policy<'_>, state: State, members: &[Member]) -> Plan {
     let (mut plan, mut members) = (Plan { state, ..Plan::default() }, members.to_vec());
     let last = policy.waves.len();
     let having = |outcome| indexes(&members, |member| member.release.is_some_and(|(_, it)| it == outcome));
+    if policy.is_paused {
+        plan.recall = having(Outcome::Sent);
+    }
+    if state.is_complete && policy.is_paused {
+        return plan;
+    }
     if state.is_complete {
         plan.send = indexes(&members, |member| member.release.is_none()).into_iter().map(|it| (it, last)).collect();
         return plan;

@@ -77,12 +77,15 @@ fn a_failure_in_any_wave_halts_until_the_caller_clears_it() {
 }
 
 #[test]
-fn a_pause_sends_nothing_and_a_complete_release_goes_to_all() {
+fn a_pause_recalls_what_has_not_arrived_and_a_complete_release_goes_to_all() {
     let paused = Policy { is_paused: true, ..POLICY };
     assert_eq!(step(&paused, 0, "0p - -"), "wave 0, send []");
     assert_eq!(step(&paused, 0, "0f - -"), "halted, recall []");
     let complete = State { is_complete: true, ..State::default() };
-    assert_eq!(plan(&paused, complete, &members("0f -z -")).send, [(1, 2), (2, 2)]);
+    for state in [State::default(), complete] {
+        assert_eq!(plan(&paused, state, &members("0p 0sz 0w -")), Plan { state, recall: vec![1], ..Plan::default() });
+    }
+    assert_eq!(plan(&POLICY, complete, &members("0f -z -")).send, [(1, 2), (2, 2)]);
 }
 
 #[test]

@@ -126,7 +126,9 @@ impl<'a> Planner<'a> {
         let members: Vec<_> = candidates.iter().map(member).collect();
         let size = |wave: &Wave| if let Wave::Sized(size) = wave { *size } else { Size::Selected };
         let waves: Vec<_> = self.deployment.waves.iter().map(size).collect();
-        let Deployment { max_failures, is_paused, .. } = *self.deployment;
+        // A new machine gets the last completed revision in any case.
+        let (max_failures, is_paused) =
+            (self.deployment.max_failures, self.deployment.is_paused && !rollout.state.is_complete);
         let step = peat_waves::plan(&Policy { waves: &waves, max_failures, is_paused }, rollout.state, &members);
         let failed = candidates.iter().find(|it| wave_of(it).is_some() && it.standing.0 == Standing::Failed);
         if let Some(failed) = failed.filter(|_| step.state.is_halted && !rollout.state.is_halted) {

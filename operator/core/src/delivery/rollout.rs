@@ -103,7 +103,6 @@ impl Delivery {
         plan.send.iter().for_each(|(index, wave)| waves[*index] = Some(*wave));
         plan.recall.iter().for_each(|index| waves[*index] = None);
         for (standing, wave) in selected.iter().zip(waves) {
-            let wave = wave.filter(|_| !self.is_paused || standing.outcome() != Outcome::Sent);
             step.orders.extend(standing.change(standing.order(wave, status)));
             step.rows.push(standing.row(wave));
         }
