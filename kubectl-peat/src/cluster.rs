@@ -170,19 +170,21 @@ impl Cluster {
         Ok(objects)
     }
 
-    /// Adds the controllers of pods, and the Events about pods that they could not create.
+    /// Adds the controllers of pods, and the Events about pods that they could not create or that lack a volume.
     ///
     /// # Errors
     /// The API server does not answer.
     pub async fn add_controllers(&self, objects: &mut Objects) -> Result<(), Error> {
         let (all, failed_pods) = (ListParams::default(), ListParams::default().fields("reason=FailedCreate"));
-        let (deployments, replica_sets, stateful_sets, daemon_sets, jobs, events) = tokio::try_join!(
+        let failed_mounts = ListParams::default().fields("reason=FailedMount");
+        let (deployments, replica_sets, stateful_sets, daemon_sets, jobs, events, mounts) = tokio::try_join!(
             list(self.listed(), &all),
             list(self.listed(), &all),
             list(self.listed(), &all),
             list(self.listed(), &all),
             list(self.listed(), &all),
             list(self.listed(), &failed_pods),
+            list(self.listed(), &failed_mounts),
         )?;
         let unreadable = &mut objects.unreadable;
         objects.deployments = unreadable.or_note("deployments", deployments);
@@ -191,6 +193,7 @@ impl Cluster {
         objects.daemon_sets = unreadable.or_note("daemon_sets", daemon_sets);
         objects.jobs = unreadable.or_note("jobs", jobs);
         objects.events = unreadable.or_note("events", events);
+        objects.events.extend(unreadable.or_note("events", mounts));
         Ok(())
     }
 

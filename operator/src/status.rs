@@ -18,6 +18,9 @@ use crate::error::{is_conflict, is_not_found};
 /// Field manager of the connection between a hub and a site, in the status of both.
 pub(crate) const CONNECTION_MANAGER: &str = "peat-operator-connection";
 
+/// Field manager of the condition `ReleasesHealthy`.
+pub(crate) const RELEASES_MANAGER: &str = "peat-operator-releases";
+
 /// The conditions of a site's PeatMesh that [`CONNECTION_MANAGER`] owns.
 pub(crate) fn link_conditions(mesh: &PeatMesh) -> impl Iterator<Item = &Condition> {
     [HUB_CONNECTED, HUB_STORES_WRITES].into_iter().filter_map(|kind| mesh.condition(kind))

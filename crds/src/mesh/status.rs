@@ -20,8 +20,8 @@ pub struct PeatMeshStatus {
 
     /// Conditions of the types Accepted, AuthorityReady, InjectionReady, PodsInjected, PodsJoined, Durable and Ready.
     /// ConfigMapsApplied and PodsLinked are there only while they are false. Exposed goes with `spec.expose`, Joined,
-    /// HubConnected and HubStoresWrites with `spec.join`. Reconciling or Stalled is true while the stores differ from the
-    /// spec.
+    /// HubConnected and HubStoresWrites with `spec.join`, and ReleasesHealthy with deliveries to a site. Reconciling or
+    /// Stalled is true while the stores differ from the spec.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,

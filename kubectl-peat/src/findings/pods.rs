@@ -107,6 +107,10 @@ fn joining(objects: &Objects, pod: &Pod, peer: Option<&PeatPeer>, now: Timestamp
         let (problem, hint) = ("it is not scheduled after two minutes", "its Events say why: kubectl describe pod POD");
         return is_overdue(&pod.metadata, now).then(|| Finding::new("PodNotScheduled", object(), problem, hint));
     }
+    if let Some(cause) = failed_mount(objects, pod) {
+        let hint = "create what the message names; the pod then starts by itself";
+        return Some(Finding::new("VolumeNotMounted", object(), format!("it cannot start: {cause}"), hint));
+    }
     if let Some(finding) = network::unreachable_operator(objects, pod) {
         return Some(finding);
     }
@@ -120,6 +124,14 @@ fn joining(objects: &Objects, pod: &Pod, peer: Option<&PeatPeer>, now: Timestamp
     let problem = "its node has not joined the mesh after two minutes";
     let hint = "read its log: kubectl logs POD -c peat-node";
     Some(Finding::new("PeerNotRegistered", object(), problem, hint))
+}
+
+/// The kubelet's message, if the pod waits for a volume. The first attempt often fails by a race.
+fn failed_mount(objects: &Objects, pod: &Pod) -> Option<String> {
+    container_status(pod, sidecar::CONTAINER)?.state.as_ref()?.waiting.as_ref()?;
+    let own = objects.events.iter().filter(|event| event.involved_object.uid == pod.metadata.uid);
+    let failures = own.filter(|event| event.reason.as_deref() == Some("FailedMount") && event.count > Some(2));
+    Some(peat_cli::output::printable(failures.max_by_key(|event| &event.last_timestamp)?.message.as_ref()?))
 }
 
 /// Why a container does not run.

@@ -95,6 +95,11 @@ fn refusal(message: &str) -> Value {
     })
 }
 
+fn failed_mount() -> Value {
+    let pod = json!({"uid": healthy()["pods"][0]["metadata"]["uid"]});
+    json!({"metadata": {}, "reason": "FailedMount", "count": 3, "message": "secret push not found", "involvedObject": pod})
+}
+
 fn zarf() -> Value {
     json!({"metadata": {"name": "zarf"}, "webhooks": [{"name": "agent-pod.zarf.dev"}]})
 }
@@ -203,6 +208,11 @@ fn every_planted_fault_is_found_and_explained() {
         ("SidecarOutdated", "rollout restart", outdated()),
         ("SidecarOutdated", "kubectl peat inject", [outdated(), vec![in_manifest]].concat()),
         ("PodNotScheduled", "not scheduled", vec![not_joined(), ("/pods/0/spec/nodeName", Value::Null)]),
+        (
+            "VolumeNotMounted",
+            "secret push not found",
+            vec![not_joined(), (sidecar, waiting("ContainerCreating")), ("/events/-", failed_mount())],
+        ),
         ("PeerNotRegistered", "two minutes", vec![not_joined()]),
         ("DnsPolicy", "ClusterFirst", vec![not_joined(), ("/pods/0/spec/dnsPolicy", json!("Default"))]),
         ("DnsPolicy", "WithHostNet", vec![not_joined(), ("/pods/0/spec/hostNetwork", json!(true))]),

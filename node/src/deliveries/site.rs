@@ -10,7 +10,7 @@ use peat_content::{Contents, Delivered, Lock, Priority, Progress, View};
 use peat_delivery::link::{Facts, Update};
 use peat_delivery::{CURRENT, Id, Order, Release, Report, Statement as _};
 use peat_federation::Lineage;
-use peat_names::STORE_COLLECTION;
+use peat_names::{STORE_COLLECTION, env::DISK_LIMIT};
 use peat_node_core::ids::{Collection, DELIVERY_COLLECTION};
 use peat_node_service::changes::{CollectionFilter, FeedEvent};
 use peat_node_service::handle::NodeHandle;
@@ -230,7 +230,7 @@ impl Site<'_> {
         }
     }
 
-    /// Not complete while a lock is missing.
+    /// While a lock is missing, it is not complete, and the missing bytes are unknown.
     fn progress<'r>(&self, releases: impl Iterator<Item = &'r Release>) -> Progress {
         let locks: Vec<_> = releases.map(|release| self.locks.get(&release.lock)).collect();
         let blobs = locks.iter().flatten().flat_map(|(view, lock)| {
@@ -239,7 +239,7 @@ impl Site<'_> {
         });
         let progress = self.contents.progress(blobs);
         let has_locks = locks.iter().all(|lock| lock.is_some_and(|(_, lock)| lock.is_some()));
-        Progress { is_complete: progress.is_complete && has_locks, ..progress }
+        if has_locks { progress } else { Progress { is_complete: false, missing: 0, ..progress } }
     }
 
     fn own_store(&self) -> Store {
@@ -252,9 +252,8 @@ impl Site<'_> {
             } else if has_disk_error {
                 store.obstacles.insert(lock, format!("the disk of {pod} has failed: see its log"));
             } else if excess > 0 {
-                store
-                    .obstacles
-                    .insert(lock, format!("{pod} lacks {}: raise spec.persistence.size at the site", size(excess)));
+                let advice = format!("raise spec.persistence.size at the site, and {DISK_LIMIT} if you have set it");
+                store.obstacles.insert(lock, format!("{pod} lacks {}: {advice}", size(excess)));
             }
         }
         store

@@ -14,6 +14,7 @@ use kube::Resource as _;
 use kube::runtime::events::{Event, EventType, Recorder};
 use peat_crds::mesh::status::{AuthorityCertificate, PeatMeshStatus};
 use peat_crds::{PeatMesh, names};
+use peat_operator_core::delivery::report::RELEASES_HEALTHY;
 use peat_operator_core::federation::condition::{EXPOSED, HUB_CONNECTED, HUB_STORES_WRITES, JOINED};
 use peat_operator_core::inject::Limits;
 use peat_operator_core::mesh::status::condition::{DURABLE, RECONCILING, STALLED};
@@ -300,7 +301,13 @@ impl MeshController {
     async fn write_status(&self, object: &PeatMesh, status: PeatMeshStatus) -> Result<(), MeshError> {
         let mut own =
             object.status.clone().map(|status| PeatMeshStatus { hub: None, join: None, not_at_hub: None, ..status });
-        let of_others = [EXPOSED, JOINED, HUB_CONNECTED, HUB_STORES_WRITES];
+        let takes_releases = object.spec.registry.is_some() && object.spec.join.is_some();
+        if !takes_releases && object.status.iter().flat_map(|it| &it.conditions).any(|it| it.type_ == RELEASES_HEALTHY)
+        {
+            let (client, none) = (&self.context.client, PeatMeshStatus::default());
+            apply_status(client, object, &none, crate::status::RELEASES_MANAGER).await.map_err(MeshError::Status)?;
+        }
+        let of_others = [EXPOSED, JOINED, HUB_CONNECTED, HUB_STORES_WRITES, RELEASES_HEALTHY];
         own.iter_mut().for_each(|own| own.conditions.retain(|c| !of_others.contains(&&*c.type_)));
         if own.as_ref() == Some(&status) {
             return Ok(());

@@ -1,12 +1,15 @@
 //! A site: adds what Flux or Argo CD says to the facts of its stores, and signs that as a report.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use kube::Client;
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams};
+use peat_crds::mesh::PeatMeshStatus;
 use peat_delivery::link::{Facts, Tasks};
 use peat_delivery::{Id, Phase, Report, Statement as _, open};
+use peat_operator_core::conditions;
 use peat_operator_core::delivery::appliers::{KINDS, Kind, Object};
 use peat_operator_core::delivery::report;
 use serde_json::{Value, json};
@@ -14,6 +17,8 @@ use tokio::time::Instant;
 
 use super::Context;
 use crate::error::{api_message, is_forbidden, is_not_found};
+use crate::records::MeshState;
+use crate::status::{RELEASES_MANAGER, apply_status, now};
 
 /// How often the objects are listed while no release is being applied. They are not watched, because their CRDs may
 /// come and go.
@@ -23,6 +28,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Site {
     /// The objects of Flux and Argo CD, or why the operator may not read them.
     objects: Option<(Instant, Result<Vec<Object>, String>)>,
+    /// The latest, by delivery.
+    reports: BTreeMap<String, Report>,
 }
 
 impl Site {
@@ -69,12 +76,28 @@ impl Site {
                     );
                 }
             }
+            self.reports.extend(new.clone().or_else(|| old.clone()).map(|report| (report.delivery.clone(), report)));
             // The hub stops trusting an earlier key.
             let new = new.or_else(|| old.filter(|_| signer != Some(keys.newest())));
             tasks.writes.extend(new.map(|report| (report.id().to_string(), authority.sign_statement(&report))));
         }
         self.objects.take_if(|_| has_woken);
+        self.write_condition(context).await;
         tasks
+    }
+
+    async fn write_condition(&self, Context { client, caches, mesh, .. }: Context<'_>) {
+        let record = caches.mesh(&mesh.uid.0);
+        let Some(MeshState::Valid(object, _)) = record.as_ref().map(|record| &record.state) else { return };
+        let old = object.status.as_ref().map_or(&[][..], |status| &status.conditions);
+        let conditions = conditions::merge(old, vec![report::condition(self.reports.values())], None, &now());
+        if conditions.iter().all(|new| old.contains(new)) {
+            return;
+        }
+        let status = PeatMeshStatus { conditions, ..PeatMeshStatus::default() };
+        if let Err(error) = apply_status(client, object.as_ref(), &status, RELEASES_MANAGER).await {
+            tracing::warn!(error = api_message(&error), "cannot write the condition ReleasesHealthy");
+        }
     }
 }
 

@@ -6,6 +6,10 @@ use peat_delivery::{Name, Phase, Report};
 use serde_json::Value;
 
 use super::appliers::{self, Object, Outcome};
+use crate::conditions::NewCondition;
+
+/// The condition of a site's PeatMesh that sums up its reports.
+pub const RELEASES_HEALTHY: &str = "ReleasesHealthy";
 
 /// Longest message in bytes.
 const MAX_MESSAGE: usize = 500;
@@ -69,6 +73,15 @@ pub fn next<'a>(
         at,
     };
     (old.is_none_or(|old| is_news(&new, old)).then_some(new), wake)
+}
+
+/// Names the first delivery that waits for a person at the site.
+pub fn condition<'a>(mut reports: impl Iterator<Item = &'a Report>) -> NewCondition {
+    let Some(report) = reports.find(|report| matches!(report.phase, Phase::NoSpace | Phase::Failed)) else {
+        return NewCondition::met(RELEASES_HEALTHY, "NoFault", "no delivery has failed or lacks space");
+    };
+    let reason = if report.phase == Phase::Failed { "Failed" } else { "NoSpace" };
+    NewCondition::unmet(RELEASES_HEALTHY, reason, format!("delivery {}: {}", report.delivery, report.message))
 }
 
 const fn is_final(phase: Phase) -> bool {

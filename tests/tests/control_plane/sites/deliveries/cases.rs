@@ -132,6 +132,8 @@ async fn sites_fetch_only_what_they_need_and_keep_only_the_last_releases() -> Re
     let table = hub.sees("tool", "peat-store-coast-0 lacks ").await?;
     assert!(table.contains("NoSpace 9.0 MB 1-") && !table.contains("Complete"), "{table}");
     assert_eq!(hub.pull(&small, "charts/web:1.0.0"), [hub.digest("charts/web:1.0.0")]);
+    let check = refusal(small.place.peat(&["check"]).await);
+    assert!(check.contains("ReleasesHealthy is False (NoSpace): delivery tool"), "{check}");
     hub.place.kubectl(&["label", "peatpeers", "small", "kind-"]).await?;
     hub.sees("tool", "Complete: 2 staged").await?;
 
