@@ -347,7 +347,7 @@ impl Replica {
 
     /// How to write the text of a document whose history is lost.
     fn recovered(&mut self, key: &Key, batch: &PendingRows<'_>) -> Result<Encoding<'static>, ReplicaError> {
-        Ok(Encoding { rules: self.rules(key, batch)?, increments: None, is_recovered: true })
+        Ok(Encoding { rules: self.rules(key, batch)?, is_recovered: true, ..Encoding::default() })
     }
 
     /// The timestamp for a write on top of `floor`. Neighbours would reject one that is too high, so it is an error

@@ -23,7 +23,7 @@ use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash, ChangeMetadata};
 pub(super) use list_log::{ListLog, digest};
 use snapshot::Snapshot;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 pub(super) use summary::Summary;
 
@@ -134,6 +134,11 @@ pub(crate) fn compact(
         let compacted = FullDoc::from_automerge(compacted.with_actor(doc.doc.get_actor().clone())).reloaded()?;
         Ok((compacted.changes() < doc.changes()).then_some((compacted, generation)))
     })
+}
+
+/// When each leaf of `doc` was last written. This reads the whole history.
+pub(crate) fn write_times(doc: &FullDoc, generation: Generation) -> BTreeMap<String, Timestamp> {
+    Summary::of(&doc.doc, generation).written
 }
 
 /// What a lower generation has in addition to a higher one.

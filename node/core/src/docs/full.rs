@@ -17,9 +17,9 @@ mod recent_changes;
 mod validator;
 
 use super::Document;
-use super::chunk;
 use super::path::ShapeError;
 use super::rules::{Rule, RuleError};
+use super::{author, chunk};
 use crate::timestamp::Timestamp;
 pub use apply::Applied;
 use automerge::transaction::CommitOptions;
@@ -29,13 +29,14 @@ pub use conflicts::Conflict;
 pub(super) use correct::Corrections;
 use edit::{ListEdit, replace_leaf};
 pub(super) use edit::{is_numeric, object_type, rewrite_leaf, scalar, write_leaf};
-pub(crate) use encode::Encoding;
 use encode::to_document;
+pub(crate) use encode::{Encoding, Sets};
 pub(super) use leaves::to_json_scalar;
 use leaves::{Leaf, Leaves};
 pub(super) use list_diff::common_elements;
 use received::Refusal;
 use recent_changes::RecentChanges;
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -202,11 +203,16 @@ impl FullDoc {
         encoding: &Encoding<'_>,
     ) -> Result<Option<Vec<u8>>, FullError> {
         let (heads, current) = (self.heads(), self.leaves());
-        let wanted = encode::leaves(wanted, &current, encoding, self.doc.get_actor())?;
+        let (wanted, reset) = encode::leaves(wanted, &current, encoding, self.doc.get_actor())?;
+        let together = BTreeSet::from_iter(&reset.together);
+        let offsets = BTreeSet::from_iter(reset.offsets.iter().map(|(offset, _)| offset));
         let stays = |key: &String, leaf: &Leaf| leaf.shown() == wanted.get(key).map(AsRef::as_ref);
         self.may_have_conflicts = current.iter().any(|(key, leaf)| leaf.contested && stays(key, leaf));
         let removed = current.iter().filter(|(key, leaf)| leaf.value.is_some() && !wanted.contains_key(*key));
-        let differing = wanted.iter().filter(|(key, value)| current.get(*key).and_then(Leaf::shown) != Some(&***value));
+        let differs = |key: &String, value: &Value| current.get(key).and_then(Leaf::shown) != Some(value);
+        let differing = wanted
+            .iter()
+            .filter(|(key, value)| together.contains(key) || differs(key, value) && !offsets.contains(key));
         let writes = removed.map(|(key, _)| (key, None)).chain(differing.map(|(key, value)| (key, Some(&**value))));
         let commit = catch_panic(|| {
             let list = |key, wanted| ListEdit::of(&self.doc, key, current.get(key), wanted);
@@ -220,6 +226,7 @@ impl FullDoc {
                 };
                 let written = match list.filter(is_edited) {
                     Some(list) => list.write(&mut edit),
+                    None if together.contains(key) => rewrite_leaf(&mut edit, key, wanted),
                     None => replace_leaf(&mut edit, key, current.get(key), wanted),
                 };
                 // Dropping the transaction on an error rolls it back.
@@ -227,7 +234,24 @@ impl FullDoc {
             }
             Ok(edit.commit_with(commit_options(timestamp)).0)
         })?;
-        self.record(heads, commit)
+        let Some(mut changes) = self.record(heads, commit)? else { return Ok(None) };
+        let times = self.write_times(reset.offsets.iter().map(|(_, share)| share), encoding);
+        let values = reset.offsets.iter().map(|(key, _)| (key.clone(), wanted.get(key).map(|it| Value::clone(it))));
+        changes.extend(self.write_dated(values.zip(times).map(|((key, value), time)| (key, (time, value))).collect())?);
+        Ok(Some(changes))
+    }
+
+    /// When each of these leaves was last written. A snapshot is later than the writes that it stands for.
+    fn write_times<'a>(&self, keys: impl Iterator<Item = &'a String>, encoding: &Encoding<'_>) -> Vec<Timestamp> {
+        let mut all = None;
+        let time = |key: &String| {
+            let write = leaves::writes(&self.doc, key, &self.heads()).pop()?;
+            let Some(read) = encoding.write_times.filter(|_| author::of(&write.actor).is_none()) else {
+                return Some(write.timestamp);
+            };
+            all.get_or_insert_with(|| read(self)).get(key).copied()
+        };
+        keys.map(time).map(Option::unwrap_or_default).collect()
     }
 
     /// Counts and encodes the change that was just committed on top of `heads`, if there is one.

@@ -51,9 +51,12 @@ pub(crate) fn within_generation(
         // Timestamps cost a pass through the history. Most merges need none.
         let base = if base.is_empty() { Values::new() } else { values(Some(&base)) };
         disputes.retain(|(path, dispute)| {
+            let lists = sides.each_ref().map(|side| list_at(side, path));
             let is_merged = *dispute == Dispute::Lists
                 && is_same_list(path)
-                && lists::is_plausible(list_at(&merged, path), sides.each_ref().map(|side| list_at(side, path)));
+                && lists::is_plausible(list_at(&merged, path), lists)
+                && !(rules.at(path) == Some(Rule::Set)
+                    && lists::has_returned(list_at(&merged, path), list_at(&base, path), lists));
             !is_merged && !disputes::is_one_sided(path, &base, [&sides[0], &sides[1]], &merged)
         });
         if disputes.is_empty() && !meets_default {

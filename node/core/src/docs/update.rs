@@ -64,8 +64,25 @@ impl Update {
         &self.increments
     }
 
+    /// What `document` must become first, in a change of its own, if the update needs two.
+    ///
+    /// A list that is created with its numbers is one value, like a position, and one that grows from empty merges. And
+    /// an element that a set has already is removed and added again, so that it outlasts an earlier, concurrent removal.
+    pub(crate) fn first_step(&self, document: &Document, rules: &Rules) -> Result<Option<Document>, RuleError> {
+        let mut sets = self.appends.iter().filter(|(path, _)| rules.at(path) == Some(Rule::Set)).peekable();
+        let mut is_needed = self.begins_numbers(document);
+        if !is_needed && sets.peek().is_none() {
+            return Ok(None);
+        }
+        let mut root = self.prepare(document.clone(), rules)?.into_map();
+        for (path, element) in sets {
+            is_needed |= list(&mut root, path)?.extract_if(.., |other| other == element).count() > 0;
+        }
+        Ok(is_needed.then(|| Document::from_map(root)))
+    }
+
     /// Whether it creates a list with numbers in `document`.
-    pub(crate) fn begins_numbers(&self, document: &Document) -> bool {
+    fn begins_numbers(&self, document: &Document) -> bool {
         let is_missing = |path: &str| {
             let mut names = path::parents(path).chain([path]).map(path::last_name);
             let first = names.next().and_then(|name| document.as_map().get(&name));
@@ -87,7 +104,7 @@ impl Update {
     }
 
     /// The same without the appended elements. Missing lists are created.
-    pub(crate) fn prepare(&self, mut document: Document, rules: &Rules) -> Result<Document, RuleError> {
+    fn prepare(&self, mut document: Document, rules: &Rules) -> Result<Document, RuleError> {
         document.merge(&self.patch);
         let mut root = document.into_map();
         let wrong_type = |path: &String, wanted| RuleError::Type { path: path.clone(), wanted };

@@ -5,14 +5,14 @@ use super::loaded::{Full, Latest, Loaded};
 use super::save::FullRow;
 use super::{Changed, MAX_CONTENT, Replica, ReplicaError, check_size};
 use crate::batch::PendingRows;
-use crate::docs::full::{Encoding, FullError};
+use crate::docs::full::{Encoding, FullDoc, FullError, Sets};
 use crate::docs::generation::Generation;
-use crate::docs::initial_change;
 use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{Revision, RowView};
 use crate::docs::rules::RuleError;
 use crate::docs::update::Update;
 use crate::docs::{Document, Kind};
+use crate::docs::{compaction, initial_change};
 use crate::event::{Condition, Edit, WriteOptions};
 use crate::ids::Key;
 use crate::policy::Deletion;
@@ -80,9 +80,7 @@ impl Replica {
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
         let before = self.document_to_patch(key, batch)?;
-        // A list that is created with its numbers is one value, like a position. One that grows from empty merges.
-        let prepared = update.begins_numbers(&before).then(|| update.prepare(before.clone(), &plain.rules));
-        let prepared = prepared.transpose().map_err(FullError::Rule)?;
+        let prepared = update.first_step(&before, &plain.rules).map_err(FullError::Rule)?;
         let document = update.apply(before, &plain.rules).map_err(FullError::Rule)?;
         check_limit(&document, limit)?;
         let (patch, encoding) =
@@ -227,7 +225,10 @@ impl Replica {
         let since = Since::Heads(full.doc.heads());
         let stamp = self.next_timestamp(floor)?;
         let mut added = clear_deleted(&mut full)?;
-        let written = full.doc.put_as(document, stamp, &encoding)?;
+        let (generation, sets) = (full.lifecycle.generation, patch.map_or(Sets::IfUnchanged, Sets::IfNamedBy));
+        let write_times = move |doc: &FullDoc| compaction::write_times(doc, generation);
+        let own = Encoding { sets, write_times: Some(&write_times), ..encoding.clone() };
+        let written = full.doc.put_as(document, stamp, &own)?;
         let settled = full.doc.settle(|path| patch.is_none_or(|patch| patch.names(path)), &encoding.rules)?;
         let is_same = written.is_none() && full.lifecycle.is_live();
         if is_same && full.lifecycle.ttl == ttl && !self.needs_renewal(key, floor, ttl, batch) {

@@ -114,6 +114,47 @@ fn increments_add_to_each_other_and_to_a_concurrent_put() {
     assert_merge(&stock(10), [removal(), take(1)], &stock(9));
 }
 
+/// Checks what two nodes read after these edits apart. The counter at 10 was put, or is the sum of increments.
+#[track_caller]
+fn assert_count(edits: &[(usize, Edit)], wanted: i64) {
+    for (absence, put) in ABSENCES.into_iter().flat_map(|absence| [(absence, 10), (absence, 2)]) {
+        let mut mesh = mesh(2, &json!({ "stock": { "rope": put } }));
+        (0..2).filter(|_| put < 10).for_each(|node| edit(&mut mesh, node, increment("/stock/rope", 4)));
+        mesh.converge();
+        for (step, (node, change)) in edits.iter().enumerate() {
+            // The last node writes after its compactions, and the other one before.
+            mesh.keep_busy(*node, if step + 1 == edits.len() { absence[*node] } else { 0 });
+            edit(&mut mesh, *node, change.clone());
+        }
+        edits.last().into_iter().for_each(|(last, _)| mesh.keep_busy(1 - last, absence[1 - last]));
+        assert_eq!(mesh.converge()["stock"]["rope"], wanted, "from {put}, after {absence:?} compactions");
+    }
+}
+
+#[test]
+fn increments_that_their_node_has_overwritten_do_not_count() {
+    let (add, set) = (|by| increment("/stock/rope", by), |rope: i64| patch(&json!({ "stock": { "rope": rope } })));
+    let put = |json: &str| Edit::Put(Document::parse(json).unwrap());
+    assert_count(&[(0, add(-3)), (0, set(7)), (1, set(7))], 7);
+    assert_count(&[(1, set(7)), (0, add(-3)), (0, set(7))], 7);
+    assert_count(&[(0, add(-3)), (0, put(r#"{"stock":{"rope":7}}"#)), (1, set(7))], 7);
+    assert_count(&[(0, add(5)), (1, add(2)), (0, set(0)), (1, set(0))], 0);
+    assert_count(&[(0, add(5)), (0, set(3)), (0, add(1)), (1, set(20))], 21);
+    let (one, other) = (put(r#"{"a":1,"stock":{"rope":15}}"#), put(r#"{"b":1,"stock":{"rope":12}}"#));
+    assert_count(&[(0, add(5)), (1, add(2)), (0, one), (1, other)], 17);
+}
+
+#[test]
+fn later_of_removing_and_adding_again_decides_in_a_set() {
+    for ids in [json!(["w", "x", "y"]), json!([1, 2, 3])] {
+        let (base, element) = (json!({ "ids": ids }), &ids[1]);
+        let without = json!({ "ids": [ids[0], ids[2]] });
+        assert_merge(&base, [patch(&without), append("/ids", element.clone())], &base);
+        assert_merge(&base, [append("/ids", element.clone()), patch(&without)], &without);
+        assert_merge(&base, [0, 1].map(|_| append("/ids", element.clone())), &base);
+    }
+}
+
 #[test]
 fn default_adds_only_its_increments_and_is_no_conflict() {
     let mut mesh = mesh(1, &json!({ "dose": { "amount": 500 }, "stock": { "rope": 40 }, "unit": "t" }));

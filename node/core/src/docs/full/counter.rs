@@ -1,7 +1,12 @@
 //! Counters: integers that are the sum of their own leaf and of *shares*, leaves inside it with reserved names.
 //!
 //! Each process adds only to a share of its own, so the latest write of a share has all its increments. Shares then
-//! outlast compaction, absence and restored backups like any leaf. A put sets a counter by its own leaf, the *base*.
+//! outlast compaction, absence and restored backups like any leaf.
+//!
+//! A write sets a counter by its own leaf, the *base*: to the wanted value less the shares that it has seen. If a
+//! concurrent write wins, those shares must still not count. So each gets an *offset* that cancels it, and one
+//! *balance* cancels all offsets again. Base and balance win or lose together, and of two offsets the one of the later
+//! state of its share wins. Both are shares to a reader, so every release reads the same sum.
 
 use super::leaves::Leaves;
 use crate::docs::path::{self, SHARE};
@@ -16,12 +21,25 @@ const RECOVERED: &str = "recovered";
 /// Begins the names of shares that were added to a recovered count, and are no part of it.
 const LATER: &str = "+";
 
+/// Begins the name of the offset of a share, and names the balance.
+const OFFSET: &str = "-";
+const BALANCE: &str = "=";
+
 /// The live leaves of a counter.
 #[derive(Debug, Default)]
 pub(super) struct Counter {
     pub(super) base: Option<i64>,
     /// By the name that follows [`SHARE`].
     shares: BTreeMap<String, i64>,
+}
+
+/// The leaves with which a write sets counters.
+#[derive(Debug, Default)]
+pub(super) struct Reset {
+    /// They are written even if their values stay.
+    pub(super) together: Vec<String>,
+    /// Each is written with the timestamp of its share, which follows it here.
+    pub(super) offsets: Vec<(String, String)>,
 }
 
 /// The counters that have shares, by path.
@@ -60,18 +78,42 @@ impl Counter {
         share.checked_add(by).map(|sum| *share = sum)
     }
 
-    /// Changes the base so that readers see `total`; none if that overflows.
-    pub(super) fn set(&mut self, total: i64) -> Option<()> {
-        if self.total() != total {
-            self.base = Some(i64::try_from(i128::from(total) - self.increments()).ok()?);
+    /// Whether a write has yet to overwrite some of its increments.
+    pub(super) fn has_increments(&self) -> bool {
+        self.counted().any(|(name, count)| self.offset(name).checked_add(count) != Some(0))
+    }
+
+    /// Overwrites all its increments, so that readers see `total`. None if that overflows.
+    pub(super) fn set(&mut self, path: &str, total: i64) -> Option<Reset> {
+        let key = |name: &str| format!("{path}/{SHARE}{name}");
+        let mut reset = Reset { together: vec![path.to_owned(), key(BALANCE)], offsets: Vec::new() };
+        let changed = self.counted().filter(|(name, count)| self.offset(name).checked_add(*count) != Some(0));
+        for (name, count) in Vec::from_iter(changed.map(|(name, count)| (name.to_owned(), count))) {
+            let offset = format!("{OFFSET}{name}");
+            reset.offsets.push((key(&offset), key(&name)));
+            self.shares.insert(offset, count.checked_neg()?);
         }
-        Some(())
+        let offsets = self.shares.iter().filter(|(name, _)| name.starts_with(OFFSET));
+        let balance = -offsets.map(|(_, count)| i128::from(*count)).sum::<i128>();
+        self.shares.insert(BALANCE.to_owned(), balance.try_into().ok()?);
+        self.base = Some(i64::try_from(i128::from(total) - self.increments()).ok()?);
+        Some(reset)
     }
 
     /// The leaves of the counter at `path`.
     pub(super) fn leaves(&self, path: &str) -> impl Iterator<Item = (String, Value)> {
         let shares = self.shares.iter().map(move |(name, count)| (format!("{path}/{SHARE}{name}"), (*count).into()));
         self.base.map(|base| (path.to_owned(), base.into())).into_iter().chain(shares)
+    }
+
+    /// The shares to which processes add.
+    fn counted(&self) -> impl Iterator<Item = (&str, i64)> {
+        let all = self.shares.iter().map(|(name, count)| (name.as_str(), *count));
+        all.filter(|(name, _)| ![RECOVERED, BALANCE].contains(name) && !name.starts_with(OFFSET))
+    }
+
+    fn offset(&self, name: &str) -> i64 {
+        self.shares.get(&format!("{OFFSET}{name}")).copied().unwrap_or_default()
     }
 
     fn increments(&self) -> i128 {

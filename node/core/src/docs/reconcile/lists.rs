@@ -48,6 +48,12 @@ pub(super) fn is_plausible(merged: &[Value], sides: [&[Value]; 2]) -> bool {
     })
 }
 
+/// Whether `merged` has a value that one side has removed from `base`: the other side has added it again.
+pub(super) fn has_returned(merged: &[Value], base: &[Value], sides: [&[Value]; 2]) -> bool {
+    let [base, one, other] = [base, sides[0], sides[1]].map(Counts::of);
+    merged.iter().any(|value| base.get(value) > 0 && one.get(value).min(other.get(value)) == 0)
+}
+
 /// The places of the elements that the lists of `values`, those of `history` at `heads`, have more often than at any
 /// one head. A peer's branches can arrive without the correction of their merge, so nobody may have written these.
 pub(super) fn doubles(history: &Automerge, heads: &[ChangeHash], values: &Values) -> Vec<(String, Vec<usize>)> {
@@ -84,7 +90,11 @@ pub(super) fn merge<'a>(mut sides: [Side<'a>; 2], present: Option<&'a [Value]>, 
     let applied = Counts::of(present.unwrap_or_default());
     let wanted = |value: &Value| {
         let most = if is_set { 1 } else { counts[0].get(value).max(counts[1].get(value)) };
-        kept[0].get(value).max(kept[1].get(value)).max(applied.get(value)).min(most)
+        let kept = kept[0].get(value).max(kept[1].get(value));
+        // In a set, a recorded removal also beats an earlier addition that it has not seen.
+        let is_removed =
+            |side: usize| counts[side].get(value) == 0 && sides[side].log.removed.contains_key(&digest(value));
+        if is_set && kept == 0 && (0..2).any(is_removed) { 0 } else { kept.max(applied.get(value)).min(most) }
     };
     let mut list = without_surplus(present.unwrap_or(sides[0].items), sides, wanted);
     let added: HashMap<&Value, Timestamp> = sides.into_iter().flat_map(dated).collect();
