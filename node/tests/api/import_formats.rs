@@ -39,6 +39,20 @@ async fn expect(api: &Api, bytes: impl AsRef<[u8]>, flags: &[&str], documents: &
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn table_that_was_typed_by_hand_gives_the_documents_of_a_clean_one() {
+    let api = Api::start(&[]).await;
+    let documents =
+        json!({"a1": {"id": "a1", "name": "Rope, red", "count": 3}, "a2": {"id": "a2", "name": " Lamp", "count": 14}});
+    for table in [
+        "id, name, count\na1, \"Rope, red\", 3\na2, \" Lamp\", 14\n",
+        " id ;\tname      ; count\n\n a1 ;\tRope, red ;     3 \n a2\u{a0};\t\" Lamp\"\t;    14\n",
+        "| id | name      | count |\n|----|:----------|------:|\n| a1 | Rope, red |     3 |\n| a2 | \" Lamp\"   |    14 |\n",
+    ] {
+        expect(&api, table, &[], &documents, "").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_way_to_save_a_sheet_gives_the_same_documents() {
     let api = Api::start(&[]).await;
     let csv = "ID,name,price\r\n007,\"Fähre \"\"A\"\"\nnorth\",12.50\r\n8,Tau €,\r\n";

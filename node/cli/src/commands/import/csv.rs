@@ -60,15 +60,18 @@ pub(super) fn next_row(bytes: &mut Bytes<'_>, delimiter: u8) -> io::Result<Optio
     Ok(None)
 }
 
-/// Reads up to the next delimiter or line end. `budget`: the bytes that the row may still have.
+/// Reads up to the next delimiter or line end. People align their tables, so only quotes keep blanks around a text.
+///
+/// `budget`: the bytes that the row may still have.
 fn cell(bytes: &mut Bytes<'_>, delimiter: u8, budget: &mut usize) -> io::Result<String> {
     let (line, mut text) = (bytes.line, Vec::new());
     let is_end = |byte: Option<u8>| byte.is_none_or(|byte| [delimiter, b'\r', b'\n'].contains(&byte));
+    skip_blanks(bytes, delimiter)?;
     let is_quoted = bytes.take(b'"')?;
     while *budget > 0 && (is_quoted || !is_end(bytes.peek()?)) {
         match bytes.next()? {
             Some(b'"') if is_quoted && !bytes.take(b'"')? => {
-                while bytes.take(b' ')? {}
+                skip_blanks(bytes, delimiter)?;
                 if is_end(bytes.peek()?) {
                     break;
                 }
@@ -87,5 +90,13 @@ fn cell(bytes: &mut Bytes<'_>, delimiter: u8, budget: &mut usize) -> io::Result<
         )));
     }
     // The whole input is checked.
-    Ok(String::from_utf8_lossy(&text).into_owned())
+    let text = String::from_utf8_lossy(&text);
+    Ok(if is_quoted { &text } else { peat_files::text::trim(&text) }.to_owned())
+}
+
+fn skip_blanks(bytes: &mut Bytes<'_>, delimiter: u8) -> io::Result<()> {
+    while bytes.peek()?.is_some_and(|byte| byte != delimiter && [b' ', b'\t'].contains(&byte)) {
+        bytes.next()?;
+    }
+    Ok(())
 }

@@ -102,7 +102,12 @@ impl Table {
         while let Some(Row { line, cells }) = csv::next_row(&mut bytes, self.delimiter)? {
             // Files that were joined repeat their header.
             let is_header = names.len() > 1 && cells.iter().map(|cell| peat_files::text::trim(cell)).eq(names);
-            if line <= self.header.line || is_header {
+            // Markdown and database shells draw a line under it.
+            let is_drawn = |cell: &String| cell.chars().all(|mark| "-=:+".contains(mark));
+            let is_rule = line == self.header.line + 1
+                && cells.iter().all(is_drawn)
+                && cells.concat().len() >= 3 * cells.iter().filter(|cell| !cell.is_empty()).count();
+            if line <= self.header.line || is_header || is_rule {
                 continue;
             }
             let is_long = cells.iter().skip(names.len()).any(|cell| !cell.trim().is_empty());
