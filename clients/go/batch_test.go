@@ -7,9 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"connectrpc.com/connect"
-
 	peat "peat.mesh/clients/go"
+	sidecarv1 "peat.mesh/clients/go/gen/peat/sidecar/v1"
 )
 
 func TestBatchesHaveAnySize(t *testing.T) {
@@ -27,8 +26,10 @@ func TestBatchesHaveAnySize(t *testing.T) {
 	equal(t, ids(documents[:2504]), wanted)
 	equal(t, []any{documents[2503].Version, documents[2504] == nil}, []any{versions[2503], true})
 	equal(t, len(get(collect(client.Find(ctx, "t", peat.Selection{Limit: 1001})))), 1001)
-	_, err := first(client.Find(ctx, "t", peat.Selection{Prefix: "1", OrderBy: "n"}))
-	equal(t, codeOf(err), connect.CodeOutOfRange)
+	must(t, client.SetIndexes(ctx, "t", []peat.Field{"n"}, []peat.Field{"at.lat", "n"}))
+	config := get(client.Sidecar.GetCollectionConfig(ctx, &sidecarv1.GetCollectionConfigRequest{Collection: "t"})).Config
+	equal(t, config.Indexes[1].Paths, []string{"/at/lat", "/n"})
+	equal(t, ids(get(collect(client.Find(ctx, "t", peat.Selection{OrderBy: "n"})))), wanted)
 }
 
 func TestInTakesASliceAsItsElements(t *testing.T) {

@@ -101,7 +101,7 @@ func query(clause any) *peat.Query {
 		return map[any]*peat.Query{"and": peat.And(clauses...), "or": peat.Or(clauses...), "not": peat.Not(clauses[0])}[parts[0]]
 	}
 	field := peat.Field(name)
-	if compare := map[any]func(any) *peat.Query{"eq": field.Eq, "lt": field.Lt, "le": field.Le, "gt": field.Gt, "ge": field.Ge}[parts[0]]; compare != nil {
+	if compare := map[any]func(any) *peat.Query{"eq": field.Eq, "lt": field.Lt, "le": field.Le, "gt": field.Gt, "ge": field.Ge, "contains": field.Contains}[parts[0]]; compare != nil {
 		return compare(native(parts[2]))
 	}
 	return map[any]*peat.Query{"in": field.In(parts[2:]...), "exists": field.Exists()}[parts[0]]

@@ -63,6 +63,35 @@ func (c *Client) SetMergeRules(ctx context.Context, collection string, rules map
 	return err
 }
 
+// SetIndexes replaces the indexes of a collection on every node, and keeps its other settings. An index has up to four
+// fields: first those that queries compare with Eq, In or Contains, and last the one that they sort by or give a range
+// of. Call WaitFirstSync first, as for SetMergeRules.
+func (c *Client) SetIndexes(ctx context.Context, collection string, indexes ...[]Field) error {
+	config, err := c.policy(ctx, collection)
+	if err != nil {
+		return err
+	}
+	present := config.Indexes
+	config.Indexes = nil
+	for _, fields := range indexes {
+		index := &sidecarv1.Index{}
+		for _, field := range fields {
+			index.Paths = append(index.Paths, field.pointer())
+		}
+		config.Indexes = append(config.Indexes, index)
+	}
+	if slices.EqualFunc(present, config.Indexes, func(a, b *sidecarv1.Index) bool { return slices.Equal(a.Paths, b.Paths) }) {
+		return nil
+	}
+	if _, err := c.Sidecar.SetCollectionConfig(ctx, &sidecarv1.SetCollectionConfigRequest{Config: config}); err != nil {
+		return err
+	}
+	if config, err = c.policy(ctx, collection); err == nil && len(indexes) > 0 && len(config.Indexes) == 0 {
+		return &Error{Code: connect.CodeUnimplemented, Message: "the node runs an earlier release, which has no indexes"}
+	}
+	return err
+}
+
 // policy returns the one that was set, or the one that the collection has by its name.
 func (c *Client) policy(ctx context.Context, collection string) (*sidecarv1.CollectionConfig, error) {
 	response, err := c.Sidecar.GetCollectionConfig(ctx, &sidecarv1.GetCollectionConfigRequest{Collection: collection})

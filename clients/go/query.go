@@ -22,7 +22,7 @@ import (
 type Query = sidecarv1.SubscriptionQuery
 
 // Field names a field of documents: state, position.lat, crew.0, or by a JSON Pointer if a name has a dot:
-// /hosts/a.example. Lt, Le, Gt and Ge compare two numbers or two strings, and match nothing else.
+// /hosts/a.example. Lt, Le, Gt and Ge compare two numbers, strings or times, and match nothing else.
 type Field string
 
 func (f Field) pointer() string {
@@ -86,6 +86,12 @@ func (f Field) In(values ...any) *Query {
 	return &Query{Q: &sidecarv1.SubscriptionQuery_In{In: in}}
 }
 
+// Contains matches if the field is a list or a set with this element.
+func (f Field) Contains(element any) *Query {
+	contains := &sidecarv1.QueryContains{Path: f.pointer(), Value: operand(element)}
+	return &Query{Q: &sidecarv1.SubscriptionQuery_Contains{Contains: contains}}
+}
+
 // Exists matches if the field has any value, null too.
 func (f Field) Exists() *Query {
 	return &Query{Q: &sidecarv1.SubscriptionQuery_Exists{Exists: &sidecarv1.QueryExists{Path: f.pointer()}}}
@@ -109,7 +115,7 @@ type Selection struct {
 	// Prefix selects the documents whose id begins with it. The node reads no other documents.
 	Prefix string
 	Query  *Query
-	// OrderBy limits the result of Find to 1,000 documents.
+	// OrderBy is the field to sort by. Documents without it come last.
 	OrderBy    Field
 	Descending bool
 	// Limit is the maximum number of documents in the result; 0 means no limit.
@@ -129,7 +135,7 @@ func (c *Client) Find(ctx context.Context, collection string, selection Selectio
 		request := &nodev1.ListRequest{Collection: collection, PageSize: maxItems, IncludeDocuments: true}
 		request.IdPrefix, request.Query, request.Descending = selection.Prefix, selection.Query, selection.Descending
 		if selection.OrderBy != "" {
-			request.OrderBy = selection.OrderBy.pointer()
+			request.OrderBy, request.Paged = selection.OrderBy.pointer(), true
 		}
 		for count := 0; selection.Limit == 0 || count != selection.Limit; {
 			page, err := c.page(ctx, request, selection, count)
@@ -169,7 +175,7 @@ func (c *Client) page(ctx context.Context, request *nodev1.ListRequest, selectio
 	case len(page.Documents) > 0 && page.Scanned == 0 && selection != Selection{Limit: selection.Limit}:
 		return nil, &Error{Code: connect.CodeUnimplemented, Message: "this node ignores prefix, query and order: upgrade it"}
 	case page.LeftOut > 0 && !isLast:
-		message := fmt.Sprintf("a node sorts at most %d documents, and more match: set a limit", maxItems)
+		message := fmt.Sprintf("this node sorts at most %d documents: set a limit, or upgrade it", maxItems)
 		return nil, &Error{Code: connect.CodeOutOfRange, Message: message}
 	case page.Undecrypted > 0:
 		slog.Warn("peat: the node cannot decrypt documents for the query", "collection", request.Collection, "count", page.Undecrypted)

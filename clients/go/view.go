@@ -6,14 +6,14 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
+	"errors"
 	"iter"
 	"maps"
-	"math/big"
+	"math"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
+
+	nodev1 "peat.mesh/clients/go/gen/peat/node/v1"
 )
 
 // ViewState is the result of a query.
@@ -26,7 +26,7 @@ type ViewState struct {
 }
 
 // View reports the whole result of Find, and again whenever it has changed, until ctx ends or you leave the loop. A slow
-// reader gets only the latest. It keeps every document that matches in memory, also those beyond the limit.
+// reader gets only the latest. With a limit of up to 10,000, it keeps only so many documents in memory.
 func (c *Client) View(ctx context.Context, collection string, selection Selection) iter.Seq2[*ViewState, error] {
 	return func(yield func(*ViewState, error) bool) {
 		if err := selection.check(); err != nil {
@@ -36,11 +36,15 @@ func (c *Client) View(ctx context.Context, collection string, selection Selectio
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		request := &WatchRequest{Collections: []string{collection}, IdPrefix: selection.Prefix}
+		request.View = &nodev1.View{Descending: selection.Descending, Limit: uint32(min(selection.Limit, math.MaxInt32))}
+		if selection.OrderBy != "" {
+			request.View.OrderBy = selection.OrderBy.pointer()
+		}
 		if selection.Query != nil {
 			// Nodes that cannot report what leaves a query do not know In either, and refuse this one.
 			request.Query = Or(selection.Query, Field("id").In())
 		}
-		v := &view{Selection: selection, entries: map[string]*entry{}}
+		v := &view{limit: selection.Limit, found: c.Find(ctx, collection, selection), entries: map[string]*Event{}}
 		changed, ended := make(chan struct{}, 1), make(chan error, 1)
 		go func() {
 			for event, err := range c.WatchWithConnection(ctx, request) {
@@ -59,7 +63,12 @@ func (c *Client) View(ctx context.Context, collection string, selection Selectio
 				return
 			case <-changed:
 			}
-			if state := v.state(); state != nil && !state.equals(last) {
+			state, err := v.state()
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			if state != nil && !state.equals(last) {
 				if last = state; !yield(&ViewState{slices.Clone(state.Documents), state.IsCurrent, state.IsPartial}, nil) {
 					return
 				}
@@ -75,9 +84,13 @@ func (s *ViewState) equals(other *ViewState) bool {
 }
 
 type view struct {
-	Selection
+	limit int
+	// found lists the result, and documents is the last one.
+	found     iter.Seq2[*Document, error]
+	documents []*Document
+
 	mutex                         sync.Mutex
-	entries                       map[string]*entry
+	entries                       map[string]*Event
 	isComplete, isLost, isPartial bool
 }
 
@@ -87,7 +100,7 @@ func (v *view) apply(event *Event) bool {
 	defer v.mutex.Unlock()
 	switch event.Type {
 	case Upserted:
-		v.entries[event.ID] = newEntry(&event.Document, v.OrderBy)
+		v.entries[event.ID] = event
 	case Deleted:
 		delete(v.entries, event.ID)
 	case SnapshotComplete:
@@ -99,95 +112,36 @@ func (v *view) apply(event *Event) bool {
 }
 
 // state is nil during the first snapshot.
-func (v *view) state() *ViewState {
+func (v *view) state() (*ViewState, error) {
 	v.mutex.Lock()
 	entries, isComplete, isLost, isPartial := slices.Collect(maps.Values(v.entries)), v.isComplete, v.isLost, v.isPartial
 	v.mutex.Unlock()
 	if !isComplete && !isLost {
-		return nil
+		return nil, nil
 	}
-	slices.SortFunc(entries, func(a, b *entry) int {
-		order := cmp.Or(a.key.compare(b.key), cmp.Compare(a.ID, b.ID))
-		if v.Descending && (a.key == missing) == (b.key == missing) {
-			return -order
+	slices.SortFunc(entries, func(a, b *Event) int { return cmp.Compare(a.sortKey, b.sortKey) })
+	if len(entries) == 0 || entries[0].sortKey != "" {
+		v.documents = nil
+		for _, entry := range entries[:min(len(entries), cmp.Or(v.limit, len(entries)))] {
+			v.documents = append(v.documents, &entry.Document)
 		}
-		return order
-	})
-	state := &ViewState{IsCurrent: !isLost, IsPartial: isPartial}
-	for _, entry := range entries[:min(len(entries), cmp.Or(v.Limit, len(entries)))] {
-		state.Documents = append(state.Documents, entry.Document)
-	}
-	return state
-}
-
-// entry is a document with what orders it, as ListRequest.order_by does.
-type entry struct {
-	*Document
-	key *key
-}
-
-// key orders values by their types first.
-type key struct {
-	rank int
-	// number keeps every integer of 64 bits.
-	number big.Float
-	text   string
-	// parts are the elements of a list, or the names and values of an object.
-	parts []*key
-}
-
-// missing is the key of documents without the field.
-var missing = &key{rank: 7}
-
-func (k *key) compare(other *key) int {
-	if order := cmp.Or(cmp.Compare(k.rank, other.rank), k.number.Cmp(&other.number), cmp.Compare(k.text, other.text)); order != 0 {
-		return order
-	}
-	return slices.CompareFunc(k.parts, other.parts, (*key).compare)
-}
-
-func newEntry(document *Document, orderBy Field) *entry {
-	result := &entry{document, missing}
-	var value any
-	if orderBy == "" || document.Decode(&value) != nil {
-		return result
-	}
-	for _, name := range strings.Split(orderBy.pointer(), "/")[1:] {
-		name = strings.ReplaceAll(strings.ReplaceAll(name, "~1", "/"), "~0", "~")
-		fields, _ := value.(map[string]any)
-		elements, _ := value.([]any)
-		index, _ := strconv.Atoi(name)
-		if field, ok := fields[name]; ok {
-			value = field
-		} else if name == strconv.Itoa(index) && index >= 0 && index < len(elements) {
-			value = elements[index]
-		} else {
-			return result
+	} else if !isLost {
+		// A node of an earlier release sorts only lists.
+		if err := v.list(); err != nil && !errors.Is(err, ErrUnavailable) {
+			return nil, err
 		}
 	}
-	return &entry{document, newKey(value)}
+	return &ViewState{v.documents, !isLost, isPartial}, nil
 }
 
-func newKey(value any) *key {
-	result := &key{}
-	switch value := value.(type) {
-	case bool:
-		result.rank = map[bool]int{false: 1, true: 2}[value]
-	case json.Number:
-		result.rank = 3
-		result.number.SetString(value.String())
-	case string:
-		result.rank, result.text = 4, value
-	case []any:
-		result.rank = 5
-		for _, element := range value {
-			result.parts = append(result.parts, newKey(element))
+func (v *view) list() error {
+	var documents []*Document
+	for document, err := range v.found {
+		if err != nil {
+			return err
 		}
-	case map[string]any:
-		result.rank = 6
-		for _, name := range slices.Sorted(maps.Keys(value)) {
-			result.parts = append(result.parts, newKey(name), newKey(value[name]))
-		}
+		documents = append(documents, document)
 	}
-	return result
+	v.documents = documents
+	return nil
 }

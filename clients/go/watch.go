@@ -66,6 +66,8 @@ type Event struct {
 	IsPartial bool
 	// Cause is why the node is Lost.
 	Cause error
+	// sortKey orders the documents of a view.
+	sortKey string
 }
 
 // Watch reports every document, then every change, until ctx ends or you leave the loop. It continues after restarts of
@@ -195,7 +197,7 @@ func (w *watch) follow(ctx context.Context, client *Client) (hasEvents bool, fai
 	} else if w.isDoubtful {
 		w.request.After = nil
 	}
-	if len(w.request.After) == 0 {
+	if len(w.request.After) == 0 || w.request.View.GetLimit() > 0 {
 		w.snapshot++
 	}
 	stream, err := client.Node.Watch(ctx, w.request)
@@ -252,7 +254,7 @@ func (w *watch) report(event *nodev1.WatchEvent) bool {
 	result.Document = Document{event.Collection, event.DocId, nil, event.Version}
 	if event.ChangeType == sidecarv1.ChangeType_CHANGE_TYPE_UPSERT {
 		w.known[key] = w.snapshot
-		result.Type, result.JSON = Upserted, json.RawMessage(event.GetJsonData())
+		result.Type, result.JSON, result.sortKey = Upserted, json.RawMessage(event.GetJsonData()), event.SortKey
 		return w.yield(result, nil)
 	}
 	_, isKnown := w.known[key]

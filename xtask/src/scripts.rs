@@ -52,7 +52,8 @@ pub(crate) async fn run() -> Result<()> {
         let bin = folder.join("venv/bin");
         let files = [tracked(&["*.py"])?, vec![python.clone()]].concat();
         check(bin.join("ruff"), &["check", "--no-cache", "--line-length=120"], &files);
-        check(bin.join("ty"), &["check"], &[python, "clients/python/src".to_owned(), "bench/links".to_owned()]);
+        let sources = ["clients/python/src", "bench/links", "bench/queries.py"].map(str::to_owned);
+        check(bin.join("ty"), &["check"], &[&sources[..], &[python]].concat());
         check(bin.join("shellcheck"), &[], &tracked(&["*.sh", ".ci/run"])?);
         if let Some(folder) = unless_unsupported("actionlint", ACTIONLINT.ensure().await)? {
             let shellcheck = format!("-shellcheck={}", bin.join("shellcheck").display());

@@ -44,11 +44,18 @@ class Calls(NodeTest):
         self.assertEqual([(each.value["id"], each.version) for each in documents], [*zip(ids, versions, strict=True)])
         self.assertIsNone(missing)
         self.assertEqual(len([*client.list("t", limit=1001)]), 1001)
-        with self.assertRaisesRegex(peat.Error, "^OUT_OF_RANGE: .*set a limit"):
-            next(client.list("t", order_by="id"))
+        self.assertEqual([each.id for each in client.list("t", order_by="id", descending=True)], ids[::-1])
         # More than a request or an answer can have.
         client.write_many(peat.Put("t", id, {"text": "x" * 2**20}) for id in "abcd")
         self.assertEqual([each.id for each in client.get_many("t", [*"abcd"])], [*"abcd"])
+
+    def test_indexes_keep_other_settings(self):
+        client = self.client(self.node())
+        client.set_merge_rules("t", {"count": "counter"})
+        client.set_indexes("t", ["at.lat", ("state", "due")])
+        config = client.sidecar.get_collection_config({"collection": "t"})["config"]
+        self.assertEqual(config["indexes"], [{"paths": ["/at/lat"]}, {"paths": ["/state", "/due"]}])
+        self.assertIn("mergeRules", config)
 
     def test_batch_reports_each_edit_that_failed(self):
         client = self.client(self.node())

@@ -419,6 +419,20 @@ export interface WatchRequest {
    * does not match the query. The caller drops it from its view. The node does not know whether the document
    * matched before. */
   reportUnmatched?: boolean;
+  /** Follows a sorted list of one collection. It implies report_unmatched. */
+  view?: View;
+}
+
+/** The order and the length of a list that a watch keeps up to date. The caller keeps the upserted
+ * documents, drops the deleted and unmatched ones, sorts them by sort_key, and shows the first `limit`. */
+export interface View {
+  /** As in ListRequest. */
+  orderBy?: string;
+  descending?: boolean;
+  /** From 1 to 10,000: the node reports only this window of the list. It sends the documents that enter it
+   * before those that leave it, and a resumed stream begins with a snapshot too. Otherwise it reports all
+   * matches. */
+  limit?: number;
 }
 
 export interface WatchEvent {
@@ -432,18 +446,22 @@ export interface WatchEvent {
   /** For WatchRequest.after. Empty in events of the initial snapshot, from which a stream cannot resume. */
   token?: string;
   /** Marks the end of the initial snapshot: the caller now has every document that was stored when the stream
-   * began. This event has only a token and `partial`. Sent once, and not in a resumed stream. */
+   * began. This event has only a token, `partial` and `index`. Sent once, and not in a resumed stream. */
   snapshotComplete?: boolean;
   /** When the document was last written or deleted, by the clock of the node that did it. */
   written?: string;
   /** With snapshot_complete: the node holds only a part of what is watched (--hold), and reports no other
    * documents. */
   partial?: boolean;
+  /** In an upsert of a view: ASCII text whose ascending order is that of the list. */
+  sortKey?: string;
+  /** With snapshot_complete: as in ListResponse. */
+  index?: string;
 }
 
 export interface ListRequest {
   collection?: string;
-  /** Most documents of a page; with order_by, of the whole result. 0: 100. At most 1,000. */
+  /** Most documents of a page. 0: 100. At most 1,000. */
   pageSize?: number;
   /** next_page_token of the previous page of the same list. Empty: the first page. */
   pageToken?: string;
@@ -452,16 +470,18 @@ export interface ListRequest {
   includeDocuments?: boolean;
   /** Only documents whose id begins with this text. The node reads no others. */
   idPrefix?: string;
-  /** Only documents that match. A page then reads at most 10,000 documents, so it may be short or empty and
-   * still have a next_page_token. */
+  /** Only documents that match. Without an index or order_by, a page reads at most 10,000 documents, so it
+   * may be short or empty and still have a next_page_token. */
   query?: SubscriptionQuery;
   /** Reverses the order, which is ascending: by the ids' bytes, or by order_by and then by id. */
   descending?: boolean;
   /** Orders by a field: a top-level name, or a JSON Pointer such as `/position/lat`. Types are in the order
    * null, false, true, numbers, strings, lists, objects. Documents without the field come last in both
-   * directions. The node reads all documents with id_prefix and returns the first page_size; there is no
-   * next page. RESOURCE_EXHAUSTED if they do not fit into one answer. */
+   * directions. Without an index, each page reads all documents with id_prefix. */
   orderBy?: string;
+  /** Gives a list with order_by next pages. Otherwise it has only one page, with left_out, and fails with
+   * RESOURCE_EXHAUSTED if that does not fit into one answer. */
+  paged?: boolean;
 }
 
 export interface ListResponse {
@@ -471,13 +491,15 @@ export interface ListResponse {
   /** Documents that the node read for this page, deleted ones included. If it is 0 although the page has
    * documents, the node is of a release that ignores id_prefix, query, descending and order_by. */
   scanned?: string;
-  /** With order_by: how many more documents match. */
+  /** With order_by, unless `paged` is set: how many more documents match. */
   leftOut?: string;
   /** With query or order_by: documents that the node could not decrypt. They count as documents without
    * fields. */
   undecrypted?: string;
   /** The node holds only some partitions of the range (--hold), so the mesh may have further documents. */
   partial?: boolean;
+  /** The paths of the index that the node has used, joined by commas. Empty: it has scanned the collection. */
+  index?: string;
 }
 
 export interface ListedDocument {
@@ -717,7 +739,7 @@ export interface PeerInfo {
 
 export interface PutDocumentRequest {
   /** 1 to 255 bytes of UTF-8 without control characters and `:`. `peat.collections`, `peat.addresses`,
-   * `peat.files` and `peat.receipts` are reserved. */
+   * `peat.files`, `peat.receipts`, `peat.deliveries` and `peat.stores` are reserved. */
   collection?: string;
   /** 1 to 1,024 bytes of UTF-8 without NUL. */
   docId?: string;
@@ -934,9 +956,11 @@ export interface SubscribeRequest {
  * that the node cannot decrypt counts as one without fields. Only peat.node.v1.Node/Watch can report that
  * a document stopped matching. */
 export interface SubscriptionQuery {
-  /** The field exists and equals the value; numbers compare by value. */
+  /** The field exists and equals the value. Numbers compare by value, and times such as
+   * "2026-05-01T14:00:00+02:00" by their instant. */
   eq?: QueryEq;
-  /** The field is less than the value. Two numbers, or two strings by their bytes; false for any other pair. */
+  /** The field is less than the value. Two numbers, or two strings by their bytes; false for any other pair.
+   * A time compares as its text in UTC. */
   lt?: QueryCmp;
   /** The field is greater than the value, compared as for `lt`. */
   gt?: QueryCmp;
@@ -956,6 +980,8 @@ export interface SubscriptionQuery {
   in?: QueryIn;
   /** The field exists, with any value: null too. */
   exists?: QueryExists;
+  /** The field is a list, and one of its elements equals the value. */
+  contains?: QueryContains;
 }
 
 /** Equality of a field and a value. */
@@ -985,6 +1011,16 @@ export interface QueryIn {
   field?: string;
   /** Each as JSON text: a string needs quotes. Without values, no document matches. */
   values?: string[];
+  /** As in QueryEq. */
+  path?: string;
+}
+
+/** An element of a list or a set. */
+export interface QueryContains {
+  /** As in QueryEq. */
+  field?: string;
+  /** As JSON text: a string needs quotes. */
+  value?: string;
   /** As in QueryEq. */
   path?: string;
 }
@@ -1076,6 +1112,18 @@ export interface EffectiveConfig {
   /** How long nodes keep a full tombstone of a delete. */
   tombstoneTtlSecs?: string;
   priority?: CollectionPriority;
+  /** How far this node is with each index. */
+  indexes?: IndexStatus[];
+}
+
+/** An index on one node. Queries give the same answers in every state, but read the whole collection unless
+ * it is READY. */
+export interface IndexStatus {
+  /** As in Index. */
+  paths?: string[];
+  state?: IndexState;
+  /** What it takes of the disk budget. */
+  diskBytes?: string;
 }
 
 /** How documents leave a collection. Without one, `beacons` has IMPLICIT_TTL with 3,600 s. `tracks` (3,600
@@ -1096,6 +1144,15 @@ export interface CollectionConfig {
   /** How concurrent writes of these fields merge. At most 64, and none for a field inside another that has
    * one. FAILED_PRECONDITION if documents of the collection are replaced whole, or the node encrypts them. */
   mergeRules?: MergeRule[];
+  /** The indexes that every node builds for its queries. At most 8. */
+  indexes?: Index[];
+}
+
+/** Lets queries find and sort documents by some fields, without reading the others. */
+export interface Index {
+  /** One to four JSON Pointers (RFC 6901). First the fields that queries compare with `eq`, `in` or
+   * `contains`, and last the one that they sort by or give a range of. */
+  paths?: string[];
 }
 
 /** How concurrent writes of one field merge. */
@@ -1320,6 +1377,14 @@ export type ChangeType =
   | "CHANGE_TYPE_UPSERT"
   | "CHANGE_TYPE_DELETE"
   | "CHANGE_TYPE_UNMATCHED";
+
+export type IndexState =
+  | "INDEX_STATE_UNSPECIFIED"
+  | "INDEX_STATE_BUILDING"
+  | "INDEX_STATE_READY"
+  | "INDEX_STATE_NO_SPACE"
+  | "INDEX_STATE_FAILED"
+  | "INDEX_STATE_OVER_LIMIT";
 
 /** How concurrent writes of one document merge. --latest-collections chooses it for new documents. */
 export type MergeKind =

@@ -25,7 +25,7 @@ import {
   RESULTS,
   type Result,
 } from "./fleet.js";
-import { type Conflict, conflicts, type MergeRule, setRules } from "./merges.js";
+import { type Conflict, conflicts, type MergeRule, setIndexes, setRules } from "./merges.js";
 import { CALL_OPTIONS, type CallOptions, Node } from "./node.js";
 import { type ListOptions, list } from "./query.js";
 import { awaitFirstSync, type SyncState, syncState } from "./sync.js";
@@ -136,6 +136,15 @@ export class BaseClient {
     return setRules(this.sidecar, collection, rules, options);
   }
 
+  /**
+   * Replaces the indexes of a collection on every node, and keeps its other settings. An index is a field, or a list of
+   * up to four: first those that queries compare with `eq`, `in` or `contains`, and last the one that they sort by or
+   * give a range of. Call `waitFirstSync` first, as for `setMergeRules`.
+   */
+  setIndexes(collection: string, indexes: (string | string[])[], options: CallOptions = {}): Promise<void> {
+    return setIndexes(this.sidecar, collection, indexes, options);
+  }
+
   /** Reads the concurrent writes that lost in a document. The next write of a field resolves its conflicts. */
   conflicts(collection: string, id: string, options: CallOptions = {}): Promise<Conflict[]> {
     return conflicts(this.node, collection, id, options);
@@ -161,7 +170,7 @@ export class BaseClient {
 
   /**
    * Yields the whole result of `list`, and again whenever it has changed, until you leave the loop or `signal` aborts.
-   * A slow reader gets only the latest. It keeps every document that matches in memory, also those beyond the limit.
+   * A slow reader gets only the latest. With a limit of up to 10,000, it keeps only so many documents in memory.
    */
   view<T = Json>(collection: string, options: ListOptions = {}): AsyncGenerator<ViewState<T>, void> {
     return view(this.#caller, collection, options);

@@ -1,4 +1,4 @@
-/** The merge rules of a collection, and the writes that lost in a merge. */
+/** The merge rules and indexes of a collection, and the writes that lost in a merge. */
 
 import type * as api from "./api.js";
 import { failure, invalid, NotFound, PeatError } from "./errors.js";
@@ -53,6 +53,21 @@ export async function setRules(
   await sidecar.setCollectionConfig({ config: { ...config, mergeRules } }, options);
   if (mergeRules.length > 0 && !(await policy(sidecar, collection, options)).mergeRules) {
     throw new PeatError("UNIMPLEMENTED", "the node runs an earlier release, which has no merge rules");
+  }
+}
+
+export async function setIndexes(
+  sidecar: api.PeatSidecarClient,
+  collection: string,
+  fields: (string | string[])[],
+  options: CallOptions,
+): Promise<void> {
+  const indexes = fields.map((names) => ({ paths: [names].flat().map(pointer) }));
+  const config = await policy(sidecar, collection, options);
+  if (JSON.stringify(config.indexes ?? []) === JSON.stringify(indexes)) return;
+  await sidecar.setCollectionConfig({ config: { ...config, indexes } }, options);
+  if (indexes.length > 0 && !(await policy(sidecar, collection, options)).indexes) {
+    throw new PeatError("UNIMPLEMENTED", "the node runs an earlier release, which has no indexes");
   }
 }
 

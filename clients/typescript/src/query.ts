@@ -11,7 +11,7 @@ export type Query = api.SubscriptionQuery;
 
 type Comparable = number | bigint | string | Date;
 
-/** A field of documents. `lt`, `le`, `gt` and `ge` compare two numbers or two strings, and match nothing else. */
+/** A field of documents. `lt`, `le`, `gt` and `ge` compare two numbers, strings or times, and nothing else. */
 export interface Field {
   /** As a JSON Pointer. */
   path: string;
@@ -21,6 +21,8 @@ export interface Field {
   gt(value: Comparable): Query;
   ge(value: Comparable): Query;
   in(values: readonly unknown[]): Query;
+  /** Matches if the field is a list or a set with this element. */
+  contains(element: unknown): Query;
   exists(): Query;
 }
 
@@ -36,6 +38,7 @@ export function field(name: string): Field {
     gt: compare("gt"),
     ge: compare("ge"),
     in: (values) => ({ in: { path, values: values.map((value) => encode(value)) } }),
+    contains: compare("contains"),
     exists: () => ({ exists: { path } }),
   };
 }
@@ -56,7 +59,7 @@ export interface ListOptions extends CallOptions {
   /** Selects the documents whose id begins with this prefix. The node reads no others. */
   prefix?: string;
   query?: Query;
-  /** Names a field as `field` does. The result of `list` may then have 1,000 documents at most. Default: by id. */
+  /** Names a field as `field` does. Default: by id. */
   orderBy?: string;
   descending?: boolean;
   limit?: number;
@@ -81,15 +84,22 @@ export async function* list(
   const { prefix, query, orderBy, descending } = options;
   const choice = { idPrefix: prefix, query, orderBy: orderBy && field(orderBy).path, descending };
   let pageToken: string | undefined;
+  let paged = orderBy ? true : undefined;
   for (let remaining = options.limit ?? Infinity; remaining > 0; ) {
     const pageSize = Math.min(remaining, MAX_ITEMS);
-    const page = await node.list({ collection, pageSize, pageToken, includeDocuments: true, ...choice }, options);
+    const read = () => node.list({ collection, pageSize, pageToken, paged, includeDocuments: true, ...choice }, options);
+    const page = await read().catch((error) => {
+      // The node runs an earlier release.
+      if (!(error instanceof PeatError && error.message.includes("paged is unknown"))) throw error;
+      paged = undefined;
+      return read();
+    });
     const { documents = [] } = page;
     if (documents.length > 0 && !page.scanned && Object.values(choice).some(Boolean)) {
       throw new PeatError("UNIMPLEMENTED", "this node ignores prefix, query and order: upgrade it");
     }
     if (page.leftOut && remaining > pageSize) {
-      throw new PeatError("OUT_OF_RANGE", `a node sorts at most ${MAX_ITEMS} documents, and more match: set a limit`);
+      throw new PeatError("OUT_OF_RANGE", `this node sorts at most ${MAX_ITEMS} documents: set a limit, or upgrade it`);
     }
     if (page.undecrypted) {
       console.warn(`peat: ${collection}: the node cannot decrypt ${page.undecrypted} documents for the query`);

@@ -33,6 +33,9 @@ export class Upserted<T = Json> extends Document<T> {
   }
 }
 
+/** The sort keys of the documents of views, which are in their ascending order. */
+export const sortKeys = new WeakMap<Document, string>();
+
 /** The document was deleted or has expired. With `isUnmatched` it still exists, but has left the query. */
 export interface Deleted {
   type: "deleted";
@@ -75,12 +78,13 @@ export async function* watch(
   node: Node,
   collections: string[],
   options: WatchOptions,
+  view?: api.View,
 ): AsyncGenerator<Event | ConnectionEvent, void> {
   checkOptions(options, ["after", "query", "prefix", "connectionEvents", ...CALL_OPTIONS]);
   const { query, prefix = "", signal, connectionEvents } = options;
   const reader = new Reader(prefix);
   // `after` is the token of the last event that the reader has handled.
-  const request = { collections, query, idPrefix: prefix, reportUnmatched: !!query, after: options.after ?? "" };
+  const request = { collections, query, view, idPrefix: prefix, reportUnmatched: !!query, after: options.after ?? "" };
   let [tries, hasWorked, refusals] = [pauses(MAX_PAUSE_MS), false, 0];
   let isConnected: boolean | undefined;
   let hasSynced = false;
@@ -114,6 +118,11 @@ export async function* watch(
     }
     if (hasEvents || Date.now() - started > MAX_PAUSE_MS)
       [tries, hasWorked, refusals] = [pauses(MAX_PAUSE_MS), true, 0];
+    // A node of an earlier release knows no views.
+    if (request.view && failure.message.includes("view is unknown")) {
+      request.view = undefined;
+      continue;
+    }
     if (failure.code === "FAILED_PRECONDITION" && request.after) {
       request.after = "";
       reader.isDoubtful = true;
@@ -185,7 +194,9 @@ class Reader {
     const key = `${collection}:${id}`;
     if (message.changeType === "CHANGE_TYPE_UPSERT") {
       this.#known.set(key, { collection, id, snapshot: this.snapshot });
-      yield new Upserted(collection, id, jsonData, version, written, token);
+      const upserted = new Upserted(collection, id, jsonData, version, written, token);
+      if (message.sortKey) sortKeys.set(upserted, message.sortKey);
+      yield upserted;
       return;
     }
     const isUnmatched = message.changeType === "CHANGE_TYPE_UNMATCHED";

@@ -16,7 +16,13 @@ test("batches have any size", async (t) => {
     [...ids.map((id, index) => id + versions[index]), undefined],
   );
   assert.equal((await all(client.list("t", { limit: 1001 }))).length, 1001);
-  await assert.rejects(next(client.list("t", { orderBy: "id" })), { code: "OUT_OF_RANGE" });
+  await client.setIndexes("t", ["id", ["at.lat", "id"]]);
+  const { config } = await client.sidecar.getCollectionConfig({ collection: "t" });
+  assert.deepEqual(config.indexes, [{ paths: ["/id"] }, { paths: ["/at/lat", "/id"] }]);
+  assert.deepEqual(
+    (await all(client.list("t", { orderBy: "id" }))).map(({ id }) => id),
+    ids.toSorted(),
+  );
   // More than a request or an answer can have.
   await client.writeMany([..."abcd"].map((id) => ({ collection: "t", id, put: { text: "x".repeat(2 ** 20) } })));
   assert.equal((await client.getMany("t", [..."abcd"])).map(({ id }) => id).join(""), "abcd");

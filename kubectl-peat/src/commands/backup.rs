@@ -9,6 +9,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use jiff::civil::DateTime;
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use peat_archive::{Key, Reader, Summary, Writer, part};
 use serde_json::json;
@@ -38,7 +39,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: BackupArgs) -> 
     let destination = Destination::new(&args.file, &prefix, &objects)?;
     let (out, json) = (destination.file.try_clone()?, serde_json::to_vec(&objects).map_err(io::Error::from)?);
 
-    let mut remote = Remote::exec(cluster, &pod, &["backup", "-", "--complete"], false).await?;
+    let mut remote = start(cluster, &pod).await?;
     let (from_pod, name) = (remote.output(), pod.name_any());
     let copied = blocking(move || Ok(copy(from_pod, out, &json, keys.first()))).await?;
     let summary = match copied {
@@ -50,6 +51,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: BackupArgs) -> 
         }
         Err(source) => return Err(Error::Write { path: args.file, source }),
     };
+    drop(remote);
     let Some(written) = &destination.unfinished else { return check(summary) };
     let archive = Archive::new(ArchiveArgs { file: written.clone(), key_file: args.key_file })?;
     blocking(move || archive.verify()).await?;
@@ -58,6 +60,17 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: BackupArgs) -> 
     check(summary)?;
     let pruned = args.keep.map_or(Ok(()), |keep| prune(&args.file, &prefix, keep.get()));
     pruned.map_err(|source| Error::Write { path: args.file, source })
+}
+
+/// Starts the backup in the pod. With a slow reader, the container runtime drops the last output of a process that has
+/// exited, and reports success. So the process stays until the connection ends, if its release can do that.
+async fn start(cluster: &Cluster, pod: &Pod) -> Result<Remote, Error> {
+    const LINGER: &str = "--linger";
+    let mut help = Remote::exec(cluster, pod, &["backup", "--help"], false).await?;
+    let text = help.output();
+    let lingers = blocking(move || Ok(io::read_to_string(text)?)).await?.contains(LINGER);
+    let args = Vec::from_iter(["backup", "-", "--complete"].into_iter().chain(lingers.then_some(LINGER)));
+    Remote::exec(cluster, pod, &args, lingers).await
 }
 
 pub(super) async fn verify(format: Format, args: ArchiveArgs) -> Result<(), Error> {

@@ -9,6 +9,7 @@ mod node;
 mod peers;
 mod read;
 mod records;
+mod search;
 mod sidecar;
 mod special_collections;
 mod startup;
@@ -40,7 +41,7 @@ type Items<T> = BoxStream<'static, Result<T, ConnectError>>;
 pub(super) struct Services {
     handle: NodeHandle,
     node_id: String,
-    documents: Documents,
+    documents: Arc<Documents>,
     sender: Option<Sender>,
     /// Cancelled when the API stops.
     shutdown: CancellationToken,
@@ -56,7 +57,7 @@ impl Services {
         metrics: Arc<ApiMetrics>,
         shutdown: CancellationToken,
     ) -> Self {
-        let documents = Documents::new(handle.clone(), document_limit, metrics);
+        let documents = Arc::new(Documents::new(handle.clone(), document_limit, metrics));
         Self { handle, node_id, documents, sender, shutdown }
     }
 

@@ -280,6 +280,9 @@ pub struct BackupArgs {
     /// Encrypt a complete backup with the first key in this file: 32 bytes in base64
     #[arg(long, value_name = "FILE", requires = "complete")]
     pub key_file: Option<PathBuf>,
+    /// With `-`: exit only when standard input ends. Kubernetes may drop the last output of a process that has exited
+    #[arg(long, requires = "complete")]
+    pub linger: bool,
     /// The directories and the key of the node.
     #[command(flatten)]
     pub node: DataArgs,
@@ -366,16 +369,16 @@ const LIST_HELP: &str = "\
 Conditions (in single quotes, because shells use < and >):
   state=open          equal. 7 finds the number and the text, \"7\" only the text
   state!=open         not equal, or without the field
-  price<10            also <=, > and >=. Numbers compare with numbers, text with text
+  price<10            also <=, > and >=. Compares two numbers, texts or times
   deck in 1,2,upper   equal to one of these
+  tags contains red   a list or a set with this element
   note exists         has the field; the opposite is `note missing`
   position.lat>59     a nested field; crew.0.name is in the first element of a list
   /Sepal.Length>5     a field with a dot in its name, as a JSON Pointer
 
 Examples:
   peat-node doc list tasks --where state=open --where 'due<2026-06-01' --documents
-  peat-node doc list stock --order-by price --descending --limit 10
-  peat-node doc list reports --prefix aurora:";
+  peat-node doc list stock --order-by price --descending --limit 10";
 
 /// `peat-node doc`.
 #[derive(Debug, Subcommand)]
@@ -405,7 +408,7 @@ pub enum DocCommand {
     /// Delete a document on all nodes. Succeeds if there is none
     Delete(DocumentArgs),
     /// Print the stored documents, then every change until the command is interrupted
-    #[command(after_help = "Example:\n  peat-node doc watch --collection ferries --query-eq harbour=Oslo")]
+    #[command(after_help = "Example:\n  peat-node doc watch --collection ferries --where harbour=Oslo")]
     Watch {
         /// Watch only this collection. Separate several by commas, or repeat the flag
         #[arg(long, short, value_name = "NAME")]
@@ -414,6 +417,9 @@ pub enum DocCommand {
         /// must match. A printed document that stops matching is reported as `unmatched`
         #[arg(long, value_name = "FIELD=VALUE")]
         query_eq: Vec<String>,
+        /// Only documents that meet this condition, as for `doc list`. If the flag is repeated, all must hold
+        #[arg(long = "where", value_name = "CONDITION")]
+        conditions: Vec<String>,
         #[command(flatten)]
         api: ClientArgs,
     },
@@ -427,10 +433,10 @@ pub struct ListArgs {
     /// Only documents that meet this condition, such as `state=open`. If the flag is repeated, all must hold
     #[arg(long = "where", value_name = "CONDITION")]
     pub conditions: Vec<String>,
-    /// Only documents whose id begins with this text. The node reads no others, so this is the fastest filter
+    /// Only documents whose id begins with this text. The node reads no others
     #[arg(long, value_name = "TEXT")]
     pub prefix: Option<String>,
-    /// Sort by this field instead of the id, for at most 1,000 documents. Those without the field come last
+    /// Sort by this field instead of the id. Documents without the field come last
     #[arg(long, value_name = "FIELD")]
     pub order_by: Option<String>,
     /// Reverse the order
@@ -442,6 +448,9 @@ pub struct ListArgs {
     /// Print each document after its id
     #[arg(long)]
     pub documents: bool,
+    /// Say on standard error how many documents the node has read, and by which index
+    #[arg(long)]
+    pub explain: bool,
     #[command(flatten)]
     pub api: ClientArgs,
 }

@@ -13,7 +13,8 @@ pub enum CollectionCommand {
     /// Change settings of a collection for the whole mesh, and keep the others
     #[command(after_help = "Examples:\n  peat-node collection set alarms --priority urgent\n  \
                             peat-node collection set readings --expire-after 30d\n  \
-                            peat-node collection set stock --rule /count=counter")]
+                            peat-node collection set stock --rule count=counter\n  \
+                            peat-node collection set tasks --index state,due")]
     Set(SetArgs),
 }
 
@@ -32,9 +33,16 @@ pub struct SetArgs {
     /// Whether documents can be deleted. They can always be changed
     #[arg(long, value_name = "BOOL", group = "setting", value_parser = peat_cli::value::boolean)]
     pub allow_delete: Option<bool>,
-    /// How concurrent writes of a field merge: a JSON Pointer, `=`, and `counter`, `set`, `whole` or `none`. Can be repeated
+    /// How concurrent writes of a field merge: the field, `=`, and `counter`, `set`, `whole` or `none`. Can be repeated
     #[arg(long, value_name = "PATH=RULE", group = "setting", value_parser = rule)]
     pub rule: Vec<(String, Rule)>,
+    /// Add an index on one to four fields, such as `state,due`: first those that queries compare with `=`, `in` or
+    /// `contains`, and last the one that they sort by or give a range of. Can be repeated
+    #[arg(long, value_name = "FIELDS", group = "setting")]
+    pub index: Vec<String>,
+    /// Remove the index on these fields. Can be repeated
+    #[arg(long, value_name = "FIELDS", group = "setting")]
+    pub drop_index: Vec<String>,
     /// Set a shorter time although existing documents may expire at once, which cannot be undone
     #[arg(long, requires = "expire_after")]
     pub yes: bool,

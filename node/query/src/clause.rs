@@ -1,20 +1,19 @@
 //! The clauses of a query, and which documents match them.
 
-use super::order::compare;
+use super::key::{self, Key};
 use super::path::FieldPath;
 use serde_json::{Map, Value};
-use std::cmp::Ordering;
-use std::ops::RangeInclusive;
+use std::ops::Range;
 
-/// A parsed query.
-#[derive(Debug, Clone, PartialEq)]
+/// A parsed query. It compares the sort keys of values, so `1` equals `1.0`.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Query {
-    /// The field exists.
-    Exists(FieldPath),
-    /// The field equals one of the values, which are sorted. Numbers compare by value, so `1` equals `1.0`.
-    In(FieldPath, Vec<Value>),
-    /// Field and value are both numbers or both strings, and the field's order against the value is in the range.
-    Compare(FieldPath, RangeInclusive<Ordering>, Value),
+    /// The field has one of the keys, which are sorted.
+    In(FieldPath, Vec<Key>),
+    /// The field has a key in the range.
+    Range(FieldPath, Range<Key>),
+    /// The field is a list, and one of its elements has the key.
+    Contains(FieldPath, Key),
     /// All clauses match. True without clauses.
     And(Vec<Self>),
     /// At least one clause matches. False without clauses.
@@ -27,15 +26,13 @@ impl Query {
     /// Whether a document matches. Deletes are not documents: callers send every delete.
     pub fn matches(&self, document: &Map<String, Value>) -> bool {
         match self {
-            Self::Exists(path) => path.find(document).is_some(),
-            Self::In(path, values) => {
-                path.find(document).is_some_and(|found| values.binary_search_by(|value| compare(value, found)).is_ok())
+            Self::In(path, keys) => {
+                path.find(document).is_some_and(|found| keys.binary_search(&key::of(found)).is_ok())
             }
-            Self::Compare(path, wanted, value) => path.find(document).is_some_and(|found| {
-                let is_comparable =
-                    (found.is_number() && value.is_number()) || (found.is_string() && value.is_string());
-                is_comparable && wanted.contains(&compare(found, value))
-            }),
+            Self::Range(path, keys) => path.find(document).is_some_and(|found| keys.contains(&key::of(found))),
+            Self::Contains(path, key) => {
+                path.find(document).and_then(Value::as_array).into_iter().flatten().any(|found| key::of(found) == *key)
+            }
             Self::And(clauses) => clauses.iter().all(|clause| clause.matches(document)),
             Self::Or(clauses) => clauses.iter().any(|clause| clause.matches(document)),
             Self::Not(clause) => !clause.matches(document),
@@ -45,7 +42,7 @@ impl Query {
     /// The fields that [`Query::matches`] looks at.
     pub fn paths(&self) -> Vec<&FieldPath> {
         match self {
-            Self::Exists(path) | Self::In(path, _) | Self::Compare(path, ..) => vec![path],
+            Self::In(path, _) | Self::Range(path, _) | Self::Contains(path, _) => vec![path],
             Self::And(clauses) | Self::Or(clauses) => clauses.iter().flat_map(Self::paths).collect(),
             Self::Not(clause) => clause.paths(),
         }

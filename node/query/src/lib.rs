@@ -1,17 +1,24 @@
-//! The query language of `List`, `Watch` and `Subscribe`: filters, order and projection of documents.
+//! The query language of `List`, `Watch` and `Subscribe`: filters, order and projection of documents, and the use of
+//! indexes.
 //!
 //! [`parse()`] checks a query of a caller. Evaluation needs only the document, and does no I/O.
 
 mod clause;
+mod index;
+mod key;
 mod order;
 mod parse;
 mod path;
+mod plan;
 mod projection;
+mod time;
 
 pub use clause::Query;
-pub use order::compare;
+pub use index::{Entry, Index, InvalidIndex};
+pub use order::{Order, Rank};
 pub use parse::{QueryError, Strictness, parse, parse_order_by};
 pub use path::FieldPath;
+pub use plan::{Plan, Selector, Span};
 pub use projection::Projection;
 
 #[cfg(test)]

@@ -1,64 +1,79 @@
-//! One order of all JSON values, by which queries compare and lists sort.
+//! The order of a list, and the place of a document in it.
 
-use serde_json::{Map, Number, Value};
-use std::cmp::Ordering;
+use super::key::{self, MISSING};
+use super::path::FieldPath;
+use serde_json::{Map, Value};
 
-/// Null, false, true, numbers by value, strings by bytes, lists by their elements, objects by their sorted members.
-pub fn compare(a: &Value, b: &Value) -> Ordering {
-    match (a, b) {
-        (Value::Bool(a), Value::Bool(b)) => a.cmp(b),
-        // JSON has no NaN.
-        (Value::Number(a), Value::Number(b)) => number_order(a, b).unwrap_or(Ordering::Equal),
-        (Value::String(a), Value::String(b)) => a.cmp(b),
-        (Value::Array(a), Value::Array(b)) => {
-            first_difference(a.iter().zip(b).map(|(a, b)| compare(a, b))).then(a.len().cmp(&b.len()))
+/// Stands for [`MISSING`] in a descending list, where such documents come last too.
+const MISSING_FIRST: u8 = 0;
+
+/// By a field if there is one, and then by id.
+#[derive(Debug, Clone, Default)]
+pub struct Order {
+    /// Documents without it come last in both directions.
+    pub field: Option<FieldPath>,
+    /// Reverses both.
+    pub is_descending: bool,
+}
+
+/// The place of a document. Ranks ascend in the order of their list.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Rank {
+    /// The key of the field, the id and a zero. In a descending list, all bits are inverted.
+    bytes: Vec<u8>,
+    key_length: usize,
+}
+
+impl Order {
+    /// The place of the document with this id.
+    pub fn rank(&self, document: &Map<String, Value>, id: &str) -> Rank {
+        let key = self.field.as_ref().map(|field| field.find(document).map_or_else(|| vec![MISSING], key::of));
+        self.place(key.unwrap_or_default(), Some(id.as_bytes()))
+    }
+
+    /// Without an id, it comes before all documents whose key begins with `key`.
+    pub(super) fn place(&self, mut key: Vec<u8>, id: Option<&[u8]>) -> Rank {
+        if self.is_descending && key == [MISSING] {
+            key[0] = MISSING_FIRST;
         }
-        (Value::Object(a), Value::Object(b)) => {
-            let pairs = members(a).into_iter().zip(members(b));
-            first_difference(pairs.map(|(a, b)| a.0.cmp(b.0).then_with(|| compare(a.1, b.1))))
-                .then(a.len().cmp(&b.len()))
+        let key_length = key.len();
+        if let Some(id) = id {
+            key.extend(id);
+            key.push(0);
         }
-        _ => rank(a).cmp(&rank(b)),
+        Rank { bytes: self.directed(key), key_length }
+    }
+
+    /// The key of a rank, and its id with the zero.
+    pub(super) fn parts(&self, rank: &Rank) -> (Vec<u8>, Vec<u8>) {
+        let mut key = self.directed(rank.bytes.clone());
+        let id = key.split_off(rank.key_length);
+        (if key == [MISSING_FIRST] { vec![MISSING] } else { key }, id)
+    }
+
+    fn directed(&self, mut bytes: Vec<u8>) -> Vec<u8> {
+        if self.is_descending {
+            bytes.iter_mut().for_each(|byte| *byte = !*byte);
+        }
+        bytes
     }
 }
 
-const fn rank(value: &Value) -> u8 {
-    match value {
-        Value::Null => 0,
-        Value::Bool(_) => 1,
-        Value::Number(_) => 2,
-        Value::String(_) => 3,
-        Value::Array(_) => 4,
-        Value::Object(_) => 5,
+impl Rank {
+    /// Bytes that sort as ranks do.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.bytes
     }
-}
 
-fn first_difference(mut orders: impl Iterator<Item = Ordering>) -> Ordering {
-    orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
-}
-
-fn members(object: &Map<String, Value>) -> Vec<(&String, &Value)> {
-    let mut members: Vec<_> = object.iter().collect();
-    members.sort_unstable_by_key(|(name, _)| *name);
-    members
-}
-
-/// The order of two numbers, exact for 64-bit integers among each other and against doubles.
-fn number_order(a: &Number, b: &Number) -> Option<Ordering> {
-    match (integer(a), integer(b)) {
-        (Some(a), Some(b)) => Some(a.cmp(&b)),
-        (Some(a), None) => b.as_f64().and_then(|b| integer_order(a, b)),
-        (None, Some(b)) => a.as_f64().and_then(|a| integer_order(b, a)).map(Ordering::reverse),
-        (None, None) => a.as_f64()?.partial_cmp(&b.as_f64()?),
+    /// For a page token.
+    pub fn encode(&self) -> Vec<u8> {
+        [&(self.key_length as u32).to_be_bytes(), self.as_bytes()].concat()
     }
-}
 
-fn integer(number: &Number) -> Option<i128> {
-    number.as_i64().map(i128::from).or_else(|| number.as_u64().map(i128::from))
-}
-
-fn integer_order(integer: i128, double: f64) -> Option<Ordering> {
-    // The cast saturates, so the result is right for doubles beyond 128 bits too.
-    let whole = double.trunc() as i128;
-    (!double.is_nan()).then(|| integer.cmp(&whole).then_with(|| 0.0_f64.total_cmp(&(double.fract() + 0.0))))
+    /// Reads the result of [`Rank::encode`].
+    pub fn decode(encoded: &[u8]) -> Option<Self> {
+        let (length, bytes) = encoded.split_first_chunk()?;
+        let key_length = u32::from_be_bytes(*length) as usize;
+        (key_length < bytes.len()).then(|| Self { bytes: bytes.to_vec(), key_length })
+    }
 }

@@ -1,14 +1,13 @@
 //! Checks the query of a request, and refuses what would not mean what its author thinks.
 
 use super::clause::Query;
-use super::order::compare;
+use super::key;
 use super::path::FieldPath;
 use peat_node_core::docs::Document;
 use peat_proto::sidecar::peat::sidecar::v1::__buffa::oneof::subscription_query::Q;
 use peat_proto::sidecar::peat::sidecar::v1::{QueryCmp, SubscriptionQuery};
 use serde_json::Value;
-use std::cmp::Ordering::{self, Equal, Greater, Less};
-use std::ops::RangeInclusive;
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Once;
 
 /// How deep clauses may be nested.
@@ -87,25 +86,35 @@ impl Parser {
         };
         let strict = |name: &str| Leaf { place: format!("{place}.{name}"), is_strict: true };
         match &query.q {
-            None => Err(QueryError(format!("{place} has none of eq, lt, le, gt, ge, in, exists, and, or, not, all"))),
+            None => Err(QueryError(format!(
+                "{place} has none of eq, lt, le, gt, ge, in, contains, exists, and, or, not, all"
+            ))),
             Some(Q::All(_)) => Ok(Query::And(Vec::new())),
             Some(Q::Eq(eq)) => {
                 let leaf = released("eq", &eq.path);
-                Ok(Query::In(leaf.path(&eq.field, &eq.path)?, vec![leaf.value("value", &eq.value)?]))
+                Ok(Query::In(leaf.path(&eq.field, &eq.path)?, vec![key::of(&leaf.value("value", &eq.value)?)]))
             }
-            Some(Q::Lt(lt)) => released("lt", &lt.path).comparison(lt, Less..=Less),
-            Some(Q::Le(le)) => strict("le").comparison(le, Less..=Equal),
-            Some(Q::Gt(gt)) => released("gt", &gt.path).comparison(gt, Greater..=Greater),
-            Some(Q::Ge(ge)) => strict("ge").comparison(ge, Equal..=Greater),
+            Some(Q::Contains(eq)) => {
+                let leaf = strict("contains");
+                Ok(Query::Contains(leaf.path(&eq.field, &eq.path)?, key::of(&leaf.value("value", &eq.value)?)))
+            }
+            Some(Q::Lt(lt)) => released("lt", &lt.path).comparison(lt, Unbounded, Excluded(())),
+            Some(Q::Le(le)) => strict("le").comparison(le, Unbounded, Included(())),
+            Some(Q::Gt(gt)) => released("gt", &gt.path).comparison(gt, Excluded(()), Unbounded),
+            Some(Q::Ge(ge)) => strict("ge").comparison(ge, Included(()), Unbounded),
             Some(Q::In(any)) => {
                 let leaf = strict("in");
                 let values = any.values.iter().enumerate();
-                let values = values.map(|(index, value)| leaf.value(&format!("values[{index}]"), value));
+                let values =
+                    values.map(|(index, value)| leaf.value(&format!("values[{index}]"), value).map(|it| key::of(&it)));
                 let mut values = values.collect::<Result<Vec<_>, _>>()?;
-                values.sort_by(compare);
+                values.sort_unstable();
+                values.dedup();
                 Ok(Query::In(leaf.path(&any.field, &any.path)?, values))
             }
-            Some(Q::Exists(exists)) => strict("exists").path(&exists.field, &exists.path).map(Query::Exists),
+            Some(Q::Exists(exists)) => {
+                strict("exists").path(&exists.field, &exists.path).map(|path| Query::Range(path, key::present()))
+            }
             Some(Q::And(and)) => self.all(&and.clauses, &format!("{place}.and"), depth).map(Query::And),
             Some(Q::Or(or)) => self.all(&or.clauses, &format!("{place}.or"), depth).map(Query::Or),
             Some(Q::Not(not)) => Ok(Query::Not(Box::new(self.clause(not, &format!("{place}.not"), depth + 1)?))),
@@ -126,12 +135,13 @@ struct Leaf {
 }
 
 impl Leaf {
-    fn comparison(&self, clause: &QueryCmp, wanted: RangeInclusive<Ordering>) -> Result<Query, QueryError> {
+    fn comparison(&self, clause: &QueryCmp, start: Bound<()>, end: Bound<()>) -> Result<Query, QueryError> {
         let (path, value) = (self.path(&clause.field, &clause.path)?, self.value("value", &clause.value)?);
         if !value.is_number() && !value.is_string() {
             self.mistake("value is neither a number nor a string, so no document can match")?;
+            return Ok(Query::Or(Vec::new()));
         }
-        Ok(Query::Compare(path, wanted, value))
+        Ok(Query::Range(path, key::range(&value, start, end)))
     }
 
     fn path(&self, field: &str, path: &str) -> Result<FieldPath, QueryError> {

@@ -1,6 +1,7 @@
 //! The place of a field in a document.
 
 use serde_json::{Map, Value};
+use std::fmt;
 
 /// Most names of a path: the levels of a document.
 const MAX_NAMES: usize = 127;
@@ -37,6 +38,13 @@ impl FieldPath {
             Value::Array(elements) => elements.get(index(name)?),
             other => other.get(name),
         })
+    }
+}
+
+/// The JSON Pointer.
+impl fmt::Display for FieldPath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|name| write!(f, "/{}", name.replace('~', "~0").replace('/', "~1")))
     }
 }
 

@@ -103,7 +103,7 @@ fn and_or_combine_clauses_and_may_be_empty() {
 #[test]
 fn error_names_the_clause() {
     let text = |json| query(json).unwrap_err().to_string();
-    assert_eq!(text(json!({})), "query has none of eq, lt, le, gt, ge, in, exists, and, or, not, all");
+    assert_eq!(text(json!({})), "query has none of eq, lt, le, gt, ge, in, contains, exists, and, or, not, all");
     assert_eq!(
         text(json!({"and": {"clauses": [eq("1"), {"eq": {"value": "1"}}]}})),
         "query.and.clauses[1].eq.field is empty, and so is its path"
@@ -174,4 +174,50 @@ fn marks_of_json_in_skipped_values_hide_no_field() {
         assert!(matches(eq(&skipped.to_string()), json!({"k": skipped})), "{skipped}");
         assert!(!matches(json!({"exists": {"field": "k"}}), json!({"a": skipped})), "{skipped}");
     }
+}
+
+#[test]
+fn times_compare_by_their_instant_and_with_days() {
+    let noon = ["2026-05-01T12:00:00Z", "2026-05-01t12:00:00.000z", "2026-05-01 14:00+02", "2026-05-02T01:45:00+1345"];
+    let groups = [
+        &["2026-04-30T23:59:60Z", "2026-05-01T00:59:60+01:00"][..],
+        &["2026-05-01"],
+        &["2026-05-01T00:00:00Z", "2026-04-30T19:00:00-05:00"],
+        &noon,
+        &["2026-05-01T12:00:00.000000000001Z"],
+        &["2026-05-01T12:00:00.5Z", "2026-05-01T12:00:00,500"],
+        &["2026-05-01T08:00:00-05:00"],
+        // These are no times.
+        &["2026-05-01T25:00:00Z"],
+        &["2026-05-01Tea"],
+        &["2026-05-32T00:00:00+01:00"],
+        &["9999-12-31T23:00:00-05:00"],
+    ];
+    let all =
+        || groups.iter().enumerate().flat_map(|(group, texts)| texts.iter().map(move |text| (group, json!(text))));
+    for ((one, value), (other, found)) in all().flat_map(|one| all().map(move |other| (one.clone(), other))) {
+        let seen = [lt, eq, gt].map(|clause| matches(clause(&value.to_string()), json!({"k": found})));
+        assert_eq!(seen, [other < one, other == one, other > one], "{found} against {value}");
+    }
+}
+
+#[test]
+fn contains_looks_only_at_the_elements_of_a_list() {
+    let contains = |found| matches(json!({"contains": {"path": "/k", "value": "1"}}), json!({"k": found}));
+    assert!(contains(json!(["a", 1.0])));
+    assert!(![json!(1), json!("1"), json!(["1"]), json!([[1]]), json!({"1": 1}), json!([])].into_iter().any(contains));
+}
+
+#[test]
+fn indexes_that_cannot_work_are_refused() {
+    let list = |indexes: &[&[&str]]| {
+        let indexes = indexes.iter().map(|paths| paths.iter().map(|path| (*path).to_owned()).collect());
+        Index::list(indexes.collect()).map(drop).unwrap_err().to_string()
+    };
+    assert_eq!(list(&[&["/a"][..]; 9]), "there are 9 indexes, over the limit of 8");
+    assert_eq!(list(&[&["/a"], &["a.b"]]), "index 1: a path does not begin with a slash, as /position/lat does");
+    for paths in [&[][..], &["/a", "/a"], &["/a", "/b", "/c", "/d", "/e"]] {
+        assert_eq!(list(&[paths]), "index 0: it needs one to four different paths");
+    }
+    assert!(list(&[&["/crew/*/name"]]).contains("has a *"));
 }

@@ -1,4 +1,4 @@
-//! The disk budget: one limit for documents, histories and files, derived from the size of the volume.
+//! The disk budget: one limit for documents, histories, indexes and files, derived from the size of the volume.
 //!
 //! A store needs more than its tables: journals, and a copy of the tables that it compacts. All of that counts, so the
 //! volume does not fill up, and deletes can always be written. This module only calculates; [`reclaim`](crate::reclaim)
@@ -39,6 +39,8 @@ pub(crate) struct Volume {
     pub(crate) store: u64,
     /// Bytes of files that do not give way.
     pub(crate) files: u64,
+    /// Bytes of indexes, whose files are in no folder.
+    pub(crate) indexes: u64,
 }
 
 impl Volume {
@@ -59,7 +61,7 @@ impl Volume {
 
     /// A requested compaction may copy the output of one in the background, whose input is not deleted yet.
     fn store_needs(self, Footprint { tables, largest, .. }: Footprint) -> u64 {
-        self.store.max(self.journals() + tables + tables.min(BACKGROUND_COMPACTION_BYTES) + largest)
+        self.indexes + self.store.max(self.journals() + tables + tables.min(BACKGROUND_COMPACTION_BYTES) + largest)
     }
 
     /// Bytes that files may take. They leave some room, so that documents go on when files are refused.
@@ -105,6 +107,10 @@ impl Budget {
         self.lock().0 = Some(volume);
     }
 
+    pub(crate) fn set_indexes(&self, bytes: u64) {
+        self.lock().0.iter_mut().for_each(|volume| volume.indexes = bytes);
+    }
+
     pub(crate) fn set_footprint(&self, footprint: Footprint) {
         self.lock().1 = footprint;
     }
@@ -118,7 +124,7 @@ impl Budget {
 mod tests {
     use super::*;
 
-    const POD: Volume = Volume { size: 1024 * MIB, store: 0, files: 0 };
+    const POD: Volume = Volume { size: 1024 * MIB, store: 0, files: 0, indexes: 0 };
 
     fn tables(mebibytes: u64) -> Footprint {
         Footprint { tables: mebibytes * MIB, largest: mebibytes * MIB / 2, garbage: 0 }

@@ -76,6 +76,23 @@ impl CollectionFilter {
     }
 }
 
+/// Where a feed begins.
+#[derive(Debug)]
+pub enum Start {
+    /// With a snapshot of all its documents.
+    Snapshot,
+    /// With a snapshot of only these documents, and then with the changes after this number.
+    Only(Vec<Key>, Seq),
+    /// With the changes after this number.
+    After(Seq),
+}
+
+impl From<Option<Seq>> for Start {
+    fn from(after: Option<Seq>) -> Self {
+        after.map_or(Self::Snapshot, Self::After)
+    }
+}
+
 /// One version of one document.
 #[derive(Debug, Clone)]
 pub struct Change {
@@ -121,12 +138,12 @@ impl FeedSource {
     /// See [`crate::handle::NodeHandle::changes`].
     pub(crate) fn follow(
         self,
-        after: Option<Seq>,
+        start: Start,
         filter: CollectionFilter,
         cipher: DocumentCipher,
     ) -> impl Stream<Item = Result<FeedEvent, FeedError>> + Send + 'static {
         // `Feed::new` may fail. The first step returns its error, as the only item of the stream.
-        let pages = stream::try_unfold(Feed::new(self, after, filter), async |feed| {
+        let pages = stream::try_unfold(Feed::new(self, start, filter), async |feed| {
             let mut feed = feed?;
             let page = feed.next_page().await?;
             Ok::<_, FeedError>(Some((stream::iter(page).map(Ok), Ok(feed))))
@@ -153,10 +170,41 @@ struct Feed {
 }
 
 enum Stage {
-    /// Sends the stored documents of these ranges, the last one first.
-    Snapshot(Vec<Position>),
+    /// Sends the stored documents of these parts, the last one first.
+    Snapshot(Vec<Part>),
     /// Sends changes.
     Live,
+}
+
+/// Some documents of a snapshot.
+enum Part {
+    Range(Position),
+    Keys(std::vec::IntoIter<Key>),
+}
+
+/// Rows of a snapshot, and the rest of their part.
+type SnapshotPage = (Vec<(Key, Row)>, Option<Part>);
+
+impl Part {
+    /// Skips corrupt rows.
+    fn page(self, store: &dyn Store) -> Result<SnapshotPage, StoreError> {
+        let mut keys = match self {
+            Self::Range(range) => return store.page(&range).map(|(rows, rest)| (rows, rest.map(Self::Range))),
+            Self::Keys(keys) => keys,
+        };
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        while bytes < PAGE_BYTES
+            && let Some(key) = keys.next()
+        {
+            let row = match store.read(&key) {
+                Err(StoreError::Corrupt { .. }) => None,
+                read => read?,
+            };
+            bytes += row.as_ref().map_or(0, |row| row.bytes.len());
+            rows.extend(row.map(|row| (key, row)));
+        }
+        Ok((rows, (keys.len() > 0).then_some(Self::Keys(keys))))
+    }
 }
 
 /// An event before its row is decoded.
@@ -171,11 +219,15 @@ enum Item {
 
 impl Feed {
     /// Fails while the store is opened again, since a gap in the log could not be noticed without its id.
-    fn new(source: FeedSource, after: Option<Seq>, filter: CollectionFilter) -> Result<Self, StoreError> {
+    fn new(source: FeedSource, start: Start, filter: CollectionFilter) -> Result<Self, StoreError> {
         let log_id = source.store.id()?;
-        let (seq, stage) = match after {
-            Some(after) => (after, Stage::Live),
-            None => (*source.committed.borrow(), Stage::Snapshot(filter.positions().into_iter().rev().collect())),
+        let (seq, stage) = match start {
+            Start::After(seq) => (seq, Stage::Live),
+            Start::Only(keys, seq) => (seq, Stage::Snapshot(vec![Part::Keys(keys.into_iter())])),
+            Start::Snapshot => {
+                let parts = filter.positions().into_iter().rev().map(Part::Range);
+                (*source.committed.borrow(), Stage::Snapshot(parts.collect()))
+            }
         };
         let cursor = source.subscribers.add(seq);
         Ok(Self { source, filter, cursor, stage, log_id, newest_in_snapshot: 0, sent_early: BTreeSet::new() })
@@ -183,14 +235,14 @@ impl Feed {
 
     /// The next events, perhaps none. Waits for a change once everything is sent.
     async fn next_page(&mut self) -> Result<Vec<Item>, FeedError> {
-        let Stage::Snapshot(ranges) = &mut self.stage else { return self.next_changes().await };
-        let Some(range) = ranges.pop() else {
+        let Stage::Snapshot(parts) = &mut self.stage else { return self.next_changes().await };
+        let Some(part) = parts.pop() else {
             self.stage = Stage::Live;
             return Ok(vec![Item::Complete(self.cursor.get())]);
         };
         let store = Arc::clone(&self.source.store);
-        let (mut rows, rest) = blocking(move || store.page(&range)).await?;
-        ranges.extend(rest);
+        let (mut rows, rest) = blocking(move || part.page(&*store)).await?;
+        parts.extend(rest);
         rows.retain(|(key, _)| self.filter.matches(key));
         self.newest_in_snapshot = rows.iter().map(|(_, row)| row.seq).fold(self.newest_in_snapshot, Seq::max);
         // Rows written since the start are sent too. Otherwise a document that is rewritten all the time would be
@@ -275,7 +327,7 @@ fn log_page(store: &dyn Store, after: Seq, until: Seq, filter: &CollectionFilter
     Ok(LogPage { rows, end: if is_last { until } else { end } })
 }
 
-fn change(key: Key, row: &Row, cipher: &DocumentCipher) -> Result<Change, StoreError> {
+pub(crate) fn change(key: Key, row: &Row, cipher: &DocumentCipher) -> Result<Change, StoreError> {
     match RowView::parse(&row.bytes) {
         Ok(view) => {
             let (written, json) = (UNIX_EPOCH + view.revision.written(), cipher.text(&key, &view));

@@ -14,6 +14,7 @@ pub use metrics::DriverMetrics;
 
 use crate::budget::{Budget, Level};
 use crate::changes::RecentChanges;
+use crate::indexes::Indexes;
 use crate::quota::{QuotaLimits, Quotas};
 use arc_swap::ArcSwapOption;
 use peat_node_core::docs::row;
@@ -57,6 +58,8 @@ pub struct Setup<N> {
     pub budget: Arc<Budget>,
     /// The store.
     pub store: Arc<dyn Store>,
+    /// Its indexes.
+    pub indexes: Arc<Indexes>,
     /// Connections to peers.
     pub network: N,
     /// The queue; its senders are with the transport and the node's handle.
@@ -141,8 +144,8 @@ struct Driver<N> {
 
 impl<N: Network> Driver<N> {
     fn load(setup: Setup<N>) -> Result<Self, DriverError> {
-        let Setup { config, quotas, budget, store, network, messages: queue, view, metrics } = setup;
-        let storage = Storage::new(store, Arc::clone(&metrics));
+        let Setup { config, quotas, budget, store, indexes, network, messages: queue, view, metrics } = setup;
+        let storage = Storage::new(store, indexes, Arc::clone(&metrics));
         let mut engine = MeshEngine::new(config);
         let wall = wall_clock();
         engine.restore(storage.load()?, wall);

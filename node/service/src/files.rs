@@ -1,7 +1,7 @@
 //! Passes the descriptions of files from the store to the node's [`Contents`], and its receipts to the engine.
 
 use crate::attachments::is_attachment;
-use crate::changes::{Change, CollectionFilter, FeedError, FeedEvent, FeedSource};
+use crate::changes::{Change, CollectionFilter, FeedError, FeedEvent, FeedSource, Start};
 use crate::drain::report_files;
 use futures::TryStreamExt as _;
 use peat_cli::output::ErrorChain;
@@ -52,7 +52,8 @@ pub async fn start(contents: Contents, feed: FeedSource, messages: mpsc::Sender<
 
 async fn follow(contents: &Contents, feed: FeedSource, loaded: &CancellationToken) -> Result<(), FeedError> {
     let filter = CollectionFilter::new(Collection::parse(FILE_COLLECTION), "");
-    let (mut events, mut gone) = (pin!(feed.follow(None, filter, DocumentCipher::default())), contents.names());
+    let (mut events, mut gone) =
+        (pin!(feed.follow(Start::Snapshot, filter, DocumentCipher::default())), contents.names());
     while let Some(event) = events.try_next().await? {
         match event {
             FeedEvent::Change(Change { key, json, written, .. }) => {

@@ -20,6 +20,7 @@ use crate::budget::{Budget, DiskUse};
 use crate::changes::{FeedError, RecentChanges, Subscribers};
 use crate::command_policy::{CommandPolicy, CommandRefused};
 use crate::drain::{Drain, DrainError, DrainFor};
+use crate::indexes::Indexes;
 use arc_swap::ArcSwapOption;
 use peat_content::Contents;
 use peat_node_core::docs::Kinds;
@@ -141,6 +142,8 @@ pub struct Backend {
     pub messages: mpsc::Sender<Message>,
     /// The store.
     pub store: Arc<dyn Store>,
+    /// Its indexes.
+    pub indexes: Arc<Indexes>,
     /// Its disk budget.
     pub budget: Arc<Budget>,
     /// The highest committed sequence number.
@@ -348,6 +351,14 @@ impl NodeHandle {
     /// `Starting`.
     pub fn kinds(&self) -> Result<&Kinds, HandleError> {
         Ok(&self.backend()?.kinds)
+    }
+
+    /// The indexes of its collections.
+    ///
+    /// # Errors
+    /// `Starting`.
+    pub fn indexes(&self) -> Result<&Arc<Indexes>, HandleError> {
+        Ok(&self.backend()?.indexes)
     }
 
     /// What this node holds. Everything until its store is open.

@@ -14,5 +14,6 @@ pub mod driver;
 pub mod expiry;
 pub mod files;
 pub mod handle;
+pub mod indexes;
 pub mod quota;
 pub mod reclaim;

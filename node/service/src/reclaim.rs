@@ -6,6 +6,7 @@
 use crate::budget::{Budget, DiskUse, Level, Volume};
 use crate::changes::blocking;
 use crate::expiry;
+use crate::indexes::Indexes;
 use peat_cli::output::ErrorChain;
 use peat_content::Contents;
 use peat_node_core::Input;
@@ -36,6 +37,8 @@ pub struct Reclaimer {
     pub store: Arc<dyn Store>,
     /// Its folder.
     pub folder: PathBuf,
+    /// Its indexes.
+    pub indexes: Arc<Indexes>,
     /// The content of files, if the node has any.
     pub contents: Option<Contents>,
     /// `--disk-limit-bytes`. None: the file system decides.
@@ -72,15 +75,15 @@ impl Reclaimer {
     }
 
     async fn measure(&self) -> io::Result<Measured> {
-        let (store, folder) = (Arc::clone(&self.store), self.folder.clone());
+        let (store, indexes, folder) = (Arc::clone(&self.store), Arc::clone(&self.indexes), self.folder.clone());
         let read = move || {
-            let sizes = [free_bytes(&folder)?, journal_bytes(&folder)?, allocated_bytes(folder)?];
+            let sizes = [free_bytes(&folder)?, journal_bytes(&folder)?, allocated_bytes(folder)?, indexes.disk_bytes()];
             io::Result::Ok((sizes, store.footprint()))
         };
-        let ([free, journals, store], footprint) = spawn_blocking(read).await.map_err(io::Error::other)??;
+        let ([free, journals, store, indexes], footprint) = spawn_blocking(read).await.map_err(io::Error::other)??;
         let (all_files, files) = self.contents.as_ref().map(Contents::usage).unwrap_or_default();
-        let volume =
-            Volume { size: self.limit.unwrap_or_else(|| free.saturating_add(store + all_files)), store, files };
+        let size = self.limit.unwrap_or_else(|| free.saturating_add(store + all_files + indexes));
+        let volume = Volume { size, store, files, indexes };
         self.budget.set_volume(volume);
         self.budget.set_footprint(footprint);
         self.contents.iter().for_each(|contents| contents.set_allowance(volume.for_files(footprint)));
@@ -103,7 +106,8 @@ impl Reclaimer {
                 level = now;
             }
             sleep(TICK).await;
-            let state = Some((self.store.usage(), self.contents.as_ref().map(Contents::used_bytes)));
+            let files = self.contents.as_ref().map(Contents::used_bytes);
+            let state = Some((self.store.usage(), files, self.indexes.disk_bytes()));
             let is_idle = std::mem::replace(&mut seen, state) == state && level == Level::Normal;
             idle = if is_idle { (idle + 1) % IDLE_TICKS } else { 0 };
             if idle == 0 {
@@ -117,7 +121,7 @@ impl Reclaimer {
         let (mut measured, mut has_compacted) = (measured.clone(), false);
         while measured.changed().await.is_ok() {
             let Some(Measured { volume, journals, free }) = *measured.borrow_and_update() else { continue };
-            let room = if may_exceed { volume.files + volume.store + free } else { volume.size };
+            let room = if may_exceed { volume.files + volume.indexes + volume.store + free } else { volume.size };
             let started = Instant::now();
             if let Err(error) = self.free(volume, journals, room, &mut has_compacted).await {
                 warn!(error = %ErrorChain(&error), "cannot free the disk space of deleted documents");
@@ -137,7 +141,7 @@ impl Reclaimer {
         let work = move || {
             let mut footprint = store.footprint();
             // The rows of the journals go to tables first.
-            let fits = volume.files + journals + footprint.tables <= room;
+            let fits = volume.files + volume.indexes + journals + footprint.tables <= room;
             if fits && volume.has_small_journals() && journals > volume.journals() / 4 * 3 {
                 store.empty_journals()?;
             }
@@ -177,7 +181,7 @@ fn is_worth_compacting(Footprint { tables, garbage, .. }: Footprint, disk: DiskU
 /// Whether the copy of what is left of the tables fits. Other programs may have taken its space.
 fn has_room(volume: Volume, journals: u64, footprint: Footprint, usage: Usage) -> bool {
     let copy = footprint.largest.min(usage.bytes + usage.deleted_bytes);
-    volume.files + journals + footprint.tables + copy <= volume.size
+    volume.files + volume.indexes + journals + footprint.tables + copy <= volume.size
 }
 
 #[cfg(test)]

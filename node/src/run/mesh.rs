@@ -24,6 +24,7 @@ use peat_node_service::checkpoint::{self, Checkpoint};
 use peat_node_service::command_policy::{self, CommandPolicy};
 use peat_node_service::drain::{Drain, DrainError, DrainFor};
 use peat_node_service::handle::{Backend, NodeHandle};
+use peat_node_service::indexes::{self, Indexes};
 use peat_node_service::reclaim::Reclaimer;
 use peat_node_service::{driver, expiry, files};
 use peat_node_transport::{ConnectionStats, Credentials, Keyring, MeshCredentials, Relay, Sites, Transport};
@@ -125,21 +126,26 @@ impl Mesh {
         let transport = setup.bind_transport(&messages, &authentication, contents.clone()).await?;
         setup.traffic.restore(checkpoint::last_seen::read(data_dir));
         let budget = Arc::new(Budget::default());
+        let cipher = setup.config.document_cipher.clone();
+        let indexes = Arc::new(Indexes::new(Arc::clone(&setup.store), cipher, data_dir.clone()));
         let driver::Running { committed, recent, ended } =
-            setup.start_driver(&messages, queue, &transport, Arc::clone(&budget)).await?;
+            setup.start_driver(&messages, queue, &transport, Arc::clone(&budget), Arc::clone(&indexes)).await?;
         if let Some(contents) = &contents {
             let (store, committed, recent) = (Arc::clone(&setup.store), committed.clone(), Arc::clone(&recent));
             let feed = FeedSource { store, committed, recent, subscribers: Arc::default() };
             files::start(contents.clone(), feed, messages.clone(), setup.stop.child_token()).await;
         }
         // After the descriptions of files. Until then, all content seems free to give way.
-        setup.start_reclaimer(&messages, contents.clone(), Arc::clone(&budget)).await;
+        setup.start_reclaimer(&messages, contents.clone(), Arc::clone(&budget), Arc::clone(&indexes)).await;
+        let build = indexes::run(Arc::clone(&indexes), Arc::clone(&budget));
+        tokio::spawn(setup.stop.child_token().run_until_cancelled_owned(build));
         // Before any write. A disk that refuses this refuses those too, and the next checkpoint tries again.
         let _ = setup.node.view().map(|view| checkpoint::mark_first_sync(&setup.config.data_dir, &view));
         let (set_peers_known, peers_known) = watch::channel(!matches!(authentication, Authentication::Managed(..)));
         setup.node.attach(Backend {
             messages: messages.clone(),
             store: Arc::clone(&setup.store),
+            indexes,
             budget,
             committed,
             recent,
@@ -340,6 +346,7 @@ impl Setup<'_> {
         queue: mpsc::Receiver<Message>,
         transport: &Transport,
         budget: Arc<Budget>,
+        indexes: Arc<Indexes>,
     ) -> Result<driver::Running, RunError> {
         let (config, metrics, stop) = (self.config, self.metrics, self.stop);
         let (file, policy) = config.mesh.access_policy_file.as_deref().map(access_policy::read).transpose()?.unzip();
@@ -348,6 +355,7 @@ impl Setup<'_> {
             quotas: config.quotas,
             budget,
             store: Arc::clone(&self.store),
+            indexes,
             network: transport.clone(),
             messages: queue,
             view: self.node.shared_view(),
@@ -362,10 +370,17 @@ impl Setup<'_> {
         Ok(running)
     }
 
-    async fn start_reclaimer(&self, messages: &mpsc::Sender<Message>, contents: Option<Contents>, budget: Arc<Budget>) {
+    async fn start_reclaimer(
+        &self,
+        messages: &mpsc::Sender<Message>,
+        contents: Option<Contents>,
+        budget: Arc<Budget>,
+        indexes: Arc<Indexes>,
+    ) {
         let Config { data_dir, disk_limit: limit, quotas, .. } = self.config;
         let (store, folder, messages) = (Arc::clone(&self.store), data_dir.join(peat_store::FOLDER), messages.clone());
-        let reclaimer = Reclaimer { store, folder, contents, limit: *limit, quota: quotas.bytes, budget, messages };
+        let reclaimer =
+            Reclaimer { store, folder, indexes, contents, limit: *limit, quota: quotas.bytes, budget, messages };
         tokio::spawn(self.stop.child_token().run_until_cancelled_owned(reclaimer.start().await));
     }
 

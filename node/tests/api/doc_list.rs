@@ -15,7 +15,7 @@ fn list(api: &Api, args: &[&str]) -> (i32, String, String) {
 async fn conditions_select_documents_or_are_refused() {
     let api = Api::start(&[]).await;
     api.node.put("c", "a", r#"{"n":7,"state":"open","at":{"lat":59.9},"a.b":1,"price in euro":3}"#).await;
-    api.node.put("c", "b", r#"{"n":"7","state":"a=b, or c","crew":[{"name":"Ada"}]}"#).await;
+    api.node.put("c", "b", r#"{"n":"7","state":"a=b, or c","crew":[{"name":"Ada"}],"tags":["red",7]}"#).await;
     api.node.put("c", "c", r#"{"n":10,"state":"closed","note":null}"#).await;
     for (condition, expected) in [
         ("state=open", "a"),
@@ -35,6 +35,8 @@ async fn conditions_select_documents_or_are_refused() {
         ("at.lat>59", "a"),
         ("crew.0.name=Ada", "b"),
         ("/a.b=1", "a"),
+        ("tags contains red", "b"),
+        ("tags contains 7", "b"),
         ("price in euro<5", "a"),
     ] {
         let orders_n = condition.starts_with("n<") || condition.starts_with("n>");
@@ -47,6 +49,14 @@ async fn conditions_select_documents_or_are_refused() {
     {
         let (code, _, error) = list(&api, &["c", "--where", wrong]);
         assert!(code == 64 && error.contains(wrong), "{wrong}: {error}");
+    }
+    for (conditions, note) in [
+        (&["--where=tags=red"][..], "b has a list in /tags: find its elements with `contains`"),
+        (&["--where=state contains op"], "a has no list in /state"),
+        (&["--where=state=open", "--where=state=closed"], "/state has only one value"),
+    ] {
+        let (_, ids, error) = list(&api, &[&["c"], conditions].concat());
+        assert!(ids.is_empty() && error.contains(note), "{error}");
     }
     let note = "note: none of the documents has the field /sate\n".to_owned();
     assert_eq!(list(&api, &["c", "--where", "sate=open"]), (0, String::new(), note));
@@ -61,7 +71,15 @@ async fn prefix_order_and_limit_hold_over_several_pages() {
     let top = ["c", "--order-by", "n", "--descending", "--limit", "1", "--documents"];
     assert_eq!(list(&api, &top).1, r#"1199 {"n":1199}"#);
     assert_eq!(list(&api, &[&top[..], &["-o", "json"]].concat()).1, r#"{"docId":"1199","document":{"n":1199}}"#);
-    let (code, ids, error) = list(&api, &["c", "--order-by", "n"]);
-    assert!(code == 1 && ids.is_empty() && error.contains("1200 documents match"), "{error}");
-    assert_eq!(list(&api, &["c", "--order-by", "n", "--limit", "1001"]).0, 64);
+    let all = Vec::from_iter((0..1200).rev().map(|n| format!("{n:04}"))).join(" ");
+    let sorted = |more: &[&str]| list(&api, &[&["c", "--order-by", "n", "--descending", "--explain"], more].concat());
+    assert_eq!(sorted(&[]), (0, all.clone(), "the node has read 2400 documents without an index\n".to_owned()));
+
+    let set =
+        |flag| peat_test_kit::run(&mut peat_node(&["collection", "set", "c", flag, "--api", &api.node.api_url()]));
+    assert!(set("--index=n").contains("/n="));
+    let explained = "the node has read 3 documents by the index /n\n";
+    peat_test_kit::node::wait_until(explained, async || sorted(&["--limit=2"]).2 == explained).await;
+    assert_eq!(sorted(&[]).1, all);
+    assert!(!set("--drop-index=/n").contains("/n="));
 }

@@ -18,6 +18,7 @@ mod export_import;
 mod first_sync;
 mod grpc_web_text;
 mod import_formats;
+mod indexes;
 mod invalid_requests;
 mod key_rotation;
 mod lifecycle;

@@ -9,13 +9,13 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-fn ids(page: &Value) -> Vec<String> {
+pub(crate) fn ids(page: &Value) -> Vec<String> {
     let documents = page["documents"].as_array().into_iter().flatten();
     documents.map(|listed| listed["docId"].as_str().unwrap().to_owned()).collect()
 }
 
 /// Every page of a list.
-async fn pages(caller: &mut Caller, mut request: Value) -> Vec<Value> {
+pub(crate) async fn pages(caller: &mut Caller, mut request: Value) -> Vec<Value> {
     let mut pages = Vec::new();
     loop {
         let page = caller.ok("List", request.clone()).await;
@@ -31,16 +31,16 @@ async fn listed(caller: &mut Caller, request: Value) -> Vec<String> {
     pages(caller, request).await.iter().flat_map(ids).collect()
 }
 
-async fn watch(api: &Api, request: &Value) -> Frames {
+pub(crate) async fn watch(api: &Api, request: &Value) -> Frames {
     JsonClient::unix(api).await.open_stream("/peat.node.v1.Node/Watch", request).await
 }
 
-async fn next(frames: &mut Frames) -> Value {
+pub(crate) async fn next(frames: &mut Frames) -> Value {
     tokio::time::timeout(TIMEOUT, frames.next()).await.unwrap().unwrap().1
 }
 
 /// The ids of the snapshot.
-async fn snapshot(frames: &mut Frames) -> Vec<String> {
+pub(crate) async fn snapshot(frames: &mut Frames) -> Vec<String> {
     let mut found = Vec::new();
     while let Value::String(id) = next(frames).await["docId"].take() {
         found.push(id);
@@ -153,6 +153,9 @@ async fn random_queries_find_what_a_plain_scan_finds() {
             request["orderBy"] = ["a", PATHS[1], PATHS[2]][field].into();
             let sign = if descending { -1 } else { 1 };
             expected.sort_by_key(|id| models[id][field].map_or(isize::MAX, |group| sign * group as isize));
+            let mut paged = request.clone();
+            paged["paged"] = true.into();
+            assert_eq!(listed(&mut caller, paged).await, expected, "{request}");
             let left_out = expected.split_off(expected.len().min(17)).len();
             let page = caller.ok("List", request.clone()).await;
             assert_eq!((ids(&page), &page["nextPageToken"]), (expected, &Value::Null), "{request}");
@@ -196,6 +199,7 @@ async fn list_that_cannot_be_what_was_asked_is_refused() {
         (json!({"orderBy": "n", "includeDocuments": true}), 429, "only the first 2 documents fit"),
         (json!({"orderBy": "n", "pageSize": 1001}), 400, "at most 1000"),
         (json!({"orderBy": "n", "pageToken": token}), 400, "only one page"),
+        (json!({"orderBy": "n", "pageToken": token, "paged": true}), 400, "in this order"),
         (json!({"idPrefix": "b", "pageToken": token}), 400, "page_token is not from"),
         (json!({"orderBy": "position.lat"}), 400, "order_by has a dot"),
         (json!({"query": {"eq": {"field": "position.lat", "value": "1"}}}), 400, "looks like a path"),

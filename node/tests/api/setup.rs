@@ -135,12 +135,12 @@ async fn collection_set_changes_one_setting_and_keeps_the_others() {
     let set = |line: &str| -> serde_json::Value {
         serde_json::from_str(&run(&mut at(&node, &format!("collection set {line} -o json")))).unwrap()
     };
-    set("ledger --allow-delete false --rule /sum=counter --rule /tags=set");
+    set("ledger --allow-delete false --rule sum=counter --rule /tags=set");
     let settings = set("ledger --priority urgent --rule /tags=none");
     assert_eq!(
         settings,
         serde_json::json!({"mergeKind": "full", "priority": "urgent", "allowDelete": false, "expiresAfterSecs": null,
-                           "tombstoneTtlSecs": 604_800, "rules": ["/sum=counter"]})
+                           "tombstoneTtlSecs": 604_800, "rules": ["/sum=counter"], "indexes": []})
     );
     let (_, notes) = errors(&mut at(&node, "collection set ledger --rule /tags=none"));
     assert!(notes.contains("no rule for `/tags`") && notes.contains("has these settings already"), "{notes}");

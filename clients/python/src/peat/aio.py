@@ -75,6 +75,7 @@ class AsyncClient:
     delete = awaited(Client.delete)
     write_many = awaited(Client.write_many)
     set_merge_rules = awaited(Client.set_merge_rules)
+    set_indexes = awaited(Client.set_indexes)
     conflicts = awaited(Client.conflicts)
     wait_first_sync = awaited(Client.wait_first_sync)
     sync_state = awaited(Client.sync_state)

@@ -120,6 +120,15 @@ ChangeType = Literal[
     "CHANGE_TYPE_UNMATCHED",
 ]
 
+IndexState = Literal[
+    "INDEX_STATE_UNSPECIFIED",
+    "INDEX_STATE_BUILDING",
+    "INDEX_STATE_READY",
+    "INDEX_STATE_NO_SPACE",
+    "INDEX_STATE_FAILED",
+    "INDEX_STATE_OVER_LIMIT",
+]
+
 MergeKind = Literal[
     "MERGE_KIND_UNSPECIFIED",
     "MERGE_KIND_FULL",
@@ -346,6 +355,20 @@ class WatchRequest(TypedDict, total=False):
     """Sends CHANGE_TYPE_UNMATCHED, without json_data, for each document that changes after the snapshot and
     does not match the query. The caller drops it from its view. The node does not know whether the document
     matched before."""
+    view: View
+    """Follows a sorted list of one collection. It implies report_unmatched."""
+
+
+class View(TypedDict, total=False):
+    """The order and the length of a list that a watch keeps up to date. The caller keeps the upserted
+    documents, drops the deleted and unmatched ones, sorts them by sort_key, and shows the first `limit`."""
+    orderBy: str
+    """As in ListRequest."""
+    descending: bool
+    limit: int
+    """From 1 to 10,000: the node reports only this window of the list. It sends the documents that enter it
+    before those that leave it, and a resumed stream begins with a snapshot too. Otherwise it reports all
+    matches."""
 
 
 class WatchEvent(TypedDict, total=False):
@@ -360,18 +383,22 @@ class WatchEvent(TypedDict, total=False):
     """For WatchRequest.after. Empty in events of the initial snapshot, from which a stream cannot resume."""
     snapshotComplete: bool
     """Marks the end of the initial snapshot: the caller now has every document that was stored when the stream
-    began. This event has only a token and `partial`. Sent once, and not in a resumed stream."""
+    began. This event has only a token, `partial` and `index`. Sent once, and not in a resumed stream."""
     written: str
     """When the document was last written or deleted, by the clock of the node that did it."""
     partial: bool
     """With snapshot_complete: the node holds only a part of what is watched (--hold), and reports no other
     documents."""
+    sortKey: str
+    """In an upsert of a view: ASCII text whose ascending order is that of the list."""
+    index: str
+    """With snapshot_complete: as in ListResponse."""
 
 
 class ListRequest(TypedDict, total=False):
     collection: str
     pageSize: int
-    """Most documents of a page; with order_by, of the whole result. 0: 100. At most 1,000."""
+    """Most documents of a page. 0: 100. At most 1,000."""
     pageToken: str
     """next_page_token of the previous page of the same list. Empty: the first page."""
     includeDocuments: bool
@@ -380,15 +407,17 @@ class ListRequest(TypedDict, total=False):
     idPrefix: str
     """Only documents whose id begins with this text. The node reads no others."""
     query: SubscriptionQuery
-    """Only documents that match. A page then reads at most 10,000 documents, so it may be short or empty and
-    still have a next_page_token."""
+    """Only documents that match. Without an index or order_by, a page reads at most 10,000 documents, so it
+    may be short or empty and still have a next_page_token."""
     descending: bool
     """Reverses the order, which is ascending: by the ids' bytes, or by order_by and then by id."""
     orderBy: str
     """Orders by a field: a top-level name, or a JSON Pointer such as `/position/lat`. Types are in the order
     null, false, true, numbers, strings, lists, objects. Documents without the field come last in both
-    directions. The node reads all documents with id_prefix and returns the first page_size; there is no
-    next page. RESOURCE_EXHAUSTED if they do not fit into one answer."""
+    directions. Without an index, each page reads all documents with id_prefix."""
+    paged: bool
+    """Gives a list with order_by next pages. Otherwise it has only one page, with left_out, and fails with
+    RESOURCE_EXHAUSTED if that does not fit into one answer."""
 
 
 class ListResponse(TypedDict, total=False):
@@ -399,12 +428,14 @@ class ListResponse(TypedDict, total=False):
     """Documents that the node read for this page, deleted ones included. If it is 0 although the page has
     documents, the node is of a release that ignores id_prefix, query, descending and order_by."""
     leftOut: str
-    """With order_by: how many more documents match."""
+    """With order_by, unless `paged` is set: how many more documents match."""
     undecrypted: str
     """With query or order_by: documents that the node could not decrypt. They count as documents without
     fields."""
     partial: bool
     """The node holds only some partitions of the range (--hold), so the mesh may have further documents."""
+    index: str
+    """The paths of the index that the node has used, joined by commas. Empty: it has scanned the collection."""
 
 
 class ListedDocument(TypedDict, total=False):
@@ -659,7 +690,7 @@ class PeerInfo(TypedDict, total=False):
 class PutDocumentRequest(TypedDict, total=False):
     collection: str
     """1 to 255 bytes of UTF-8 without control characters and `:`. `peat.collections`, `peat.addresses`,
-    `peat.files` and `peat.receipts` are reserved."""
+    `peat.files`, `peat.receipts`, `peat.deliveries` and `peat.stores` are reserved."""
     docId: str
     """1 to 1,024 bytes of UTF-8 without NUL."""
     jsonData: str
@@ -909,6 +940,7 @@ SubscriptionQuery = TypedDict(
         "ge": "QueryCmp",
         "in": "QueryIn",
         "exists": "QueryExists",
+        "contains": "QueryContains",
     },
     total=False,
 )
@@ -944,6 +976,16 @@ class QueryIn(TypedDict, total=False):
     """As in QueryEq."""
     values: list[str]
     """Each as JSON text: a string needs quotes. Without values, no document matches."""
+    path: str
+    """As in QueryEq."""
+
+
+class QueryContains(TypedDict, total=False):
+    """An element of a list or a set."""
+    field: str
+    """As in QueryEq."""
+    value: str
+    """As JSON text: a string needs quotes."""
     path: str
     """As in QueryEq."""
 
@@ -1051,6 +1093,18 @@ class EffectiveConfig(TypedDict, total=False):
     tombstoneTtlSecs: str
     """How long nodes keep a full tombstone of a delete."""
     priority: CollectionPriority
+    indexes: list[IndexStatus]
+    """How far this node is with each index."""
+
+
+class IndexStatus(TypedDict, total=False):
+    """An index on one node. Queries give the same answers in every state, but read the whole collection unless
+    it is READY."""
+    paths: list[str]
+    """As in Index."""
+    state: IndexState
+    diskBytes: str
+    """What it takes of the disk budget."""
 
 
 class CollectionConfig(TypedDict, total=False):
@@ -1071,6 +1125,15 @@ class CollectionConfig(TypedDict, total=False):
     mergeRules: list[MergeRule]
     """How concurrent writes of these fields merge. At most 64, and none for a field inside another that has
     one. FAILED_PRECONDITION if documents of the collection are replaced whole, or the node encrypts them."""
+    indexes: list[Index]
+    """The indexes that every node builds for its queries. At most 8."""
+
+
+class Index(TypedDict, total=False):
+    """Lets queries find and sort documents by some fields, without reading the others."""
+    paths: list[str]
+    """One to four JSON Pointers (RFC 6901). First the fields that queries compare with `eq`, `in` or
+    `contains`, and last the one that they sort by or give a range of."""
 
 
 class MergeRule(TypedDict, total=False):

@@ -5,6 +5,7 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Literal, overload
 from weakref import WeakSet
 
@@ -18,8 +19,8 @@ from .merges import Conflict, MergeRule
 from .node import File, Node
 from .query import Query, Selection, select
 from .sync import SyncState
-from .values import encode
-from .view import View
+from .values import encode, pointer
+from .view import Table, View
 from .watch import ConnectionEvent, Event, Watch
 
 POLL_INTERVAL = 0.1
@@ -161,6 +162,14 @@ class Client:
         """
         merges.set_rules(self.sidecar, collection, rules)
 
+    def set_indexes(self, collection: str, indexes: Iterable[str | Sequence[str]]) -> None:
+        """Replaces the indexes of a collection on every node, and keeps its other settings.
+
+        An index is a field, or a list of up to four: first those that queries compare with `eq`, `is_in` or `contains`,
+        and last the one that they sort by or give a range of. Call `wait_first_sync` first, as for `set_merge_rules`.
+        """
+        merges.set_indexes(self.sidecar, collection, indexes)
+
     def conflicts(self, collection: str, id: str) -> Sequence[Conflict]:
         """Reads the concurrent writes that lost in a document. The next write of a field resolves its conflicts."""
         return merges.conflicts(self.node, collection, id)
@@ -188,8 +197,8 @@ class Client:
     ) -> Generator[Document, None, None]:
         """Yields the documents whose id has `prefix` and that match `query`, in the order of their ids.
 
-        The node reads only documents with the prefix. `order_by` names a field as `field` does; the result
-        may then have 1,000 documents at most.
+        The node reads only documents with the prefix. `order_by` names a field as `field` does. Without an
+        index from `set_indexes`, a query or an order reads all the others.
         """
         return select(self.node, Selection(collection, prefix, query, order_by, descending, limit))
 
@@ -205,7 +214,10 @@ class Client:
     ) -> View:
         """Yields the result of `list`, and again whenever it changes."""
         selection = Selection(collection, prefix, query, order_by, descending, limit)
-        return View(self.watch(collection, prefix=prefix, query=query, connection_events=True), selection)
+        view: stubs.View = {"orderBy": order_by and pointer(order_by), "descending": descending}
+        view["limit"] = min(limit or 0, 2**31)
+        watch = self._watch({"collections": [collection], "after": "", "idPrefix": prefix, "view": view}, query, True)
+        return View(watch, Table(limit, partial(select, self.node, selection)))
 
     @overload
     def watch(
@@ -236,7 +248,9 @@ class Client:
         matching is reported as deleted. `connection_events` adds `Connected` and `Lost`; without it, the watch logs a
         warning when it loses the node.
         """
-        request: stubs.WatchRequest = {"collections": [*collections], "after": after, "idPrefix": prefix}
+        return self._watch({"collections": [*collections], "after": after, "idPrefix": prefix}, query, connection_events)
+
+    def _watch(self, request: stubs.WatchRequest, query: Any, connection_events: bool) -> Watch[Any]:
         if query is not None:
             request["query"] = query.message if isinstance(query, Query) else query
             request["reportUnmatched"] = True

@@ -1,7 +1,7 @@
-"""The merge rules of a collection, and the writes that lost in a merge."""
+"""The merge rules and indexes of a collection, and the writes that lost in a merge."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal
@@ -60,6 +60,20 @@ def set_rules(sidecar: api.PeatSidecarClient, collection: str, rules: Mapping[st
     sidecar.set_collection_config({"config": config})
     if wanted and "mergeRules" not in policy(sidecar, collection):
         raise Error("UNIMPLEMENTED", "the node runs an earlier release, which has no merge rules")
+
+
+def set_indexes(sidecar: api.PeatSidecarClient, collection: str, indexes: Iterable[str | Sequence[str]]) -> None:
+    if isinstance(indexes, str):
+        raise TypeError("set_indexes takes a list of indexes, not a string")
+    fields = ([each] if isinstance(each, str) else each for each in indexes)
+    wanted: list[api.Index] = [{"paths": [pointer(name) for name in names]} for names in fields]
+    config = policy(sidecar, collection)
+    if config.get("indexes", []) == wanted:
+        return
+    config["indexes"] = wanted
+    sidecar.set_collection_config({"config": config})
+    if wanted and "indexes" not in policy(sidecar, collection):
+        raise Error("UNIMPLEMENTED", "the node runs an earlier release, which has no indexes")
 
 
 def policy(sidecar: api.PeatSidecarClient, collection: str) -> api.CollectionConfig:

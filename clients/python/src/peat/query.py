@@ -40,7 +40,7 @@ class Query:
 
 @dataclass(frozen=True)
 class Field:
-    """A field of documents. `lt`, `le`, `gt` and `ge` compare two numbers or two strings, and match nothing else."""
+    """A field of documents. `lt`, `le`, `gt` and `ge` compare two numbers, strings or times, and nothing else."""
 
     path: str
 
@@ -63,6 +63,10 @@ class Field:
         if isinstance(values, str):
             raise TypeError("is_in takes a list of values, not a string")
         return Query({"in": {"path": self.path, "values": [encode(value) for value in values]}})
+
+    def contains(self, element: Any) -> Query:
+        """Matches if the field is a list or a set with this element."""
+        return Query({"contains": {"path": self.path, "value": encode(element)}})
 
     def exists(self) -> Query:
         return Query({"exists": {"path": self.path}})
@@ -95,19 +99,25 @@ def select(node: api.NodeClient, selection: Selection) -> Generator[Document, No
     collection, remaining = selection.collection, selection.limit
     choice: api.ListRequest = {"idPrefix": selection.prefix, "descending": selection.descending}
     if selection.order_by:
-        choice["orderBy"] = field(selection.order_by).path
+        choice["orderBy"], choice["paged"] = field(selection.order_by).path, True
     if selection.query is not None:
         choice["query"] = selection.query.message
     token = ""
     while remaining != 0:
         size = min(remaining or MAX_ITEMS, MAX_ITEMS)
         paging: api.ListRequest = {"pageSize": size, "pageToken": token, "includeDocuments": True}
-        page = node.list({"collection": collection, **paging, **choice})
+        try:
+            page = node.list({"collection": collection, **paging, **choice})
+        except Error as error:
+            # The node runs an earlier release.
+            if not (error.message.startswith("paged is unknown") and choice.pop("paged", None)):
+                raise
+            continue
         documents = page.get("documents", [])
         if documents and "scanned" not in page and any(choice.values()):
             raise Error("UNIMPLEMENTED", "this node ignores prefix, query and order: upgrade it")
         if "leftOut" in page and remaining != size:
-            raise Error("OUT_OF_RANGE", f"a node sorts at most {MAX_ITEMS} documents, and more match: set a limit")
+            raise Error("OUT_OF_RANGE", f"this node sorts at most {MAX_ITEMS} documents: set a limit, or upgrade it")
         if "undecrypted" in page:
             log.warning("%s: the node cannot decrypt %s documents for the query", collection, page["undecrypted"])
         if "partial" in page and not has_warned_of_part.is_set():

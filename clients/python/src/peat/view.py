@@ -1,12 +1,12 @@
 """Keeps the result of a query up to date."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
 
-from .documents import Document, fields
-from .query import Selection, field
-from .watch import Connected, ConnectionEvent, Deleted, Event, Follower, Lost, SnapshotComplete, Upserted, Watch
+from .documents import Document
+from .errors import Unavailable
+from .watch import Connected, ConnectionEvent, Deleted, Event, Follower, Lost, Ranked, SnapshotComplete, Upserted, Watch
 
 
 @dataclass(frozen=True)
@@ -22,13 +22,13 @@ class ViewState:
 class View(Iterator[ViewState]):
     """Yields the whole result of a query, and again whenever it has changed. A slow reader gets only the latest.
 
-    It keeps every document that matches in memory, also those beyond the limit.
+    With a limit of up to 10,000, it keeps only so many documents in memory.
     """
 
-    def __init__(self, watch: Watch[Event | ConnectionEvent], selection: Selection) -> None:
+    def __init__(self, watch: Watch[Event | ConnectionEvent], table: "Table") -> None:
         self._watch = watch
         # The thread that follows the watch has no reference to the view, so dropping the view ends it.
-        self._states = Table(selection).states(watch)
+        self._states = table.states(watch)
 
     def __next__(self) -> ViewState:
         return next(self._states)
@@ -47,10 +47,10 @@ class View(Iterator[ViewState]):
 class Table:
     """The documents of a view."""
 
-    def __init__(self, selection: Selection) -> None:
-        self._selection = selection
-        # By id, each with the key that orders it. None: it lacks the field to order by.
-        self._documents: dict[str, tuple[Any, Document]] = {}
+    def __init__(self, limit: int | None, select: Callable[[], Iterable[Document]]) -> None:
+        self._limit, self._select = limit, select
+        self._documents: dict[str, Upserted] = {}
+        self._result: list[Document] = []
         self._is_complete = self._is_lost = self._is_changed = self._is_partial = False
 
     def states(self, watch: Watch[Event | ConnectionEvent]) -> Iterator[ViewState]:
@@ -62,7 +62,7 @@ class Table:
                         return
                     self._is_changed = False
                     entries, is_current, is_partial = [*self._documents.values()], not self._is_lost, self._is_partial
-                documents = self._ordered(entries)
+                documents = self._ordered(entries, is_current)
                 summary = is_current, is_partial, [(each.id, each.version) for each in documents]
                 if summary != last:
                     last = summary
@@ -72,7 +72,7 @@ class Table:
         self._is_changed = True
         match event:
             case Upserted():
-                self._documents[event.id] = sort_key(event, self._selection.order_by), event
+                self._documents[event.id] = event
             case Deleted():
                 self._documents.pop(event.id, None)
             case SnapshotComplete():
@@ -80,30 +80,12 @@ class Table:
             case Connected() | Lost():
                 self._is_lost = isinstance(event, Lost)
 
-    def _ordered(self, entries: list[tuple[Any, Document]]) -> list[Document]:
-        entries.sort(key=lambda entry: (entry[0] or (), entry[1].id), reverse=self._selection.descending)
-        entries.sort(key=lambda entry: entry[0] is None)
-        return [document for _, document in entries[: self._selection.limit]]
-
-
-def sort_key(document: Document, order_by: str) -> tuple[Any, ...] | None:
-    """Orders as `ListRequest.order_by` does."""
-    if not order_by:
-        return None
-    value: Any = fields(document)
-    for name in field(order_by).path.split("/")[1:]:
-        members = {str(index): each for index, each in enumerate(value)} if isinstance(value, list) else value
-        name = name.replace("~1", "/").replace("~0", "~")
-        if not isinstance(members, dict) or name not in members:
-            return None
-        value = members[name]
-    return ranked(value)
-
-
-def ranked(value: Any) -> tuple[int, Any]:
-    """Orders values by their types first."""
-    if isinstance(value, list):
-        return 4, [ranked(each) for each in value]
-    if isinstance(value, dict):
-        return 5, [(name, ranked(value[name])) for name in sorted(value)]
-    return {type(None): 0, bool: 1, int: 2, float: 2, str: 3}[type(value)], value
+    def _ordered(self, entries: list[Upserted], is_current: bool) -> list[Document]:
+        ranked = [each for each in entries if isinstance(each, Ranked)]
+        if len(ranked) == len(entries):
+            self._result = [*sorted(ranked, key=lambda each: each.sort_key)[: self._limit]]
+        elif is_current:
+            # A node of an earlier release sorts only lists.
+            with suppress(Unavailable):
+                self._result = [*self._select()]
+        return [*self._result]

@@ -35,6 +35,13 @@ class Upserted(Document):
 
 
 @dataclass(frozen=True)
+class Ranked(Upserted):
+    """A document of a view, which is in the ascending order of `sort_key`."""
+
+    sort_key: str
+
+
+@dataclass(frozen=True)
 class Deleted:
     """The document was deleted or has expired. With `is_unmatched` it still exists, but has left the query."""
 
@@ -121,7 +128,8 @@ class Watch(Iterable[E_co]):
                 failure = error
             if self._scope.cancelled.is_set():
                 return
-            if has_synced.is_set():
+            # A node of an earlier release knows no views.
+            if has_synced.is_set() or (failure.message.startswith("view is unknown") and self._request.pop("view", None)):
                 continue
             if has_events or time.monotonic() - started > MAX_PAUSE:
                 tries, has_worked, refusals = pauses(MAX_PAUSE), True, 0
@@ -203,7 +211,8 @@ class Watch(Iterable[E_co]):
             return
         if message["changeType"] == "CHANGE_TYPE_UPSERT":
             self._known[key] = self._snapshot
-            yield Upserted(collection, id, message["jsonData"], message["version"], message["written"], token)
+            parts = collection, id, message["jsonData"], message["version"], message["written"], token
+            yield Ranked(*parts, message["sortKey"]) if "sortKey" in message else Upserted(*parts)
             return
         is_unmatched = message["changeType"] == "CHANGE_TYPE_UNMATCHED"
         # Without a snapshot, the reader may have the document from an earlier watch.

@@ -11,7 +11,7 @@ const PAGE = 200;
 const COLUMNS = 30;
 const CHARACTERS = 200;
 
-const CONDITION = /^([^!<>=]+?)\s*(!=|<=|>=|==?|<|>)\s*(.+)$/;
+const CONDITION = /^([^!<>=]+?)\s*(!=|<=|>=|==?|<|>| contains )\s*(.+)$/;
 const COMPARISONS = { "<": "lt", "<=": "le", ">": "gt", ">=": "ge" };
 
 const $ = (id) => document.getElementById(id);
@@ -32,12 +32,15 @@ export function markChanged(collection) {
 /** The query of a condition such as `position.lat>59`. None if the text is no condition on a known field. */
 function queryOf(text) {
   const [, field, operator, value] = text.match(CONDITION) ?? [];
-  const parts = names.has(field) ? [field] : field?.split(".");
+  const unescaped = (name) => name.replaceAll("~1", "/").replaceAll("~0", "~");
+  const nested = field?.startsWith("/") ? field.slice(1).split("/").map(unescaped) : field?.split(".");
+  const parts = names.has(field) ? [field] : nested;
   if (!names.has(parts?.[0])) return undefined;
   const path = parts.map((name) => `/${name.replaceAll("~", "~0").replaceAll("/", "~1")}`).join("");
   // As for `peat-node doc list --where`, 7 is a number or the text of one.
   const values = [JSON.stringify(value.replace(/^"(.*)"$/, "$1"))];
   if (/^(-?(0|[1-9]\d*)(\.\d+)?|true|false|null)$/.test(value)) values.unshift(value);
+  if (operator === " contains ") return { or: { clauses: values.map((value) => ({ contains: { path, value } })) } };
   if (operator in COMPARISONS) return { [COMPARISONS[operator]]: { path, value: values[0] } };
   return operator === "!=" ? { not: { in: { path, values } } } : { in: { path, values } };
 }

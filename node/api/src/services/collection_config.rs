@@ -9,12 +9,17 @@ use peat_node_core::docs::Kind;
 use peat_node_core::docs::rules::{Rule, Rules};
 use peat_node_core::ids::{FILE_COLLECTION, POLICY_COLLECTION};
 use peat_node_core::policy::{DEFAULT_POLICIES, Deletion, Policy, PriorityClass};
+use peat_node_query::Index;
+use peat_node_service::indexes::Progress;
 use peat_proto::sidecar::peat::sidecar::v1::{
-    CollectionConfig, CollectionPriority, DeletionPolicy, EffectiveConfig, GetCollectionConfigResponse,
-    ListCollectionConfigsResponse, MergeKind, MergeRule, MergeRuleKind,
+    self as proto, CollectionConfig, CollectionPriority, DeletionPolicy, EffectiveConfig, GetCollectionConfigResponse,
+    IndexState, IndexStatus, ListCollectionConfigsResponse, MergeKind, MergeRule, MergeRuleKind,
 };
 use peat_store::encryption::documents::Content;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// All that a policy document has.
+type Settings = (Policy, Rules, Vec<Index>);
 
 pub(super) async fn set(documents: &Documents, config: Option<CollectionConfig>) -> Result<(), ConnectError> {
     let config = config.ok_or_else(|| ConnectError::invalid_argument("config is missing"))?;
@@ -32,10 +37,12 @@ pub(super) async fn set(documents: &Documents, config: Option<CollectionConfig>)
     if !rules.is_empty() {
         documents.handle.check_merges_fields(&collection).or_status()?;
     }
+    let indexes = Index::list(config.indexes.into_iter().map(|index| index.paths).collect());
+    let indexes = indexes.map_err(|error| ConnectError::invalid_argument(format!("config.indexes: {error}")))?;
     let key = parse_key(POLICY_COLLECTION, collection.as_str())?;
     let earlier = documents.handle.get(key.clone()).await.ok().flatten().and_then(to_policy);
-    let dropped = earlier.map(|earlier| dropped(&earlier, &policy, &rules)).unwrap_or_default();
-    documents.handle.put(key, rules.add_to(policy.to_document())).await.or_status()?;
+    let dropped = earlier.map(|earlier| dropped(&earlier, &policy, &rules, &indexes)).unwrap_or_default();
+    documents.handle.put(key, Index::add_to(&indexes, rules.add_to(policy.to_document()))).await.or_status()?;
     if !dropped.is_empty() {
         let (collection, dropped) = (collection.as_str(), dropped.join(", "));
         tracing::warn!(
@@ -48,12 +55,14 @@ pub(super) async fn set(documents: &Documents, config: Option<CollectionConfig>)
 }
 
 /// The earlier settings that the new ones leave out.
-fn dropped((old, old_rules): &(Policy, Rules), new: &Policy, rules: &Rules) -> Vec<String> {
+fn dropped((old, old_rules, old_indexes): &Settings, new: &Policy, rules: &Rules, indexes: &[Index]) -> Vec<String> {
     let has_default = old.deletion != Deletion::Soft && new.deletion == Deletion::Soft;
     let deletion = has_default.then(|| format!("{:?}", to_deletion_policy(old.deletion)));
     let priority = old.priority.filter(|_| new.priority.is_none()).map(|class| format!("{:?}", to_priority(class)));
     let paths = old_rules.iter().map(|(path, _)| path).filter(|path| rules.iter().all(|(other, _)| other != *path));
-    deletion.into_iter().chain(priority).chain(paths.map(|path| format!("the merge rule of {path}"))).collect()
+    let rules = paths.map(|path| format!("the merge rule of {path}"));
+    let indexes = old_indexes.iter().filter(|old| !indexes.contains(old)).map(|old| format!("the index {old}"));
+    deletion.into_iter().chain(priority).chain(rules).chain(indexes).collect()
 }
 
 /// Returns the policy that was set, and what is in force.
@@ -63,7 +72,7 @@ pub(super) async fn get(documents: &Documents, collection: &str) -> Result<GetCo
     let policy = content.and_then(to_policy);
     Ok(GetCollectionConfigResponse {
         config: policy.as_ref().map(|policy| to_config(collection.as_str(), policy)).into(),
-        effective: Some(effective(documents, collection.as_str(), policy.map(|(policy, _)| policy))?).into(),
+        effective: Some(effective(documents, collection.as_str(), policy.map(|(policy, ..)| policy))?).into(),
         ..Default::default()
     })
 }
@@ -84,18 +93,18 @@ pub(super) async fn list(documents: &Documents) -> Result<ListCollectionConfigsR
         .chain(documents.handle.kinds().or_status()?.latest());
     let names: BTreeSet<&str> = special.chain(policies.keys().map(String::as_str)).collect();
     let effective =
-        names.into_iter().map(|name| effective(documents, name, policies.get(name).map(|(policy, _)| *policy)));
+        names.into_iter().map(|name| effective(documents, name, policies.get(name).map(|(policy, ..)| *policy)));
     let effective = effective.collect::<Result<_, _>>()?;
     Ok(ListCollectionConfigsResponse { configs, effective, ..Default::default() })
 }
 
 /// The policy in a document of [`POLICY_COLLECTION`].
-fn to_policy(content: Content) -> Option<(Policy, Rules)> {
+fn to_policy(content: Content) -> Option<Settings> {
     let document = content.into_document()?;
-    Some((Policy::from_document(&document)?, Rules::of_policy(&document)))
+    Some((Policy::from_document(&document)?, Rules::of_policy(&document), Index::of_policy(&document)))
 }
 
-fn to_config(collection: &str, (policy, rules): &(Policy, Rules)) -> CollectionConfig {
+fn to_config(collection: &str, (policy, rules, indexes): &Settings) -> CollectionConfig {
     let rule = |(path, rule): &(String, Rule)| MergeRule {
         path: path.clone(),
         kind: to_rule_kind(*rule).into(),
@@ -108,6 +117,7 @@ fn to_config(collection: &str, (policy, rules): &(Policy, Rules)) -> CollectionC
         tombstone_ttl_secs: policy.tombstone_ttl,
         priority: policy.priority.map(to_priority).unwrap_or_default().into(),
         merge_rules: rules.iter().map(rule).collect(),
+        indexes: indexes.iter().map(|index| proto::Index { paths: index.paths(), ..Default::default() }).collect(),
         ..Default::default()
     }
 }
@@ -126,8 +136,20 @@ fn effective(documents: &Documents, collection: &str, policy: Option<Policy>) ->
         expires_after_secs: policy.document_lifetime().map(|lifetime| lifetime.as_secs()),
         tombstone_ttl_secs: policy.tombstone_lifetime(documents.handle.tombstone_ttl().or_status()?).as_secs(),
         priority: to_priority(policy.priority.unwrap_or_else(|| PriorityClass::built_in(collection))).into(),
+        indexes: documents.handle.indexes().or_status()?.status(collection).into_iter().map(to_status).collect(),
         ..Default::default()
     })
+}
+
+fn to_status((paths, progress, disk_bytes): (Vec<String>, Progress, u64)) -> IndexStatus {
+    let state = match progress {
+        Progress::Building => IndexState::INDEX_STATE_BUILDING,
+        Progress::Ready => IndexState::INDEX_STATE_READY,
+        Progress::NoSpace => IndexState::INDEX_STATE_NO_SPACE,
+        Progress::Failed => IndexState::INDEX_STATE_FAILED,
+        Progress::OverLimit => IndexState::INDEX_STATE_OVER_LIMIT,
+    };
+    IndexStatus { paths, state: state.into(), disk_bytes, ..Default::default() }
 }
 
 const fn to_deletion_policy(deletion: Deletion) -> DeletionPolicy {

@@ -37,7 +37,7 @@ impl Node for Services {
         _: RequestContext,
         request: Request<'_, proto::WatchRequest>,
     ) -> ServiceResult<ServiceStream<proto::WatchEvent>> {
-        let events = watch::watch(&self.handle, &request.to_owned_message())?;
+        let events = watch::watch(&self.documents, &request.to_owned_message()).await?;
         Ok(Response::stream(self.until_shutdown(events)))
     }
 

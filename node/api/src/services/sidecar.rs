@@ -176,7 +176,7 @@ impl PeatSidecar for Services {
         _: RequestContext,
         request: Request<'_, proto::SubscribeRequest>,
     ) -> ServiceResult<ServiceStream<proto::DocumentChange>> {
-        let events = watch::subscribe(&self.handle, &request.to_owned_message())?;
+        let events = watch::subscribe(&self.documents, &request.to_owned_message()).await?;
         Ok(Response::stream(self.until_shutdown(events)))
     }
 

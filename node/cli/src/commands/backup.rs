@@ -28,13 +28,17 @@ use std::path::{Path, PathBuf};
 const PARTIAL: &str = ".partial";
 
 pub(super) async fn backup(args: BackupArgs) -> Result<(), CommandError> {
-    let BackupArgs { file, complete, key_file, node, api } = args;
+    let BackupArgs { file, complete, key_file, linger, node, api } = args;
     let (keys, failed) = (read_keys(key_file.as_deref())?, |source| CommandError::Write { path: file.clone(), source });
     let source = complete.then(|| complete::Source::new(&node, &api)).transpose()?;
     if let Some(source) = source.clone().filter(|_| is_standard(&file)) {
         // Not through the buffer of `stdout`, which looks for lines.
         let out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-        return check_left_out(file, blocking(move || source.write(out, keys.first())).await?.left_out);
+        let summary = blocking(move || source.write(out, keys.first())).await?;
+        if linger {
+            blocking(|| Ok(io::copy(&mut io::stdin(), &mut io::sink())?)).await?;
+        }
+        return check_left_out(file, summary.left_out);
     }
     let target = resolve(&file).map_err(failed)?;
     let temporary = TemporaryFile::beside(&target).map_err(failed)?;

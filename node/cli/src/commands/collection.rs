@@ -1,9 +1,11 @@
 //! `peat-node collection`. The API replaces all settings of a collection, so `set` reads them first.
 
+use super::doc::condition::{check_field, pointer};
 use super::output::{Printer, enum_name, note};
 use super::{CommandError, check_collection, connect, first_page, sync_state};
 use crate::collection::{CollectionCommand, Lifetime, Priority, Rule, SetArgs};
 use crate::{CollectionArgs, Format};
+use peat_cli::output::printable;
 use peat_client::Client;
 use peat_proto::sidecar::peat::sidecar::v1 as proto;
 use proto::{CollectionConfig, CollectionPriority, DeletionPolicy, EffectiveConfig, MergeRuleKind};
@@ -31,6 +33,8 @@ pub(super) async fn read(client: &Client, name: &str) -> Result<proto::GetCollec
 async fn print(client: &Client, name: &str, format: Format) -> Result<(), CommandError> {
     let proto::GetCollectionConfigResponse { config, effective, .. } = read(client, name).await?;
     let rules = config.merge_rules.iter().map(|rule| format!("{}={}", rule.path, enum_name(&rule.kind)));
+    let indexes =
+        effective.indexes.iter().map(|index| format!("{}={}", index.paths.join(","), enum_name(&index.state)));
     Printer::new(format).fields(&[
         ("mergeKind", json!(enum_name(&effective.merge_kind))),
         ("priority", json!(enum_name(&effective.priority))),
@@ -38,6 +42,7 @@ async fn print(client: &Client, name: &str, format: Format) -> Result<(), Comman
         ("expiresAfterSecs", json!(effective.expires_after_secs)),
         ("tombstoneTtlSecs", json!(effective.tombstone_ttl_secs)),
         ("rules", json!(Vec::from_iter(rules))),
+        ("indexes", json!(Vec::from_iter(indexes))),
     ])
 }
 
@@ -63,6 +68,9 @@ async fn set(args: SetArgs) -> Result<(), CommandError> {
     }
     let request = proto::SetCollectionConfigRequest { config: config.into(), ..Default::default() };
     client.call(client.sidecar.set_collection_config_with_options(request, client.deadline())).await?;
+    if !args.index.is_empty() && read(&client, name).await?.config.indexes.is_empty() {
+        return Err(CommandError::Failed("the node is of a release that has no indexes: upgrade it".to_owned()));
+    }
     print(&client, name, args.api.output).await
 }
 
@@ -107,7 +115,17 @@ fn changed(mut config: CollectionConfig, args: &SetArgs) -> Result<CollectionCon
         Some(Priority::Bulk) => CollectionPriority::COLLECTION_PRIORITY_BULK.into(),
         None => config.priority,
     };
-    for (path, rule) in &args.rule {
+    for fields in &args.drop_index {
+        let index = index("--drop-index", fields)?;
+        if config.indexes.extract_if(.., |old| *old == index).count() == 0 {
+            note(&format!("there is no index on `{}` to remove", printable(fields)));
+        }
+    }
+    for fields in &args.index {
+        config.indexes.extend(Some(index("--index", fields)?).filter(|new| !config.indexes.contains(new)));
+    }
+    for (field, rule) in &args.rule {
+        let path = &pointer(field);
         if *rule == Rule::None && config.merge_rules.iter().all(|old| old.path != *path) {
             note(&format!("there is no rule for `{path}` to remove"));
         }
@@ -121,4 +139,21 @@ fn changed(mut config: CollectionConfig, args: &SetArgs) -> Result<CollectionCon
         config.merge_rules.push(proto::MergeRule { path: path.clone(), kind: kind.into(), ..Default::default() });
     }
     Ok(config)
+}
+
+fn index(flag: &str, fields: &str) -> Result<proto::Index, CommandError> {
+    let path = |field: &str| {
+        let last_word = field.rsplit_once([' ', ':']).map(|(_, word)| word.to_lowercase());
+        let has_direction = field.starts_with('-') || last_word.is_some_and(|word| ["asc", "desc"].contains(&&*word));
+        match field {
+            "" => Err("a field is empty"),
+            _ if has_direction && !field.starts_with('/') => {
+                Err("an index serves both directions: name only the fields")
+            }
+            _ => check_field(field).map(|()| pointer(field)),
+        }
+    };
+    let paths = fields.split(',').map(str::trim).map(path).collect::<Result<_, _>>();
+    let paths = paths.map_err(|fault| CommandError::Usage(format!("{flag} `{}`: {fault}", printable(fields))))?;
+    Ok(proto::Index { paths, ..Default::default() })
 }

@@ -1,6 +1,6 @@
 //! `peat-node doc`.
 
-mod condition;
+pub(super) mod condition;
 mod list;
 
 use super::CommandError;
@@ -31,8 +31,8 @@ pub(super) async fn run(command: DocCommand) -> Result<(), CommandError> {
         DocCommand::List(args) => list::list(args).await,
         DocCommand::Digest(args) => digest(args).await,
         DocCommand::Delete(args) => delete(args).await,
-        DocCommand::Watch { collection, query_eq, api } => {
-            watch(&api, value::collections(&collection), &query_eq).await
+        DocCommand::Watch { collection, conditions, query_eq, api } => {
+            watch(&api, value::collections(&collection), &conditions, &query_eq).await
         }
     }
 }
@@ -197,9 +197,15 @@ fn first_result(response: node::WriteResponse) -> Result<node::WriteResult, Call
     }
 }
 
-async fn watch(api: &ClientArgs, collections: Vec<String>, query_eq: &[String]) -> Result<(), CommandError> {
+async fn watch(
+    api: &ClientArgs,
+    collections: Vec<String>,
+    conditions: &[String],
+    query_eq: &[String],
+) -> Result<(), CommandError> {
     collections.iter().try_for_each(|name| super::check_collection(name))?;
-    let clauses = query_eq.iter().map(|text| condition::equality(text)).collect::<Result<Vec<_>, _>>()?;
+    let mut clauses = query_eq.iter().map(|text| condition::equality(text)).collect::<Result<Vec<_>, _>>()?;
+    clauses.extend(condition::Condition::parse_all(conditions)?.into_iter().map(|condition| condition.query));
     let (has_query, query) = (!clauses.is_empty(), condition::all(clauses).into());
     let request = node::WatchRequest { collections, query, report_unmatched: true, ..Default::default() };
     let mut events = super::connect(api)?.watch(request).await?;

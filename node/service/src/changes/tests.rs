@@ -64,7 +64,7 @@ impl Fixture {
         let store: Arc<dyn Store> = Arc::clone(&self.store) as Arc<dyn Store>;
         let (recent, subscribers) = (Arc::clone(&self.recent), Arc::clone(&self.subscribers));
         let source = FeedSource { store, committed: self.committed.subscribe(), recent, subscribers };
-        source.follow(after, filter, DocumentCipher::default()).boxed()
+        source.follow(after.into(), filter, DocumentCipher::default()).boxed()
     }
 }
 

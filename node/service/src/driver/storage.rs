@@ -6,6 +6,7 @@
 
 use super::{CommitState, DriverMetrics};
 use crate::changes::RecentChanges;
+use crate::indexes::Indexes;
 use peat_cli::output::ErrorChain;
 use peat_node_core::event::{RequestError, StorageFault, Write};
 use peat_node_core::ids::{Collection, Key};
@@ -27,6 +28,7 @@ pub(super) struct Storage {
     pub(super) store: Arc<dyn Store>,
     pub(super) committed: watch::Sender<Seq>,
     pub(super) recent: Arc<RecentChanges>,
+    indexes: Arc<Indexes>,
     metrics: Arc<DriverMetrics>,
     /// Keys of failed batches that could not be read since. The disk may have kept their rows nevertheless.
     unverified: BTreeSet<Key>,
@@ -49,11 +51,12 @@ impl Outage {
 }
 
 impl Storage {
-    pub(super) fn new(store: Arc<dyn Store>, metrics: Arc<DriverMetrics>) -> Self {
+    pub(super) fn new(store: Arc<dyn Store>, indexes: Arc<Indexes>, metrics: Arc<DriverMetrics>) -> Self {
         Self {
             committed: watch::Sender::new(store.last_seq()),
             store,
             recent: Arc::default(),
+            indexes,
             metrics,
             unverified: BTreeSet::new(),
             closed: None,
@@ -70,6 +73,7 @@ impl Storage {
             rows.lock().unwrap_or_else(PoisonError::into_inner).extend(read);
             is_sound
         })?;
+        self.indexes.apply(Vec::new());
         Ok(rows.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -98,7 +102,12 @@ impl Storage {
     /// for them.
     pub(super) fn quarantine_damaged(&self, pending: &BTreeMap<Key, Write>, engine: &mut MeshEngine) {
         match self.store.quarantine_damaged(pending) {
-            Ok(keys) => engine.rows_lost(&keys),
+            Ok(keys) => {
+                if !keys.is_empty() {
+                    self.indexes.restart();
+                }
+                engine.rows_lost(&keys);
+            }
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
                 error!(error, "damaged documents could not be quarantined: check the disk and its free space");
@@ -111,9 +120,10 @@ impl Storage {
         if writes.is_empty() {
             return Ok(());
         }
-        let started = Instant::now();
+        let (started, updates) = (Instant::now(), self.indexes.prepare(&writes));
         match self.store.commit(&writes) {
             Ok(seq) => {
+                self.indexes.apply(updates);
                 self.metrics.committed(&writes, started.elapsed());
                 self.recent.push(seq, writes);
                 self.committed.send_replace(seq);
@@ -182,6 +192,8 @@ impl Storage {
     }
 
     fn commit_failed(&mut self, failure: &StoreError, engine: &mut MeshEngine) {
+        // The disk may have kept the rows nevertheless.
+        self.indexes.restart();
         // A store that could not be opened again reports that, and no longer the cause.
         if self.closed.is_none() {
             engine.set_disk_fault(Some(failure.fault()));

@@ -47,6 +47,7 @@ struct Fixture {
     actions: Arc<Mutex<Vec<(String, Seq)>>>,
     view: Arc<ArcSwapOption<NodeView>>,
     metrics: Arc<DriverMetrics>,
+    indexes: Arc<Indexes>,
     running: Running,
 }
 
@@ -58,18 +59,20 @@ impl Fixture {
         let network = RecordingNetwork { store: Arc::clone(&store), actions: Arc::clone(&actions) };
         let (view, metrics): (_, Arc<DriverMetrics>) = (Arc::default(), Arc::default());
         let config = Config::new(ME, [3; 16], [4; 32], 1 << 20, Duration::from_secs(3600));
+        let indexes = Arc::new(Indexes::new(Arc::clone(&store) as _, Default::default(), std::env::temp_dir()));
         let setup = Setup {
             config,
             quotas: QuotaLimits::default(),
             budget: Arc::default(),
             store: Arc::clone(&store) as Arc<dyn Store>,
+            indexes: Arc::clone(&indexes),
             network,
             messages: receiver,
             view: Arc::clone(&view),
             metrics: Arc::clone(&metrics),
         };
         let running = start(setup).await.unwrap();
-        Self { store, messages, actions, view, metrics, running }
+        Self { store, indexes, messages, actions, view, metrics, running }
     }
 
     async fn call(&self, request: Request) -> Result<Reply, RequestError> {
@@ -122,6 +125,7 @@ impl Fixture {
     fn handle(&self) -> NodeHandle {
         let handle = NodeHandle::starting(ME, Arc::new(NoTraffic));
         handle.attach(Backend {
+            indexes: Arc::clone(&self.indexes),
             budget: Arc::default(),
             hold: Arc::default(),
             epoch: 0,

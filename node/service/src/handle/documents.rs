@@ -1,7 +1,7 @@
 //! Documents of a node: reads, writes, lists, changes and backups.
 
 use super::{Backend, HandleError, NodeHandle};
-use crate::changes::{self, CollectionFilter, FeedEvent, FeedSource, blocking};
+use crate::changes::{self, Change, CollectionFilter, FeedEvent, FeedSource, Start, blocking};
 use crate::command_policy::CommandPolicy;
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use peat_node_core::docs::full::Conflict;
@@ -269,7 +269,7 @@ impl NodeHandle {
         self.0.backend.get()?.store.incarnation(seq)
     }
 
-    /// Subscribes to changes: to all after the sequence number `after`, or to a snapshot and then all changes.
+    /// Subscribes to changes: to all after a sequence number, or to a snapshot and then all changes.
     ///
     /// # Guarantees
     /// - Memory is constant, however slow the subscriber is.
@@ -278,11 +278,11 @@ impl NodeHandle {
     ///   the last version of each document.
     /// - The snapshot has live documents in the order of keys, and [`FeedEvent::SnapshotComplete`] at its end. Changes
     ///   come by sequence number, deletes included.
-    /// - `resume` is valid as `after` for the same log id ([`NodeHandle::log_position`]) and incarnation of the store.
+    /// - `resume` is valid as a start for the same log id ([`NodeHandle::log_position`]) and incarnation of the store.
     ///
     /// # Errors
     /// `Starting`; then [`HandleError::Store`], `ResyncRequired` or `Stopped` as the last item.
-    pub fn changes(&self, after: Option<Seq>, filter: CollectionFilter) -> Result<Items<FeedEvent>, HandleError> {
+    pub fn changes(&self, start: impl Into<Start>, filter: CollectionFilter) -> Result<Items<FeedEvent>, HandleError> {
         let backend = self.backend()?;
         let source = FeedSource {
             store: Arc::clone(&backend.store),
@@ -293,7 +293,7 @@ impl NodeHandle {
         let hold = Arc::clone(&backend.hold);
         let is_held =
             move |event: &FeedEvent| ready(!matches!(event, FeedEvent::Change(change) if !hold.has(&change.key)));
-        let events = source.follow(after, filter, backend.document_cipher.clone());
+        let events = source.follow(start.into(), filter, backend.document_cipher.clone());
         Ok(events.try_filter(is_held).map_err(HandleError::from).boxed())
     }
 
@@ -306,6 +306,23 @@ impl NodeHandle {
                 || Document::parse(json).is_ok_and(|command| policy.allows(key, &command))
         };
         self.backend().is_ok_and(|backend| backend.policy_of(key).is_none_or(allows))
+    }
+
+    /// Whether [`NodeHandle::shows`] holds for each stored document of a collection, and the node holds them all.
+    pub fn shows_all(&self, collection: &str) -> bool {
+        let has_policy = |backend: &Backend| backend.commands.is_some() && peat_issuers::has_commands(collection);
+        self.backend().is_ok_and(|backend| backend.hold.is_all() && !has_policy(backend))
+    }
+
+    /// The present version of a document, as [`NodeHandle::changes`] reports it. None if the node has no row for it, or
+    /// does not hold it. The caller checks [`NodeHandle::shows`]. Blocks: call it on the blocking pool.
+    ///
+    /// # Errors
+    /// As [`NodeHandle::get`].
+    pub fn read_version(&self, key: &Key) -> Result<Option<Change>, HandleError> {
+        let Backend { store, hold, document_cipher, .. } = self.backend()?;
+        let row = if hold.has(key) { store.read(key)? } else { None };
+        Ok(row.map(|row| changes::change(key.clone(), &row, document_cipher)).transpose()?)
     }
 
     /// The number of open change feeds, and the number of changes that the slowest has not read yet.

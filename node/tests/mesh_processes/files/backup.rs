@@ -4,7 +4,8 @@ use super::{CHUNK, content, get, node, put, refusal};
 use peat_test_kit::node::{KEY, Node, OTHER_KEY, peat_node};
 use peat_test_kit::run;
 use std::fs;
-use std::process::Command;
+use std::io::Write as _;
+use std::process::{Command, Stdio};
 
 /// `peat-node ARGS` in the folder of `node`.
 fn command(node: &Node, args: &str) -> Command {
@@ -56,6 +57,17 @@ async fn complete_backup_rebuilds_the_node_with_or_without_a_store_key() {
         assert_eq!(old.get("patients", "one").await.as_deref(), Some(r#"{"name":"Ingrid"}"#));
         assert!(get(&old, "scan").await == content(3 * CHUNK + 1, 1) && get(&old, "empty").await.is_empty());
     }
+}
+
+#[tokio::test]
+async fn lingering_backup_exits_only_when_its_reader_has_all_and_leaves() {
+    let node = node("all", &[], &[]).await;
+    let mut backup = command(&node, "backup - --complete --linger --data-dir data");
+    let mut backup = backup.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    peat_archive::Reader::new(backup.stdout.take().unwrap(), &[]).unwrap().finish().unwrap();
+    // More than a pipe holds, so it fails unless the process reads.
+    backup.stdin.take().unwrap().write_all(&vec![0; 1 << 20]).unwrap();
+    assert!(backup.wait().unwrap().success());
 }
 
 #[tokio::test]

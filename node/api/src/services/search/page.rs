@@ -2,57 +2,35 @@
 
 use peat_node_core::docs::row::Version;
 use peat_node_core::ids::Key;
-use peat_node_query::compare;
-use serde_json::Value;
-use std::cmp::Ordering;
+use peat_node_query::Rank;
 use std::collections::BTreeMap;
 
-/// The place of a document in the order of a list.
-#[derive(PartialEq, Eq)]
-pub(super) struct Rank {
-    /// The field of `order_by`. Documents without it come last in both directions.
-    pub(super) value: Option<Value>,
-    pub(super) key: Key,
-    pub(super) is_descending: bool,
-}
-
-impl Ord for Rank {
-    fn cmp(&self, other: &Self) -> Ordering {
-        let by_value = self.value.as_ref().zip(other.value.as_ref()).map_or(Ordering::Equal, |(a, b)| compare(a, b));
-        let ascending = by_value.then_with(|| self.key.cmp(&other.key));
-        let directed = if self.is_descending { ascending.reverse() } else { ascending };
-        self.value.is_none().cmp(&other.value.is_none()).then(directed)
-    }
-}
-
-impl PartialOrd for Rank {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-/// What a page has of a document beside its key.
-pub(super) struct Entry {
-    pub(super) version: Version,
-    pub(super) json: Option<String>,
+/// What a page has of a document.
+pub(in crate::services) struct Entry {
+    pub(in crate::services) key: Key,
+    pub(in crate::services) version: Version,
+    pub(in crate::services) json: Option<String>,
 }
 
 /// The first of the documents that were offered.
-pub(super) struct Page {
-    /// Each with its bytes.
-    entries: BTreeMap<Rank, (Entry, usize)>,
+pub(in crate::services) struct Page {
+    entries: BTreeMap<Rank, Entry>,
     /// The first document that is left out. All later ones are too, even if they would fit.
     end: Option<Rank>,
     offered: u64,
     bytes: usize,
-    max_entries: usize,
+    pub(super) max_entries: usize,
     max_bytes: usize,
 }
 
 impl Page {
     /// A single document may have more than `max_bytes`, so that every call makes progress.
-    pub(super) const fn new(max_entries: usize, max_bytes: usize) -> Self {
+    pub(in crate::services) const fn new(max_entries: usize, max_bytes: usize) -> Self {
         Self { entries: BTreeMap::new(), end: None, offered: 0, bytes: 0, max_entries, max_bytes }
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self::new(self.max_entries, self.max_bytes);
     }
 
     pub(super) fn offer(&mut self, rank: Rank, entry: impl FnOnce() -> Entry) {
@@ -61,17 +39,18 @@ impl Page {
             return;
         }
         let entry = entry();
-        // The value is a part of the document.
-        let value_bytes = || rank.value.as_ref().map_or(0, |value| value.to_string().len());
-        let bytes = entry.json.as_ref().map_or_else(value_bytes, String::len);
-        self.bytes += bytes;
-        self.entries.insert(rank, (entry, bytes));
+        self.bytes += size(&rank, &entry);
+        self.entries.insert(rank, entry);
         while (self.entries.len() > self.max_entries || (self.bytes > self.max_bytes && self.entries.len() > 1))
-            && let Some((rank, (_, bytes))) = self.entries.pop_last()
+            && let Some((rank, entry)) = self.entries.pop_last()
         {
-            self.bytes -= bytes;
+            self.bytes -= size(&rank, &entry);
             self.end = Some(rank);
         }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
     }
 
     /// How many of the offered documents are not on the page.
@@ -79,16 +58,26 @@ impl Page {
         self.offered - self.entries.len() as u64
     }
 
+    /// The first document that is left out.
+    pub(in crate::services) const fn end(&self) -> Option<&Rank> {
+        self.end.as_ref()
+    }
+
     /// The number of documents, if it is their size that ends the page.
-    pub(super) fn cut_short_at(&self) -> Option<usize> {
+    pub(in crate::services) fn cut_short_at(&self) -> Option<usize> {
         Some(self.entries.len()).filter(|count| *count < self.max_entries && self.end.is_some())
     }
 
-    pub(super) fn last_key(&self) -> Option<&Key> {
-        self.entries.last_key_value().map(|(rank, _)| &rank.key)
+    pub(in crate::services) fn last(&self) -> Option<(&Rank, &Key)> {
+        self.entries.last_key_value().map(|(rank, entry)| (rank, &entry.key))
     }
 
-    pub(super) fn into_entries(self) -> impl Iterator<Item = (Key, Entry)> {
-        self.entries.into_iter().map(|(rank, (entry, _))| (rank.key, entry))
+    pub(in crate::services) fn into_entries(self) -> impl Iterator<Item = (Rank, Entry)> {
+        self.entries.into_iter()
     }
+}
+
+/// The rank has a part of the document, so it counts only without that.
+fn size(rank: &Rank, entry: &Entry) -> usize {
+    entry.json.as_ref().map_or_else(|| rank.as_bytes().len().saturating_sub(entry.key.doc_id().len()), String::len)
 }

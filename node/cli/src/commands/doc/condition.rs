@@ -1,28 +1,54 @@
 //! The conditions of `--where` and `--query-eq`, as queries.
 
 use crate::commands::CommandError;
+use crate::commands::output::note;
 use peat_cli::output::printable;
 use peat_proto::sidecar::peat::sidecar::v1::__buffa::oneof::subscription_query::Q;
-use peat_proto::sidecar::peat::sidecar::v1::{QueryAnd, QueryCmp, QueryEq, QueryExists, QueryIn, SubscriptionQuery};
+use peat_proto::sidecar::peat::sidecar::v1::{
+    QueryAnd, QueryCmp, QueryContains, QueryEq, QueryExists, QueryIn, QueryOr, SubscriptionQuery,
+};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
 /// Each before those that it begins with.
 const OPERATORS: [&str; 7] = ["!=", "<=", ">=", "==", "=", "<", ">"];
 
-const FORM: &str = "write FIELD=VALUE, with one of = != < <= > >=, or FIELD in A,B, or FIELD exists, or FIELD missing";
+const FORM: &str = "write FIELD=VALUE, with one of = != < <= > >=, or FIELD in A,B, or FIELD contains A, or FIELD exists, \
+                     or FIELD missing";
 
 /// A parsed `--where`.
 pub(super) struct Condition {
     /// Its field, as a JSON Pointer.
     pub(super) path: String,
     pub(super) query: SubscriptionQuery,
-    /// Whether it asks for more or less than a number, which no text is.
-    pub(super) orders_numbers: bool,
+    pub(super) kind: Kind,
+}
+
+/// What a condition expects of its field.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// More or less than a number, which no text is.
+    Number,
+    /// Equal to a value that is no list.
+    Equal,
+    Contains,
+    Other,
 }
 
 impl Condition {
-    pub(super) fn parse(text: &str) -> Result<Self, CommandError> {
+    /// Points out two values for one field, which no document has.
+    pub(super) fn parse_all(texts: &[String]) -> Result<Vec<Self>, CommandError> {
+        let all = texts.iter().map(|text| Self::parse(text)).collect::<Result<Vec<_>, _>>()?;
+        let equal = || all.iter().filter(|it| it.kind == Kind::Equal);
+        if let Some(twice) = equal().find(|one| equal().any(|other| one.path == other.path && one.query != other.query))
+        {
+            let field = printable(&twice.path);
+            note(&format!("all conditions must hold, and {field} has only one value: write `FIELD in A,B` for either"));
+        }
+        Ok(all)
+    }
+
+    fn parse(text: &str) -> Result<Self, CommandError> {
         parse(text.trim()).map_err(|fault| CommandError::Usage(format!("--where `{}`: {fault}", printable(text))))
     }
 }
@@ -33,12 +59,19 @@ pub(super) fn equality(text: &str) -> Result<SubscriptionQuery, CommandError> {
         return Err(CommandError::Usage(format!("--query-eq: `{text}` is not FIELD=VALUE")));
     };
     let value = if serde_json::from_str::<Value>(value).is_ok() { value.to_owned() } else { string(value) };
-    Ok(query(Q::Eq(QueryEq { field: field.to_owned(), value, ..Default::default() }.into())))
+    let nested = query(Q::Eq(QueryEq { path: pointer(field), value: value.clone(), ..Default::default() }.into()));
+    // Earlier releases took `a.b` for the name of a top-level field.
+    let top_level = query(Q::Eq(QueryEq { field: field.to_owned(), value, ..Default::default() }.into()));
+    Ok(if field.contains('.') || field.starts_with('/') { either(vec![nested, top_level]) } else { top_level })
 }
 
 /// The query that all clauses match. None without clauses.
 pub(super) fn all(clauses: Vec<SubscriptionQuery>) -> Option<SubscriptionQuery> {
     (!clauses.is_empty()).then(|| query(Q::And(QueryAnd { clauses, ..Default::default() }.into())))
+}
+
+fn either(clauses: Vec<SubscriptionQuery>) -> SubscriptionQuery {
+    query(Q::Or(QueryOr { clauses, ..Default::default() }.into()))
 }
 
 pub(super) fn exists(path: &str) -> SubscriptionQuery {
@@ -50,11 +83,19 @@ pub(super) fn is_text(path: &str) -> SubscriptionQuery {
 }
 
 /// The JSON Pointer of `position.lat`. A field that begins with a slash is one already.
-pub(super) fn pointer(field: &str) -> String {
+pub(in crate::commands) fn pointer(field: &str) -> String {
     if field.starts_with('/') {
         return field.to_owned();
     }
     format!("/{}", field.replace('~', "~0").replace('/', "~1").replace('.', "/"))
+}
+
+/// Refuses the spellings of other databases, which would name a field that no document has.
+pub(in crate::commands) fn check_field(field: &str) -> Result<(), &'static str> {
+    if !field.starts_with('/') && field.contains(['[', '"', '\'']) {
+        return Err("write a field without quotes and brackets, as in crew.0.name, or begin it with a slash");
+    }
+    Ok(())
 }
 
 /// Field, operator and value.
@@ -62,7 +103,8 @@ fn split(text: &str) -> Option<(&str, &str, &str)> {
     let found = OPERATORS.into_iter().filter_map(|operator| Some((text.find(operator)?, operator)));
     let comparison = found.min_by_key(|(at, _)| *at).map(|(at, sign)| (&text[..at], sign, &text[at + sign.len()..]));
     let presence = text.rsplit_once(' ').filter(|(_, word)| ["exists", "missing"].contains(word));
-    let list = text.split_once(" in ").map(|(field, values)| (field, "in", values));
+    let word = |word| text.split_once(&format!(" {word} ")).map(|(field, value)| (field, word, value));
+    let list = word("contains").or_else(|| word("in"));
     // A name may have the word `in`, as `price in euro` does, and a quoted value may have an operator.
     let is_plain = |(field, ..): &(&str, &str, &str)| list.is_none() || !field.contains(['"', '\'']);
     comparison.or_else(|| presence.map(|(field, word)| (field, word, ""))).filter(is_plain).or(list)
@@ -78,9 +120,7 @@ fn parse(text: &str) -> Result<Condition, &'static str> {
     {
         return Err(FORM);
     }
-    if !field.starts_with('/') && field.contains(['[', '"', '\'']) {
-        return Err("write a field without quotes and brackets, as in crew.0.name, or begin it with a slash");
-    }
+    check_field(field)?;
     let path = pointer(field);
     let any = |values| query(Q::In(QueryIn { path: path.clone(), values, ..Default::default() }.into()));
     let not = |inner: SubscriptionQuery| query(Q::Not(inner.into()));
@@ -97,10 +137,19 @@ fn parse(text: &str) -> Result<Condition, &'static str> {
         "<=" => compare(Q::Le)?,
         ">" => compare(Q::Gt)?,
         ">=" => compare(Q::Ge)?,
+        "contains" => {
+            let contains = |value| QueryContains { path: path.clone(), value, ..Default::default() };
+            either(readings(value)?.into_iter().map(|value| query(Q::Contains(contains(value).into()))).collect())
+        }
         _ => any(list(value)?),
     };
-    let orders_numbers = operator.starts_with(['<', '>']) && value.parse::<serde_json::Number>().is_ok();
-    Ok(Condition { path, query, orders_numbers })
+    let kind = match operator {
+        "<" | "<=" | ">" | ">=" if value.parse::<serde_json::Number>().is_ok() => Kind::Number,
+        "=" | "==" if !value.starts_with('[') => Kind::Equal,
+        "contains" => Kind::Contains,
+        _ => Kind::Other,
+    };
+    Ok(Condition { path, query, kind })
 }
 
 /// The values of `a,b`, `(a, b)` or `["a","b"]`, as JSON.

@@ -1,13 +1,14 @@
 //! `peat-node doc list`.
 
-use super::condition::{self, Condition};
+use super::condition::{self, Condition, Kind};
 use crate::ListArgs;
 use crate::commands::output::{Printer, document_value, note_partial, plural};
 use crate::commands::{CommandError, check_collection, connect};
 use peat_cli::output::printable;
 use peat_client::Client;
 use peat_proto::sidecar::peat::node::v1::{ListRequest, ListResponse};
-use serde_json::json;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 
 /// Documents in one request: the largest page of a node.
@@ -15,33 +16,31 @@ const PAGE: u64 = 1_000;
 
 /// Reads and prints one page after another, so that memory does not grow with the collection.
 pub(super) async fn list(args: ListArgs) -> Result<(), CommandError> {
-    let ListArgs { collection, conditions, prefix, order_by, descending, limit, documents, api } = args;
+    let ListArgs { collection, conditions, prefix, order_by, descending, limit, documents, explain, api } = args;
     check_collection(&collection)?;
-    if order_by.is_some() && limit.is_some_and(|limit| limit > PAGE) {
-        return Err(CommandError::Usage(format!("--limit: with --order-by, it is at most {PAGE}")));
-    }
-    let conditions = conditions.iter().map(|text| Condition::parse(text)).collect::<Result<Vec<_>, _>>()?;
-    let numeric: Vec<_> = conditions.iter().filter(|it| it.orders_numbers).map(|it| it.path.clone()).collect();
-    let (mut paths, clauses): (Vec<_>, _) =
-        conditions.into_iter().map(|Condition { path, query, .. }| (path, query)).unzip();
+    let conditions = Condition::parse_all(&conditions)?;
+    let (mut paths, clauses): (Vec<_>, _) = conditions.iter().map(|it| (it.path.clone(), it.query.clone())).unzip();
     let order_by = order_by.as_deref().map(condition::pointer);
     paths.extend(order_by.clone());
     let range = ListRequest { collection, id_prefix: prefix.unwrap_or_default(), descending, ..Default::default() };
     let is_plain = paths.is_empty() && range.id_prefix.is_empty() && !descending;
     let (query, order_by) = (condition::all(clauses).into(), order_by.unwrap_or_default());
-    let mut request = ListRequest { query, order_by, include_documents: documents, ..range.clone() };
+    let mut request = ListRequest { query, order_by, include_documents: documents, paged: true, ..range.clone() };
     let (client, mut printer) = (connect(&api)?, Printer::new(api.output));
-    let (mut wanted, mut undecrypted) = (limit.unwrap_or(u64::MAX), 0);
+    let (mut wanted, mut undecrypted, mut is_empty) = (limit.unwrap_or(u64::MAX), 0, true);
+    let mut scanned = BTreeMap::<String, u64>::new();
     while wanted > 0 {
         let page = call(&client, ListRequest { page_size: wanted.min(PAGE) as u32, ..request.clone() }).await?;
         if !is_plain && page.scanned == 0 && !page.documents.is_empty() {
             return Err(CommandError::Failed("the node is of a release that cannot filter or sort a list".to_owned()));
         }
-        if page.left_out > 0 && limit.is_none() {
+        if page.left_out > 0 && wanted > PAGE {
             let text =
-                format!("{} documents match, but --order-by gives at most {PAGE}: add --limit", PAGE + page.left_out);
+                format!("the node is of a release that sorts at most {PAGE} documents: add --limit, or upgrade it");
             return Err(CommandError::Failed(text));
         }
+        *scanned.entry(page.index.clone()).or_default() += page.scanned;
+        is_empty &= page.documents.is_empty();
         if page.partial && request.page_token.is_empty() {
             note_partial();
         }
@@ -58,6 +57,14 @@ pub(super) async fn list(args: ListArgs) -> Result<(), CommandError> {
         wanted = if page.next_page_token.is_empty() { 0 } else { wanted.saturating_sub(page.documents.len() as u64) };
         (request.page_token, undecrypted) = (page.next_page_token, undecrypted + page.undecrypted);
     }
+    for (index, count) in scanned.into_iter().filter(|_| explain) {
+        let way = if index.is_empty() {
+            "without an index".to_owned()
+        } else {
+            format!("by the index {}", printable(&index))
+        };
+        writeln!(io::stderr(), "the node has read {} {way}", plural(count, "document", "documents"))?;
+    }
     crate::commands::sync_state::note_first_sync(&client).await;
     if undecrypted > 0 {
         let count = plural(undecrypted, "document", "documents");
@@ -65,12 +72,30 @@ pub(super) async fn list(args: ListArgs) -> Result<(), CommandError> {
         return Ok(());
     }
     note_unknown_fields(&client, &range, &paths).await?;
-    note_texts(&client, &range, &numeric).await
+    note_texts(&client, &range, &conditions).await?;
+    if is_empty { note_lists(&client, &range, &conditions).await } else { Ok(()) }
+}
+
+/// Names the fields that were taken for a list, or for none, although the first document with them shows otherwise.
+async fn note_lists(client: &Client, range: &ListRequest, conditions: &[Condition]) -> Result<(), CommandError> {
+    for Condition { path, kind, .. } in conditions.iter().filter(|it| matches!(it.kind, Kind::Equal | Kind::Contains)) {
+        let query = condition::exists(path).into();
+        let page = call(client, ListRequest { query, page_size: 1, include_documents: true, ..range.clone() }).await?;
+        let Some(found) = page.documents.first() else { continue };
+        let document = document_value(found.json_data.as_deref().unwrap_or_default());
+        let advice = match (document.pointer(path).is_some_and(Value::is_array), kind) {
+            (true, Kind::Equal) => "a list in PATH: find its elements with `contains`",
+            (false, Kind::Contains) => "no list in PATH, and `contains` finds only the elements of a list",
+            _ => continue,
+        };
+        writeln!(io::stderr(), "note: {} has {}", printable(&found.doc_id), advice.replace("PATH", &printable(path)))?;
+    }
+    Ok(())
 }
 
 /// Names the fields that were compared with a number, although one of the first documents has a text there.
-async fn note_texts(client: &Client, range: &ListRequest, paths: &[String]) -> Result<(), CommandError> {
-    for path in paths {
+async fn note_texts(client: &Client, range: &ListRequest, conditions: &[Condition]) -> Result<(), CommandError> {
+    for Condition { path, .. } in conditions.iter().filter(|it| it.kind == Kind::Number) {
         let request = ListRequest { query: condition::is_text(path).into(), page_size: 1, ..range.clone() };
         if let Some(found) = call(client, request).await?.documents.first() {
             let (id, path) = (printable(&found.doc_id), printable(path));
@@ -85,7 +110,7 @@ async fn note_unknown_fields(client: &Client, range: &ListRequest, paths: &[Stri
     for path in paths {
         let page =
             call(client, ListRequest { query: condition::exists(path).into(), page_size: 1, ..range.clone() }).await?;
-        if page.documents.is_empty() && page.scanned > 0 {
+        if page.documents.is_empty() && (page.scanned > 0 || !page.index.is_empty()) {
             let which =
                 if page.next_page_token.is_empty() { "the".to_owned() } else { format!("the first {}", page.scanned) };
             writeln!(io::stderr(), "note: none of {which} documents has the field {}", printable(path))?;

@@ -1486,8 +1486,10 @@ type WatchRequest struct {
 	// Sends CHANGE_TYPE_UNMATCHED, without json_data, for each document that changes after the snapshot and does not match
 	// the query. The caller drops it from its view. The node does not know whether the document matched before.
 	ReportUnmatched bool `protobuf:"varint,6,opt,name=report_unmatched,json=reportUnmatched,proto3" json:"report_unmatched,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Follows a sorted list of one collection. It implies report_unmatched.
+	View          *View `protobuf:"bytes,7,opt,name=view,proto3" json:"view,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WatchRequest) Reset() {
@@ -1562,6 +1564,78 @@ func (x *WatchRequest) GetReportUnmatched() bool {
 	return false
 }
 
+func (x *WatchRequest) GetView() *View {
+	if x != nil {
+		return x.View
+	}
+	return nil
+}
+
+// The order and the length of a list that a watch keeps up to date. The caller keeps the upserted documents, drops the
+// deleted and unmatched ones, sorts them by sort_key, and shows the first `limit`.
+type View struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in ListRequest.
+	OrderBy    string `protobuf:"bytes,1,opt,name=order_by,json=orderBy,proto3" json:"order_by,omitempty"`
+	Descending bool   `protobuf:"varint,2,opt,name=descending,proto3" json:"descending,omitempty"`
+	// From 1 to 10,000: the node reports only this window of the list. It sends the documents that enter it before those
+	// that leave it, and a resumed stream begins with a snapshot too. Otherwise it reports all matches.
+	Limit         uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *View) Reset() {
+	*x = View{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *View) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*View) ProtoMessage() {}
+
+func (x *View) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use View.ProtoReflect.Descriptor instead.
+func (*View) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *View) GetOrderBy() string {
+	if x != nil {
+		return x.OrderBy
+	}
+	return ""
+}
+
+func (x *View) GetDescending() bool {
+	if x != nil {
+		return x.Descending
+	}
+	return false
+}
+
+func (x *View) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
 type WatchEvent struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Collection string                 `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
@@ -1574,19 +1648,23 @@ type WatchEvent struct {
 	// For WatchRequest.after. Empty in events of the initial snapshot, from which a stream cannot resume.
 	Token []byte `protobuf:"bytes,6,opt,name=token,proto3" json:"token,omitempty"`
 	// Marks the end of the initial snapshot: the caller now has every document that was stored when the stream began.
-	// This event has only a token and `partial`. Sent once, and not in a resumed stream.
+	// This event has only a token, `partial` and `index`. Sent once, and not in a resumed stream.
 	SnapshotComplete bool `protobuf:"varint,7,opt,name=snapshot_complete,json=snapshotComplete,proto3" json:"snapshot_complete,omitempty"`
 	// When the document was last written or deleted, by the clock of the node that did it.
 	Written *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=written,proto3" json:"written,omitempty"`
 	// With snapshot_complete: the node holds only a part of what is watched (--hold), and reports no other documents.
-	Partial       bool `protobuf:"varint,9,opt,name=partial,proto3" json:"partial,omitempty"`
+	Partial bool `protobuf:"varint,9,opt,name=partial,proto3" json:"partial,omitempty"`
+	// In an upsert of a view: ASCII text whose ascending order is that of the list.
+	SortKey string `protobuf:"bytes,10,opt,name=sort_key,json=sortKey,proto3" json:"sort_key,omitempty"`
+	// With snapshot_complete: as in ListResponse.
+	Index         string `protobuf:"bytes,11,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WatchEvent) Reset() {
 	*x = WatchEvent{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[17]
+	mi := &file_peat_node_v1_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1598,7 +1676,7 @@ func (x *WatchEvent) String() string {
 func (*WatchEvent) ProtoMessage() {}
 
 func (x *WatchEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[17]
+	mi := &file_peat_node_v1_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1611,7 +1689,7 @@ func (x *WatchEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEvent.ProtoReflect.Descriptor instead.
 func (*WatchEvent) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{17}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *WatchEvent) GetCollection() string {
@@ -1677,10 +1755,24 @@ func (x *WatchEvent) GetPartial() bool {
 	return false
 }
 
+func (x *WatchEvent) GetSortKey() string {
+	if x != nil {
+		return x.SortKey
+	}
+	return ""
+}
+
+func (x *WatchEvent) GetIndex() string {
+	if x != nil {
+		return x.Index
+	}
+	return ""
+}
+
 type ListRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Collection string                 `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
-	// Most documents of a page; with order_by, of the whole result. 0: 100. At most 1,000.
+	// Most documents of a page. 0: 100. At most 1,000.
 	PageSize uint32 `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// next_page_token of the previous page of the same list. Empty: the first page.
 	PageToken []byte `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
@@ -1688,23 +1780,25 @@ type ListRequest struct {
 	IncludeDocuments bool `protobuf:"varint,4,opt,name=include_documents,json=includeDocuments,proto3" json:"include_documents,omitempty"`
 	// Only documents whose id begins with this text. The node reads no others.
 	IdPrefix string `protobuf:"bytes,5,opt,name=id_prefix,json=idPrefix,proto3" json:"id_prefix,omitempty"`
-	// Only documents that match. A page then reads at most 10,000 documents, so it may be short or empty and still have a
-	// next_page_token.
+	// Only documents that match. Without an index or order_by, a page reads at most 10,000 documents, so it may be short
+	// or empty and still have a next_page_token.
 	Query *v1.SubscriptionQuery `protobuf:"bytes,6,opt,name=query,proto3" json:"query,omitempty"`
 	// Reverses the order, which is ascending: by the ids' bytes, or by order_by and then by id.
 	Descending bool `protobuf:"varint,7,opt,name=descending,proto3" json:"descending,omitempty"`
 	// Orders by a field: a top-level name, or a JSON Pointer such as `/position/lat`. Types are in the order null, false,
-	// true, numbers, strings, lists, objects. Documents without the field come last in both directions. The node reads all
-	// documents with id_prefix and returns the first page_size; there is no next page. RESOURCE_EXHAUSTED if they do not
-	// fit into one answer.
-	OrderBy       string `protobuf:"bytes,8,opt,name=order_by,json=orderBy,proto3" json:"order_by,omitempty"`
+	// true, numbers, strings, lists, objects. Documents without the field come last in both directions. Without an index,
+	// each page reads all documents with id_prefix.
+	OrderBy string `protobuf:"bytes,8,opt,name=order_by,json=orderBy,proto3" json:"order_by,omitempty"`
+	// Gives a list with order_by next pages. Otherwise it has only one page, with left_out, and fails with
+	// RESOURCE_EXHAUSTED if that does not fit into one answer.
+	Paged         bool `protobuf:"varint,9,opt,name=paged,proto3" json:"paged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[18]
+	mi := &file_peat_node_v1_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1716,7 +1810,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[18]
+	mi := &file_peat_node_v1_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1729,7 +1823,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListRequest) GetCollection() string {
@@ -1788,6 +1882,13 @@ func (x *ListRequest) GetOrderBy() string {
 	return ""
 }
 
+func (x *ListRequest) GetPaged() bool {
+	if x != nil {
+		return x.Paged
+	}
+	return false
+}
+
 type ListResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Documents []*ListedDocument      `protobuf:"bytes,1,rep,name=documents,proto3" json:"documents,omitempty"`
@@ -1796,19 +1897,21 @@ type ListResponse struct {
 	// Documents that the node read for this page, deleted ones included. If it is 0 although the page has documents, the
 	// node is of a release that ignores id_prefix, query, descending and order_by.
 	Scanned uint64 `protobuf:"varint,3,opt,name=scanned,proto3" json:"scanned,omitempty"`
-	// With order_by: how many more documents match.
+	// With order_by, unless `paged` is set: how many more documents match.
 	LeftOut uint64 `protobuf:"varint,4,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	// With query or order_by: documents that the node could not decrypt. They count as documents without fields.
 	Undecrypted uint64 `protobuf:"varint,5,opt,name=undecrypted,proto3" json:"undecrypted,omitempty"`
 	// The node holds only some partitions of the range (--hold), so the mesh may have further documents.
-	Partial       bool `protobuf:"varint,6,opt,name=partial,proto3" json:"partial,omitempty"`
+	Partial bool `protobuf:"varint,6,opt,name=partial,proto3" json:"partial,omitempty"`
+	// The paths of the index that the node has used, joined by commas. Empty: it has scanned the collection.
+	Index         string `protobuf:"bytes,7,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[19]
+	mi := &file_peat_node_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1820,7 +1923,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[19]
+	mi := &file_peat_node_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1833,7 +1936,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListResponse) GetDocuments() []*ListedDocument {
@@ -1878,6 +1981,13 @@ func (x *ListResponse) GetPartial() bool {
 	return false
 }
 
+func (x *ListResponse) GetIndex() string {
+	if x != nil {
+		return x.Index
+	}
+	return ""
+}
+
 type ListedDocument struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	DocId string                 `protobuf:"bytes,1,opt,name=doc_id,json=docId,proto3" json:"doc_id,omitempty"`
@@ -1891,7 +2001,7 @@ type ListedDocument struct {
 
 func (x *ListedDocument) Reset() {
 	*x = ListedDocument{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[20]
+	mi := &file_peat_node_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1903,7 +2013,7 @@ func (x *ListedDocument) String() string {
 func (*ListedDocument) ProtoMessage() {}
 
 func (x *ListedDocument) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[20]
+	mi := &file_peat_node_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1916,7 +2026,7 @@ func (x *ListedDocument) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedDocument.ProtoReflect.Descriptor instead.
 func (*ListedDocument) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListedDocument) GetDocId() string {
@@ -1949,7 +2059,7 @@ type DigestRequest struct {
 
 func (x *DigestRequest) Reset() {
 	*x = DigestRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[21]
+	mi := &file_peat_node_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1961,7 +2071,7 @@ func (x *DigestRequest) String() string {
 func (*DigestRequest) ProtoMessage() {}
 
 func (x *DigestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[21]
+	mi := &file_peat_node_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1974,7 +2084,7 @@ func (x *DigestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestRequest.ProtoReflect.Descriptor instead.
 func (*DigestRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DigestRequest) GetCollection() string {
@@ -2003,7 +2113,7 @@ type DigestResponse struct {
 
 func (x *DigestResponse) Reset() {
 	*x = DigestResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[22]
+	mi := &file_peat_node_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2015,7 +2125,7 @@ func (x *DigestResponse) String() string {
 func (*DigestResponse) ProtoMessage() {}
 
 func (x *DigestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[22]
+	mi := &file_peat_node_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2028,7 +2138,7 @@ func (x *DigestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestResponse.ProtoReflect.Descriptor instead.
 func (*DigestResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DigestResponse) GetDocumentCount() uint64 {
@@ -2074,7 +2184,7 @@ type PeersRequest struct {
 
 func (x *PeersRequest) Reset() {
 	*x = PeersRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[23]
+	mi := &file_peat_node_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2086,7 +2196,7 @@ func (x *PeersRequest) String() string {
 func (*PeersRequest) ProtoMessage() {}
 
 func (x *PeersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[23]
+	mi := &file_peat_node_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2099,7 +2209,7 @@ func (x *PeersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeersRequest.ProtoReflect.Descriptor instead.
 func (*PeersRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 type PeersResponse struct {
@@ -2137,7 +2247,7 @@ type PeersResponse struct {
 
 func (x *PeersResponse) Reset() {
 	*x = PeersResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[24]
+	mi := &file_peat_node_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2149,7 +2259,7 @@ func (x *PeersResponse) String() string {
 func (*PeersResponse) ProtoMessage() {}
 
 func (x *PeersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[24]
+	mi := &file_peat_node_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2162,7 +2272,7 @@ func (x *PeersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeersResponse.ProtoReflect.Descriptor instead.
 func (*PeersResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PeersResponse) GetPeers() []*Peer {
@@ -2270,7 +2380,7 @@ type NotAtHub struct {
 
 func (x *NotAtHub) Reset() {
 	*x = NotAtHub{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[25]
+	mi := &file_peat_node_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2282,7 +2392,7 @@ func (x *NotAtHub) String() string {
 func (*NotAtHub) ProtoMessage() {}
 
 func (x *NotAtHub) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[25]
+	mi := &file_peat_node_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2295,7 +2405,7 @@ func (x *NotAtHub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotAtHub.ProtoReflect.Descriptor instead.
 func (*NotAtHub) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NotAtHub) GetDocuments() uint64 {
@@ -2329,7 +2439,7 @@ type AwaitFirstSyncRequest struct {
 
 func (x *AwaitFirstSyncRequest) Reset() {
 	*x = AwaitFirstSyncRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[26]
+	mi := &file_peat_node_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2341,7 +2451,7 @@ func (x *AwaitFirstSyncRequest) String() string {
 func (*AwaitFirstSyncRequest) ProtoMessage() {}
 
 func (x *AwaitFirstSyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[26]
+	mi := &file_peat_node_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2354,7 +2464,7 @@ func (x *AwaitFirstSyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitFirstSyncRequest.ProtoReflect.Descriptor instead.
 func (*AwaitFirstSyncRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AwaitFirstSyncRequest) GetWait() *durationpb.Duration {
@@ -2375,7 +2485,7 @@ type AwaitFirstSyncResponse struct {
 
 func (x *AwaitFirstSyncResponse) Reset() {
 	*x = AwaitFirstSyncResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[27]
+	mi := &file_peat_node_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2387,7 +2497,7 @@ func (x *AwaitFirstSyncResponse) String() string {
 func (*AwaitFirstSyncResponse) ProtoMessage() {}
 
 func (x *AwaitFirstSyncResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[27]
+	mi := &file_peat_node_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2400,7 +2510,7 @@ func (x *AwaitFirstSyncResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitFirstSyncResponse.ProtoReflect.Descriptor instead.
 func (*AwaitFirstSyncResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AwaitFirstSyncResponse) GetState() FirstSync {
@@ -2460,7 +2570,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[28]
+	mi := &file_peat_node_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2472,7 +2582,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[28]
+	mi := &file_peat_node_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2485,7 +2595,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Peer) GetEndpointId() string {
@@ -2636,7 +2746,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[29]
+	mi := &file_peat_node_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2648,7 +2758,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[29]
+	mi := &file_peat_node_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2661,7 +2771,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Connection) GetRemoteAddress() string {
@@ -2754,7 +2864,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[30]
+	mi := &file_peat_node_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2766,7 +2876,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[30]
+	mi := &file_peat_node_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2779,7 +2889,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -2811,7 +2921,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[31]
+	mi := &file_peat_node_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2823,7 +2933,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[31]
+	mi := &file_peat_node_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2836,7 +2946,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 type BackupPiece struct {
@@ -2849,7 +2959,7 @@ type BackupPiece struct {
 
 func (x *BackupPiece) Reset() {
 	*x = BackupPiece{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[32]
+	mi := &file_peat_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2861,7 +2971,7 @@ func (x *BackupPiece) String() string {
 func (*BackupPiece) ProtoMessage() {}
 
 func (x *BackupPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[32]
+	mi := &file_peat_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2874,7 +2984,7 @@ func (x *BackupPiece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupPiece.ProtoReflect.Descriptor instead.
 func (*BackupPiece) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *BackupPiece) GetData() []byte {
@@ -2894,7 +3004,7 @@ type DrainRequest struct {
 
 func (x *DrainRequest) Reset() {
 	*x = DrainRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[33]
+	mi := &file_peat_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2906,7 +3016,7 @@ func (x *DrainRequest) String() string {
 func (*DrainRequest) ProtoMessage() {}
 
 func (x *DrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[33]
+	mi := &file_peat_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2919,7 +3029,7 @@ func (x *DrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
 func (*DrainRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DrainRequest) GetWait() *durationpb.Duration {
@@ -2937,7 +3047,7 @@ type DrainResponse struct {
 
 func (x *DrainResponse) Reset() {
 	*x = DrainResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[34]
+	mi := &file_peat_node_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2949,7 +3059,7 @@ func (x *DrainResponse) String() string {
 func (*DrainResponse) ProtoMessage() {}
 
 func (x *DrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[34]
+	mi := &file_peat_node_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2962,7 +3072,7 @@ func (x *DrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResponse.ProtoReflect.Descriptor instead.
 func (*DrainResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 type SetLogLevelRequest struct {
@@ -2975,7 +3085,7 @@ type SetLogLevelRequest struct {
 
 func (x *SetLogLevelRequest) Reset() {
 	*x = SetLogLevelRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[35]
+	mi := &file_peat_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2987,7 +3097,7 @@ func (x *SetLogLevelRequest) String() string {
 func (*SetLogLevelRequest) ProtoMessage() {}
 
 func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[35]
+	mi := &file_peat_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3000,7 +3110,7 @@ func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelRequest.ProtoReflect.Descriptor instead.
 func (*SetLogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SetLogLevelRequest) GetLevel() string {
@@ -3020,7 +3130,7 @@ type SetLogLevelResponse struct {
 
 func (x *SetLogLevelResponse) Reset() {
 	*x = SetLogLevelResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[36]
+	mi := &file_peat_node_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3032,7 +3142,7 @@ func (x *SetLogLevelResponse) String() string {
 func (*SetLogLevelResponse) ProtoMessage() {}
 
 func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[36]
+	mi := &file_peat_node_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3045,7 +3155,7 @@ func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelResponse.ProtoReflect.Descriptor instead.
 func (*SetLogLevelResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SetLogLevelResponse) GetPrevious() string {
@@ -3134,14 +3244,21 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x04json\x18\x02 \x01(\tH\x00R\x04json\x88\x01\x01\x12,\n" +
 	"\x12endpoint_id_prefix\x18\x03 \x01(\tR\x10endpointIdPrefix\x124\n" +
 	"\awritten\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\awrittenB\a\n" +
-	"\x05_json\"\xef\x01\n" +
+	"\x05_json\"\x97\x02\n" +
 	"\fWatchRequest\x12 \n" +
 	"\vcollections\x18\x01 \x03(\tR\vcollections\x128\n" +
 	"\x05query\x18\x02 \x01(\v2\".peat.sidecar.v1.SubscriptionQueryR\x05query\x12\x14\n" +
 	"\x05after\x18\x03 \x01(\fR\x05after\x12%\n" +
 	"\x0eomit_documents\x18\x04 \x01(\bR\romitDocuments\x12\x1b\n" +
 	"\tid_prefix\x18\x05 \x01(\tR\bidPrefix\x12)\n" +
-	"\x10report_unmatched\x18\x06 \x01(\bR\x0freportUnmatched\"\xde\x02\n" +
+	"\x10report_unmatched\x18\x06 \x01(\bR\x0freportUnmatched\x12&\n" +
+	"\x04view\x18\a \x01(\v2\x12.peat.node.v1.ViewR\x04view\"W\n" +
+	"\x04View\x12\x19\n" +
+	"\border_by\x18\x01 \x01(\tR\aorderBy\x12\x1e\n" +
+	"\n" +
+	"descending\x18\x02 \x01(\bR\n" +
+	"descending\x12\x14\n" +
+	"\x05limit\x18\x03 \x01(\rR\x05limit\"\x8f\x03\n" +
 	"\n" +
 	"WatchEvent\x12\x1e\n" +
 	"\n" +
@@ -3155,9 +3272,12 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x05token\x18\x06 \x01(\fR\x05token\x12+\n" +
 	"\x11snapshot_complete\x18\a \x01(\bR\x10snapshotComplete\x124\n" +
 	"\awritten\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\awritten\x12\x18\n" +
-	"\apartial\x18\t \x01(\bR\apartialB\f\n" +
+	"\apartial\x18\t \x01(\bR\apartial\x12\x19\n" +
+	"\bsort_key\x18\n" +
+	" \x01(\tR\asortKey\x12\x14\n" +
+	"\x05index\x18\v \x01(\tR\x05indexB\f\n" +
 	"\n" +
-	"_json_data\"\xa8\x02\n" +
+	"_json_data\"\xbe\x02\n" +
 	"\vListRequest\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -3171,14 +3291,16 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"descending\x18\a \x01(\bR\n" +
 	"descending\x12\x19\n" +
-	"\border_by\x18\b \x01(\tR\aorderBy\"\xe3\x01\n" +
+	"\border_by\x18\b \x01(\tR\aorderBy\x12\x14\n" +
+	"\x05paged\x18\t \x01(\bR\x05paged\"\xf9\x01\n" +
 	"\fListResponse\x12:\n" +
 	"\tdocuments\x18\x01 \x03(\v2\x1c.peat.node.v1.ListedDocumentR\tdocuments\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\x12\x18\n" +
 	"\ascanned\x18\x03 \x01(\x04R\ascanned\x12\x19\n" +
 	"\bleft_out\x18\x04 \x01(\x04R\aleftOut\x12 \n" +
 	"\vundecrypted\x18\x05 \x01(\x04R\vundecrypted\x12\x18\n" +
-	"\apartial\x18\x06 \x01(\bR\apartial\"q\n" +
+	"\apartial\x18\x06 \x01(\bR\apartial\x12\x14\n" +
+	"\x05index\x18\a \x01(\tR\x05index\"q\n" +
 	"\x0eListedDocument\x12\x15\n" +
 	"\x06doc_id\x18\x01 \x01(\tR\x05docId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\fR\aversion\x12 \n" +
@@ -3345,7 +3467,7 @@ func file_peat_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_peat_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_peat_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_peat_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_peat_node_v1_node_proto_goTypes = []any{
 	(Kind)(0),                      // 0: peat.node.v1.Kind
 	(UnsentReason)(0),              // 1: peat.node.v1.UnsentReason
@@ -3370,35 +3492,36 @@ var file_peat_node_v1_node_proto_goTypes = []any{
 	(*ReadResult)(nil),             // 20: peat.node.v1.ReadResult
 	(*Conflict)(nil),               // 21: peat.node.v1.Conflict
 	(*WatchRequest)(nil),           // 22: peat.node.v1.WatchRequest
-	(*WatchEvent)(nil),             // 23: peat.node.v1.WatchEvent
-	(*ListRequest)(nil),            // 24: peat.node.v1.ListRequest
-	(*ListResponse)(nil),           // 25: peat.node.v1.ListResponse
-	(*ListedDocument)(nil),         // 26: peat.node.v1.ListedDocument
-	(*DigestRequest)(nil),          // 27: peat.node.v1.DigestRequest
-	(*DigestResponse)(nil),         // 28: peat.node.v1.DigestResponse
-	(*PeersRequest)(nil),           // 29: peat.node.v1.PeersRequest
-	(*PeersResponse)(nil),          // 30: peat.node.v1.PeersResponse
-	(*NotAtHub)(nil),               // 31: peat.node.v1.NotAtHub
-	(*AwaitFirstSyncRequest)(nil),  // 32: peat.node.v1.AwaitFirstSyncRequest
-	(*AwaitFirstSyncResponse)(nil), // 33: peat.node.v1.AwaitFirstSyncResponse
-	(*Peer)(nil),                   // 34: peat.node.v1.Peer
-	(*Connection)(nil),             // 35: peat.node.v1.Connection
-	(*Certificate)(nil),            // 36: peat.node.v1.Certificate
-	(*BackupRequest)(nil),          // 37: peat.node.v1.BackupRequest
-	(*BackupPiece)(nil),            // 38: peat.node.v1.BackupPiece
-	(*DrainRequest)(nil),           // 39: peat.node.v1.DrainRequest
-	(*DrainResponse)(nil),          // 40: peat.node.v1.DrainResponse
-	(*SetLogLevelRequest)(nil),     // 41: peat.node.v1.SetLogLevelRequest
-	(*SetLogLevelResponse)(nil),    // 42: peat.node.v1.SetLogLevelResponse
-	(*durationpb.Duration)(nil),    // 43: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),  // 44: google.protobuf.Timestamp
-	(*v1.SubscriptionQuery)(nil),   // 45: peat.sidecar.v1.SubscriptionQuery
-	(v1.ChangeType)(0),             // 46: peat.sidecar.v1.ChangeType
+	(*View)(nil),                   // 23: peat.node.v1.View
+	(*WatchEvent)(nil),             // 24: peat.node.v1.WatchEvent
+	(*ListRequest)(nil),            // 25: peat.node.v1.ListRequest
+	(*ListResponse)(nil),           // 26: peat.node.v1.ListResponse
+	(*ListedDocument)(nil),         // 27: peat.node.v1.ListedDocument
+	(*DigestRequest)(nil),          // 28: peat.node.v1.DigestRequest
+	(*DigestResponse)(nil),         // 29: peat.node.v1.DigestResponse
+	(*PeersRequest)(nil),           // 30: peat.node.v1.PeersRequest
+	(*PeersResponse)(nil),          // 31: peat.node.v1.PeersResponse
+	(*NotAtHub)(nil),               // 32: peat.node.v1.NotAtHub
+	(*AwaitFirstSyncRequest)(nil),  // 33: peat.node.v1.AwaitFirstSyncRequest
+	(*AwaitFirstSyncResponse)(nil), // 34: peat.node.v1.AwaitFirstSyncResponse
+	(*Peer)(nil),                   // 35: peat.node.v1.Peer
+	(*Connection)(nil),             // 36: peat.node.v1.Connection
+	(*Certificate)(nil),            // 37: peat.node.v1.Certificate
+	(*BackupRequest)(nil),          // 38: peat.node.v1.BackupRequest
+	(*BackupPiece)(nil),            // 39: peat.node.v1.BackupPiece
+	(*DrainRequest)(nil),           // 40: peat.node.v1.DrainRequest
+	(*DrainResponse)(nil),          // 41: peat.node.v1.DrainResponse
+	(*SetLogLevelRequest)(nil),     // 42: peat.node.v1.SetLogLevelRequest
+	(*SetLogLevelResponse)(nil),    // 43: peat.node.v1.SetLogLevelResponse
+	(*durationpb.Duration)(nil),    // 44: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),  // 45: google.protobuf.Timestamp
+	(*v1.SubscriptionQuery)(nil),   // 46: peat.sidecar.v1.SubscriptionQuery
+	(v1.ChangeType)(0),             // 47: peat.sidecar.v1.ChangeType
 }
 var file_peat_node_v1_node_proto_depIdxs = []int32{
 	8,  // 0: peat.node.v1.WriteRequest.edits:type_name -> peat.node.v1.Edit
 	7,  // 1: peat.node.v1.WriteRequest.concern:type_name -> peat.node.v1.Concern
-	43, // 2: peat.node.v1.Concern.wait:type_name -> google.protobuf.Duration
+	44, // 2: peat.node.v1.Concern.wait:type_name -> google.protobuf.Duration
 	12, // 3: peat.node.v1.Edit.delete:type_name -> peat.node.v1.Delete
 	9,  // 4: peat.node.v1.Edit.update:type_name -> peat.node.v1.Update
 	13, // 5: peat.node.v1.Edit.if_absent:type_name -> peat.node.v1.Absent
@@ -3410,61 +3533,62 @@ var file_peat_node_v1_node_proto_depIdxs = []int32{
 	20, // 11: peat.node.v1.ReadResponse.results:type_name -> peat.node.v1.ReadResult
 	16, // 12: peat.node.v1.ReadResult.error:type_name -> peat.node.v1.Error
 	21, // 13: peat.node.v1.ReadResult.conflicts:type_name -> peat.node.v1.Conflict
-	44, // 14: peat.node.v1.Conflict.written:type_name -> google.protobuf.Timestamp
-	45, // 15: peat.node.v1.WatchRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	46, // 16: peat.node.v1.WatchEvent.change_type:type_name -> peat.sidecar.v1.ChangeType
-	44, // 17: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
-	45, // 18: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	26, // 19: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
-	0,  // 20: peat.node.v1.DigestResponse.kind:type_name -> peat.node.v1.Kind
-	34, // 21: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
-	34, // 22: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
-	2,  // 23: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
-	44, // 24: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
-	1,  // 25: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
-	31, // 26: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
-	44, // 27: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
-	1,  // 28: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
-	43, // 29: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
-	2,  // 30: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
-	3,  // 31: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
-	4,  // 32: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
-	35, // 33: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
-	44, // 34: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
-	44, // 35: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
-	5,  // 36: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
-	44, // 37: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
-	43, // 38: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
-	36, // 39: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
-	43, // 40: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
-	44, // 41: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
-	44, // 42: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	43, // 43: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
-	6,  // 44: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
-	17, // 45: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
-	22, // 46: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
-	24, // 47: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
-	27, // 48: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
-	29, // 49: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
-	32, // 50: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
-	39, // 51: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
-	41, // 52: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
-	37, // 53: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
-	14, // 54: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
-	19, // 55: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
-	23, // 56: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
-	25, // 57: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
-	28, // 58: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
-	30, // 59: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
-	33, // 60: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
-	40, // 61: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
-	42, // 62: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
-	38, // 63: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
-	54, // [54:64] is the sub-list for method output_type
-	44, // [44:54] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	45, // 14: peat.node.v1.Conflict.written:type_name -> google.protobuf.Timestamp
+	46, // 15: peat.node.v1.WatchRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	23, // 16: peat.node.v1.WatchRequest.view:type_name -> peat.node.v1.View
+	47, // 17: peat.node.v1.WatchEvent.change_type:type_name -> peat.sidecar.v1.ChangeType
+	45, // 18: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
+	46, // 19: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	27, // 20: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
+	0,  // 21: peat.node.v1.DigestResponse.kind:type_name -> peat.node.v1.Kind
+	35, // 22: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
+	35, // 23: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
+	2,  // 24: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
+	45, // 25: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
+	1,  // 26: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
+	32, // 27: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
+	45, // 28: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
+	1,  // 29: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
+	44, // 30: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
+	2,  // 31: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
+	3,  // 32: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
+	4,  // 33: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
+	36, // 34: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
+	45, // 35: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
+	45, // 36: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
+	5,  // 37: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
+	45, // 38: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
+	44, // 39: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
+	37, // 40: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
+	44, // 41: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
+	45, // 42: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
+	45, // 43: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	44, // 44: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
+	6,  // 45: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
+	17, // 46: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
+	22, // 47: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
+	25, // 48: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
+	28, // 49: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
+	30, // 50: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
+	33, // 51: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
+	40, // 52: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
+	42, // 53: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
+	38, // 54: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
+	14, // 55: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
+	19, // 56: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
+	24, // 57: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
+	26, // 58: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
+	29, // 59: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
+	31, // 60: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
+	34, // 61: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
+	41, // 62: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
+	43, // 63: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
+	39, // 64: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
+	55, // [55:65] is the sub-list for method output_type
+	45, // [45:55] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_peat_node_v1_node_proto_init() }
@@ -3481,15 +3605,15 @@ func file_peat_node_v1_node_proto_init() {
 		(*Edit_IfVersion)(nil),
 	}
 	file_peat_node_v1_node_proto_msgTypes[15].OneofWrappers = []any{}
-	file_peat_node_v1_node_proto_msgTypes[17].OneofWrappers = []any{}
-	file_peat_node_v1_node_proto_msgTypes[20].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[18].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[21].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peat_node_v1_node_proto_rawDesc), len(file_peat_node_v1_node_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   37,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -370,7 +370,8 @@ const (
 	ChangeType_CHANGE_TYPE_UPSERT ChangeType = 1
 	// The document was deleted or has expired.
 	ChangeType_CHANGE_TYPE_DELETE ChangeType = 2
-	// The document was changed and does not match the query. Only in a Watch with report_unmatched.
+	// The document was changed and does not match the query, or has left the window of a view. Only in a Watch with
+	// report_unmatched or a view.
 	ChangeType_CHANGE_TYPE_UNMATCHED ChangeType = 100
 )
 
@@ -417,6 +418,68 @@ func (ChangeType) EnumDescriptor() ([]byte, []int) {
 	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{6}
 }
 
+type IndexState int32
+
+const (
+	IndexState_INDEX_STATE_UNSPECIFIED IndexState = 0
+	// The node reads the collection in the background. It does that after each start.
+	IndexState_INDEX_STATE_BUILDING IndexState = 1
+	IndexState_INDEX_STATE_READY    IndexState = 2
+	// It does not fit into the disk budget. The node builds it when there is space.
+	IndexState_INDEX_STATE_NO_SPACE IndexState = 3
+	// The disk has failed. The node tries again each minute.
+	IndexState_INDEX_STATE_FAILED IndexState = 4
+	// The node builds only the first 128 indexes of the mesh, by the names of their collections.
+	IndexState_INDEX_STATE_OVER_LIMIT IndexState = 5
+)
+
+// Enum value maps for IndexState.
+var (
+	IndexState_name = map[int32]string{
+		0: "INDEX_STATE_UNSPECIFIED",
+		1: "INDEX_STATE_BUILDING",
+		2: "INDEX_STATE_READY",
+		3: "INDEX_STATE_NO_SPACE",
+		4: "INDEX_STATE_FAILED",
+		5: "INDEX_STATE_OVER_LIMIT",
+	}
+	IndexState_value = map[string]int32{
+		"INDEX_STATE_UNSPECIFIED": 0,
+		"INDEX_STATE_BUILDING":    1,
+		"INDEX_STATE_READY":       2,
+		"INDEX_STATE_NO_SPACE":    3,
+		"INDEX_STATE_FAILED":      4,
+		"INDEX_STATE_OVER_LIMIT":  5,
+	}
+)
+
+func (x IndexState) Enum() *IndexState {
+	p := new(IndexState)
+	*p = x
+	return p
+}
+
+func (x IndexState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (IndexState) Descriptor() protoreflect.EnumDescriptor {
+	return file_peat_sidecar_v1_sidecar_proto_enumTypes[7].Descriptor()
+}
+
+func (IndexState) Type() protoreflect.EnumType {
+	return &file_peat_sidecar_v1_sidecar_proto_enumTypes[7]
+}
+
+func (x IndexState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use IndexState.Descriptor instead.
+func (IndexState) EnumDescriptor() ([]byte, []int) {
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{7}
+}
+
 // How concurrent writes of one document merge. --latest-collections chooses it for new documents.
 type MergeKind int32
 
@@ -454,11 +517,11 @@ func (x MergeKind) String() string {
 }
 
 func (MergeKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_sidecar_v1_sidecar_proto_enumTypes[7].Descriptor()
+	return file_peat_sidecar_v1_sidecar_proto_enumTypes[8].Descriptor()
 }
 
 func (MergeKind) Type() protoreflect.EnumType {
-	return &file_peat_sidecar_v1_sidecar_proto_enumTypes[7]
+	return &file_peat_sidecar_v1_sidecar_proto_enumTypes[8]
 }
 
 func (x MergeKind) Number() protoreflect.EnumNumber {
@@ -467,7 +530,7 @@ func (x MergeKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MergeKind.Descriptor instead.
 func (MergeKind) EnumDescriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{7}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{8}
 }
 
 type MergeRuleKind int32
@@ -509,11 +572,11 @@ func (x MergeRuleKind) String() string {
 }
 
 func (MergeRuleKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_sidecar_v1_sidecar_proto_enumTypes[8].Descriptor()
+	return file_peat_sidecar_v1_sidecar_proto_enumTypes[9].Descriptor()
 }
 
 func (MergeRuleKind) Type() protoreflect.EnumType {
-	return &file_peat_sidecar_v1_sidecar_proto_enumTypes[8]
+	return &file_peat_sidecar_v1_sidecar_proto_enumTypes[9]
 }
 
 func (x MergeRuleKind) Number() protoreflect.EnumNumber {
@@ -522,7 +585,7 @@ func (x MergeRuleKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MergeRuleKind.Descriptor instead.
 func (MergeRuleKind) EnumDescriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{8}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{9}
 }
 
 // Decides which documents go first on a busy link.
@@ -571,11 +634,11 @@ func (x CollectionPriority) String() string {
 }
 
 func (CollectionPriority) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_sidecar_v1_sidecar_proto_enumTypes[9].Descriptor()
+	return file_peat_sidecar_v1_sidecar_proto_enumTypes[10].Descriptor()
 }
 
 func (CollectionPriority) Type() protoreflect.EnumType {
-	return &file_peat_sidecar_v1_sidecar_proto_enumTypes[9]
+	return &file_peat_sidecar_v1_sidecar_proto_enumTypes[10]
 }
 
 func (x CollectionPriority) Number() protoreflect.EnumNumber {
@@ -584,7 +647,7 @@ func (x CollectionPriority) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CollectionPriority.Descriptor instead.
 func (CollectionPriority) EnumDescriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{9}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{10}
 }
 
 // What a delete does, and whether documents expire.
@@ -633,11 +696,11 @@ func (x DeletionPolicy) String() string {
 }
 
 func (DeletionPolicy) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_sidecar_v1_sidecar_proto_enumTypes[10].Descriptor()
+	return file_peat_sidecar_v1_sidecar_proto_enumTypes[11].Descriptor()
 }
 
 func (DeletionPolicy) Type() protoreflect.EnumType {
-	return &file_peat_sidecar_v1_sidecar_proto_enumTypes[10]
+	return &file_peat_sidecar_v1_sidecar_proto_enumTypes[11]
 }
 
 func (x DeletionPolicy) Number() protoreflect.EnumNumber {
@@ -646,7 +709,7 @@ func (x DeletionPolicy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeletionPolicy.Descriptor instead.
 func (DeletionPolicy) EnumDescriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{10}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{11}
 }
 
 // Nodes fetch files of a higher priority first. Unspecified is `--attachment-default-priority`.
@@ -692,11 +755,11 @@ func (x AttachmentPriority) String() string {
 }
 
 func (AttachmentPriority) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_sidecar_v1_sidecar_proto_enumTypes[11].Descriptor()
+	return file_peat_sidecar_v1_sidecar_proto_enumTypes[12].Descriptor()
 }
 
 func (AttachmentPriority) Type() protoreflect.EnumType {
-	return &file_peat_sidecar_v1_sidecar_proto_enumTypes[11]
+	return &file_peat_sidecar_v1_sidecar_proto_enumTypes[12]
 }
 
 func (x AttachmentPriority) Number() protoreflect.EnumNumber {
@@ -705,7 +768,7 @@ func (x AttachmentPriority) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AttachmentPriority.Descriptor instead.
 func (AttachmentPriority) EnumDescriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{11}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{12}
 }
 
 // The last four are final.
@@ -757,11 +820,11 @@ func (x DistributionStatus) String() string {
 }
 
 func (DistributionStatus) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_sidecar_v1_sidecar_proto_enumTypes[12].Descriptor()
+	return file_peat_sidecar_v1_sidecar_proto_enumTypes[13].Descriptor()
 }
 
 func (DistributionStatus) Type() protoreflect.EnumType {
-	return &file_peat_sidecar_v1_sidecar_proto_enumTypes[12]
+	return &file_peat_sidecar_v1_sidecar_proto_enumTypes[13]
 }
 
 func (x DistributionStatus) Number() protoreflect.EnumNumber {
@@ -770,7 +833,7 @@ func (x DistributionStatus) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DistributionStatus.Descriptor instead.
 func (DistributionStatus) EnumDescriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{12}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{13}
 }
 
 type GetStatusRequest struct {
@@ -1230,8 +1293,8 @@ func (x *PeerInfo) GetConnected() bool {
 
 type PutDocumentRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 255 bytes of UTF-8 without control characters and `:`. `peat.collections`, `peat.addresses`, `peat.files`
-	// and `peat.receipts` are reserved.
+	// 1 to 255 bytes of UTF-8 without control characters and `:`. `peat.collections`, `peat.addresses`, `peat.files`,
+	// `peat.receipts`, `peat.deliveries` and `peat.stores` are reserved.
 	Collection string `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
 	// 1 to 1,024 bytes of UTF-8 without NUL.
 	DocId string `protobuf:"bytes,2,opt,name=doc_id,json=docId,proto3" json:"doc_id,omitempty"`
@@ -3146,6 +3209,7 @@ type SubscriptionQuery struct {
 	//	*SubscriptionQuery_Ge
 	//	*SubscriptionQuery_In
 	//	*SubscriptionQuery_Exists
+	//	*SubscriptionQuery_Contains
 	Q             isSubscriptionQuery_Q `protobuf_oneof:"q"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3287,17 +3351,28 @@ func (x *SubscriptionQuery) GetExists() *QueryExists {
 	return nil
 }
 
+func (x *SubscriptionQuery) GetContains() *QueryContains {
+	if x != nil {
+		if x, ok := x.Q.(*SubscriptionQuery_Contains); ok {
+			return x.Contains
+		}
+	}
+	return nil
+}
+
 type isSubscriptionQuery_Q interface {
 	isSubscriptionQuery_Q()
 }
 
 type SubscriptionQuery_Eq struct {
-	// The field exists and equals the value; numbers compare by value.
+	// The field exists and equals the value. Numbers compare by value, and times such as "2026-05-01T14:00:00+02:00" by
+	// their instant.
 	Eq *QueryEq `protobuf:"bytes,1,opt,name=eq,proto3,oneof"`
 }
 
 type SubscriptionQuery_Lt struct {
-	// The field is less than the value. Two numbers, or two strings by their bytes; false for any other pair.
+	// The field is less than the value. Two numbers, or two strings by their bytes; false for any other pair. A time
+	// compares as its text in UTC.
 	Lt *QueryCmp `protobuf:"bytes,2,opt,name=lt,proto3,oneof"`
 }
 
@@ -3346,6 +3421,11 @@ type SubscriptionQuery_Exists struct {
 	Exists *QueryExists `protobuf:"bytes,103,opt,name=exists,proto3,oneof"`
 }
 
+type SubscriptionQuery_Contains struct {
+	// The field is a list, and one of its elements equals the value.
+	Contains *QueryContains `protobuf:"bytes,104,opt,name=contains,proto3,oneof"`
+}
+
 func (*SubscriptionQuery_Eq) isSubscriptionQuery_Q() {}
 
 func (*SubscriptionQuery_Lt) isSubscriptionQuery_Q() {}
@@ -3367,6 +3447,8 @@ func (*SubscriptionQuery_Ge) isSubscriptionQuery_Q() {}
 func (*SubscriptionQuery_In) isSubscriptionQuery_Q() {}
 
 func (*SubscriptionQuery_Exists) isSubscriptionQuery_Q() {}
+
+func (*SubscriptionQuery_Contains) isSubscriptionQuery_Q() {}
 
 // Equality of a field and a value.
 type QueryEq struct {
@@ -3561,6 +3643,70 @@ func (x *QueryIn) GetPath() string {
 	return ""
 }
 
+// An element of a list or a set.
+type QueryContains struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in QueryEq.
+	Field string `protobuf:"bytes,1,opt,name=field,proto3" json:"field,omitempty"`
+	// As JSON text: a string needs quotes.
+	Value string `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	// As in QueryEq.
+	Path          string `protobuf:"bytes,100,opt,name=path,proto3" json:"path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueryContains) Reset() {
+	*x = QueryContains{}
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueryContains) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueryContains) ProtoMessage() {}
+
+func (x *QueryContains) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueryContains.ProtoReflect.Descriptor instead.
+func (*QueryContains) Descriptor() ([]byte, []int) {
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *QueryContains) GetField() string {
+	if x != nil {
+		return x.Field
+	}
+	return ""
+}
+
+func (x *QueryContains) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *QueryContains) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
 // Presence of a field.
 type QueryExists struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3574,7 +3720,7 @@ type QueryExists struct {
 
 func (x *QueryExists) Reset() {
 	*x = QueryExists{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[47]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3586,7 +3732,7 @@ func (x *QueryExists) String() string {
 func (*QueryExists) ProtoMessage() {}
 
 func (x *QueryExists) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[47]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3599,7 +3745,7 @@ func (x *QueryExists) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryExists.ProtoReflect.Descriptor instead.
 func (*QueryExists) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{47}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *QueryExists) GetField() string {
@@ -3625,7 +3771,7 @@ type QueryAnd struct {
 
 func (x *QueryAnd) Reset() {
 	*x = QueryAnd{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[48]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3637,7 +3783,7 @@ func (x *QueryAnd) String() string {
 func (*QueryAnd) ProtoMessage() {}
 
 func (x *QueryAnd) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[48]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3650,7 +3796,7 @@ func (x *QueryAnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryAnd.ProtoReflect.Descriptor instead.
 func (*QueryAnd) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{48}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *QueryAnd) GetClauses() []*SubscriptionQuery {
@@ -3669,7 +3815,7 @@ type QueryOr struct {
 
 func (x *QueryOr) Reset() {
 	*x = QueryOr{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[49]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3681,7 +3827,7 @@ func (x *QueryOr) String() string {
 func (*QueryOr) ProtoMessage() {}
 
 func (x *QueryOr) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[49]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3694,7 +3840,7 @@ func (x *QueryOr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryOr.ProtoReflect.Descriptor instead.
 func (*QueryOr) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{49}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *QueryOr) GetClauses() []*SubscriptionQuery {
@@ -3712,7 +3858,7 @@ type QueryAll struct {
 
 func (x *QueryAll) Reset() {
 	*x = QueryAll{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[50]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3724,7 +3870,7 @@ func (x *QueryAll) String() string {
 func (*QueryAll) ProtoMessage() {}
 
 func (x *QueryAll) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[50]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3737,7 +3883,7 @@ func (x *QueryAll) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryAll.ProtoReflect.Descriptor instead.
 func (*QueryAll) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{50}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{51}
 }
 
 // One document that was stored, changed or deleted.
@@ -3754,7 +3900,7 @@ type DocumentChange struct {
 
 func (x *DocumentChange) Reset() {
 	*x = DocumentChange{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[51]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3766,7 +3912,7 @@ func (x *DocumentChange) String() string {
 func (*DocumentChange) ProtoMessage() {}
 
 func (x *DocumentChange) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[51]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3779,7 +3925,7 @@ func (x *DocumentChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DocumentChange.ProtoReflect.Descriptor instead.
 func (*DocumentChange) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{51}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DocumentChange) GetCollection() string {
@@ -3818,7 +3964,7 @@ type StartSyncRequest struct {
 
 func (x *StartSyncRequest) Reset() {
 	*x = StartSyncRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[52]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3830,7 +3976,7 @@ func (x *StartSyncRequest) String() string {
 func (*StartSyncRequest) ProtoMessage() {}
 
 func (x *StartSyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[52]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3843,7 +3989,7 @@ func (x *StartSyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartSyncRequest.ProtoReflect.Descriptor instead.
 func (*StartSyncRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{52}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{53}
 }
 
 type StartSyncResponse struct {
@@ -3854,7 +4000,7 @@ type StartSyncResponse struct {
 
 func (x *StartSyncResponse) Reset() {
 	*x = StartSyncResponse{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[53]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3866,7 +4012,7 @@ func (x *StartSyncResponse) String() string {
 func (*StartSyncResponse) ProtoMessage() {}
 
 func (x *StartSyncResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[53]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3879,7 +4025,7 @@ func (x *StartSyncResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartSyncResponse.ProtoReflect.Descriptor instead.
 func (*StartSyncResponse) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{53}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{54}
 }
 
 type StopSyncRequest struct {
@@ -3890,7 +4036,7 @@ type StopSyncRequest struct {
 
 func (x *StopSyncRequest) Reset() {
 	*x = StopSyncRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[54]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3902,7 +4048,7 @@ func (x *StopSyncRequest) String() string {
 func (*StopSyncRequest) ProtoMessage() {}
 
 func (x *StopSyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[54]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3915,7 +4061,7 @@ func (x *StopSyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopSyncRequest.ProtoReflect.Descriptor instead.
 func (*StopSyncRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{54}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{55}
 }
 
 type StopSyncResponse struct {
@@ -3926,7 +4072,7 @@ type StopSyncResponse struct {
 
 func (x *StopSyncResponse) Reset() {
 	*x = StopSyncResponse{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[55]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3938,7 +4084,7 @@ func (x *StopSyncResponse) String() string {
 func (*StopSyncResponse) ProtoMessage() {}
 
 func (x *StopSyncResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[55]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3951,7 +4097,7 @@ func (x *StopSyncResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopSyncResponse.ProtoReflect.Descriptor instead.
 func (*StopSyncResponse) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{55}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{56}
 }
 
 type GetSyncStatsRequest struct {
@@ -3962,7 +4108,7 @@ type GetSyncStatsRequest struct {
 
 func (x *GetSyncStatsRequest) Reset() {
 	*x = GetSyncStatsRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[56]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3974,7 +4120,7 @@ func (x *GetSyncStatsRequest) String() string {
 func (*GetSyncStatsRequest) ProtoMessage() {}
 
 func (x *GetSyncStatsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[56]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3987,7 +4133,7 @@ func (x *GetSyncStatsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSyncStatsRequest.ProtoReflect.Descriptor instead.
 func (*GetSyncStatsRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{56}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{57}
 }
 
 type GetSyncStatsResponse struct {
@@ -4006,7 +4152,7 @@ type GetSyncStatsResponse struct {
 
 func (x *GetSyncStatsResponse) Reset() {
 	*x = GetSyncStatsResponse{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[57]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4018,7 +4164,7 @@ func (x *GetSyncStatsResponse) String() string {
 func (*GetSyncStatsResponse) ProtoMessage() {}
 
 func (x *GetSyncStatsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[57]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4031,7 +4177,7 @@ func (x *GetSyncStatsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSyncStatsResponse.ProtoReflect.Descriptor instead.
 func (*GetSyncStatsResponse) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{57}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *GetSyncStatsResponse) GetSyncActive() bool {
@@ -4071,7 +4217,7 @@ type SetCollectionConfigRequest struct {
 
 func (x *SetCollectionConfigRequest) Reset() {
 	*x = SetCollectionConfigRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[58]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4083,7 +4229,7 @@ func (x *SetCollectionConfigRequest) String() string {
 func (*SetCollectionConfigRequest) ProtoMessage() {}
 
 func (x *SetCollectionConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[58]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4096,7 +4242,7 @@ func (x *SetCollectionConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCollectionConfigRequest.ProtoReflect.Descriptor instead.
 func (*SetCollectionConfigRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{58}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SetCollectionConfigRequest) GetConfig() *CollectionConfig {
@@ -4114,7 +4260,7 @@ type SetCollectionConfigResponse struct {
 
 func (x *SetCollectionConfigResponse) Reset() {
 	*x = SetCollectionConfigResponse{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[59]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4126,7 +4272,7 @@ func (x *SetCollectionConfigResponse) String() string {
 func (*SetCollectionConfigResponse) ProtoMessage() {}
 
 func (x *SetCollectionConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[59]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4139,7 +4285,7 @@ func (x *SetCollectionConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCollectionConfigResponse.ProtoReflect.Descriptor instead.
 func (*SetCollectionConfigResponse) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{59}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{60}
 }
 
 type GetCollectionConfigRequest struct {
@@ -4151,7 +4297,7 @@ type GetCollectionConfigRequest struct {
 
 func (x *GetCollectionConfigRequest) Reset() {
 	*x = GetCollectionConfigRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[60]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4163,7 +4309,7 @@ func (x *GetCollectionConfigRequest) String() string {
 func (*GetCollectionConfigRequest) ProtoMessage() {}
 
 func (x *GetCollectionConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[60]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4176,7 +4322,7 @@ func (x *GetCollectionConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCollectionConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetCollectionConfigRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{60}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *GetCollectionConfigRequest) GetCollection() string {
@@ -4198,7 +4344,7 @@ type GetCollectionConfigResponse struct {
 
 func (x *GetCollectionConfigResponse) Reset() {
 	*x = GetCollectionConfigResponse{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[61]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4210,7 +4356,7 @@ func (x *GetCollectionConfigResponse) String() string {
 func (*GetCollectionConfigResponse) ProtoMessage() {}
 
 func (x *GetCollectionConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[61]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4223,7 +4369,7 @@ func (x *GetCollectionConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCollectionConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetCollectionConfigResponse) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{61}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *GetCollectionConfigResponse) GetConfig() *CollectionConfig {
@@ -4248,7 +4394,7 @@ type ListCollectionConfigsRequest struct {
 
 func (x *ListCollectionConfigsRequest) Reset() {
 	*x = ListCollectionConfigsRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[62]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4260,7 +4406,7 @@ func (x *ListCollectionConfigsRequest) String() string {
 func (*ListCollectionConfigsRequest) ProtoMessage() {}
 
 func (x *ListCollectionConfigsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[62]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4273,7 +4419,7 @@ func (x *ListCollectionConfigsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCollectionConfigsRequest.ProtoReflect.Descriptor instead.
 func (*ListCollectionConfigsRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{62}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{63}
 }
 
 type ListCollectionConfigsResponse struct {
@@ -4289,7 +4435,7 @@ type ListCollectionConfigsResponse struct {
 
 func (x *ListCollectionConfigsResponse) Reset() {
 	*x = ListCollectionConfigsResponse{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[63]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4301,7 +4447,7 @@ func (x *ListCollectionConfigsResponse) String() string {
 func (*ListCollectionConfigsResponse) ProtoMessage() {}
 
 func (x *ListCollectionConfigsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[63]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4314,7 +4460,7 @@ func (x *ListCollectionConfigsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCollectionConfigsResponse.ProtoReflect.Descriptor instead.
 func (*ListCollectionConfigsResponse) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{63}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ListCollectionConfigsResponse) GetConfigs() []*CollectionConfig {
@@ -4343,13 +4489,15 @@ type EffectiveConfig struct {
 	// How long nodes keep a full tombstone of a delete.
 	TombstoneTtlSecs uint64             `protobuf:"varint,5,opt,name=tombstone_ttl_secs,json=tombstoneTtlSecs,proto3" json:"tombstone_ttl_secs,omitempty"`
 	Priority         CollectionPriority `protobuf:"varint,6,opt,name=priority,proto3,enum=peat.sidecar.v1.CollectionPriority" json:"priority,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// How far this node is with each index.
+	Indexes       []*IndexStatus `protobuf:"bytes,7,rep,name=indexes,proto3" json:"indexes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EffectiveConfig) Reset() {
 	*x = EffectiveConfig{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[64]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4361,7 +4509,7 @@ func (x *EffectiveConfig) String() string {
 func (*EffectiveConfig) ProtoMessage() {}
 
 func (x *EffectiveConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[64]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4374,7 +4522,7 @@ func (x *EffectiveConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EffectiveConfig.ProtoReflect.Descriptor instead.
 func (*EffectiveConfig) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{64}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *EffectiveConfig) GetCollection() string {
@@ -4419,6 +4567,76 @@ func (x *EffectiveConfig) GetPriority() CollectionPriority {
 	return CollectionPriority_COLLECTION_PRIORITY_UNSPECIFIED
 }
 
+func (x *EffectiveConfig) GetIndexes() []*IndexStatus {
+	if x != nil {
+		return x.Indexes
+	}
+	return nil
+}
+
+// An index on one node. Queries give the same answers in every state, but read the whole collection unless it is READY.
+type IndexStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in Index.
+	Paths []string   `protobuf:"bytes,1,rep,name=paths,proto3" json:"paths,omitempty"`
+	State IndexState `protobuf:"varint,2,opt,name=state,proto3,enum=peat.sidecar.v1.IndexState" json:"state,omitempty"`
+	// What it takes of the disk budget.
+	DiskBytes     uint64 `protobuf:"varint,3,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IndexStatus) Reset() {
+	*x = IndexStatus{}
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IndexStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IndexStatus) ProtoMessage() {}
+
+func (x *IndexStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IndexStatus.ProtoReflect.Descriptor instead.
+func (*IndexStatus) Descriptor() ([]byte, []int) {
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{66}
+}
+
+func (x *IndexStatus) GetPaths() []string {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *IndexStatus) GetState() IndexState {
+	if x != nil {
+		return x.State
+	}
+	return IndexState_INDEX_STATE_UNSPECIFIED
+}
+
+func (x *IndexStatus) GetDiskBytes() uint64 {
+	if x != nil {
+		return x.DiskBytes
+	}
+	return 0
+}
+
 // How documents leave a collection. Without one, `beacons` has IMPLICIT_TTL with 3,600 s. `tracks` (3,600 s), `alerts`
 // (14,400 s), `nodes`, `platforms` and `cells` (86,400 s) have TOMBSTONE with that tombstone_ttl_secs. All others have
 // SOFT_DELETE.
@@ -4436,14 +4654,16 @@ type CollectionConfig struct {
 	Priority CollectionPriority `protobuf:"varint,5,opt,name=priority,proto3,enum=peat.sidecar.v1.CollectionPriority" json:"priority,omitempty"`
 	// How concurrent writes of these fields merge. At most 64, and none for a field inside another that has one.
 	// FAILED_PRECONDITION if documents of the collection are replaced whole, or the node encrypts them.
-	MergeRules    []*MergeRule `protobuf:"bytes,6,rep,name=merge_rules,json=mergeRules,proto3" json:"merge_rules,omitempty"`
+	MergeRules []*MergeRule `protobuf:"bytes,6,rep,name=merge_rules,json=mergeRules,proto3" json:"merge_rules,omitempty"`
+	// The indexes that every node builds for its queries. At most 8.
+	Indexes       []*Index `protobuf:"bytes,7,rep,name=indexes,proto3" json:"indexes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CollectionConfig) Reset() {
 	*x = CollectionConfig{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[65]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4455,7 +4675,7 @@ func (x *CollectionConfig) String() string {
 func (*CollectionConfig) ProtoMessage() {}
 
 func (x *CollectionConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[65]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4468,7 +4688,7 @@ func (x *CollectionConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CollectionConfig.ProtoReflect.Descriptor instead.
 func (*CollectionConfig) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{65}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CollectionConfig) GetCollection() string {
@@ -4513,6 +4733,60 @@ func (x *CollectionConfig) GetMergeRules() []*MergeRule {
 	return nil
 }
 
+func (x *CollectionConfig) GetIndexes() []*Index {
+	if x != nil {
+		return x.Indexes
+	}
+	return nil
+}
+
+// Lets queries find and sort documents by some fields, without reading the others.
+type Index struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One to four JSON Pointers (RFC 6901). First the fields that queries compare with `eq`, `in` or `contains`, and last
+	// the one that they sort by or give a range of.
+	Paths         []string `protobuf:"bytes,1,rep,name=paths,proto3" json:"paths,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Index) Reset() {
+	*x = Index{}
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Index) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Index) ProtoMessage() {}
+
+func (x *Index) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Index.ProtoReflect.Descriptor instead.
+func (*Index) Descriptor() ([]byte, []int) {
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *Index) GetPaths() []string {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
 // How concurrent writes of one field merge.
 type MergeRule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4525,7 +4799,7 @@ type MergeRule struct {
 
 func (x *MergeRule) Reset() {
 	*x = MergeRule{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[66]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4537,7 +4811,7 @@ func (x *MergeRule) String() string {
 func (*MergeRule) ProtoMessage() {}
 
 func (x *MergeRule) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[66]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4550,7 +4824,7 @@ func (x *MergeRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeRule.ProtoReflect.Descriptor instead.
 func (*MergeRule) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{66}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *MergeRule) GetPath() string {
@@ -4587,7 +4861,7 @@ type FileSpec struct {
 
 func (x *FileSpec) Reset() {
 	*x = FileSpec{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[67]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4599,7 +4873,7 @@ func (x *FileSpec) String() string {
 func (*FileSpec) ProtoMessage() {}
 
 func (x *FileSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[67]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4612,7 +4886,7 @@ func (x *FileSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileSpec.ProtoReflect.Descriptor instead.
 func (*FileSpec) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{67}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *FileSpec) GetRootName() string {
@@ -4673,7 +4947,7 @@ type DistributionScopeSpec struct {
 
 func (x *DistributionScopeSpec) Reset() {
 	*x = DistributionScopeSpec{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[68]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4685,7 +4959,7 @@ func (x *DistributionScopeSpec) String() string {
 func (*DistributionScopeSpec) ProtoMessage() {}
 
 func (x *DistributionScopeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[68]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4698,7 +4972,7 @@ func (x *DistributionScopeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DistributionScopeSpec.ProtoReflect.Descriptor instead.
 func (*DistributionScopeSpec) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{68}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DistributionScopeSpec) GetScope() isDistributionScopeSpec_Scope {
@@ -4781,7 +5055,7 @@ type AllNodesScope struct {
 
 func (x *AllNodesScope) Reset() {
 	*x = AllNodesScope{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[69]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4793,7 +5067,7 @@ func (x *AllNodesScope) String() string {
 func (*AllNodesScope) ProtoMessage() {}
 
 func (x *AllNodesScope) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[69]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4806,7 +5080,7 @@ func (x *AllNodesScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllNodesScope.ProtoReflect.Descriptor instead.
 func (*AllNodesScope) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{69}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{72}
 }
 
 // These nodes.
@@ -4820,7 +5094,7 @@ type NodeListScope struct {
 
 func (x *NodeListScope) Reset() {
 	*x = NodeListScope{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[70]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4832,7 +5106,7 @@ func (x *NodeListScope) String() string {
 func (*NodeListScope) ProtoMessage() {}
 
 func (x *NodeListScope) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[70]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4845,7 +5119,7 @@ func (x *NodeListScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeListScope.ProtoReflect.Descriptor instead.
 func (*NodeListScope) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{70}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *NodeListScope) GetNodeIds() []string {
@@ -4865,7 +5139,7 @@ type FormationScope struct {
 
 func (x *FormationScope) Reset() {
 	*x = FormationScope{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[71]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4877,7 +5151,7 @@ func (x *FormationScope) String() string {
 func (*FormationScope) ProtoMessage() {}
 
 func (x *FormationScope) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[71]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4890,7 +5164,7 @@ func (x *FormationScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormationScope.ProtoReflect.Descriptor instead.
 func (*FormationScope) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{71}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *FormationScope) GetFormationId() string {
@@ -4909,7 +5183,7 @@ type CapableScope struct {
 
 func (x *CapableScope) Reset() {
 	*x = CapableScope{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[72]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4921,7 +5195,7 @@ func (x *CapableScope) String() string {
 func (*CapableScope) ProtoMessage() {}
 
 func (x *CapableScope) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[72]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4934,7 +5208,7 @@ func (x *CapableScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CapableScope.ProtoReflect.Descriptor instead.
 func (*CapableScope) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{72}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{75}
 }
 
 // A bundle of files.
@@ -4951,7 +5225,7 @@ type SendAttachmentsRequest struct {
 
 func (x *SendAttachmentsRequest) Reset() {
 	*x = SendAttachmentsRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[73]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4963,7 +5237,7 @@ func (x *SendAttachmentsRequest) String() string {
 func (*SendAttachmentsRequest) ProtoMessage() {}
 
 func (x *SendAttachmentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[73]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4976,7 +5250,7 @@ func (x *SendAttachmentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendAttachmentsRequest.ProtoReflect.Descriptor instead.
 func (*SendAttachmentsRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{73}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *SendAttachmentsRequest) GetFiles() []*FileSpec {
@@ -5018,7 +5292,7 @@ type SendAttachmentsResponse struct {
 
 func (x *SendAttachmentsResponse) Reset() {
 	*x = SendAttachmentsResponse{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[74]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5030,7 +5304,7 @@ func (x *SendAttachmentsResponse) String() string {
 func (*SendAttachmentsResponse) ProtoMessage() {}
 
 func (x *SendAttachmentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[74]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5043,7 +5317,7 @@ func (x *SendAttachmentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendAttachmentsResponse.ProtoReflect.Descriptor instead.
 func (*SendAttachmentsResponse) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{74}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *SendAttachmentsResponse) GetBundleId() string {
@@ -5073,7 +5347,7 @@ type AttachmentHandle struct {
 
 func (x *AttachmentHandle) Reset() {
 	*x = AttachmentHandle{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[75]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5085,7 +5359,7 @@ func (x *AttachmentHandle) String() string {
 func (*AttachmentHandle) ProtoMessage() {}
 
 func (x *AttachmentHandle) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[75]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5098,7 +5372,7 @@ func (x *AttachmentHandle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachmentHandle.ProtoReflect.Descriptor instead.
 func (*AttachmentHandle) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{75}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *AttachmentHandle) GetFileIndex() uint32 {
@@ -5132,7 +5406,7 @@ type GetAttachmentDistributionRequest struct {
 
 func (x *GetAttachmentDistributionRequest) Reset() {
 	*x = GetAttachmentDistributionRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[76]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5144,7 +5418,7 @@ func (x *GetAttachmentDistributionRequest) String() string {
 func (*GetAttachmentDistributionRequest) ProtoMessage() {}
 
 func (x *GetAttachmentDistributionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[76]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5157,7 +5431,7 @@ func (x *GetAttachmentDistributionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAttachmentDistributionRequest.ProtoReflect.Descriptor instead.
 func (*GetAttachmentDistributionRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{76}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GetAttachmentDistributionRequest) GetDistributionId() string {
@@ -5183,7 +5457,7 @@ type GetAttachmentDistributionResponse struct {
 
 func (x *GetAttachmentDistributionResponse) Reset() {
 	*x = GetAttachmentDistributionResponse{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[77]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5195,7 +5469,7 @@ func (x *GetAttachmentDistributionResponse) String() string {
 func (*GetAttachmentDistributionResponse) ProtoMessage() {}
 
 func (x *GetAttachmentDistributionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[77]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5208,7 +5482,7 @@ func (x *GetAttachmentDistributionResponse) ProtoReflect() protoreflect.Message 
 
 // Deprecated: Use GetAttachmentDistributionResponse.ProtoReflect.Descriptor instead.
 func (*GetAttachmentDistributionResponse) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{77}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *GetAttachmentDistributionResponse) GetStatus() DistributionStatus {
@@ -5258,7 +5532,7 @@ type NodeTransferState struct {
 
 func (x *NodeTransferState) Reset() {
 	*x = NodeTransferState{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[78]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5270,7 +5544,7 @@ func (x *NodeTransferState) String() string {
 func (*NodeTransferState) ProtoMessage() {}
 
 func (x *NodeTransferState) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[78]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5283,7 +5557,7 @@ func (x *NodeTransferState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTransferState.ProtoReflect.Descriptor instead.
 func (*NodeTransferState) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{78}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *NodeTransferState) GetNodeId() string {
@@ -5317,7 +5591,7 @@ type CancelAttachmentDistributionRequest struct {
 
 func (x *CancelAttachmentDistributionRequest) Reset() {
 	*x = CancelAttachmentDistributionRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[79]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5329,7 +5603,7 @@ func (x *CancelAttachmentDistributionRequest) String() string {
 func (*CancelAttachmentDistributionRequest) ProtoMessage() {}
 
 func (x *CancelAttachmentDistributionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[79]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5342,7 +5616,7 @@ func (x *CancelAttachmentDistributionRequest) ProtoReflect() protoreflect.Messag
 
 // Deprecated: Use CancelAttachmentDistributionRequest.ProtoReflect.Descriptor instead.
 func (*CancelAttachmentDistributionRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{79}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *CancelAttachmentDistributionRequest) GetDistributionId() string {
@@ -5363,7 +5637,7 @@ type CancelAttachmentDistributionResponse struct {
 
 func (x *CancelAttachmentDistributionResponse) Reset() {
 	*x = CancelAttachmentDistributionResponse{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[80]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5375,7 +5649,7 @@ func (x *CancelAttachmentDistributionResponse) String() string {
 func (*CancelAttachmentDistributionResponse) ProtoMessage() {}
 
 func (x *CancelAttachmentDistributionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[80]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5388,7 +5662,7 @@ func (x *CancelAttachmentDistributionResponse) ProtoReflect() protoreflect.Messa
 
 // Deprecated: Use CancelAttachmentDistributionResponse.ProtoReflect.Descriptor instead.
 func (*CancelAttachmentDistributionResponse) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{80}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CancelAttachmentDistributionResponse) GetWasCancelled() bool {
@@ -5408,7 +5682,7 @@ type SubscribeAttachmentBundleRequest struct {
 
 func (x *SubscribeAttachmentBundleRequest) Reset() {
 	*x = SubscribeAttachmentBundleRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[81]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5420,7 +5694,7 @@ func (x *SubscribeAttachmentBundleRequest) String() string {
 func (*SubscribeAttachmentBundleRequest) ProtoMessage() {}
 
 func (x *SubscribeAttachmentBundleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[81]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5433,7 +5707,7 @@ func (x *SubscribeAttachmentBundleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeAttachmentBundleRequest.ProtoReflect.Descriptor instead.
 func (*SubscribeAttachmentBundleRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{81}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *SubscribeAttachmentBundleRequest) GetBundleId() string {
@@ -5460,7 +5734,7 @@ type AttachmentProgress struct {
 
 func (x *AttachmentProgress) Reset() {
 	*x = AttachmentProgress{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[82]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5472,7 +5746,7 @@ func (x *AttachmentProgress) String() string {
 func (*AttachmentProgress) ProtoMessage() {}
 
 func (x *AttachmentProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[82]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5485,7 +5759,7 @@ func (x *AttachmentProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachmentProgress.ProtoReflect.Descriptor instead.
 func (*AttachmentProgress) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{82}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *AttachmentProgress) GetDistributionId() string {
@@ -5722,7 +5996,7 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x10SubscribeRequest\x12 \n" +
 	"\vcollections\x18\x01 \x03(\tR\vcollections\x12=\n" +
 	"\x05query\x18\x02 \x01(\v2\".peat.sidecar.v1.SubscriptionQueryH\x00R\x05query\x88\x01\x01B\b\n" +
-	"\x06_query\"\x9e\x04\n" +
+	"\x06_query\"\xdc\x04\n" +
 	"\x11SubscriptionQuery\x12*\n" +
 	"\x02eq\x18\x01 \x01(\v2\x18.peat.sidecar.v1.QueryEqH\x00R\x02eq\x12+\n" +
 	"\x02lt\x18\x02 \x01(\v2\x19.peat.sidecar.v1.QueryCmpH\x00R\x02lt\x12+\n" +
@@ -5734,7 +6008,8 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x02le\x18d \x01(\v2\x19.peat.sidecar.v1.QueryCmpH\x00R\x02le\x12+\n" +
 	"\x02ge\x18e \x01(\v2\x19.peat.sidecar.v1.QueryCmpH\x00R\x02ge\x12*\n" +
 	"\x02in\x18f \x01(\v2\x18.peat.sidecar.v1.QueryInH\x00R\x02in\x126\n" +
-	"\x06exists\x18g \x01(\v2\x1c.peat.sidecar.v1.QueryExistsH\x00R\x06existsB\x03\n" +
+	"\x06exists\x18g \x01(\v2\x1c.peat.sidecar.v1.QueryExistsH\x00R\x06exists\x12<\n" +
+	"\bcontains\x18h \x01(\v2\x1e.peat.sidecar.v1.QueryContainsH\x00R\bcontainsB\x03\n" +
 	"\x01q\"I\n" +
 	"\aQueryEq\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x14\n" +
@@ -5747,6 +6022,10 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\aQueryIn\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x16\n" +
 	"\x06values\x18\x02 \x03(\tR\x06values\x12\x12\n" +
+	"\x04path\x18d \x01(\tR\x04path\"O\n" +
+	"\rQueryContains\x12\x14\n" +
+	"\x05field\x18\x01 \x01(\tR\x05field\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\x12\x12\n" +
 	"\x04path\x18d \x01(\tR\x04path\"7\n" +
 	"\vQueryExists\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x12\n" +
@@ -5792,7 +6071,7 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x1cListCollectionConfigsRequest\"\x9c\x01\n" +
 	"\x1dListCollectionConfigsResponse\x12;\n" +
 	"\aconfigs\x18\x01 \x03(\v2!.peat.sidecar.v1.CollectionConfigR\aconfigs\x12>\n" +
-	"\teffective\x18d \x03(\v2 .peat.sidecar.v1.EffectiveConfigR\teffective\"\xef\x02\n" +
+	"\teffective\x18d \x03(\v2 .peat.sidecar.v1.EffectiveConfigR\teffective\"\xa7\x03\n" +
 	"\x0fEffectiveConfig\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -5802,8 +6081,14 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x0fdeletion_policy\x18\x03 \x01(\x0e2\x1f.peat.sidecar.v1.DeletionPolicyR\x0edeletionPolicy\x121\n" +
 	"\x12expires_after_secs\x18\x04 \x01(\x04H\x00R\x10expiresAfterSecs\x88\x01\x01\x12,\n" +
 	"\x12tombstone_ttl_secs\x18\x05 \x01(\x04R\x10tombstoneTtlSecs\x12?\n" +
-	"\bpriority\x18\x06 \x01(\x0e2#.peat.sidecar.v1.CollectionPriorityR\bpriorityB\x15\n" +
-	"\x13_expires_after_secs\"\x93\x03\n" +
+	"\bpriority\x18\x06 \x01(\x0e2#.peat.sidecar.v1.CollectionPriorityR\bpriority\x126\n" +
+	"\aindexes\x18\a \x03(\v2\x1c.peat.sidecar.v1.IndexStatusR\aindexesB\x15\n" +
+	"\x13_expires_after_secs\"u\n" +
+	"\vIndexStatus\x12\x14\n" +
+	"\x05paths\x18\x01 \x03(\tR\x05paths\x121\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x1b.peat.sidecar.v1.IndexStateR\x05state\x12\x1d\n" +
+	"\n" +
+	"disk_bytes\x18\x03 \x01(\x04R\tdiskBytes\"\xc5\x03\n" +
 	"\x10CollectionConfig\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -5813,9 +6098,12 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x12tombstone_ttl_secs\x18\x04 \x01(\x04H\x01R\x10tombstoneTtlSecs\x88\x01\x01\x12?\n" +
 	"\bpriority\x18\x05 \x01(\x0e2#.peat.sidecar.v1.CollectionPriorityR\bpriority\x12;\n" +
 	"\vmerge_rules\x18\x06 \x03(\v2\x1a.peat.sidecar.v1.MergeRuleR\n" +
-	"mergeRulesB\x17\n" +
+	"mergeRules\x120\n" +
+	"\aindexes\x18\a \x03(\v2\x16.peat.sidecar.v1.IndexR\aindexesB\x17\n" +
 	"\x15_soft_delete_ttl_secsB\x15\n" +
-	"\x13_tombstone_ttl_secs\"S\n" +
+	"\x13_tombstone_ttl_secs\"\x1d\n" +
+	"\x05Index\x12\x14\n" +
+	"\x05paths\x18\x01 \x03(\tR\x05paths\"S\n" +
 	"\tMergeRule\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x122\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1e.peat.sidecar.v1.MergeRuleKindR\x04kind\"\xf5\x01\n" +
@@ -5933,7 +6221,15 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x17CHANGE_TYPE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12CHANGE_TYPE_UPSERT\x10\x01\x12\x16\n" +
 	"\x12CHANGE_TYPE_DELETE\x10\x02\x12\x19\n" +
-	"\x15CHANGE_TYPE_UNMATCHED\x10d*S\n" +
+	"\x15CHANGE_TYPE_UNMATCHED\x10d*\xa8\x01\n" +
+	"\n" +
+	"IndexState\x12\x1b\n" +
+	"\x17INDEX_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14INDEX_STATE_BUILDING\x10\x01\x12\x15\n" +
+	"\x11INDEX_STATE_READY\x10\x02\x12\x18\n" +
+	"\x14INDEX_STATE_NO_SPACE\x10\x03\x12\x16\n" +
+	"\x12INDEX_STATE_FAILED\x10\x04\x12\x1a\n" +
+	"\x16INDEX_STATE_OVER_LIMIT\x10\x05*S\n" +
 	"\tMergeKind\x12\x1a\n" +
 	"\x16MERGE_KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fMERGE_KIND_FULL\x10\x01\x12\x15\n" +
@@ -6014,8 +6310,8 @@ func file_peat_sidecar_v1_sidecar_proto_rawDescGZIP() []byte {
 	return file_peat_sidecar_v1_sidecar_proto_rawDescData
 }
 
-var file_peat_sidecar_v1_sidecar_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_peat_sidecar_v1_sidecar_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
+var file_peat_sidecar_v1_sidecar_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
+var file_peat_sidecar_v1_sidecar_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
 var file_peat_sidecar_v1_sidecar_proto_goTypes = []any{
 	(NodePhase)(0),                               // 0: peat.sidecar.v1.NodePhase
 	(PlatformStatus)(0),                          // 1: peat.sidecar.v1.PlatformStatus
@@ -6024,217 +6320,225 @@ var file_peat_sidecar_v1_sidecar_proto_goTypes = []any{
 	(TrackCategory)(0),                           // 4: peat.sidecar.v1.TrackCategory
 	(CommandStatus)(0),                           // 5: peat.sidecar.v1.CommandStatus
 	(ChangeType)(0),                              // 6: peat.sidecar.v1.ChangeType
-	(MergeKind)(0),                               // 7: peat.sidecar.v1.MergeKind
-	(MergeRuleKind)(0),                           // 8: peat.sidecar.v1.MergeRuleKind
-	(CollectionPriority)(0),                      // 9: peat.sidecar.v1.CollectionPriority
-	(DeletionPolicy)(0),                          // 10: peat.sidecar.v1.DeletionPolicy
-	(AttachmentPriority)(0),                      // 11: peat.sidecar.v1.AttachmentPriority
-	(DistributionStatus)(0),                      // 12: peat.sidecar.v1.DistributionStatus
-	(*GetStatusRequest)(nil),                     // 13: peat.sidecar.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                    // 14: peat.sidecar.v1.GetStatusResponse
-	(*ConnectPeerRequest)(nil),                   // 15: peat.sidecar.v1.ConnectPeerRequest
-	(*ConnectPeerResponse)(nil),                  // 16: peat.sidecar.v1.ConnectPeerResponse
-	(*DisconnectPeerRequest)(nil),                // 17: peat.sidecar.v1.DisconnectPeerRequest
-	(*DisconnectPeerResponse)(nil),               // 18: peat.sidecar.v1.DisconnectPeerResponse
-	(*ListPeersRequest)(nil),                     // 19: peat.sidecar.v1.ListPeersRequest
-	(*ListPeersResponse)(nil),                    // 20: peat.sidecar.v1.ListPeersResponse
-	(*PeerInfo)(nil),                             // 21: peat.sidecar.v1.PeerInfo
-	(*PutDocumentRequest)(nil),                   // 22: peat.sidecar.v1.PutDocumentRequest
-	(*PutDocumentResponse)(nil),                  // 23: peat.sidecar.v1.PutDocumentResponse
-	(*GetDocumentRequest)(nil),                   // 24: peat.sidecar.v1.GetDocumentRequest
-	(*GetDocumentResponse)(nil),                  // 25: peat.sidecar.v1.GetDocumentResponse
-	(*DeleteDocumentRequest)(nil),                // 26: peat.sidecar.v1.DeleteDocumentRequest
-	(*DeleteDocumentResponse)(nil),               // 27: peat.sidecar.v1.DeleteDocumentResponse
-	(*ListDocumentsRequest)(nil),                 // 28: peat.sidecar.v1.ListDocumentsRequest
-	(*ListDocumentsResponse)(nil),                // 29: peat.sidecar.v1.ListDocumentsResponse
-	(*Platform)(nil),                             // 30: peat.sidecar.v1.Platform
-	(*PutPlatformRequest)(nil),                   // 31: peat.sidecar.v1.PutPlatformRequest
-	(*PutPlatformResponse)(nil),                  // 32: peat.sidecar.v1.PutPlatformResponse
-	(*GetPlatformsRequest)(nil),                  // 33: peat.sidecar.v1.GetPlatformsRequest
-	(*GetPlatformsResponse)(nil),                 // 34: peat.sidecar.v1.GetPlatformsResponse
-	(*Node)(nil),                                 // 35: peat.sidecar.v1.Node
-	(*PutNodeRequest)(nil),                       // 36: peat.sidecar.v1.PutNodeRequest
-	(*PutNodeResponse)(nil),                      // 37: peat.sidecar.v1.PutNodeResponse
-	(*GetNodesRequest)(nil),                      // 38: peat.sidecar.v1.GetNodesRequest
-	(*GetNodesResponse)(nil),                     // 39: peat.sidecar.v1.GetNodesResponse
-	(*Cell)(nil),                                 // 40: peat.sidecar.v1.Cell
-	(*PutCellRequest)(nil),                       // 41: peat.sidecar.v1.PutCellRequest
-	(*PutCellResponse)(nil),                      // 42: peat.sidecar.v1.PutCellResponse
-	(*GetCellsRequest)(nil),                      // 43: peat.sidecar.v1.GetCellsRequest
-	(*GetCellsResponse)(nil),                     // 44: peat.sidecar.v1.GetCellsResponse
-	(*Track)(nil),                                // 45: peat.sidecar.v1.Track
-	(*PutTrackRequest)(nil),                      // 46: peat.sidecar.v1.PutTrackRequest
-	(*PutTrackResponse)(nil),                     // 47: peat.sidecar.v1.PutTrackResponse
-	(*GetTracksRequest)(nil),                     // 48: peat.sidecar.v1.GetTracksRequest
-	(*GetTracksResponse)(nil),                    // 49: peat.sidecar.v1.GetTracksResponse
-	(*Command)(nil),                              // 50: peat.sidecar.v1.Command
-	(*PutCommandRequest)(nil),                    // 51: peat.sidecar.v1.PutCommandRequest
-	(*PutCommandResponse)(nil),                   // 52: peat.sidecar.v1.PutCommandResponse
-	(*GetCommandsRequest)(nil),                   // 53: peat.sidecar.v1.GetCommandsRequest
-	(*GetCommandsResponse)(nil),                  // 54: peat.sidecar.v1.GetCommandsResponse
-	(*SubscribeRequest)(nil),                     // 55: peat.sidecar.v1.SubscribeRequest
-	(*SubscriptionQuery)(nil),                    // 56: peat.sidecar.v1.SubscriptionQuery
-	(*QueryEq)(nil),                              // 57: peat.sidecar.v1.QueryEq
-	(*QueryCmp)(nil),                             // 58: peat.sidecar.v1.QueryCmp
-	(*QueryIn)(nil),                              // 59: peat.sidecar.v1.QueryIn
-	(*QueryExists)(nil),                          // 60: peat.sidecar.v1.QueryExists
-	(*QueryAnd)(nil),                             // 61: peat.sidecar.v1.QueryAnd
-	(*QueryOr)(nil),                              // 62: peat.sidecar.v1.QueryOr
-	(*QueryAll)(nil),                             // 63: peat.sidecar.v1.QueryAll
-	(*DocumentChange)(nil),                       // 64: peat.sidecar.v1.DocumentChange
-	(*StartSyncRequest)(nil),                     // 65: peat.sidecar.v1.StartSyncRequest
-	(*StartSyncResponse)(nil),                    // 66: peat.sidecar.v1.StartSyncResponse
-	(*StopSyncRequest)(nil),                      // 67: peat.sidecar.v1.StopSyncRequest
-	(*StopSyncResponse)(nil),                     // 68: peat.sidecar.v1.StopSyncResponse
-	(*GetSyncStatsRequest)(nil),                  // 69: peat.sidecar.v1.GetSyncStatsRequest
-	(*GetSyncStatsResponse)(nil),                 // 70: peat.sidecar.v1.GetSyncStatsResponse
-	(*SetCollectionConfigRequest)(nil),           // 71: peat.sidecar.v1.SetCollectionConfigRequest
-	(*SetCollectionConfigResponse)(nil),          // 72: peat.sidecar.v1.SetCollectionConfigResponse
-	(*GetCollectionConfigRequest)(nil),           // 73: peat.sidecar.v1.GetCollectionConfigRequest
-	(*GetCollectionConfigResponse)(nil),          // 74: peat.sidecar.v1.GetCollectionConfigResponse
-	(*ListCollectionConfigsRequest)(nil),         // 75: peat.sidecar.v1.ListCollectionConfigsRequest
-	(*ListCollectionConfigsResponse)(nil),        // 76: peat.sidecar.v1.ListCollectionConfigsResponse
-	(*EffectiveConfig)(nil),                      // 77: peat.sidecar.v1.EffectiveConfig
-	(*CollectionConfig)(nil),                     // 78: peat.sidecar.v1.CollectionConfig
-	(*MergeRule)(nil),                            // 79: peat.sidecar.v1.MergeRule
-	(*FileSpec)(nil),                             // 80: peat.sidecar.v1.FileSpec
-	(*DistributionScopeSpec)(nil),                // 81: peat.sidecar.v1.DistributionScopeSpec
-	(*AllNodesScope)(nil),                        // 82: peat.sidecar.v1.AllNodesScope
-	(*NodeListScope)(nil),                        // 83: peat.sidecar.v1.NodeListScope
-	(*FormationScope)(nil),                       // 84: peat.sidecar.v1.FormationScope
-	(*CapableScope)(nil),                         // 85: peat.sidecar.v1.CapableScope
-	(*SendAttachmentsRequest)(nil),               // 86: peat.sidecar.v1.SendAttachmentsRequest
-	(*SendAttachmentsResponse)(nil),              // 87: peat.sidecar.v1.SendAttachmentsResponse
-	(*AttachmentHandle)(nil),                     // 88: peat.sidecar.v1.AttachmentHandle
-	(*GetAttachmentDistributionRequest)(nil),     // 89: peat.sidecar.v1.GetAttachmentDistributionRequest
-	(*GetAttachmentDistributionResponse)(nil),    // 90: peat.sidecar.v1.GetAttachmentDistributionResponse
-	(*NodeTransferState)(nil),                    // 91: peat.sidecar.v1.NodeTransferState
-	(*CancelAttachmentDistributionRequest)(nil),  // 92: peat.sidecar.v1.CancelAttachmentDistributionRequest
-	(*CancelAttachmentDistributionResponse)(nil), // 93: peat.sidecar.v1.CancelAttachmentDistributionResponse
-	(*SubscribeAttachmentBundleRequest)(nil),     // 94: peat.sidecar.v1.SubscribeAttachmentBundleRequest
-	(*AttachmentProgress)(nil),                   // 95: peat.sidecar.v1.AttachmentProgress
+	(IndexState)(0),                              // 7: peat.sidecar.v1.IndexState
+	(MergeKind)(0),                               // 8: peat.sidecar.v1.MergeKind
+	(MergeRuleKind)(0),                           // 9: peat.sidecar.v1.MergeRuleKind
+	(CollectionPriority)(0),                      // 10: peat.sidecar.v1.CollectionPriority
+	(DeletionPolicy)(0),                          // 11: peat.sidecar.v1.DeletionPolicy
+	(AttachmentPriority)(0),                      // 12: peat.sidecar.v1.AttachmentPriority
+	(DistributionStatus)(0),                      // 13: peat.sidecar.v1.DistributionStatus
+	(*GetStatusRequest)(nil),                     // 14: peat.sidecar.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                    // 15: peat.sidecar.v1.GetStatusResponse
+	(*ConnectPeerRequest)(nil),                   // 16: peat.sidecar.v1.ConnectPeerRequest
+	(*ConnectPeerResponse)(nil),                  // 17: peat.sidecar.v1.ConnectPeerResponse
+	(*DisconnectPeerRequest)(nil),                // 18: peat.sidecar.v1.DisconnectPeerRequest
+	(*DisconnectPeerResponse)(nil),               // 19: peat.sidecar.v1.DisconnectPeerResponse
+	(*ListPeersRequest)(nil),                     // 20: peat.sidecar.v1.ListPeersRequest
+	(*ListPeersResponse)(nil),                    // 21: peat.sidecar.v1.ListPeersResponse
+	(*PeerInfo)(nil),                             // 22: peat.sidecar.v1.PeerInfo
+	(*PutDocumentRequest)(nil),                   // 23: peat.sidecar.v1.PutDocumentRequest
+	(*PutDocumentResponse)(nil),                  // 24: peat.sidecar.v1.PutDocumentResponse
+	(*GetDocumentRequest)(nil),                   // 25: peat.sidecar.v1.GetDocumentRequest
+	(*GetDocumentResponse)(nil),                  // 26: peat.sidecar.v1.GetDocumentResponse
+	(*DeleteDocumentRequest)(nil),                // 27: peat.sidecar.v1.DeleteDocumentRequest
+	(*DeleteDocumentResponse)(nil),               // 28: peat.sidecar.v1.DeleteDocumentResponse
+	(*ListDocumentsRequest)(nil),                 // 29: peat.sidecar.v1.ListDocumentsRequest
+	(*ListDocumentsResponse)(nil),                // 30: peat.sidecar.v1.ListDocumentsResponse
+	(*Platform)(nil),                             // 31: peat.sidecar.v1.Platform
+	(*PutPlatformRequest)(nil),                   // 32: peat.sidecar.v1.PutPlatformRequest
+	(*PutPlatformResponse)(nil),                  // 33: peat.sidecar.v1.PutPlatformResponse
+	(*GetPlatformsRequest)(nil),                  // 34: peat.sidecar.v1.GetPlatformsRequest
+	(*GetPlatformsResponse)(nil),                 // 35: peat.sidecar.v1.GetPlatformsResponse
+	(*Node)(nil),                                 // 36: peat.sidecar.v1.Node
+	(*PutNodeRequest)(nil),                       // 37: peat.sidecar.v1.PutNodeRequest
+	(*PutNodeResponse)(nil),                      // 38: peat.sidecar.v1.PutNodeResponse
+	(*GetNodesRequest)(nil),                      // 39: peat.sidecar.v1.GetNodesRequest
+	(*GetNodesResponse)(nil),                     // 40: peat.sidecar.v1.GetNodesResponse
+	(*Cell)(nil),                                 // 41: peat.sidecar.v1.Cell
+	(*PutCellRequest)(nil),                       // 42: peat.sidecar.v1.PutCellRequest
+	(*PutCellResponse)(nil),                      // 43: peat.sidecar.v1.PutCellResponse
+	(*GetCellsRequest)(nil),                      // 44: peat.sidecar.v1.GetCellsRequest
+	(*GetCellsResponse)(nil),                     // 45: peat.sidecar.v1.GetCellsResponse
+	(*Track)(nil),                                // 46: peat.sidecar.v1.Track
+	(*PutTrackRequest)(nil),                      // 47: peat.sidecar.v1.PutTrackRequest
+	(*PutTrackResponse)(nil),                     // 48: peat.sidecar.v1.PutTrackResponse
+	(*GetTracksRequest)(nil),                     // 49: peat.sidecar.v1.GetTracksRequest
+	(*GetTracksResponse)(nil),                    // 50: peat.sidecar.v1.GetTracksResponse
+	(*Command)(nil),                              // 51: peat.sidecar.v1.Command
+	(*PutCommandRequest)(nil),                    // 52: peat.sidecar.v1.PutCommandRequest
+	(*PutCommandResponse)(nil),                   // 53: peat.sidecar.v1.PutCommandResponse
+	(*GetCommandsRequest)(nil),                   // 54: peat.sidecar.v1.GetCommandsRequest
+	(*GetCommandsResponse)(nil),                  // 55: peat.sidecar.v1.GetCommandsResponse
+	(*SubscribeRequest)(nil),                     // 56: peat.sidecar.v1.SubscribeRequest
+	(*SubscriptionQuery)(nil),                    // 57: peat.sidecar.v1.SubscriptionQuery
+	(*QueryEq)(nil),                              // 58: peat.sidecar.v1.QueryEq
+	(*QueryCmp)(nil),                             // 59: peat.sidecar.v1.QueryCmp
+	(*QueryIn)(nil),                              // 60: peat.sidecar.v1.QueryIn
+	(*QueryContains)(nil),                        // 61: peat.sidecar.v1.QueryContains
+	(*QueryExists)(nil),                          // 62: peat.sidecar.v1.QueryExists
+	(*QueryAnd)(nil),                             // 63: peat.sidecar.v1.QueryAnd
+	(*QueryOr)(nil),                              // 64: peat.sidecar.v1.QueryOr
+	(*QueryAll)(nil),                             // 65: peat.sidecar.v1.QueryAll
+	(*DocumentChange)(nil),                       // 66: peat.sidecar.v1.DocumentChange
+	(*StartSyncRequest)(nil),                     // 67: peat.sidecar.v1.StartSyncRequest
+	(*StartSyncResponse)(nil),                    // 68: peat.sidecar.v1.StartSyncResponse
+	(*StopSyncRequest)(nil),                      // 69: peat.sidecar.v1.StopSyncRequest
+	(*StopSyncResponse)(nil),                     // 70: peat.sidecar.v1.StopSyncResponse
+	(*GetSyncStatsRequest)(nil),                  // 71: peat.sidecar.v1.GetSyncStatsRequest
+	(*GetSyncStatsResponse)(nil),                 // 72: peat.sidecar.v1.GetSyncStatsResponse
+	(*SetCollectionConfigRequest)(nil),           // 73: peat.sidecar.v1.SetCollectionConfigRequest
+	(*SetCollectionConfigResponse)(nil),          // 74: peat.sidecar.v1.SetCollectionConfigResponse
+	(*GetCollectionConfigRequest)(nil),           // 75: peat.sidecar.v1.GetCollectionConfigRequest
+	(*GetCollectionConfigResponse)(nil),          // 76: peat.sidecar.v1.GetCollectionConfigResponse
+	(*ListCollectionConfigsRequest)(nil),         // 77: peat.sidecar.v1.ListCollectionConfigsRequest
+	(*ListCollectionConfigsResponse)(nil),        // 78: peat.sidecar.v1.ListCollectionConfigsResponse
+	(*EffectiveConfig)(nil),                      // 79: peat.sidecar.v1.EffectiveConfig
+	(*IndexStatus)(nil),                          // 80: peat.sidecar.v1.IndexStatus
+	(*CollectionConfig)(nil),                     // 81: peat.sidecar.v1.CollectionConfig
+	(*Index)(nil),                                // 82: peat.sidecar.v1.Index
+	(*MergeRule)(nil),                            // 83: peat.sidecar.v1.MergeRule
+	(*FileSpec)(nil),                             // 84: peat.sidecar.v1.FileSpec
+	(*DistributionScopeSpec)(nil),                // 85: peat.sidecar.v1.DistributionScopeSpec
+	(*AllNodesScope)(nil),                        // 86: peat.sidecar.v1.AllNodesScope
+	(*NodeListScope)(nil),                        // 87: peat.sidecar.v1.NodeListScope
+	(*FormationScope)(nil),                       // 88: peat.sidecar.v1.FormationScope
+	(*CapableScope)(nil),                         // 89: peat.sidecar.v1.CapableScope
+	(*SendAttachmentsRequest)(nil),               // 90: peat.sidecar.v1.SendAttachmentsRequest
+	(*SendAttachmentsResponse)(nil),              // 91: peat.sidecar.v1.SendAttachmentsResponse
+	(*AttachmentHandle)(nil),                     // 92: peat.sidecar.v1.AttachmentHandle
+	(*GetAttachmentDistributionRequest)(nil),     // 93: peat.sidecar.v1.GetAttachmentDistributionRequest
+	(*GetAttachmentDistributionResponse)(nil),    // 94: peat.sidecar.v1.GetAttachmentDistributionResponse
+	(*NodeTransferState)(nil),                    // 95: peat.sidecar.v1.NodeTransferState
+	(*CancelAttachmentDistributionRequest)(nil),  // 96: peat.sidecar.v1.CancelAttachmentDistributionRequest
+	(*CancelAttachmentDistributionResponse)(nil), // 97: peat.sidecar.v1.CancelAttachmentDistributionResponse
+	(*SubscribeAttachmentBundleRequest)(nil),     // 98: peat.sidecar.v1.SubscribeAttachmentBundleRequest
+	(*AttachmentProgress)(nil),                   // 99: peat.sidecar.v1.AttachmentProgress
 }
 var file_peat_sidecar_v1_sidecar_proto_depIdxs = []int32{
 	0,  // 0: peat.sidecar.v1.GetStatusResponse.phase:type_name -> peat.sidecar.v1.NodePhase
-	21, // 1: peat.sidecar.v1.ListPeersResponse.peers:type_name -> peat.sidecar.v1.PeerInfo
+	22, // 1: peat.sidecar.v1.ListPeersResponse.peers:type_name -> peat.sidecar.v1.PeerInfo
 	1,  // 2: peat.sidecar.v1.Platform.status:type_name -> peat.sidecar.v1.PlatformStatus
-	30, // 3: peat.sidecar.v1.PutPlatformRequest.platform:type_name -> peat.sidecar.v1.Platform
-	30, // 4: peat.sidecar.v1.GetPlatformsResponse.platforms:type_name -> peat.sidecar.v1.Platform
+	31, // 3: peat.sidecar.v1.PutPlatformRequest.platform:type_name -> peat.sidecar.v1.Platform
+	31, // 4: peat.sidecar.v1.GetPlatformsResponse.platforms:type_name -> peat.sidecar.v1.Platform
 	2,  // 5: peat.sidecar.v1.Node.status:type_name -> peat.sidecar.v1.NodeStatus
-	35, // 6: peat.sidecar.v1.PutNodeRequest.node:type_name -> peat.sidecar.v1.Node
-	35, // 7: peat.sidecar.v1.GetNodesResponse.nodes:type_name -> peat.sidecar.v1.Node
+	36, // 6: peat.sidecar.v1.PutNodeRequest.node:type_name -> peat.sidecar.v1.Node
+	36, // 7: peat.sidecar.v1.GetNodesResponse.nodes:type_name -> peat.sidecar.v1.Node
 	3,  // 8: peat.sidecar.v1.Cell.status:type_name -> peat.sidecar.v1.CellStatus
-	40, // 9: peat.sidecar.v1.PutCellRequest.cell:type_name -> peat.sidecar.v1.Cell
-	40, // 10: peat.sidecar.v1.GetCellsResponse.cells:type_name -> peat.sidecar.v1.Cell
+	41, // 9: peat.sidecar.v1.PutCellRequest.cell:type_name -> peat.sidecar.v1.Cell
+	41, // 10: peat.sidecar.v1.GetCellsResponse.cells:type_name -> peat.sidecar.v1.Cell
 	4,  // 11: peat.sidecar.v1.Track.category:type_name -> peat.sidecar.v1.TrackCategory
-	45, // 12: peat.sidecar.v1.PutTrackRequest.track:type_name -> peat.sidecar.v1.Track
-	45, // 13: peat.sidecar.v1.GetTracksResponse.tracks:type_name -> peat.sidecar.v1.Track
+	46, // 12: peat.sidecar.v1.PutTrackRequest.track:type_name -> peat.sidecar.v1.Track
+	46, // 13: peat.sidecar.v1.GetTracksResponse.tracks:type_name -> peat.sidecar.v1.Track
 	5,  // 14: peat.sidecar.v1.Command.status:type_name -> peat.sidecar.v1.CommandStatus
-	50, // 15: peat.sidecar.v1.PutCommandRequest.command:type_name -> peat.sidecar.v1.Command
-	50, // 16: peat.sidecar.v1.GetCommandsResponse.commands:type_name -> peat.sidecar.v1.Command
-	56, // 17: peat.sidecar.v1.SubscribeRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	57, // 18: peat.sidecar.v1.SubscriptionQuery.eq:type_name -> peat.sidecar.v1.QueryEq
-	58, // 19: peat.sidecar.v1.SubscriptionQuery.lt:type_name -> peat.sidecar.v1.QueryCmp
-	58, // 20: peat.sidecar.v1.SubscriptionQuery.gt:type_name -> peat.sidecar.v1.QueryCmp
-	61, // 21: peat.sidecar.v1.SubscriptionQuery.and:type_name -> peat.sidecar.v1.QueryAnd
-	62, // 22: peat.sidecar.v1.SubscriptionQuery.or:type_name -> peat.sidecar.v1.QueryOr
-	56, // 23: peat.sidecar.v1.SubscriptionQuery.not:type_name -> peat.sidecar.v1.SubscriptionQuery
-	63, // 24: peat.sidecar.v1.SubscriptionQuery.all:type_name -> peat.sidecar.v1.QueryAll
-	58, // 25: peat.sidecar.v1.SubscriptionQuery.le:type_name -> peat.sidecar.v1.QueryCmp
-	58, // 26: peat.sidecar.v1.SubscriptionQuery.ge:type_name -> peat.sidecar.v1.QueryCmp
-	59, // 27: peat.sidecar.v1.SubscriptionQuery.in:type_name -> peat.sidecar.v1.QueryIn
-	60, // 28: peat.sidecar.v1.SubscriptionQuery.exists:type_name -> peat.sidecar.v1.QueryExists
-	56, // 29: peat.sidecar.v1.QueryAnd.clauses:type_name -> peat.sidecar.v1.SubscriptionQuery
-	56, // 30: peat.sidecar.v1.QueryOr.clauses:type_name -> peat.sidecar.v1.SubscriptionQuery
-	6,  // 31: peat.sidecar.v1.DocumentChange.change_type:type_name -> peat.sidecar.v1.ChangeType
-	78, // 32: peat.sidecar.v1.SetCollectionConfigRequest.config:type_name -> peat.sidecar.v1.CollectionConfig
-	78, // 33: peat.sidecar.v1.GetCollectionConfigResponse.config:type_name -> peat.sidecar.v1.CollectionConfig
-	77, // 34: peat.sidecar.v1.GetCollectionConfigResponse.effective:type_name -> peat.sidecar.v1.EffectiveConfig
-	78, // 35: peat.sidecar.v1.ListCollectionConfigsResponse.configs:type_name -> peat.sidecar.v1.CollectionConfig
-	77, // 36: peat.sidecar.v1.ListCollectionConfigsResponse.effective:type_name -> peat.sidecar.v1.EffectiveConfig
-	7,  // 37: peat.sidecar.v1.EffectiveConfig.merge_kind:type_name -> peat.sidecar.v1.MergeKind
-	10, // 38: peat.sidecar.v1.EffectiveConfig.deletion_policy:type_name -> peat.sidecar.v1.DeletionPolicy
-	9,  // 39: peat.sidecar.v1.EffectiveConfig.priority:type_name -> peat.sidecar.v1.CollectionPriority
-	10, // 40: peat.sidecar.v1.CollectionConfig.deletion_policy:type_name -> peat.sidecar.v1.DeletionPolicy
-	9,  // 41: peat.sidecar.v1.CollectionConfig.priority:type_name -> peat.sidecar.v1.CollectionPriority
-	79, // 42: peat.sidecar.v1.CollectionConfig.merge_rules:type_name -> peat.sidecar.v1.MergeRule
-	8,  // 43: peat.sidecar.v1.MergeRule.kind:type_name -> peat.sidecar.v1.MergeRuleKind
-	82, // 44: peat.sidecar.v1.DistributionScopeSpec.all_nodes:type_name -> peat.sidecar.v1.AllNodesScope
-	83, // 45: peat.sidecar.v1.DistributionScopeSpec.node_list:type_name -> peat.sidecar.v1.NodeListScope
-	84, // 46: peat.sidecar.v1.DistributionScopeSpec.formation:type_name -> peat.sidecar.v1.FormationScope
-	85, // 47: peat.sidecar.v1.DistributionScopeSpec.capable:type_name -> peat.sidecar.v1.CapableScope
-	80, // 48: peat.sidecar.v1.SendAttachmentsRequest.files:type_name -> peat.sidecar.v1.FileSpec
-	81, // 49: peat.sidecar.v1.SendAttachmentsRequest.scope:type_name -> peat.sidecar.v1.DistributionScopeSpec
-	11, // 50: peat.sidecar.v1.SendAttachmentsRequest.priority:type_name -> peat.sidecar.v1.AttachmentPriority
-	88, // 51: peat.sidecar.v1.SendAttachmentsResponse.handles:type_name -> peat.sidecar.v1.AttachmentHandle
-	12, // 52: peat.sidecar.v1.GetAttachmentDistributionResponse.status:type_name -> peat.sidecar.v1.DistributionStatus
-	91, // 53: peat.sidecar.v1.GetAttachmentDistributionResponse.per_node:type_name -> peat.sidecar.v1.NodeTransferState
-	12, // 54: peat.sidecar.v1.NodeTransferState.status:type_name -> peat.sidecar.v1.DistributionStatus
-	12, // 55: peat.sidecar.v1.AttachmentProgress.status:type_name -> peat.sidecar.v1.DistributionStatus
-	91, // 56: peat.sidecar.v1.AttachmentProgress.changed_node:type_name -> peat.sidecar.v1.NodeTransferState
-	13, // 57: peat.sidecar.v1.PeatSidecar.GetStatus:input_type -> peat.sidecar.v1.GetStatusRequest
-	15, // 58: peat.sidecar.v1.PeatSidecar.ConnectPeer:input_type -> peat.sidecar.v1.ConnectPeerRequest
-	17, // 59: peat.sidecar.v1.PeatSidecar.DisconnectPeer:input_type -> peat.sidecar.v1.DisconnectPeerRequest
-	19, // 60: peat.sidecar.v1.PeatSidecar.ListPeers:input_type -> peat.sidecar.v1.ListPeersRequest
-	22, // 61: peat.sidecar.v1.PeatSidecar.PutDocument:input_type -> peat.sidecar.v1.PutDocumentRequest
-	24, // 62: peat.sidecar.v1.PeatSidecar.GetDocument:input_type -> peat.sidecar.v1.GetDocumentRequest
-	26, // 63: peat.sidecar.v1.PeatSidecar.DeleteDocument:input_type -> peat.sidecar.v1.DeleteDocumentRequest
-	28, // 64: peat.sidecar.v1.PeatSidecar.ListDocuments:input_type -> peat.sidecar.v1.ListDocumentsRequest
-	31, // 65: peat.sidecar.v1.PeatSidecar.PutPlatform:input_type -> peat.sidecar.v1.PutPlatformRequest
-	33, // 66: peat.sidecar.v1.PeatSidecar.GetPlatforms:input_type -> peat.sidecar.v1.GetPlatformsRequest
-	36, // 67: peat.sidecar.v1.PeatSidecar.PutNode:input_type -> peat.sidecar.v1.PutNodeRequest
-	38, // 68: peat.sidecar.v1.PeatSidecar.GetNodes:input_type -> peat.sidecar.v1.GetNodesRequest
-	41, // 69: peat.sidecar.v1.PeatSidecar.PutCell:input_type -> peat.sidecar.v1.PutCellRequest
-	43, // 70: peat.sidecar.v1.PeatSidecar.GetCells:input_type -> peat.sidecar.v1.GetCellsRequest
-	46, // 71: peat.sidecar.v1.PeatSidecar.PutTrack:input_type -> peat.sidecar.v1.PutTrackRequest
-	48, // 72: peat.sidecar.v1.PeatSidecar.GetTracks:input_type -> peat.sidecar.v1.GetTracksRequest
-	51, // 73: peat.sidecar.v1.PeatSidecar.PutCommand:input_type -> peat.sidecar.v1.PutCommandRequest
-	53, // 74: peat.sidecar.v1.PeatSidecar.GetCommands:input_type -> peat.sidecar.v1.GetCommandsRequest
-	55, // 75: peat.sidecar.v1.PeatSidecar.Subscribe:input_type -> peat.sidecar.v1.SubscribeRequest
-	65, // 76: peat.sidecar.v1.PeatSidecar.StartSync:input_type -> peat.sidecar.v1.StartSyncRequest
-	67, // 77: peat.sidecar.v1.PeatSidecar.StopSync:input_type -> peat.sidecar.v1.StopSyncRequest
-	69, // 78: peat.sidecar.v1.PeatSidecar.GetSyncStats:input_type -> peat.sidecar.v1.GetSyncStatsRequest
-	71, // 79: peat.sidecar.v1.PeatSidecar.SetCollectionConfig:input_type -> peat.sidecar.v1.SetCollectionConfigRequest
-	73, // 80: peat.sidecar.v1.PeatSidecar.GetCollectionConfig:input_type -> peat.sidecar.v1.GetCollectionConfigRequest
-	75, // 81: peat.sidecar.v1.PeatSidecar.ListCollectionConfigs:input_type -> peat.sidecar.v1.ListCollectionConfigsRequest
-	86, // 82: peat.sidecar.v1.PeatSidecar.SendAttachments:input_type -> peat.sidecar.v1.SendAttachmentsRequest
-	89, // 83: peat.sidecar.v1.PeatSidecar.GetAttachmentDistribution:input_type -> peat.sidecar.v1.GetAttachmentDistributionRequest
-	92, // 84: peat.sidecar.v1.PeatSidecar.CancelAttachmentDistribution:input_type -> peat.sidecar.v1.CancelAttachmentDistributionRequest
-	94, // 85: peat.sidecar.v1.PeatSidecar.SubscribeAttachmentBundle:input_type -> peat.sidecar.v1.SubscribeAttachmentBundleRequest
-	14, // 86: peat.sidecar.v1.PeatSidecar.GetStatus:output_type -> peat.sidecar.v1.GetStatusResponse
-	16, // 87: peat.sidecar.v1.PeatSidecar.ConnectPeer:output_type -> peat.sidecar.v1.ConnectPeerResponse
-	18, // 88: peat.sidecar.v1.PeatSidecar.DisconnectPeer:output_type -> peat.sidecar.v1.DisconnectPeerResponse
-	20, // 89: peat.sidecar.v1.PeatSidecar.ListPeers:output_type -> peat.sidecar.v1.ListPeersResponse
-	23, // 90: peat.sidecar.v1.PeatSidecar.PutDocument:output_type -> peat.sidecar.v1.PutDocumentResponse
-	25, // 91: peat.sidecar.v1.PeatSidecar.GetDocument:output_type -> peat.sidecar.v1.GetDocumentResponse
-	27, // 92: peat.sidecar.v1.PeatSidecar.DeleteDocument:output_type -> peat.sidecar.v1.DeleteDocumentResponse
-	29, // 93: peat.sidecar.v1.PeatSidecar.ListDocuments:output_type -> peat.sidecar.v1.ListDocumentsResponse
-	32, // 94: peat.sidecar.v1.PeatSidecar.PutPlatform:output_type -> peat.sidecar.v1.PutPlatformResponse
-	34, // 95: peat.sidecar.v1.PeatSidecar.GetPlatforms:output_type -> peat.sidecar.v1.GetPlatformsResponse
-	37, // 96: peat.sidecar.v1.PeatSidecar.PutNode:output_type -> peat.sidecar.v1.PutNodeResponse
-	39, // 97: peat.sidecar.v1.PeatSidecar.GetNodes:output_type -> peat.sidecar.v1.GetNodesResponse
-	42, // 98: peat.sidecar.v1.PeatSidecar.PutCell:output_type -> peat.sidecar.v1.PutCellResponse
-	44, // 99: peat.sidecar.v1.PeatSidecar.GetCells:output_type -> peat.sidecar.v1.GetCellsResponse
-	47, // 100: peat.sidecar.v1.PeatSidecar.PutTrack:output_type -> peat.sidecar.v1.PutTrackResponse
-	49, // 101: peat.sidecar.v1.PeatSidecar.GetTracks:output_type -> peat.sidecar.v1.GetTracksResponse
-	52, // 102: peat.sidecar.v1.PeatSidecar.PutCommand:output_type -> peat.sidecar.v1.PutCommandResponse
-	54, // 103: peat.sidecar.v1.PeatSidecar.GetCommands:output_type -> peat.sidecar.v1.GetCommandsResponse
-	64, // 104: peat.sidecar.v1.PeatSidecar.Subscribe:output_type -> peat.sidecar.v1.DocumentChange
-	66, // 105: peat.sidecar.v1.PeatSidecar.StartSync:output_type -> peat.sidecar.v1.StartSyncResponse
-	68, // 106: peat.sidecar.v1.PeatSidecar.StopSync:output_type -> peat.sidecar.v1.StopSyncResponse
-	70, // 107: peat.sidecar.v1.PeatSidecar.GetSyncStats:output_type -> peat.sidecar.v1.GetSyncStatsResponse
-	72, // 108: peat.sidecar.v1.PeatSidecar.SetCollectionConfig:output_type -> peat.sidecar.v1.SetCollectionConfigResponse
-	74, // 109: peat.sidecar.v1.PeatSidecar.GetCollectionConfig:output_type -> peat.sidecar.v1.GetCollectionConfigResponse
-	76, // 110: peat.sidecar.v1.PeatSidecar.ListCollectionConfigs:output_type -> peat.sidecar.v1.ListCollectionConfigsResponse
-	87, // 111: peat.sidecar.v1.PeatSidecar.SendAttachments:output_type -> peat.sidecar.v1.SendAttachmentsResponse
-	90, // 112: peat.sidecar.v1.PeatSidecar.GetAttachmentDistribution:output_type -> peat.sidecar.v1.GetAttachmentDistributionResponse
-	93, // 113: peat.sidecar.v1.PeatSidecar.CancelAttachmentDistribution:output_type -> peat.sidecar.v1.CancelAttachmentDistributionResponse
-	95, // 114: peat.sidecar.v1.PeatSidecar.SubscribeAttachmentBundle:output_type -> peat.sidecar.v1.AttachmentProgress
-	86, // [86:115] is the sub-list for method output_type
-	57, // [57:86] is the sub-list for method input_type
-	57, // [57:57] is the sub-list for extension type_name
-	57, // [57:57] is the sub-list for extension extendee
-	0,  // [0:57] is the sub-list for field type_name
+	51, // 15: peat.sidecar.v1.PutCommandRequest.command:type_name -> peat.sidecar.v1.Command
+	51, // 16: peat.sidecar.v1.GetCommandsResponse.commands:type_name -> peat.sidecar.v1.Command
+	57, // 17: peat.sidecar.v1.SubscribeRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	58, // 18: peat.sidecar.v1.SubscriptionQuery.eq:type_name -> peat.sidecar.v1.QueryEq
+	59, // 19: peat.sidecar.v1.SubscriptionQuery.lt:type_name -> peat.sidecar.v1.QueryCmp
+	59, // 20: peat.sidecar.v1.SubscriptionQuery.gt:type_name -> peat.sidecar.v1.QueryCmp
+	63, // 21: peat.sidecar.v1.SubscriptionQuery.and:type_name -> peat.sidecar.v1.QueryAnd
+	64, // 22: peat.sidecar.v1.SubscriptionQuery.or:type_name -> peat.sidecar.v1.QueryOr
+	57, // 23: peat.sidecar.v1.SubscriptionQuery.not:type_name -> peat.sidecar.v1.SubscriptionQuery
+	65, // 24: peat.sidecar.v1.SubscriptionQuery.all:type_name -> peat.sidecar.v1.QueryAll
+	59, // 25: peat.sidecar.v1.SubscriptionQuery.le:type_name -> peat.sidecar.v1.QueryCmp
+	59, // 26: peat.sidecar.v1.SubscriptionQuery.ge:type_name -> peat.sidecar.v1.QueryCmp
+	60, // 27: peat.sidecar.v1.SubscriptionQuery.in:type_name -> peat.sidecar.v1.QueryIn
+	62, // 28: peat.sidecar.v1.SubscriptionQuery.exists:type_name -> peat.sidecar.v1.QueryExists
+	61, // 29: peat.sidecar.v1.SubscriptionQuery.contains:type_name -> peat.sidecar.v1.QueryContains
+	57, // 30: peat.sidecar.v1.QueryAnd.clauses:type_name -> peat.sidecar.v1.SubscriptionQuery
+	57, // 31: peat.sidecar.v1.QueryOr.clauses:type_name -> peat.sidecar.v1.SubscriptionQuery
+	6,  // 32: peat.sidecar.v1.DocumentChange.change_type:type_name -> peat.sidecar.v1.ChangeType
+	81, // 33: peat.sidecar.v1.SetCollectionConfigRequest.config:type_name -> peat.sidecar.v1.CollectionConfig
+	81, // 34: peat.sidecar.v1.GetCollectionConfigResponse.config:type_name -> peat.sidecar.v1.CollectionConfig
+	79, // 35: peat.sidecar.v1.GetCollectionConfigResponse.effective:type_name -> peat.sidecar.v1.EffectiveConfig
+	81, // 36: peat.sidecar.v1.ListCollectionConfigsResponse.configs:type_name -> peat.sidecar.v1.CollectionConfig
+	79, // 37: peat.sidecar.v1.ListCollectionConfigsResponse.effective:type_name -> peat.sidecar.v1.EffectiveConfig
+	8,  // 38: peat.sidecar.v1.EffectiveConfig.merge_kind:type_name -> peat.sidecar.v1.MergeKind
+	11, // 39: peat.sidecar.v1.EffectiveConfig.deletion_policy:type_name -> peat.sidecar.v1.DeletionPolicy
+	10, // 40: peat.sidecar.v1.EffectiveConfig.priority:type_name -> peat.sidecar.v1.CollectionPriority
+	80, // 41: peat.sidecar.v1.EffectiveConfig.indexes:type_name -> peat.sidecar.v1.IndexStatus
+	7,  // 42: peat.sidecar.v1.IndexStatus.state:type_name -> peat.sidecar.v1.IndexState
+	11, // 43: peat.sidecar.v1.CollectionConfig.deletion_policy:type_name -> peat.sidecar.v1.DeletionPolicy
+	10, // 44: peat.sidecar.v1.CollectionConfig.priority:type_name -> peat.sidecar.v1.CollectionPriority
+	83, // 45: peat.sidecar.v1.CollectionConfig.merge_rules:type_name -> peat.sidecar.v1.MergeRule
+	82, // 46: peat.sidecar.v1.CollectionConfig.indexes:type_name -> peat.sidecar.v1.Index
+	9,  // 47: peat.sidecar.v1.MergeRule.kind:type_name -> peat.sidecar.v1.MergeRuleKind
+	86, // 48: peat.sidecar.v1.DistributionScopeSpec.all_nodes:type_name -> peat.sidecar.v1.AllNodesScope
+	87, // 49: peat.sidecar.v1.DistributionScopeSpec.node_list:type_name -> peat.sidecar.v1.NodeListScope
+	88, // 50: peat.sidecar.v1.DistributionScopeSpec.formation:type_name -> peat.sidecar.v1.FormationScope
+	89, // 51: peat.sidecar.v1.DistributionScopeSpec.capable:type_name -> peat.sidecar.v1.CapableScope
+	84, // 52: peat.sidecar.v1.SendAttachmentsRequest.files:type_name -> peat.sidecar.v1.FileSpec
+	85, // 53: peat.sidecar.v1.SendAttachmentsRequest.scope:type_name -> peat.sidecar.v1.DistributionScopeSpec
+	12, // 54: peat.sidecar.v1.SendAttachmentsRequest.priority:type_name -> peat.sidecar.v1.AttachmentPriority
+	92, // 55: peat.sidecar.v1.SendAttachmentsResponse.handles:type_name -> peat.sidecar.v1.AttachmentHandle
+	13, // 56: peat.sidecar.v1.GetAttachmentDistributionResponse.status:type_name -> peat.sidecar.v1.DistributionStatus
+	95, // 57: peat.sidecar.v1.GetAttachmentDistributionResponse.per_node:type_name -> peat.sidecar.v1.NodeTransferState
+	13, // 58: peat.sidecar.v1.NodeTransferState.status:type_name -> peat.sidecar.v1.DistributionStatus
+	13, // 59: peat.sidecar.v1.AttachmentProgress.status:type_name -> peat.sidecar.v1.DistributionStatus
+	95, // 60: peat.sidecar.v1.AttachmentProgress.changed_node:type_name -> peat.sidecar.v1.NodeTransferState
+	14, // 61: peat.sidecar.v1.PeatSidecar.GetStatus:input_type -> peat.sidecar.v1.GetStatusRequest
+	16, // 62: peat.sidecar.v1.PeatSidecar.ConnectPeer:input_type -> peat.sidecar.v1.ConnectPeerRequest
+	18, // 63: peat.sidecar.v1.PeatSidecar.DisconnectPeer:input_type -> peat.sidecar.v1.DisconnectPeerRequest
+	20, // 64: peat.sidecar.v1.PeatSidecar.ListPeers:input_type -> peat.sidecar.v1.ListPeersRequest
+	23, // 65: peat.sidecar.v1.PeatSidecar.PutDocument:input_type -> peat.sidecar.v1.PutDocumentRequest
+	25, // 66: peat.sidecar.v1.PeatSidecar.GetDocument:input_type -> peat.sidecar.v1.GetDocumentRequest
+	27, // 67: peat.sidecar.v1.PeatSidecar.DeleteDocument:input_type -> peat.sidecar.v1.DeleteDocumentRequest
+	29, // 68: peat.sidecar.v1.PeatSidecar.ListDocuments:input_type -> peat.sidecar.v1.ListDocumentsRequest
+	32, // 69: peat.sidecar.v1.PeatSidecar.PutPlatform:input_type -> peat.sidecar.v1.PutPlatformRequest
+	34, // 70: peat.sidecar.v1.PeatSidecar.GetPlatforms:input_type -> peat.sidecar.v1.GetPlatformsRequest
+	37, // 71: peat.sidecar.v1.PeatSidecar.PutNode:input_type -> peat.sidecar.v1.PutNodeRequest
+	39, // 72: peat.sidecar.v1.PeatSidecar.GetNodes:input_type -> peat.sidecar.v1.GetNodesRequest
+	42, // 73: peat.sidecar.v1.PeatSidecar.PutCell:input_type -> peat.sidecar.v1.PutCellRequest
+	44, // 74: peat.sidecar.v1.PeatSidecar.GetCells:input_type -> peat.sidecar.v1.GetCellsRequest
+	47, // 75: peat.sidecar.v1.PeatSidecar.PutTrack:input_type -> peat.sidecar.v1.PutTrackRequest
+	49, // 76: peat.sidecar.v1.PeatSidecar.GetTracks:input_type -> peat.sidecar.v1.GetTracksRequest
+	52, // 77: peat.sidecar.v1.PeatSidecar.PutCommand:input_type -> peat.sidecar.v1.PutCommandRequest
+	54, // 78: peat.sidecar.v1.PeatSidecar.GetCommands:input_type -> peat.sidecar.v1.GetCommandsRequest
+	56, // 79: peat.sidecar.v1.PeatSidecar.Subscribe:input_type -> peat.sidecar.v1.SubscribeRequest
+	67, // 80: peat.sidecar.v1.PeatSidecar.StartSync:input_type -> peat.sidecar.v1.StartSyncRequest
+	69, // 81: peat.sidecar.v1.PeatSidecar.StopSync:input_type -> peat.sidecar.v1.StopSyncRequest
+	71, // 82: peat.sidecar.v1.PeatSidecar.GetSyncStats:input_type -> peat.sidecar.v1.GetSyncStatsRequest
+	73, // 83: peat.sidecar.v1.PeatSidecar.SetCollectionConfig:input_type -> peat.sidecar.v1.SetCollectionConfigRequest
+	75, // 84: peat.sidecar.v1.PeatSidecar.GetCollectionConfig:input_type -> peat.sidecar.v1.GetCollectionConfigRequest
+	77, // 85: peat.sidecar.v1.PeatSidecar.ListCollectionConfigs:input_type -> peat.sidecar.v1.ListCollectionConfigsRequest
+	90, // 86: peat.sidecar.v1.PeatSidecar.SendAttachments:input_type -> peat.sidecar.v1.SendAttachmentsRequest
+	93, // 87: peat.sidecar.v1.PeatSidecar.GetAttachmentDistribution:input_type -> peat.sidecar.v1.GetAttachmentDistributionRequest
+	96, // 88: peat.sidecar.v1.PeatSidecar.CancelAttachmentDistribution:input_type -> peat.sidecar.v1.CancelAttachmentDistributionRequest
+	98, // 89: peat.sidecar.v1.PeatSidecar.SubscribeAttachmentBundle:input_type -> peat.sidecar.v1.SubscribeAttachmentBundleRequest
+	15, // 90: peat.sidecar.v1.PeatSidecar.GetStatus:output_type -> peat.sidecar.v1.GetStatusResponse
+	17, // 91: peat.sidecar.v1.PeatSidecar.ConnectPeer:output_type -> peat.sidecar.v1.ConnectPeerResponse
+	19, // 92: peat.sidecar.v1.PeatSidecar.DisconnectPeer:output_type -> peat.sidecar.v1.DisconnectPeerResponse
+	21, // 93: peat.sidecar.v1.PeatSidecar.ListPeers:output_type -> peat.sidecar.v1.ListPeersResponse
+	24, // 94: peat.sidecar.v1.PeatSidecar.PutDocument:output_type -> peat.sidecar.v1.PutDocumentResponse
+	26, // 95: peat.sidecar.v1.PeatSidecar.GetDocument:output_type -> peat.sidecar.v1.GetDocumentResponse
+	28, // 96: peat.sidecar.v1.PeatSidecar.DeleteDocument:output_type -> peat.sidecar.v1.DeleteDocumentResponse
+	30, // 97: peat.sidecar.v1.PeatSidecar.ListDocuments:output_type -> peat.sidecar.v1.ListDocumentsResponse
+	33, // 98: peat.sidecar.v1.PeatSidecar.PutPlatform:output_type -> peat.sidecar.v1.PutPlatformResponse
+	35, // 99: peat.sidecar.v1.PeatSidecar.GetPlatforms:output_type -> peat.sidecar.v1.GetPlatformsResponse
+	38, // 100: peat.sidecar.v1.PeatSidecar.PutNode:output_type -> peat.sidecar.v1.PutNodeResponse
+	40, // 101: peat.sidecar.v1.PeatSidecar.GetNodes:output_type -> peat.sidecar.v1.GetNodesResponse
+	43, // 102: peat.sidecar.v1.PeatSidecar.PutCell:output_type -> peat.sidecar.v1.PutCellResponse
+	45, // 103: peat.sidecar.v1.PeatSidecar.GetCells:output_type -> peat.sidecar.v1.GetCellsResponse
+	48, // 104: peat.sidecar.v1.PeatSidecar.PutTrack:output_type -> peat.sidecar.v1.PutTrackResponse
+	50, // 105: peat.sidecar.v1.PeatSidecar.GetTracks:output_type -> peat.sidecar.v1.GetTracksResponse
+	53, // 106: peat.sidecar.v1.PeatSidecar.PutCommand:output_type -> peat.sidecar.v1.PutCommandResponse
+	55, // 107: peat.sidecar.v1.PeatSidecar.GetCommands:output_type -> peat.sidecar.v1.GetCommandsResponse
+	66, // 108: peat.sidecar.v1.PeatSidecar.Subscribe:output_type -> peat.sidecar.v1.DocumentChange
+	68, // 109: peat.sidecar.v1.PeatSidecar.StartSync:output_type -> peat.sidecar.v1.StartSyncResponse
+	70, // 110: peat.sidecar.v1.PeatSidecar.StopSync:output_type -> peat.sidecar.v1.StopSyncResponse
+	72, // 111: peat.sidecar.v1.PeatSidecar.GetSyncStats:output_type -> peat.sidecar.v1.GetSyncStatsResponse
+	74, // 112: peat.sidecar.v1.PeatSidecar.SetCollectionConfig:output_type -> peat.sidecar.v1.SetCollectionConfigResponse
+	76, // 113: peat.sidecar.v1.PeatSidecar.GetCollectionConfig:output_type -> peat.sidecar.v1.GetCollectionConfigResponse
+	78, // 114: peat.sidecar.v1.PeatSidecar.ListCollectionConfigs:output_type -> peat.sidecar.v1.ListCollectionConfigsResponse
+	91, // 115: peat.sidecar.v1.PeatSidecar.SendAttachments:output_type -> peat.sidecar.v1.SendAttachmentsResponse
+	94, // 116: peat.sidecar.v1.PeatSidecar.GetAttachmentDistribution:output_type -> peat.sidecar.v1.GetAttachmentDistributionResponse
+	97, // 117: peat.sidecar.v1.PeatSidecar.CancelAttachmentDistribution:output_type -> peat.sidecar.v1.CancelAttachmentDistributionResponse
+	99, // 118: peat.sidecar.v1.PeatSidecar.SubscribeAttachmentBundle:output_type -> peat.sidecar.v1.AttachmentProgress
+	90, // [90:119] is the sub-list for method output_type
+	61, // [61:90] is the sub-list for method input_type
+	61, // [61:61] is the sub-list for extension type_name
+	61, // [61:61] is the sub-list for extension extendee
+	0,  // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_peat_sidecar_v1_sidecar_proto_init() }
@@ -6260,27 +6564,28 @@ func file_peat_sidecar_v1_sidecar_proto_init() {
 		(*SubscriptionQuery_Ge)(nil),
 		(*SubscriptionQuery_In)(nil),
 		(*SubscriptionQuery_Exists)(nil),
+		(*SubscriptionQuery_Contains)(nil),
 	}
-	file_peat_sidecar_v1_sidecar_proto_msgTypes[51].OneofWrappers = []any{}
-	file_peat_sidecar_v1_sidecar_proto_msgTypes[64].OneofWrappers = []any{}
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[52].OneofWrappers = []any{}
 	file_peat_sidecar_v1_sidecar_proto_msgTypes[65].OneofWrappers = []any{}
 	file_peat_sidecar_v1_sidecar_proto_msgTypes[67].OneofWrappers = []any{}
-	file_peat_sidecar_v1_sidecar_proto_msgTypes[68].OneofWrappers = []any{
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[70].OneofWrappers = []any{}
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[71].OneofWrappers = []any{
 		(*DistributionScopeSpec_AllNodes)(nil),
 		(*DistributionScopeSpec_NodeList)(nil),
 		(*DistributionScopeSpec_Formation)(nil),
 		(*DistributionScopeSpec_Capable)(nil),
 	}
-	file_peat_sidecar_v1_sidecar_proto_msgTypes[73].OneofWrappers = []any{}
-	file_peat_sidecar_v1_sidecar_proto_msgTypes[77].OneofWrappers = []any{}
-	file_peat_sidecar_v1_sidecar_proto_msgTypes[82].OneofWrappers = []any{}
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[76].OneofWrappers = []any{}
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[80].OneofWrappers = []any{}
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[85].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peat_sidecar_v1_sidecar_proto_rawDesc), len(file_peat_sidecar_v1_sidecar_proto_rawDesc)),
-			NumEnums:      13,
-			NumMessages:   83,
+			NumEnums:      14,
+			NumMessages:   86,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

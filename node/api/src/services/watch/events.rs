@@ -1,0 +1,28 @@
+//! The messages of a watch, without their tokens.
+
+use crate::services::peers::to_timestamp;
+use peat_node_query::Rank;
+use peat_node_service::changes::Change;
+use peat_proto::sidecar::peat::node::v1::WatchEvent;
+use peat_proto::sidecar::peat::sidecar::v1::ChangeType;
+
+/// `rank`: its place in a view.
+pub(super) fn upsert(mut change: Change, rank: Option<&Rank>) -> WatchEvent {
+    let (json_data, sort_key) = (change.json.take(), rank.map(|rank| hex::encode(rank.as_bytes())).unwrap_or_default());
+    WatchEvent { json_data, sort_key, ..without_document(&change, ChangeType::CHANGE_TYPE_UPSERT) }
+}
+
+pub(super) fn without_document(change: &Change, change_type: ChangeType) -> WatchEvent {
+    WatchEvent {
+        collection: change.key.collection().to_owned(),
+        doc_id: change.key.doc_id().to_owned(),
+        change_type: change_type.into(),
+        version: change.version.to_vec(),
+        written: Some(to_timestamp(change.written)).into(),
+        ..Default::default()
+    }
+}
+
+pub(super) fn snapshot_end(index: String) -> WatchEvent {
+    WatchEvent { snapshot_complete: true, index, ..Default::default() }
+}

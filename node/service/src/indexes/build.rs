@@ -1,0 +1,113 @@
+//! Fills new indexes from the store, a few rows at a time, while commits go on. Drops those that do not fit.
+
+use super::sorted_set::SortedSet;
+use super::{Indexes, Slot, State};
+use crate::budget::{Budget, DiskUse};
+use futures::FutureExt as _;
+use peat_store::Position;
+use std::collections::HashSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use tracing::{debug, warn};
+
+/// How often the task looks whether each index fits, or has become sparse.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long an index stays dropped after the disk has failed.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
+
+/// Never ends.
+pub async fn run(indexes: Arc<Indexes>, budget: Arc<Budget>) {
+    loop {
+        // They take turns, so that a large collection holds up no small one.
+        let mut open = indexes.all();
+        let pause = if open.is_empty() { Duration::MAX } else { INTERVAL };
+        while !open.is_empty() {
+            let (all, budget) = (Arc::clone(&indexes), Arc::clone(&budget));
+            let turn = move || {
+                open.retain(|slot| all.step(slot, &budget).is_some());
+                open
+            };
+            open = spawn_blocking(turn).await.unwrap_or_default();
+            if indexes.changed.notified().now_or_never().is_some() {
+                open = indexes.all();
+            }
+        }
+        let _ = timeout(pause, indexes.changed.notified()).await;
+    }
+}
+
+impl Indexes {
+    /// Adds the next rows to an index. None if it needs no further step now.
+    fn step(&self, slot: &Slot, budget: &Budget) -> Option<()> {
+        // An index grows faster than the disk is measured.
+        budget.set_indexes(self.disk_bytes());
+        let DiskUse { used, budget, .. } = budget.disk_use();
+        // Documents matter more, so indexes leave them the last twentieth.
+        let room = if budget == 0 { u64::MAX } else { (budget / 20 * 19).saturating_sub(used) };
+        let (position, before) = slot.with(|state| Ok(self.begin_step(slot, state, room)))??;
+        let (rows, next) =
+            self.store.page(&position).map_err(|error| slot.with(|_| Err::<(), _>(io::Error::other(error)))).ok()?;
+        for (key, row) in rows {
+            let Some(json) = self.text(&key, &row.bytes) else { continue };
+            let new = slot.index.entries(key.doc_id(), &json);
+            let add = |state: &mut State| {
+                let State::Building { entries, written, .. } = state else { return Ok(None) };
+                if !written.contains(&key) {
+                    new.iter().try_for_each(|entry| entries.insert(entry))?;
+                }
+                let size = entries.disk_bytes();
+                Ok(if size - before > room { slot.give_way(state, size) } else { Some(()) })
+            };
+            slot.with(add)??;
+        }
+        slot.with(|state| {
+            match (std::mem::replace(state, State::New), next) {
+                (State::Building { entries, written, .. }, Some(rest)) => {
+                    *state = State::Building { entries, rest, written }
+                }
+                (State::Building { entries, .. }, None) => {
+                    debug!(collection = slot.collection.as_str(), index = %slot.index, "an index is ready");
+                    *state = State::Ready(entries);
+                }
+                (other, _) => *state = other,
+            }
+            Ok(())
+        })
+    }
+
+    /// The rows to read next, and the size of the index.
+    fn begin_step(&self, slot: &Slot, state: &mut State, room: u64) -> Option<(Position, u64)> {
+        let begins = match state {
+            State::New => true,
+            State::Ready(entries) if entries.is_sparse() => true,
+            State::Ready(entries) if room == 0 && entries.disk_bytes() > 0 => {
+                let size = entries.disk_bytes();
+                return slot.give_way(state, size);
+            }
+            State::NoSpace(reached) => room > *reached + *reached / 2,
+            State::Failed(since) => since.elapsed() >= RETRY_AFTER,
+            State::Ready(_) | State::Building { .. } | State::OverLimit => false,
+        };
+        if begins {
+            let (entries, rest) = (SortedSet::new(self.folder.clone()), Position::in_collection(&slot.collection));
+            *state = State::Building { entries, rest, written: HashSet::new() };
+        }
+        let State::Building { entries, rest, written } = state else { return None };
+        written.clear();
+        Some((rest.clone(), entries.disk_bytes()))
+    }
+}
+
+impl Slot {
+    /// Drops an index that has reached `size`. Returns None, because it needs no further step now.
+    fn give_way<T>(&self, state: &mut State, size: u64) -> Option<T> {
+        let (collection, index) = (self.collection.as_str(), &self.index);
+        warn!(collection, %index, "an index does not fit into the disk budget, so queries are slower");
+        *state = State::NoSpace(size);
+        None
+    }
+}

@@ -1,0 +1,151 @@
+//! Pages in a file without a name, behind a small cache.
+//!
+//! They are encrypted with a key that only this process has, so the disk shows nothing of the documents, not even their
+//! order. Nothing is synced: the file ends with the process.
+
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
+use std::collections::{HashMap, VecDeque};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+
+/// On disk, a page is the count of its nonce (8 bytes), and encrypted: its length (2) and its padded content.
+pub(super) const PAGE_BYTES: usize = 4096;
+
+/// Most content of a page.
+pub(super) const CAPACITY: usize = PAGE_BYTES - 8 - 2 - MAX_TAG_LEN;
+
+/// An index of so many pages never touches the disk. The page cache of the system has more of a larger one.
+const CACHED_PAGES: usize = 64;
+
+pub(super) type PageId = u32;
+
+#[derive(Debug, Default)]
+pub(super) struct Pages {
+    folder: PathBuf,
+    file: Option<(File, LessSafeKey)>,
+    writes: u64,
+    /// Each with whether the file lacks its content.
+    cache: HashMap<PageId, (Vec<u8>, bool)>,
+    /// The cached pages, the oldest first.
+    queue: VecDeque<PageId>,
+    free: Vec<PageId>,
+    count: PageId,
+}
+
+impl Pages {
+    pub(super) fn new(folder: PathBuf) -> Self {
+        Self { folder, ..Self::default() }
+    }
+
+    pub(super) fn disk_bytes(&self) -> u64 {
+        self.file.as_ref().map_or(0, |_| offset(self.count))
+    }
+
+    pub(super) fn add(&mut self, content: Vec<u8>) -> io::Result<PageId> {
+        let id = self.free.pop().unwrap_or(self.count);
+        self.count = self.count.max(id + 1);
+        if !self.cache.contains_key(&id) {
+            self.make_room_for(id)?;
+        }
+        self.cache.insert(id, (content, true));
+        Ok(id)
+    }
+
+    pub(super) fn remove(&mut self, id: PageId) {
+        self.free.push(id);
+    }
+
+    pub(super) fn get(&mut self, id: PageId) -> io::Result<&[u8]> {
+        Ok(&self.load(id)?.0)
+    }
+
+    /// The caller leaves at most [`CAPACITY`] bytes in it.
+    pub(super) fn get_mut(&mut self, id: PageId) -> io::Result<&mut Vec<u8>> {
+        let (content, is_dirty) = self.load(id)?;
+        *is_dirty = true;
+        Ok(content)
+    }
+
+    fn load(&mut self, id: PageId) -> io::Result<&mut (Vec<u8>, bool)> {
+        let mut content = Vec::new();
+        if !self.cache.contains_key(&id) {
+            content = self.read(id)?;
+            self.make_room_for(id)?;
+        }
+        Ok(self.cache.entry(id).or_insert((content, false)))
+    }
+
+    fn make_room_for(&mut self, id: PageId) -> io::Result<()> {
+        self.queue.push_back(id);
+        if self.queue.len() > CACHED_PAGES
+            && let Some(oldest) = self.queue.pop_front()
+            && let Some((content, true)) = self.cache.remove(&oldest)
+        {
+            self.write(oldest, &content)?;
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, id: PageId, content: &[u8]) -> io::Result<()> {
+        let (file, key) = match &mut self.file {
+            Some(open) => open,
+            none => {
+                let key = UnboundKey::new(&CHACHA20_POLY1305, &rand::random::<[u8; 32]>()).map_err(damaged)?;
+                none.insert((tempfile::tempfile_in(&self.folder)?, LessSafeKey::new(key)))
+            }
+        };
+        self.writes += 1;
+        let count = self.writes.to_be_bytes();
+        let mut page = Vec::with_capacity(PAGE_BYTES);
+        [&count[..], &(content.len() as u16).to_be_bytes(), content].into_iter().for_each(|it| page.extend(it));
+        page.resize(PAGE_BYTES - MAX_TAG_LEN, 0);
+        let tag = key.seal_in_place_separate_tag(nonce(&count, id), Aad::empty(), &mut page[8..]).map_err(damaged)?;
+        page.extend(tag.as_ref());
+        file.write_all_at(&page, offset(id))
+    }
+
+    fn read(&self, id: PageId) -> io::Result<Vec<u8>> {
+        let ((file, key), mut page) = (self.file.as_ref().ok_or(io::ErrorKind::NotFound)?, [0; PAGE_BYTES]);
+        file.read_exact_at(&mut page, offset(id))?;
+        let (count, sealed) = page.split_at_mut(8);
+        let plain = key.open_in_place(nonce(count, id), Aad::empty(), sealed).map_err(damaged)?;
+        Ok(plain[2..][..usize::from(u16::from_be_bytes([plain[0], plain[1]]))].to_vec())
+    }
+}
+
+fn offset(id: PageId) -> u64 {
+    u64::from(id) * PAGE_BYTES as u64
+}
+
+/// With the id in it, a page cannot be read in another place.
+fn nonce(count: &[u8], id: PageId) -> Nonce {
+    let mut nonce = [0; NONCE_LEN];
+    nonce[..8].copy_from_slice(count);
+    nonce[8..].copy_from_slice(&id.to_be_bytes());
+    Nonce::assume_unique_for_key(nonce)
+}
+
+fn damaged(_: ring::error::Unspecified) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "a page is damaged")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_shows_nothing_of_its_pages_and_damage_is_noticed() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut pages = Pages::new(folder.path().to_owned());
+        (0..3 * CACHED_PAGES).for_each(|_| _ = pages.add(b"Ingrid".repeat(600)).unwrap());
+        let (file, mut stored) = (pages.file.as_ref().unwrap().0.try_clone().unwrap(), vec![0; 2 * PAGE_BYTES]);
+        file.read_exact_at(&mut stored, 0).unwrap();
+        assert!(!stored.windows(6).any(|bytes| bytes == b"Ingrid"));
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+        file.write_all_at(&stored[..PAGE_BYTES], offset(1)).unwrap();
+        assert_eq!(pages.get(0).unwrap(), b"Ingrid".repeat(600));
+        assert_eq!(pages.get(1).unwrap_err().kind(), io::ErrorKind::InvalidData);
+    }
+}

@@ -1,0 +1,196 @@
+//! A sorted set of byte strings: the leaves of a B+ tree in [`Pages`], and all of it above them in memory.
+//!
+//! A leaf is its entries in ascending order, each after its length in two bytes. An entry has at most two fifths of a
+//! page, so both halves of a leaf fit when it splits. After an error, the set must not be used any more.
+
+use super::pages::{CAPACITY, PageId, Pages};
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::{ControlFlow, Range};
+use std::path::PathBuf;
+
+#[derive(Debug)]
+pub(super) struct SortedSet {
+    pages: Pages,
+    /// By the lowest entry that each may have. The first one may have any.
+    leaves: BTreeMap<Box<[u8]>, Leaf>,
+    len: usize,
+    bytes: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Leaf {
+    page: PageId,
+    len: u32,
+}
+
+impl SortedSet {
+    pub(super) fn new(folder: PathBuf) -> Self {
+        Self { pages: Pages::new(folder), leaves: BTreeMap::new(), len: 0, bytes: 0 }
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn disk_bytes(&self) -> u64 {
+        self.pages.disk_bytes()
+    }
+
+    /// Whether so much was removed that a new set would be far smaller. Leaves are never joined.
+    pub(super) fn is_sparse(&self) -> bool {
+        self.disk_bytes() > 8 * self.bytes
+    }
+
+    pub(super) fn insert(&mut self, entry: &[u8]) -> io::Result<()> {
+        if self.leaves.is_empty() {
+            self.leaves.insert(Box::default(), Leaf { page: self.pages.add(Vec::new())?, len: 0 });
+        }
+        let Some((_, leaf)) = leaf_of(&mut self.leaves, entry) else { return Ok(()) };
+        let page = self.pages.get_mut(leaf.page)?;
+        let Err(at) = find(page, entry) else { return Ok(()) };
+        let is_last = at == page.len();
+        page.extend((entry.len() as u16).to_be_bytes());
+        page.extend(entry);
+        page[at..].rotate_right(2 + entry.len());
+        (leaf.len, self.len, self.bytes) = (leaf.len + 1, self.len + 1, self.bytes + entry.len() as u64);
+        if page.len() <= CAPACITY {
+            return Ok(());
+        }
+        // Entries that come in ascending order leave full pages behind.
+        let middle = entries(page).map(|(at, _)| at).min_by_key(|at| at.abs_diff(page.len() / 2));
+        let upper = page.split_off(middle.filter(|_| !is_last).unwrap_or(at));
+        let [last, first] = [entries(page).last(), entries(&upper).next()].map(|found| found.unwrap_or_default().1);
+        let lowest = first[..=last.iter().zip(first).take_while(|(a, b)| a == b).count()].into();
+        let len = entries(&upper).count() as u32;
+        leaf.len -= len;
+        self.leaves.insert(lowest, Leaf { page: self.pages.add(upper)?, len });
+        Ok(())
+    }
+
+    pub(super) fn remove(&mut self, entry: &[u8]) -> io::Result<()> {
+        let Some((lowest, leaf)) = leaf_of(&mut self.leaves, entry) else { return Ok(()) };
+        let page = self.pages.get_mut(leaf.page)?;
+        let Ok(at) = find(page, entry) else { return Ok(()) };
+        page.drain(at..at + 2 + entry.len());
+        (leaf.len, self.len, self.bytes) = (leaf.len - 1, self.len - 1, self.bytes - entry.len() as u64);
+        if leaf.len == 0 && !lowest.is_empty() {
+            self.pages.remove(leaf.page);
+            let lowest = lowest.to_vec();
+            self.leaves.remove(&lowest[..]);
+        }
+        Ok(())
+    }
+
+    /// Passes the entries of a range to `visit`, until it breaks.
+    pub(super) fn scan(
+        &mut self,
+        range: &Range<Vec<u8>>,
+        is_descending: bool,
+        mut visit: impl FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> io::Result<()> {
+        let mut leaves = leaves_of(&self.leaves, range);
+        while let Some(leaf) = if is_descending { leaves.next_back() } else { leaves.next() } {
+            let mut found = Vec::from_iter(within(self.pages.get(leaf.page)?, range));
+            if is_descending {
+                found.reverse();
+            }
+            if found.into_iter().try_for_each(&mut visit).is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The number of entries in a range, or any number above `limit` if there are more. It reads two pages at most.
+    pub(super) fn count(&mut self, range: &Range<Vec<u8>>, limit: usize) -> io::Result<usize> {
+        let (mut leaves, mut count) = (leaves_of(&self.leaves, range), 0);
+        for leaf in [leaves.next(), leaves.next_back()].into_iter().flatten() {
+            count += within(self.pages.get(leaf.page)?, range).count();
+        }
+        while let Some(leaf) = leaves.next().filter(|_| count <= limit) {
+            count += leaf.len as usize;
+        }
+        Ok(count)
+    }
+}
+
+fn leaf_of<'a>(leaves: &'a mut BTreeMap<Box<[u8]>, Leaf>, entry: &[u8]) -> Option<(&'a [u8], &'a mut Leaf)> {
+    leaves.range_mut::<[u8], _>((Unbounded, Included(entry))).next_back().map(|(lowest, leaf)| (&**lowest, leaf))
+}
+
+/// `range` is not empty.
+fn leaves_of<'a>(
+    leaves: &'a BTreeMap<Box<[u8]>, Leaf>,
+    Range { start, end }: &Range<Vec<u8>>,
+) -> impl DoubleEndedIterator<Item = &'a Leaf> + use<'a> {
+    let first = leaves.range::<[u8], _>((Unbounded, Included(&start[..]))).next_back();
+    first.into_iter().chain(leaves.range::<[u8], _>((Excluded(&start[..]), Excluded(&end[..])))).map(|(_, leaf)| leaf)
+}
+
+/// Each with its offset.
+fn entries(page: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+    let mut rest = page;
+    std::iter::from_fn(move || {
+        let (at, (length, after)) = (page.len() - rest.len(), rest.split_first_chunk()?);
+        let (entry, after) = after.split_at(usize::from(u16::from_be_bytes(*length)));
+        rest = after;
+        Some((at, entry))
+    })
+}
+
+fn within<'a>(page: &'a [u8], Range { start, end }: &'a Range<Vec<u8>>) -> impl Iterator<Item = &'a [u8]> {
+    let all = entries(page).map(|(_, entry)| entry);
+    all.skip_while(move |entry| *entry < &start[..]).take_while(move |entry| *entry < &end[..])
+}
+
+/// The offset of an entry, or the one that it would have.
+fn find(page: &[u8], entry: &[u8]) -> Result<usize, usize> {
+    match entries(page).find(|(_, other)| *other >= entry) {
+        Some((at, other)) if other == entry => Ok(at),
+        later => Err(later.map_or(page.len(), |(at, _)| at)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn set_on_disk_equals_one_in_memory() {
+        let (folder, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(1));
+        let (mut set, mut model) = (SortedSet::new(folder.path().to_owned()), BTreeSet::new());
+        let entry = |rng: &mut StdRng| {
+            let number: u16 = rng.random_range(0..6000);
+            [&number.to_be_bytes()[..], &vec![7; [0, 30, 1545, 9][usize::from(number % 4)]]].concat()
+        };
+        for step in 0..30_000 {
+            let new = entry(&mut rng);
+            if rng.random_bool(if step < 10_000 { 0.8 } else { 0.01 }) {
+                set.insert(&new).unwrap();
+                model.insert(new);
+            } else {
+                set.remove(&new).unwrap();
+                model.remove(&new);
+            }
+            let range = entry(&mut rng)..entry(&mut rng);
+            if step % 100 == 0 && !range.is_empty() {
+                let (mut found, is_descending) = (Vec::new(), step % 200 == 0);
+                let keep = |entry: &[u8]| {
+                    found.push(entry.to_vec());
+                    ControlFlow::Continue(())
+                };
+                set.scan(&range, is_descending, keep).unwrap();
+                assert_eq!((set.count(&range, usize::MAX).unwrap(), set.len()), (found.len(), model.len()));
+                let wanted = model.range(range);
+                assert!(if is_descending { wanted.rev().eq(&found) } else { wanted.eq(&found) }, "step {step}");
+            }
+            assert!(step != 10_000 || set.disk_bytes() > 0 && !set.is_sparse());
+        }
+        assert!(set.is_sparse());
+    }
+}
