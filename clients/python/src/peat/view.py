@@ -68,7 +68,8 @@ class Table:
                     last = summary
                     yield ViewState(documents, is_current, is_partial)
 
-    def _apply(self, event: Event | ConnectionEvent) -> None:
+    def _apply(self, event: Event | ConnectionEvent) -> bool:
+        """Returns whether there is a state to show."""
         self._is_changed = True
         match event:
             case Upserted():
@@ -79,6 +80,7 @@ class Table:
                 self._is_complete, self._is_partial = True, event.partial
             case Connected() | Lost():
                 self._is_lost = isinstance(event, Lost)
+        return self._is_complete or self._is_lost
 
     def _ordered(self, entries: list[Upserted], is_current: bool) -> list[Document]:
         ranked = [each for each in entries if isinstance(each, Ranked)]

@@ -221,9 +221,12 @@ class Watch(Iterable[E_co]):
 
 
 class Follower:
-    """Passes the events of a watch to `apply` on a thread of its own, while it holds `changed`."""
+    """Passes the events of a watch to `apply` on a thread of its own, while it holds `changed`.
 
-    def __init__(self, watch: Watch[Any], apply: Callable[[Any], None]) -> None:
+    If `apply` returns False, nobody is woken.
+    """
+
+    def __init__(self, watch: Watch[Any], apply: Callable[[Any], bool | None]) -> None:
         self.changed = threading.Condition()
         self._has_ended = False
         self._failure: Exception | None = None
@@ -236,12 +239,12 @@ class Follower:
             raise self._failure
         return not self._has_ended
 
-    def _read(self, watch: Watch[Any], apply: Callable[[Any], None]) -> None:
+    def _read(self, watch: Watch[Any], apply: Callable[[Any], bool | None]) -> None:
         try:
             for event in watch:
                 with self.changed:
-                    apply(event)
-                    self.changed.notify_all()
+                    if apply(event) is not False:
+                        self.changed.notify_all()
         except Exception as error:  # noqa: BLE001 - `wait_for` raises it
             self._failure = error
         with self.changed:

@@ -3,7 +3,7 @@
 //! They are encrypted with a key that only this process has, so the disk shows nothing of the documents, not even their
 //! order. Nothing is synced: the file ends with the process.
 
-use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use std::collections::{HashMap, VecDeque};
 use std::fs::File;
 use std::io;
@@ -92,17 +92,19 @@ impl Pages {
         let (file, key) = match &mut self.file {
             Some(open) => open,
             none => {
-                let key = UnboundKey::new(&CHACHA20_POLY1305, &rand::random::<[u8; 32]>()).map_err(damaged)?;
+                let key = UnboundKey::new(&AES_256_GCM, &rand::random::<[u8; 32]>()).map_err(damaged)?;
                 none.insert((tempfile::tempfile_in(&self.folder)?, LessSafeKey::new(key)))
             }
         };
         self.writes += 1;
-        let count = self.writes.to_be_bytes();
-        let mut page = Vec::with_capacity(PAGE_BYTES);
-        [&count[..], &(content.len() as u16).to_be_bytes(), content].into_iter().for_each(|it| page.extend(it));
-        page.resize(PAGE_BYTES - MAX_TAG_LEN, 0);
-        let tag = key.seal_in_place_separate_tag(nonce(&count, id), Aad::empty(), &mut page[8..]).map_err(damaged)?;
-        page.extend(tag.as_ref());
+        let mut page = [0; PAGE_BYTES];
+        let (count, rest) = page.split_at_mut(8);
+        let (plain, end) = rest.split_at_mut(2 + CAPACITY);
+        count.copy_from_slice(&self.writes.to_be_bytes());
+        plain[..2].copy_from_slice(&(content.len() as u16).to_be_bytes());
+        plain[2..][..content.len()].copy_from_slice(content);
+        let tag = key.seal_in_place_separate_tag(nonce(count, id), Aad::empty(), plain).map_err(damaged)?;
+        end.copy_from_slice(tag.as_ref());
         file.write_all_at(&page, offset(id))
     }
 
@@ -111,7 +113,9 @@ impl Pages {
         file.read_exact_at(&mut page, offset(id))?;
         let (count, sealed) = page.split_at_mut(8);
         let plain = key.open_in_place(nonce(count, id), Aad::empty(), sealed).map_err(damaged)?;
-        Ok(plain[2..][..usize::from(u16::from_be_bytes([plain[0], plain[1]]))].to_vec())
+        let mut content = Vec::with_capacity(PAGE_BYTES);
+        content.extend_from_slice(&plain[2..][..usize::from(u16::from_be_bytes([plain[0], plain[1]]))]);
+        Ok(content)
     }
 }
 
