@@ -5,7 +5,6 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from functools import partial
 from typing import Any, Literal, overload
 from weakref import WeakSet
 
@@ -20,7 +19,7 @@ from .node import File, Node
 from .query import Query, Selection, select
 from .sync import SyncState
 from .values import encode, pointer
-from .view import Table, View
+from .view import View
 from .watch import ConnectionEvent, Event, Watch
 
 POLL_INTERVAL = 0.1
@@ -217,7 +216,7 @@ class Client:
         view: stubs.View = {"orderBy": order_by and pointer(order_by), "descending": descending}
         view["limit"] = min(limit or 0, 2**31)
         watch = self._watch({"collections": [collection], "after": "", "idPrefix": prefix, "view": view}, query, True)
-        return View(watch, Table(limit, partial(select, self.node, selection)))
+        return View(watch, selection)
 
     @overload
     def watch(

@@ -1,11 +1,13 @@
 """Keeps the result of a query up to date."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
+from . import api
 from .documents import Document
 from .errors import Unavailable
+from .query import Selection, select
 from .watch import Connected, ConnectionEvent, Deleted, Event, Follower, Lost, Ranked, SnapshotComplete, Upserted, Watch
 
 
@@ -25,10 +27,10 @@ class View(Iterator[ViewState]):
     With a limit of up to 10,000, it keeps only so many documents in memory.
     """
 
-    def __init__(self, watch: Watch[Event | ConnectionEvent], table: "Table") -> None:
+    def __init__(self, watch: Watch[Event | ConnectionEvent], selection: Selection) -> None:
         self._watch = watch
         # The thread that follows the watch has no reference to the view, so dropping the view ends it.
-        self._states = table.states(watch)
+        self._states = Table(api.NodeClient(watch._node), selection).states(watch)
 
     def __next__(self) -> ViewState:
         return next(self._states)
@@ -47,8 +49,8 @@ class View(Iterator[ViewState]):
 class Table:
     """The documents of a view."""
 
-    def __init__(self, limit: int | None, select: Callable[[], Iterable[Document]]) -> None:
-        self._limit, self._select = limit, select
+    def __init__(self, node: api.NodeClient, selection: Selection) -> None:
+        self._node, self._selection = node, selection
         self._documents: dict[str, Upserted] = {}
         self._result: list[Document] = []
         self._is_complete = self._is_lost = self._is_changed = self._is_partial = False
@@ -85,9 +87,9 @@ class Table:
     def _ordered(self, entries: list[Upserted], is_current: bool) -> list[Document]:
         ranked = [each for each in entries if isinstance(each, Ranked)]
         if len(ranked) == len(entries):
-            self._result = [*sorted(ranked, key=lambda each: each.sort_key)[: self._limit]]
+            self._result = [*sorted(ranked, key=lambda each: each.sort_key)[: self._selection.limit]]
         elif is_current:
             # A node of an earlier release sorts only lists.
             with suppress(Unavailable):
-                self._result = [*self._select()]
+                self._result = [*select(self._node, self._selection)]
         return [*self._result]
