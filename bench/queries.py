@@ -17,9 +17,9 @@ import sys
 import tempfile
 import time
 import tracemalloc
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator
 from contextlib import ExitStack, contextmanager
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +27,7 @@ import peat
 
 BATCH = 1000
 MIB = 1 << 20
-START = datetime(2026, 1, 1, tzinfo=timezone.utc)
+START = datetime(2026, 1, 1, tzinfo=UTC)
 
 Call = Callable[[], object]
 
@@ -39,7 +39,7 @@ def reading(number: int, sensors: int) -> dict[str, Any]:
 
 
 @contextmanager
-def node(program: Path) -> Iterator[peat.Client]:
+def node(program: Path) -> Generator[peat.Client]:
     with tempfile.TemporaryDirectory() as folder:
         api = f"unix://{folder}/api.sock"
         command = [str(program), "--data-dir", folder, "--listen", api, "--mesh-listen", "127.0.0.1"]

@@ -53,7 +53,11 @@ pub(crate) async fn run() -> Result<()> {
         let files = [tracked(&["*.py"])?, vec![python.clone()]].concat();
         check(bin.join("ruff"), &["check", "--no-cache", "--line-length=120"], &files);
         let sources = ["clients/python/src", "bench/links", "bench/queries.py"].map(str::to_owned);
-        check(bin.join("ty"), &["check"], &[&sources[..], &[python]].concat());
+        check(
+            bin.join("ty"),
+            &["check", "--extra-search-path=clients/python/src"],
+            &[&sources[..], &[python]].concat(),
+        );
         check(bin.join("shellcheck"), &[], &tracked(&["*.sh", ".ci/run"])?);
         if let Some(folder) = unless_unsupported("actionlint", ACTIONLINT.ensure().await)? {
             let shellcheck = format!("-shellcheck={}", bin.join("shellcheck").display());

@@ -4,6 +4,7 @@
 
 mod backup;
 mod collection;
+mod condition;
 mod doc;
 mod error;
 mod export;

@@ -23,7 +23,11 @@ pub(super) const MAX_KEY_BYTES: usize = 128;
 pub(super) const ELEMENT: u8 = 0x10;
 const UNDECRYPTED: u8 = 0x11;
 
-/// Their member in a policy document.
+/// The indexes of a collection are a document beside its policy, so that a change of one never undoes a change of the
+/// other. Its id is the collection and this.
+pub const INDEXES_SUFFIX: &str = ":indexes";
+
+/// Their member in that document.
 const MEMBER: &str = "indexes";
 
 /// An entry of an index.
@@ -67,18 +71,16 @@ impl Index {
         Ok(Self { projection: Projection::new(&fields), fields })
     }
 
-    /// The indexes in a policy document, without those that only a newer release knows.
-    pub fn of_policy(policy: &Document) -> Vec<Self> {
-        let listed = policy.as_map().get(MEMBER).and_then(Value::as_array).into_iter().flatten();
+    /// The indexes in their document, without those that only a newer release knows.
+    pub fn from_document(document: &Document) -> Vec<Self> {
+        let listed = document.as_map().get(MEMBER).and_then(Value::as_array).into_iter().flatten();
         let index = |paths: &Value| Self::new(&serde_json::from_value::<Vec<String>>(paths.clone()).ok()?).ok();
         listed.filter_map(index).take(MAX_INDEXES).collect()
     }
 
-    /// The policy document with these indexes.
-    pub fn add_to(indexes: &[Self], policy: Document) -> Document {
-        let mut members = policy.into_map();
-        members.extend((!indexes.is_empty()).then(|| (MEMBER.to_owned(), indexes.iter().map(Self::paths).collect())));
-        Document::from_map(members)
+    /// The document with these indexes.
+    pub fn to_document(indexes: &[Self]) -> Document {
+        Document::from_map([(MEMBER.to_owned(), indexes.iter().map(Self::paths).collect())].into_iter().collect())
     }
 
     /// Its fields as JSON Pointers.

@@ -14,12 +14,13 @@ mod projection;
 mod time;
 
 pub use clause::Query;
-pub use index::{Entry, Index, InvalidIndex};
+pub use index::{Entry, INDEXES_SUFFIX, Index, InvalidIndex};
 pub use order::{Order, Rank};
 pub use parse::{QueryError, Strictness, parse, parse_order_by};
 pub use path::FieldPath;
 pub use plan::{Plan, Selector, Span};
 pub use projection::Projection;
+pub use time::is_time;
 
 #[cfg(test)]
 mod tests;

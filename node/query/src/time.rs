@@ -4,12 +4,21 @@ use jiff::civil::Date;
 
 const DAY: i32 = 24 * 60;
 
+/// Whether queries take the text for a time.
+pub fn is_time(text: &str) -> bool {
+    in_utc(text).is_some()
+}
+
 /// A time of RFC 3339 in UTC, without the `Z` and without zeros at the end of its fraction. None for any other text.
 ///
-/// These texts sort as their instants do, and stay comparable with other texts such as `2026-05-01`. As in SQL, a space
-/// may stand for the `T`, and seconds, minutes and the offset may be missing.
+/// These texts sort as their instants do, and stay comparable with other texts such as `2026-05`. As in SQL, a space may
+/// stand for the `T` and before the offset, and the offset, the seconds, the minutes or the whole time may be missing.
 pub(super) fn in_utc(text: &str) -> Option<Vec<u8>> {
-    let (date, [b'T' | b't' | b' ', rest @ ..]) = text.as_bytes().split_first_chunk::<10>()? else { return None };
+    let (date, rest) = match text.as_bytes().split_first_chunk::<10>()? {
+        (date, []) => (date, &b"00"[..]),
+        (date, [b'T' | b't' | b' ', rest @ ..]) => (date, rest),
+        _ => return None,
+    };
     let [a, b, c, d, b'-', e, f, b'-', g, h] = *date else { return None };
     let year = i16::from(digits([a, b], 99)?) * 100 + i16::from(digits([c, d], 99)?);
     let date = Date::new(year, digits([e, f], 12)?, digits([g, h], 31)?).ok()?;
@@ -42,8 +51,8 @@ pub(super) fn in_utc(text: &str) -> Option<Vec<u8>> {
 
 /// In minutes.
 fn offset(text: &[u8]) -> Option<i32> {
-    let (sign, rest) = match text {
-        b"" | b"Z" | b"z" => return Some(0),
+    let (sign, rest) = match text.strip_prefix(b" ").unwrap_or(text) {
+        b"" | b"Z" | b"z" | b"UTC" => return Some(0),
         [b'+', rest @ ..] => (1, rest),
         [b'-', rest @ ..] => (-1, rest),
         _ => return None,

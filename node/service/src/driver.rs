@@ -265,6 +265,7 @@ impl<N: Network> Driver<N> {
 
     /// Takes over the use of the disk budget, and tells the engine when peers must pause.
     fn follow_budget(&mut self, outputs: &mut Outputs) {
+        self.storage.indexes.make_room(&self.budget);
         let before = std::mem::replace(&mut self.quotas.disk, self.budget.disk_use());
         let is_full = self.quotas.disk.level == Level::Exhausted;
         if is_full != (before.level == Level::Exhausted) {

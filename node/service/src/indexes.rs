@@ -15,7 +15,7 @@ use peat_cli::output::ErrorChain;
 use peat_node_core::docs::row::RowView;
 use peat_node_core::event::Write;
 use peat_node_core::ids::{Collection, Key, POLICY_COLLECTION};
-use peat_node_query::{Entry, Index};
+use peat_node_query::{Entry, INDEXES_SUFFIX, Index};
 use peat_store::encryption::documents::DocumentCipher;
 use peat_store::{Position, Store, StoreError};
 use sorted_set::SortedSet;
@@ -172,8 +172,9 @@ impl Indexes {
         let mut wanted = Vec::new();
         self.store.scan(&Position::in_collection(&policies), &mut |key, _, row| {
             let read = || {
-                let collection = Collection::parse(Key::decode(key).ok()?.doc_id()).ok()?;
-                let indexes = Index::of_policy(&RowView::parse(row).ok()?.document().ok()??);
+                let collection =
+                    Collection::parse(Key::decode(key).ok()?.doc_id().strip_suffix(INDEXES_SUFFIX)?).ok()?;
+                let indexes = Index::from_document(&RowView::parse(row).ok()?.document().ok()??);
                 Some(indexes.into_iter().map(move |index| (collection.clone(), index)))
             };
             wanted.extend(read().into_iter().flatten());

@@ -16,7 +16,7 @@ async fn conditions_select_documents_or_are_refused() {
     let api = Api::start(&[]).await;
     api.node.put("c", "a", r#"{"n":7,"state":"open","at":{"lat":59.9},"a.b":1,"price in euro":3}"#).await;
     api.node.put("c", "b", r#"{"n":"7","state":"a=b, or c","crew":[{"name":"Ada"}],"tags":["red",7]}"#).await;
-    api.node.put("c", "c", r#"{"n":10,"state":"closed","note":null}"#).await;
+    api.node.put("c", "c", r#"{"n":10,"state":"closed","note":null,"due":"2026-05-01T10:00:00Z","done":true}"#).await;
     for (condition, expected) in [
         ("state=open", "a"),
         (" state == 'open' ", "a"),
@@ -37,6 +37,7 @@ async fn conditions_select_documents_or_are_refused() {
         ("/a.b=1", "a"),
         ("tags contains red", "b"),
         ("tags contains 7", "b"),
+        ("due>2026-05", "c"),
         ("price in euro<5", "a"),
     ] {
         let orders_n = condition.starts_with("n<") || condition.starts_with("n>");
@@ -44,14 +45,28 @@ async fn conditions_select_documents_or_are_refused() {
         assert_eq!(list(&api, &["c", "--where", condition]), (0, expected.to_owned(), note.to_owned()), "{condition}");
     }
     assert_eq!(list(&api, &["c", "--where", "n>=7", "--where", "state=closed"]).1, "c");
-    for wrong in
-        ["state", "=1", "n=", "n=>7", "n<>7", "n=7 and n=8", "state=op*", "state~=o", "n not in 1", "crew[0]=1"]
-    {
+    for wrong in [
+        "state",
+        "=1",
+        "n=",
+        "n=>7",
+        "n<>7",
+        "n=7 and n=8",
+        "state=op*",
+        "state~=o",
+        "n not in 1",
+        "crew[0]=1",
+        "done>true",
+    ] {
         let (code, _, error) = list(&api, &["c", "--where", wrong]);
         assert!(code == 64 && error.contains(wrong), "{wrong}: {error}");
     }
     for (conditions, note) in [
         (&["--where=tags=red"][..], "b has a list in /tags: find its elements with `contains`"),
+        (&["--where=tags contains red,7"], "takes one element"),
+        (&["--where=done=True"], "c has a boolean in /done"),
+        (&["--where=due>5/1/2026"], "your value is none"),
+        (&["--where=due=2026-05-01"], "give a range"),
         (&["--where=state contains op"], "a has no list in /state"),
         (&["--where=state=open", "--where=state=closed"], "/state has only one value"),
     ] {

@@ -46,10 +46,28 @@ async fn table_that_was_typed_by_hand_gives_the_documents_of_a_clean_one() {
     for table in [
         "id, name, count\na1, \"Rope, red\", 3\na2, \" Lamp\", 14\n",
         " id ;\tname      ; count\n\n a1 ;\tRope, red ;     3 \n a2\u{a0};\t\" Lamp\"\t;    14\n",
-        "| id | name      | count |\n|----|:----------|------:|\n| a1 | Rope, red |     3 |\n| a2 | \" Lamp\"   |    14 |\n",
     ] {
         expect(&api, table, &[], &documents, "").await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_that_is_drawn_with_bars_gives_only_its_rows() {
+    let api = Api::start(&[]).await;
+    let documents =
+        json!({"a": {"id": "a", "name": "\"Big\" rope | line", "n": 3}, "b": {"id": "b", "name": "", "n": 14}});
+    let (a, b) = (r#"a | "Big" rope \| line | 3"#, "b |  | 14");
+    for (table, note) in [
+        (format!("# Stock\r\n\r\n| id | name | n |\r\n|-|:-|-:|\r\n| {a} |\r\n| {b} |\r\n\r\nEnd.\r\n"), "line 8"),
+        (format!("id | name | n\n|---|---|---|\n| {a} |\n{b}"), ""),
+        (format!(" id | name | n\n----+------+---\n {a}\n {b}\n(2 rows)\n"), "line 5"),
+        (format!("+--+--+--+\n| id | name | n |\n+--+--+--+\n| {a} |\n|--+--+--|\n| {b} |\n+--+--+--+\n"), ""),
+        (format!("| id | name | n |\n|--|--|--|\n| {a} |\n\n| {b} |\n\n| x |\n|-|\n| 1 |\n"), "table in line 7"),
+    ] {
+        expect(&api, table, &[], &documents, note).await;
+    }
+    let text = "| x |\n|---|";
+    expect(&api, format!("id,text\na,\"{text}\"\n"), &[], &json!({"a": {"id": "a", "text": text}}), "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -264,3 +264,30 @@ async fn too_many_indexes_are_refused_or_shown_as_unused() {
     set_indexes(&api, "c10", &[]).await;
     wait_for_state(&api, "c26", "READY").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn index_that_is_added_apart_undoes_no_other_setting() {
+    let (one, other) = (Api::start(&SHARED).await, Api::start(&SHARED).await);
+    let mut config = json!({"collection": "c", "deletionPolicy": "DELETION_POLICY_IMMUTABLE"});
+    one.call("SetCollectionConfig", &json!({"config": config})).await;
+    set_indexes(&other, "c", &[&["/n"]]).await;
+    connect(&one, &other).await;
+    config["indexes"] = json!([{"paths": ["/n"]}]);
+    for api in [&one, &other] {
+        let configs = async || api.call("ListCollectionConfigs", &json!({})).await.1["configs"].take();
+        wait_until("both settings", async || configs().await == json!([config])).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_write_is_refused_while_an_index_has_space() {
+    let api = Api::start(&["--latest-collections=c", "--disk-limit-bytes=24Mi"]).await;
+    set_indexes(&api, "c", &[&["/many"]]).await;
+    wait_for_state(&api, "c", "READY").await;
+    let json = json!({"many": Vec::from_iter(0..50)}).to_string();
+    let document = |n: usize| json!({"collection": "c", "docId": format!("{n:01000}"), "putJson": json});
+    for first in (0..600).step_by(20) {
+        write(&api, (first..first + 20).map(document).collect()).await;
+    }
+    wait_for_state(&api, "c", "NO_SPACE").await;
+}

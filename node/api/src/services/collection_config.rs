@@ -5,11 +5,11 @@ use super::documents::{Documents, parse_collection, parse_key, reject_reserved};
 use crate::status::OrStatus as _;
 use buffa::EnumValue;
 use connectrpc::ConnectError;
-use peat_node_core::docs::Kind;
 use peat_node_core::docs::rules::{Rule, Rules};
-use peat_node_core::ids::{FILE_COLLECTION, POLICY_COLLECTION};
+use peat_node_core::docs::{Document, Kind};
+use peat_node_core::ids::{FILE_COLLECTION, Key, POLICY_COLLECTION};
 use peat_node_core::policy::{DEFAULT_POLICIES, Deletion, Policy, PriorityClass};
-use peat_node_query::Index;
+use peat_node_query::{INDEXES_SUFFIX, Index};
 use peat_node_service::indexes::Progress;
 use peat_proto::sidecar::peat::sidecar::v1::{
     self as proto, CollectionConfig, CollectionPriority, DeletionPolicy, EffectiveConfig, GetCollectionConfigResponse,
@@ -18,7 +18,7 @@ use peat_proto::sidecar::peat::sidecar::v1::{
 use peat_store::encryption::documents::Content;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// All that a policy document has.
+/// All settings of a collection.
 type Settings = (Policy, Rules, Vec<Index>);
 
 pub(super) async fn set(documents: &Documents, config: Option<CollectionConfig>) -> Result<(), ConnectError> {
@@ -39,10 +39,19 @@ pub(super) async fn set(documents: &Documents, config: Option<CollectionConfig>)
     }
     let indexes = Index::list(config.indexes.into_iter().map(|index| index.paths).collect());
     let indexes = indexes.map_err(|error| ConnectError::invalid_argument(format!("config.indexes: {error}")))?;
-    let key = parse_key(POLICY_COLLECTION, collection.as_str())?;
-    let earlier = documents.handle.get(key.clone()).await.ok().flatten().and_then(to_policy);
-    let dropped = earlier.map(|earlier| dropped(&earlier, &policy, &rules, &indexes)).unwrap_or_default();
-    documents.handle.put(key, Index::add_to(&indexes, rules.add_to(policy.to_document()))).await.or_status()?;
+    let name = collection.as_str();
+    let earlier = read(documents, name).await.ok().flatten();
+    let dropped = earlier.as_ref().map(|earlier| dropped(earlier, &policy, &rules, &indexes)).unwrap_or_default();
+    let (old_policy, old_rules, old_indexes) = earlier.unwrap_or_else(|| built_in(name));
+    // The last write of a policy wins, so a call that is about indexes must not repeat it.
+    let effect = |policy| effective(documents, name, Some(policy)).map(|it| EffectiveConfig { indexes: vec![], ..it });
+    if indexes == old_indexes || rules != old_rules || effect(policy)? != effect(old_policy)? {
+        let key = parse_key(POLICY_COLLECTION, name)?;
+        documents.handle.put(key, rules.add_to(policy.to_document())).await.or_status()?;
+    }
+    if indexes != old_indexes {
+        documents.handle.put(indexes_key(name)?, Index::to_document(&indexes)).await.or_status()?;
+    }
     if !dropped.is_empty() {
         let (collection, dropped) = (collection.as_str(), dropped.join(", "));
         tracing::warn!(
@@ -68,8 +77,7 @@ fn dropped((old, old_rules, old_indexes): &Settings, new: &Policy, rules: &Rules
 /// Returns the policy that was set, and what is in force.
 pub(super) async fn get(documents: &Documents, collection: &str) -> Result<GetCollectionConfigResponse, ConnectError> {
     let collection = parse_collection(collection)?;
-    let content = documents.handle.get(parse_key(POLICY_COLLECTION, collection.as_str())?).await.or_status()?;
-    let policy = content.and_then(to_policy);
+    let policy = read(documents, collection.as_str()).await?;
     Ok(GetCollectionConfigResponse {
         config: policy.as_ref().map(|policy| to_config(collection.as_str(), policy)).into(),
         effective: Some(effective(documents, collection.as_str(), policy.map(|(policy, ..)| policy))?).into(),
@@ -80,12 +88,15 @@ pub(super) async fn get(documents: &Documents, collection: &str) -> Result<GetCo
 /// Returns the policies that were set, and what is in force in these collections and in the special ones.
 pub(super) async fn list(documents: &Documents) -> Result<ListCollectionConfigsResponse, ConnectError> {
     let contents = documents.handle.list_contents(&parse_collection(POLICY_COLLECTION)?).or_status()?;
-    let mut policies = BTreeMap::new();
+    let mut all = BTreeMap::new();
     documents
-        .for_each(contents, |(collection, content): (String, Content)| {
-            policies.extend(to_policy(content).map(|policy| (collection, policy)));
+        .for_each(contents, |(id, content): (String, Content)| {
+            all.extend(content.into_document().map(|document| (id, document)));
         })
         .await?;
+    let names = all.keys().map(|id| id.strip_suffix(INDEXES_SUFFIX).unwrap_or(id));
+    let of = |name: &str| to_settings(name, all.get(name), all.get(&format!("{name}{INDEXES_SUFFIX}")));
+    let policies: BTreeMap<_, _> = names.filter_map(|name| Some((name.to_owned(), of(name)?))).collect();
     let configs = policies.iter().map(|(collection, policy)| to_config(collection, policy)).collect();
     let special = DEFAULT_POLICIES
         .iter()
@@ -98,10 +109,28 @@ pub(super) async fn list(documents: &Documents) -> Result<ListCollectionConfigsR
     Ok(ListCollectionConfigsResponse { configs, effective, ..Default::default() })
 }
 
-/// The policy in a document of [`POLICY_COLLECTION`].
-fn to_policy(content: Content) -> Option<Settings> {
-    let document = content.into_document()?;
-    Some((Policy::from_document(&document)?, Rules::of_policy(&document), Index::of_policy(&document)))
+/// None if nothing was set.
+async fn read(documents: &Documents, collection: &str) -> Result<Option<Settings>, ConnectError> {
+    let get = async |key| documents.handle.get(key).await.or_status().map(|it| it.and_then(Content::into_document));
+    let (policy, indexes) =
+        (get(parse_key(POLICY_COLLECTION, collection)?).await?, get(indexes_key(collection)?).await?);
+    Ok(to_settings(collection, policy.as_ref(), indexes.as_ref()))
+}
+
+fn indexes_key(collection: &str) -> Result<Key, ConnectError> {
+    parse_key(POLICY_COLLECTION, &format!("{collection}{INDEXES_SUFFIX}"))
+}
+
+fn to_settings(collection: &str, policy: Option<&Document>, indexes: Option<&Document>) -> Option<Settings> {
+    let indexes = indexes.map(Index::from_document).unwrap_or_default();
+    match policy.and_then(|document| Some((Policy::from_document(document)?, Rules::of_policy(document)))) {
+        Some((policy, rules)) => Some((policy, rules, indexes)),
+        None => (!indexes.is_empty()).then(|| (Policy::built_in(collection), Rules::default(), indexes)),
+    }
+}
+
+fn built_in(collection: &str) -> Settings {
+    (Policy::built_in(collection), Rules::default(), Vec::new())
 }
 
 fn to_config(collection: &str, (policy, rules, indexes): &Settings) -> CollectionConfig {

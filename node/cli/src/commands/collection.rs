@@ -1,6 +1,6 @@
 //! `peat-node collection`. The API replaces all settings of a collection, so `set` reads them first.
 
-use super::doc::condition::{check_field, pointer};
+use super::condition::{check_field, pointer};
 use super::output::{Printer, enum_name, note};
 use super::{CommandError, check_collection, connect, first_page, sync_state};
 use crate::collection::{CollectionCommand, Lifetime, Priority, Rule, SetArgs};

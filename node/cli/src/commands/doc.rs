@@ -1,9 +1,9 @@
 //! `peat-node doc`.
 
-pub(super) mod condition;
 mod list;
 
 use super::CommandError;
+use super::condition;
 use super::output::{Printer, document_value, enum_name, note, note_partial};
 use crate::{ClientArgs, CollectionArgs, DocCommand, DocumentArgs, Format, PutArgs};
 use connectrpc::ErrorCode;

@@ -4,6 +4,7 @@
 
 mod column;
 mod csv;
+mod drawn;
 mod dumps;
 mod input;
 mod json;

@@ -20,6 +20,7 @@ pub(super) fn enum_name(value: &EnumValue<impl Enumeration>) -> String {
         "DELETION_POLICY_",
         "DIRECTION_",
         "FIRST_SYNC_",
+        "INDEX_STATE_",
         "MERGE_KIND_",
         "NODE_PHASE_",
         "PEER_STATE_",

@@ -28,7 +28,7 @@ pub(super) struct Storage {
     pub(super) store: Arc<dyn Store>,
     pub(super) committed: watch::Sender<Seq>,
     pub(super) recent: Arc<RecentChanges>,
-    indexes: Arc<Indexes>,
+    pub(super) indexes: Arc<Indexes>,
     metrics: Arc<DriverMetrics>,
     /// Keys of failed batches that could not be read since. The disk may have kept their rows nevertheless.
     unverified: BTreeSet<Key>,

@@ -2,7 +2,7 @@
 
 use super::sorted_set::SortedSet;
 use super::{Indexes, Slot, State};
-use crate::budget::{Budget, DiskUse};
+use crate::budget::{Budget, DiskUse, Level};
 use futures::FutureExt as _;
 use peat_store::Position;
 use std::collections::HashSet;
@@ -41,6 +41,16 @@ pub async fn run(indexes: Arc<Indexes>, budget: Arc<Budget>) {
 }
 
 impl Indexes {
+    /// Drops indexes, the largest first, while puts would be refused. The task would be too late for a burst of writes.
+    pub(crate) fn make_room(&self, budget: &Budget) {
+        while budget.disk_use().level >= Level::Full {
+            let largest = self.all().into_iter().map(|slot| (slot.status().1, slot)).max_by_key(|(size, _)| *size);
+            let Some((size @ 1.., slot)) = largest else { return budget.set_indexes(0) };
+            slot.with(|state| Ok(slot.give_way::<()>(state, size)));
+            budget.set_indexes(self.disk_bytes());
+        }
+    }
+
     /// Adds the next rows to an index. None if it needs no further step now.
     fn step(&self, slot: &Slot, budget: &Budget) -> Option<()> {
         // An index grows faster than the disk is measured.

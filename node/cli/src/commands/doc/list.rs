@@ -1,11 +1,12 @@
 //! `peat-node doc list`.
 
-use super::condition::{self, Condition, Kind};
 use crate::ListArgs;
+use crate::commands::condition::{self, Condition, Kind};
 use crate::commands::output::{Printer, document_value, note_partial, plural};
 use crate::commands::{CommandError, check_collection, connect};
 use peat_cli::output::printable;
 use peat_client::Client;
+use peat_node_query::is_time;
 use peat_proto::sidecar::peat::node::v1::{ListRequest, ListResponse};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -30,7 +31,13 @@ pub(super) async fn list(args: ListArgs) -> Result<(), CommandError> {
     let (mut wanted, mut undecrypted, mut is_empty) = (limit.unwrap_or(u64::MAX), 0, true);
     let mut scanned = BTreeMap::<String, u64>::new();
     while wanted > 0 {
-        let page = call(&client, ListRequest { page_size: wanted.min(PAGE) as u32, ..request.clone() }).await?;
+        let page = match call(&client, ListRequest { page_size: wanted.min(PAGE) as u32, ..request.clone() }).await {
+            // This command sends no empty clause.
+            Err(error) if error.to_string().contains(" has none of eq") => {
+                return Err(CommandError::Failed("the node is of a release without `contains`: upgrade it".to_owned()));
+            }
+            page => page?,
+        };
         if !is_plain && page.scanned == 0 && !page.documents.is_empty() {
             return Err(CommandError::Failed("the node is of a release that cannot filter or sort a list".to_owned()));
         }
@@ -73,19 +80,40 @@ pub(super) async fn list(args: ListArgs) -> Result<(), CommandError> {
     }
     note_unknown_fields(&client, &range, &paths).await?;
     note_texts(&client, &range, &conditions).await?;
-    if is_empty { note_lists(&client, &range, &conditions).await } else { Ok(()) }
+    note_mistakes(&client, &range, &conditions, is_empty).await
 }
 
-/// Names the fields that were taken for a list, or for none, although the first document with them shows otherwise.
-async fn note_lists(client: &Client, range: &ListRequest, conditions: &[Condition]) -> Result<(), CommandError> {
-    for Condition { path, kind, .. } in conditions.iter().filter(|it| matches!(it.kind, Kind::Equal | Kind::Contains)) {
+/// Names the conditions that do not fit the first document with their field.
+async fn note_mistakes(
+    client: &Client,
+    range: &ListRequest,
+    conditions: &[Condition],
+    is_empty: bool,
+) -> Result<(), CommandError> {
+    for Condition { path, kind, value, .. } in conditions {
+        // A year or a month compares rightly as a text.
+        let names_time = ["", "-01", "-01-01"].iter().any(|rest| is_time(&format!("{value}{rest}")));
+        if !matches!((kind, is_empty, names_time), (Kind::Equal | Kind::Contains, true, _) | (Kind::Text, _, false)) {
+            continue;
+        }
         let query = condition::exists(path).into();
         let page = call(client, ListRequest { query, page_size: 1, include_documents: true, ..range.clone() }).await?;
         let Some(found) = page.documents.first() else { continue };
         let document = document_value(found.json_data.as_deref().unwrap_or_default());
-        let advice = match (document.pointer(path).is_some_and(Value::is_array), kind) {
-            (true, Kind::Equal) => "a list in PATH: find its elements with `contains`",
-            (false, Kind::Contains) => "no list in PATH, and `contains` finds only the elements of a list",
+        let advice = match (document.pointer(path), kind) {
+            (Some(Value::Array(_)), Kind::Equal) => "a list in PATH: find its elements with `contains`",
+            (Some(Value::Array(_)), Kind::Contains) if value.contains(',') => {
+                "a list in PATH, and `contains` takes one element: repeat --where for each"
+            }
+            (Some(Value::Array(_)), _) => continue,
+            (_, Kind::Contains) => "no list in PATH, and `contains` finds only the elements of a list",
+            (Some(Value::Bool(_)), _) if value.parse::<bool>().is_err() => "a boolean in PATH: write true or false",
+            (Some(Value::String(text)), _) if is_time(text) && !names_time => {
+                "a time in PATH, and your value is none: write it as 2026-05-01 or 2026-05-01T14:00:00Z"
+            }
+            (Some(Value::String(text)), _) if is_time(text) && !value.contains(':') && text.len() > value.len() => {
+                "a time in PATH, and = finds one instant: give a range with >= and <"
+            }
             _ => continue,
         };
         writeln!(io::stderr(), "note: {} has {}", printable(&found.doc_id), advice.replace("PATH", &printable(path)))?;

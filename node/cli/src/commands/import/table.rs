@@ -1,7 +1,8 @@
-//! CSV as records: a row names the columns, and each later row is a record.
+//! A table as records: a row names the columns, and each later row is a record.
 
 use super::column::{Column, Kind};
 use super::csv::{self, Row};
+use super::drawn::Drawn;
 use super::input::Input;
 use super::record::{Visit, quote, quote_all, refusal};
 use crate::ImportArgs;
@@ -15,6 +16,8 @@ const HEADER_ADVICE: &str = "name the line with the names of the columns by --he
 
 pub(super) struct Table {
     delimiter: u8,
+    /// None for CSV.
+    drawn: Option<Drawn>,
     header: Row,
     /// Name and type of each column. None for one that has neither a name nor a value.
     columns: Vec<Option<(String, Kind)>>,
@@ -28,13 +31,19 @@ impl Table {
         is_id: impl Fn(&str) -> bool,
         notes: &mut Vec<String>,
     ) -> io::Result<Self> {
-        let delimiter = args.delimiter.unwrap_or(csv::guess_delimiter(&input.start()?));
-        let mut table =
-            Self { delimiter, header: header(input, delimiter, args.header_line, notes)?, columns: Vec::new() };
+        let drawn = Drawn::find(&mut input.bytes()?, args.header_line.unwrap_or(1))?;
+        let (delimiter, drawn, header) = match drawn.filter(|_| args.delimiter.is_none_or(|named| named == b'|')) {
+            Some((drawn, header)) => (b'|', Some(drawn), header),
+            None => {
+                let delimiter = args.delimiter.unwrap_or(csv::guess_delimiter(&input.start()?));
+                (delimiter, None, header(input, delimiter, args.header_line, notes)?)
+            }
+        };
+        let mut table = Self { delimiter, drawn, header, columns: Vec::new() };
         let width = table.header.cells.len();
         let mut columns: Vec<_> = (0..width).map(|_| (Column::default(), false)).collect();
         let (mut short, mut rows, mut long) = (None, 0_u64, 0_u64);
-        table.rows(input, |line, cells| {
+        let left_out = table.rows(input, |line, cells| {
             (rows, long) = (rows + 1, long + u64::from(cells.is_err()));
             let Ok(cells) = cells else { return Ok(()) };
             short = short.or_else(|| (cells.len() < width).then_some(line));
@@ -44,6 +53,7 @@ impl Table {
             }
             Ok(())
         })?;
+        notes.extend(left_out);
         let line = table.header.line;
         if long > rows / 2 {
             return Err(refusal(format!("most rows have more cells than line {line} names: {HEADER_ADVICE}")));
@@ -89,33 +99,35 @@ impl Table {
         };
         self.rows(input, |line, cells| {
             visit(line, cells.map(|cells| self.columns.iter().zip(cells).filter_map(field).collect()))
-        })
+        })?;
+        Ok(())
     }
 
-    /// Visits the rows below the header.
+    /// Visits the rows below the header. Returns a note on other lines.
     fn rows(
         &self,
         input: &Input,
         mut visit: impl FnMut(u64, Result<Vec<String>, String>) -> io::Result<()>,
-    ) -> io::Result<()> {
+    ) -> io::Result<Option<String>> {
         let (mut bytes, names) = (input.bytes()?, &self.header.cells);
-        while let Some(Row { line, cells }) = csv::next_row(&mut bytes, self.delimiter)? {
+        let mut take = |Row { line, cells }| {
             // Files that were joined repeat their header.
             let is_header = names.len() > 1 && cells.iter().map(|cell| peat_files::text::trim(cell)).eq(names);
-            // Markdown and database shells draw a line under it.
-            let is_drawn = |cell: &String| cell.chars().all(|mark| "-=:+".contains(mark));
-            let is_rule = line == self.header.line + 1
-                && cells.iter().all(is_drawn)
-                && cells.concat().len() >= 3 * cells.iter().filter(|cell| !cell.is_empty()).count();
-            if line <= self.header.line || is_header || is_rule {
-                continue;
+            if line <= self.header.line || is_header {
+                return Ok(());
             }
             let is_long = cells.iter().skip(names.len()).any(|cell| !cell.trim().is_empty());
             let long =
                 |count| format!("the row has {count} cells, but line {} names {}", self.header.line, names.len());
-            visit(line, if is_long { Err(long(cells.len())) } else { Ok(cells) })?;
+            visit(line, if is_long { Err(long(cells.len())) } else { Ok(cells) })
+        };
+        if let Some(drawn) = &self.drawn {
+            return drawn.rows(&mut bytes, self.header.line, take);
         }
-        Ok(())
+        while let Some(row) = csv::next_row(&mut bytes, self.delimiter)? {
+            take(row)?;
+        }
+        Ok(None)
     }
 }
 

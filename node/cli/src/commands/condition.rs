@@ -1,7 +1,7 @@
 //! The conditions of `--where` and `--query-eq`, as queries.
 
-use crate::commands::CommandError;
-use crate::commands::output::note;
+use super::CommandError;
+use super::output::note;
 use peat_cli::output::printable;
 use peat_proto::sidecar::peat::sidecar::v1::__buffa::oneof::subscription_query::Q;
 use peat_proto::sidecar::peat::sidecar::v1::{
@@ -22,6 +22,8 @@ pub(super) struct Condition {
     pub(super) path: String,
     pub(super) query: SubscriptionQuery,
     pub(super) kind: Kind,
+    /// As it was typed.
+    pub(super) value: String,
 }
 
 /// What a condition expects of its field.
@@ -29,6 +31,8 @@ pub(super) struct Condition {
 pub(super) enum Kind {
     /// More or less than a number, which no text is.
     Number,
+    /// More or less than a text.
+    Text,
     /// Equal to a value that is no list.
     Equal,
     Contains,
@@ -83,7 +87,7 @@ pub(super) fn is_text(path: &str) -> SubscriptionQuery {
 }
 
 /// The JSON Pointer of `position.lat`. A field that begins with a slash is one already.
-pub(in crate::commands) fn pointer(field: &str) -> String {
+pub(super) fn pointer(field: &str) -> String {
     if field.starts_with('/') {
         return field.to_owned();
     }
@@ -91,7 +95,7 @@ pub(in crate::commands) fn pointer(field: &str) -> String {
 }
 
 /// Refuses the spellings of other databases, which would name a field that no document has.
-pub(in crate::commands) fn check_field(field: &str) -> Result<(), &'static str> {
+pub(super) fn check_field(field: &str) -> Result<(), &'static str> {
     if !field.starts_with('/') && field.contains(['[', '"', '\'']) {
         return Err("write a field without quotes and brackets, as in crew.0.name, or begin it with a slash");
     }
@@ -120,6 +124,13 @@ fn parse(text: &str) -> Result<Condition, &'static str> {
     {
         return Err(FORM);
     }
+    if [("=", '>'), ("=", '<'), ("<", '>')].iter().any(|(first, next)| operator == *first && value.starts_with(*next)) {
+        return Err("write >= for at least, <= for at most, and != for not equal");
+    }
+    let is_range = ["<", "<=", ">", ">="].contains(&operator);
+    if is_range && serde_json::from_str(value).is_ok_and(|value: Value| !value.is_number() && !value.is_string()) {
+        return Err("only numbers, texts and times are more or less than others: compare this value with = or !=");
+    }
     check_field(field)?;
     let path = pointer(field);
     let any = |values| query(Q::In(QueryIn { path: path.clone(), values, ..Default::default() }.into()));
@@ -144,12 +155,13 @@ fn parse(text: &str) -> Result<Condition, &'static str> {
         _ => any(list(value)?),
     };
     let kind = match operator {
-        "<" | "<=" | ">" | ">=" if value.parse::<serde_json::Number>().is_ok() => Kind::Number,
+        _ if is_range && value.parse::<serde_json::Number>().is_ok() => Kind::Number,
+        _ if is_range => Kind::Text,
         "=" | "==" if !value.starts_with('[') => Kind::Equal,
         "contains" => Kind::Contains,
         _ => Kind::Other,
     };
-    Ok(Condition { path, query, kind })
+    Ok(Condition { path, query, kind, value: value.trim_matches(['"', '\'']).to_owned() })
 }
 
 /// The values of `a,b`, `(a, b)` or `["a","b"]`, as JSON.
@@ -175,7 +187,7 @@ fn readings(text: &str) -> Result<Vec<String>, &'static str> {
         (_, Some(inner)) => Ok(vec![string(inner)]),
         _ if text.is_empty() => Err("the value is missing: write \"\" for an empty text"),
         _ if has_more || has_keyword => {
-            Err("a flag has one condition, without patterns. If this is one text, put it in double quotes")
+            Err("repeat --where for each condition, and use no patterns. If this is one text, put it in double quotes")
         }
         _ => Ok(vec![string(text)]),
     }
