@@ -77,6 +77,7 @@ pub(super) async fn follow(
         if is_known && std::mem::replace(&mut printed, line(&object)) != printed {
             output::print(format, &object, || printed.clone())?;
         }
+        let is_late = wait.timeout.is_some_and(|limit| began.elapsed() >= limit);
         let advice = match reason {
             "Complete" | "Withdrawn" => return Ok(()),
             "NotFound" => "push it to the hub's registry; the delivery then goes on by itself".to_owned(),
@@ -84,15 +85,19 @@ pub(super) async fn follow(
                 "correct that; the delivery then goes on by itself".to_owned()
             }
             _ if is_known && !wait.wait => return Ok(()),
+            "Halted" | "Degraded" if object.status.as_ref().and_then(|it| it.rollback_target()).is_none() => {
+                format!("deliver a correction, or run `kubectl peat delivery resume {name}`")
+            }
             "Halted" | "Degraded" => {
                 format!("deliver a correction, or run `kubectl peat delivery rollback {name}` or `resume {name}`")
             }
             _ if !is_known && began.elapsed() >= OPERATOR_TIMEOUT => {
                 "the hub has not taken it up yet: see `kubectl peat check`".to_owned()
             }
-            _ if wait.timeout.is_some_and(|limit| began.elapsed() >= limit) => {
-                "it is not complete after --timeout, and goes on".to_owned()
+            "Paused" if is_late => {
+                format!("it is still paused after --timeout: run `kubectl peat delivery resume {name}`")
             }
+            _ if is_late => "it is not complete after --timeout, and goes on".to_owned(),
             _ => {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;

@@ -37,7 +37,9 @@ pub(super) async fn run(cluster: &Cluster, command: RegistryCommand) -> Result<(
     let missing = || Error::No(format!("Service {service} lacks its address: `kubectl peat status` says why"));
     let address = found.filter(|it| spec.cluster_ip.as_ref().is_none_or(|wanted| wanted == it)).ok_or_else(missing)?;
     if spec.cluster_ip.is_none() {
-        output::note(&format!("set spec.registry.clusterIP to {address}, so that the address outlasts the Service"));
+        output::note(&format!(
+            "this address changes if the Service is created again. To keep it, set spec.registry.clusterIP to {address}"
+        ));
     }
     let host = if address.contains(':') { format!("[{address}]") } else { address };
     output::line(&mirror(program, &format!("{}://{host}:{PORT}", if is_plain { "http" } else { "https" })))

@@ -156,7 +156,13 @@ impl<'a> Reader<'a> {
         }
         let is_waiting = ready["reason"] == "DependencyNotReady";
         let has_failed = is_current && ready["status"] == "False" && !is_waiting && !object.is_asked() && !self.is_new;
-        let message = if is_current || is_waiting { text(&ready["message"]) } else { "it has not begun yet" };
+        let message = if is_current || is_waiting {
+            text(&ready["message"])
+        } else if ready["status"] == "Unknown" && !self.is_ours(attempted) && !attempted.is_null() {
+            "it is still busy with the previous release, at most until its spec.timeout"
+        } else {
+            "it has not begun yet"
+        };
         object.says(if has_failed { Phase::Failed } else { Phase::Applying }, message)
     }
 

@@ -61,6 +61,11 @@ struct Standing<'a> {
 }
 
 impl Delivery {
+    /// Whether no site may switch. One edit may end a pause and name another release, which is not resolved yet.
+    fn is_held(&self, status: &PeatDeliveryStatus) -> bool {
+        self.is_paused || !self.is_resolved(status)
+    }
+
     /// Advances the rollout in `status`. `now` is in milliseconds.
     pub fn advance(&self, status: &mut PeatDeliveryStatus, sites: &[Site<'_>], now: u64) -> Step {
         let Some(release) = status.release.clone() else { return Step::default() };
@@ -85,7 +90,7 @@ impl Delivery {
         let wave = usize::try_from(rollout.wave - 1).unwrap_or_default();
         let state = State { wave, is_halted: rollout.halted.is_some(), is_complete: rollout.complete };
         let sizes: Vec<_> = self.waves.iter().map(|(size, ..)| *size).collect();
-        let policy = Policy { waves: &sizes, max_failures: self.max_failures, is_paused: self.is_paused };
+        let policy = Policy { waves: &sizes, max_failures: self.max_failures, is_paused: self.is_held(status) };
         let members: Vec<_> = selected.iter().map(Standing::member).collect();
         let plan = peat_waves::plan(&policy, state, &members);
         let failed = selected.iter().find(|it| it.wave().is_some() && it.outcome() == Outcome::Failed);
@@ -185,7 +190,7 @@ impl Standing<'_> {
         let (live, next) = match wave {
             Some(_) => (target, None),
             // It keeps what it serves, also if its report of a switch is still on the way.
-            None if self.delivery.is_paused => (None, target),
+            None if self.delivery.is_held(status) => (None, target),
             None => (self.unfinished(status).cloned().or_else(|| status.history.last().map(for_sites)), target),
         };
         let soak = if status.rollout.as_ref().is_some_and(|rollout| rollout.complete) {

@@ -68,6 +68,9 @@ impl Delivery {
             (Some(error), _) => ("NotFound", error.clone()),
             _ if !self.is_resolved(status) => ("Resolving", "the hub looks up the names".to_owned()),
             _ if step.rows.is_empty() => ("Waiting", "spec.sites selects no cluster that has joined".to_owned()),
+            (_, Some(reason)) if failed == 0 => {
+                ("Halted", format!("no site fails any more, so resume it; it halted for {reason}"))
+            }
             (_, Some(reason)) => ("Halted", reason),
             _ if !rollout.complete && self.is_paused => ("Paused", in_wave),
             _ if self.is_paused && passed < step.rows.len() => ("Paused", text),
@@ -80,6 +83,7 @@ impl Delivery {
             }
             _ if step.rows.iter().any(|row| is_open(&row)) => ("Rolling", text),
             _ if passed == 0 => ("Waiting", text),
+            _ if self.is_paused => ("Complete", format!("{counts}; it is paused, so the next release will wait")),
             _ => ("Complete", counts),
         }
     }

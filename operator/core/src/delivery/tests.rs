@@ -250,3 +250,17 @@ fn shared_artifacts_conflict_and_tags_with_two_images_are_named() {
     status.history.extend(other.1.release);
     assert!(web.warning(&status, &[], &sites).unwrap().contains("redis:7 has moved"));
 }
+
+#[test]
+fn edit_that_ends_a_pause_and_names_another_release_switches_no_site_to_the_paused_one() {
+    let mut world = World::new(2);
+    world.deliver(1);
+    world.run(0);
+    world.spec["paused"] = true.into();
+    world.deliver(2);
+    world.run(0);
+    (world.spec["paused"], world.spec["artifact"]) = (false.into(), "apps/web:3".into());
+    assert_eq!((world.run(0), world.serving().as_str()), ("Resolving", "11"));
+    world.deliver(3);
+    assert_eq!((world.run(0), world.serving().as_str()), ("Complete", "33"));
+}
