@@ -6,10 +6,12 @@ import math
 import os
 import statistics
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from cases import Figures
 from nodes import Peat
+from profiles import FAST
 from steps import Meter, connect
 from system import System, in_background, wait_until
 
@@ -59,6 +61,38 @@ def file(pair: System, seconds: int) -> Figures:
 def huge_file(pair: System, seconds: int) -> Figures:
     """A file of 2 GiB."""
     return _transfer(pair, seconds, 2048 * _MIB)
+
+
+def _update(pair: System, seconds: int, change: Callable[[bytes], bytes]) -> Figures:
+    """Both hosts get a file of 100 MB over a fast link, and start again. Then A changes it."""
+    pair.flags, profile, old = ["--files", "all"], pair.link.profile, os.urandom(100_000_000)
+
+    def send(content: bytes) -> Figures:
+        (path := pair.folder / "disk").write_bytes(content)
+        sha256, meter = hashlib.sha256(content).hexdigest(), Meter(pair)
+        pair.put_file(path)
+        if math.isinf(wait_until(lambda: pair.has_file(path.name, sha256), seconds, pause=1)):
+            raise RuntimeError("the file has not arrived")
+        return {"s": meter.seconds(), "kB": meter.kilobytes()}
+
+    pair.link.shape(FAST)
+    connect(pair, 60)
+    send(old)
+    time.sleep(3)  # for the receiver's report
+    pair.close()
+    pair.link.shape(profile)
+    connect(pair, seconds)
+    return send(change(old))
+
+
+def changed_file(pair: System, seconds: int) -> Figures:
+    """1 MB in the middle of a file of 100 MB changes."""
+    return _update(pair, seconds, lambda old: old[:50_000_000] + os.urandom(1_000_000) + old[51_000_000:])
+
+
+def shifted_file(pair: System, seconds: int) -> Figures:
+    """1 kB is inserted at the front of a file of 100 MB."""
+    return _update(pair, seconds, lambda old: os.urandom(1000) + old)
 
 
 def _layout(folder: Path, layers: list[bytes]) -> str:

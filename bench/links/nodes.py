@@ -137,9 +137,9 @@ class Peat(System):
     def put_file(self, path: Path) -> None:
         self.run(self.nodes[0], "file", "put", path)
 
-    def has_file(self, name: str) -> bool:
+    def has_file(self, name: str, sha256: str | None = None) -> bool:
         with self.nodes[1].request(_API, f"/files/?prefix={name}", None) as response:
-            return any(file["state"] == "here" for file in json.load(response)["files"])
+            return any(it["state"] == "here" and sha256 in (None, it["sha256"]) for it in json.load(response)["files"])
 
     def found_equal(self) -> bool:
         """Whether a comparison since the start has shown that both nodes have the same documents."""

@@ -34,7 +34,7 @@ class Run:
     def is_for(self, system: str) -> bool:
         if system == "peat" or self.setup != "plain" or self.case in (cases.gossip, cases.metered, files.image):
             return system == "peat"
-        return (system == "syncthing") == (self.case in (files.file, files.huge_file))
+        return (system == "syncthing") == (self.case.__module__ == files.__name__)
 
     def __str__(self) -> str:
         return f"{self.title}@{self.link.name}"
@@ -97,6 +97,8 @@ RUNS = (
     *_BASIC,
     Run(files.file, LINKS["loopback"], 120, {"s": 120, "MiB": 100}),
     Run(files.huge_file, LINKS["loopback"], 600, {"s": 600, "MiB": 100}),
+    Run(files.changed_file, LINKS["geo"], 300, {"kB": 1260}),
+    Run(files.shifted_file, LINKS["geo"], 300, {"kB": 330}),
     Run(files.image, LINKS["geo"], 120, {"kB": 25}),
     Run(files.image, LINKS["iridium"], 400, {"kB": 25}),
     Run(files.file, LINKS["broadband"], 120, {"s": 120}),

@@ -1,5 +1,6 @@
 """Syncthing: one folder for each collection and one for files. A document is a file, and each write starts a scan."""
 
+import hashlib
 import json
 import subprocess
 import time
@@ -83,5 +84,6 @@ class Syncthing(System):
         path.rename(self.folder / "a" / "files" / path.name)
         self._scan("files")
 
-    def has_file(self, name: str) -> bool:
-        return (self.folder / "b" / "files" / name).exists()
+    def has_file(self, name: str, sha256: str | None = None) -> bool:
+        path = self.folder / "b" / "files" / name
+        return path.exists() and (sha256 is None or sha256 == hashlib.sha256(path.read_bytes()).hexdigest())

@@ -80,8 +80,8 @@ class System(ABC):
         """Hands a file to the server on A."""
         raise NotImplementedError
 
-    def has_file(self, name: str) -> bool:
-        """Whether B has the whole file."""
+    def has_file(self, name: str, sha256: str | None = None) -> bool:
+        """Whether B has the whole file, in any version or in this one."""
         raise NotImplementedError
 
     def write(self, collection: str, documents: Mapping[str, Document]) -> None:

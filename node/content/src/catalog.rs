@@ -78,6 +78,8 @@ pub(crate) struct Content {
     /// None: nothing on disk, and no space reserved.
     pub(crate) held: Option<Held>,
     pub(crate) origin: Origin,
+    /// An earlier content that probably has most of this one.
+    pub(crate) base: Option<Id>,
     /// Whether a neighbour waits until this node has read its whole copy again.
     pub(crate) must_verify: bool,
     /// Whether this may be the only copy, because it needs a receipt and has none.
@@ -327,6 +329,7 @@ impl Catalog {
             spec,
             held: None,
             origin: Origin::Fetched,
+            base: None,
             must_verify: false,
             is_unconfirmed: false,
             confirmed_by: None,

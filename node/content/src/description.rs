@@ -10,6 +10,9 @@ use std::ops::Not;
 use std::str::FromStr;
 use std::time::SystemTime;
 
+/// The folder of attachments among the files. Their names go on with `ID/PATH`.
+pub const ATTACHMENTS: &str = "peat.attachments/";
+
 /// Fewest digits by which a target names an endpoint id, as logs show it.
 const SHORT_ID: usize = 10;
 

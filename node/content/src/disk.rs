@@ -6,6 +6,7 @@
 //! checked before it is written, so one place only ever gets one plaintext.
 
 pub(crate) mod backup;
+mod base;
 mod versions;
 
 use crate::encryption::{aead, failed};

@@ -7,6 +7,7 @@
 //! Frames are made when a connection can take them, from the difference between the present state and the last one
 //! that was sent. So nothing queues up behind a slow link.
 
+mod deltas;
 mod download;
 mod needs;
 mod receipts;
@@ -15,6 +16,7 @@ mod status;
 use crate::catalog::{Catalog, Content, Held, Mode};
 use crate::spec::Id;
 use crate::wire::{Frame, Get, Have};
+use deltas::Delta;
 use download::{Downloads, Requests};
 use needs::{Need, Needs};
 use peat_node_core::DrainFor;
@@ -24,6 +26,7 @@ use peat_node_core::sync::terms::Access;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+pub(crate) use deltas::{Preparation, Request};
 pub(crate) use download::Arrived;
 pub use status::{State, Status};
 
@@ -56,6 +59,7 @@ pub struct Conditions {
 struct Neighbour {
     conditions: Conditions,
     keeps_all: bool,
+    has_deltas: bool,
     has_reset_confirmations: bool,
     /// Its wants with their hops, and the answers that were sent.
     wants: BTreeMap<Id, (u8, Option<Have>)>,
@@ -113,17 +117,20 @@ pub(crate) struct Exchange {
     neighbours: BTreeMap<ConnId, Neighbour>,
     needs: Needs,
     downloads: Downloads,
+    /// Of the contents that are being fetched and have a base.
+    deltas: BTreeMap<Id, Delta>,
     /// Callers that drain the node.
     drains: Vec<DrainFor>,
-    /// For the shell: contents to check, and contents whose origin has changed.
+    /// For the shell: contents to check, contents whose origin has changed, and bases to read.
     pub(crate) unchecked: BTreeSet<Id>,
     pub(crate) new_origins: Vec<Id>,
+    pub(crate) preparations: Vec<Preparation>,
 }
 
 impl Exchange {
     pub(crate) fn new(catalog: Catalog) -> Self {
-        let (neighbours, needs, downloads, unchecked, new_origins) = Default::default();
-        Self { catalog, neighbours, needs, downloads, drains: Vec::new(), unchecked, new_origins }
+        let (neighbours, needs, downloads, deltas, unchecked, new_origins, preparations) = Default::default();
+        Self { catalog, neighbours, needs, downloads, deltas, drains: Vec::new(), unchecked, new_origins, preparations }
     }
 
     /// Updates confirmations, checks and needs for the contents that changed. The shell calls it after every step.
@@ -135,6 +142,9 @@ impl Exchange {
                 self.unchecked.insert(id);
             }
             let need = content.and_then(|content| Need::of(content, self.catalog.mode));
+            if !matches!(need, Some(Need::Content { .. })) && !self.is_preparing(id) {
+                self.deltas.remove(&id);
+            }
             for id in self.needs.set(id, need, now).into_iter().chain([id]) {
                 self.touch(id);
             }
@@ -187,8 +197,8 @@ impl Exchange {
     pub(crate) fn receive(&mut self, conn: ConnId, frame: Frame, now: Duration) -> Result<Option<Arrived>, Violation> {
         let Some(neighbour) = self.neighbours.get_mut(&conn) else { return Ok(None) };
         match frame {
-            Frame::Hello { keeps_all, .. } => {
-                neighbour.keeps_all = keeps_all;
+            Frame::Hello { keeps_all, has_deltas, .. } => {
+                (neighbour.keeps_all, neighbour.has_deltas) = (keeps_all, has_deltas);
                 self.refresh(conn);
             }
             Frame::Want { id, hops, is_handoff } => {
@@ -226,6 +236,7 @@ impl Exchange {
                 neighbour.cancelled_gets = neighbour.gets.len();
             }
             Frame::Data(bytes) => return neighbour.requests.add(&bytes, now),
+            Frame::Outline(bytes) => return neighbour.requests.add_outline(&bytes, now).map(Some),
             Frame::Missing => {
                 let id = self.downloads.give_up(conn, &mut neighbour.requests).ok_or(Violation("an unasked answer"))?;
                 // The neighbour reports again what it has.

@@ -4,6 +4,7 @@
 //! follow only to nodes that want them. `library`, `catalog` and `exchange` decide without I/O, and [`Contents`] runs them.
 
 mod catalog;
+mod delta;
 mod description;
 mod disk;
 mod encryption;
@@ -18,7 +19,7 @@ mod spec;
 mod wire;
 
 pub use catalog::{Claim, Mode, Totals};
-pub use description::{Description, DescriptionError, Priority, Usage, View, file_key, names_node};
+pub use description::{ATTACHMENTS, Description, DescriptionError, Priority, Usage, View, file_key, names_node};
 pub use disk::backup::{ContentFolder, restore_content};
 pub use disk::{OpenError, has_content};
 pub use encryption::ContentKey;

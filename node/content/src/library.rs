@@ -3,6 +3,7 @@
 //! A tag or a pin lists all blobs of its image, so that nothing else decides whether they stay or travel. When a name
 //! gets a new version, the node keeps the last complete one until the new one is complete too.
 
+mod bases;
 mod changes;
 mod collected;
 mod complete;
@@ -16,6 +17,7 @@ pub use lookup::Listed;
 use crate::catalog::{Catalog, Claim, Mode, Retention};
 use crate::description::{Description, Record, View, file_key};
 use crate::platforms::Need;
+use crate::spec::Spec;
 use collected::Collected;
 use complete::Complete;
 use peat_images::{FOLDER, Repository};
@@ -71,6 +73,8 @@ pub(crate) struct Library {
     /// The names of referrers by their subject.
     referrers: BTreeSet<(BlobKey, String)>,
     collected: Collected,
+    /// The contents of attachments by their path, the last one last.
+    attachments: BTreeMap<String, Vec<Spec>>,
     /// The tags and pins whose referrers this node fetches.
     followed: BTreeSet<String>,
     /// Blobs that were uploaded, and when. No manifest names them yet.
@@ -99,6 +103,7 @@ impl Library {
             holders,
             referrers,
             collected: Collected::default(),
+            attachments: BTreeMap::new(),
             followed,
             staged,
             details,
@@ -166,6 +171,7 @@ impl Library {
             self.set_complete(name, Some(Complete::superseded(version)), catalog, now);
         }
         catalog.describe(name, new.as_ref().map(|new| self.claim(name, new, catalog)), now);
+        new.iter().for_each(|new| self.choose_base(name, new.content, catalog));
         self.details.extend(new.filter(Description::has_details).map(|new| (name.to_owned(), new)));
     }
 
@@ -214,6 +220,7 @@ impl Library {
             Claim { spec: blob.spec, is_target: is_fetched && !is_optional, is_optional, ..claim }
         });
         catalog.describe(name, claims, now);
+        self.choose_bases(version, catalog);
         let has_changed = if is_target || complete.is_some() {
             self.followed.insert(name.to_owned())
         } else {
@@ -247,6 +254,7 @@ impl Library {
     pub(crate) fn sweep(&mut self, catalog: &mut Catalog, now: Duration) {
         self.unstage(|_, age| age >= STAGING_TIME, catalog, now);
         self.sweep_complete(catalog, now);
+        self.sweep_attachments(catalog);
     }
 
     fn read(&self, document: Record) -> Arc<Known> {

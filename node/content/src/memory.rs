@@ -87,7 +87,7 @@ impl MemoryContents {
 
     /// The first frame of a stream.
     pub fn hello(&self) -> FileFrame {
-        FileFrame(Frame::Hello { keeps_all: self.exchange.catalog.mode == Mode::All, rate: 0 })
+        FileFrame(Frame::Hello { keeps_all: self.exchange.catalog.mode == Mode::All, has_deltas: false, rate: 0 })
     }
 
     /// Handles the frames that have arrived on a stream, and returns those to send.

@@ -1,5 +1,6 @@
 //! Runs library, catalog and exchange with a disk, a clock and connections.
 
+mod arrival;
 mod connection;
 mod images;
 mod reader;
@@ -32,7 +33,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, warn};
 
@@ -43,6 +44,9 @@ const SWEEP_TICKS: u32 = 5;
 
 /// Most contents that are checked at a time. Small ones mostly wait for the disk.
 const MAX_CHECKS: usize = 8;
+
+/// Most bases that are read at a time.
+const MAX_PREPARATIONS: usize = 2;
 
 /// Settings of [`Contents`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,6 +82,7 @@ struct Shared {
     origins: Mutex<()>,
     /// Locked while a version is written.
     versions: Mutex<()>,
+    preparations: Semaphore,
     started: Instant,
     runtime: Handle,
     /// Notified when a content has got a piece or a description, or may have become whole.
@@ -195,6 +200,7 @@ impl Contents {
             state,
             origins,
             versions,
+            preparations: Semaphore::new(MAX_PREPARATIONS),
             started,
             runtime,
             arrivals,
@@ -402,6 +408,10 @@ impl Contents {
                 self.0.runtime.spawn(self.clone().check(spec, is_handoff));
             }
         }
+        for preparation in exchange.preparations.drain(..) {
+            exchange.catalog.update(preparation.spec.id(), |content| content.leases += 1);
+            self.0.runtime.spawn(self.clone().prepare(preparation));
+        }
         if exchange.catalog.has_unreported() {
             self.0.reports.notify_one();
         }
@@ -435,11 +445,6 @@ impl Contents {
     }
 
     /// Reads a piece. If that fails, the content is checked, and what is damaged is fetched again.
-    async fn read_piece(&self, id: Id, piece: u32) -> io::Result<Vec<u8>> {
-        let contents = self.clone();
-        self.blocking(move |_| contents.read_piece_blocking(id, piece)).await
-    }
-
     fn read_piece_blocking(&self, id: Id, piece: u32) -> io::Result<Vec<u8>> {
         let read = self.0.disk.blob(id).and_then(|blob| blob.read(piece));
         read.inspect_err(|error| {

@@ -1,5 +1,6 @@
 //! The frames of the stream for files: a kind (1 byte), the length of the body (3), and the body. Numbers are big-endian.
 
+use crate::delta::Known;
 use crate::spec::Id;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
@@ -17,12 +18,21 @@ pub(crate) struct Have {
     pub(crate) is_kept: bool,
 }
 
-/// A request for a piece, from `offset` to its end.
+/// A request for a piece without its `known` cells, from `offset` of those bytes to their end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Get {
     pub(crate) id: Id,
     pub(crate) piece: u32,
     pub(crate) offset: u32,
+    pub(crate) known: Known,
+    /// Whether it asks for the outline of the piece instead.
+    pub(crate) is_outline: bool,
+}
+
+impl Get {
+    pub(crate) fn whole(id: Id, piece: u32) -> Self {
+        Self { id, piece, offset: 0, known: Known::default(), is_outline: false }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +40,8 @@ pub(crate) enum Frame {
     /// The first frame: whether the sender keeps all files, and the most bytes a second that it allows (0: any).
     Hello {
         keeps_all: bool,
+        /// Whether it answers gets for outlines, and leaves out known cells.
+        has_deltas: bool,
         rate: u64,
     },
     /// Asks for a [`Frame::Have`], now and at each change. The receiver searches `hops` further.
@@ -51,6 +63,8 @@ pub(crate) enum Frame {
     Missing,
     /// Asks for [`Frame::Missing`] in place of the rest of all open gets.
     Cancel,
+    /// Answers the oldest open get, which asks for that.
+    Outline(Bytes),
 }
 
 impl Frame {
@@ -62,17 +76,24 @@ impl Frame {
         // Earlier releases ignore this byte, and never send it.
         let flag = |is_set: bool| &[1][..usize::from(is_set)];
         match self {
-            Self::Hello { keeps_all, rate } => put(1, &[&[u8::from(*keeps_all)], &rate.to_be_bytes()]),
+            Self::Hello { keeps_all, has_deltas, rate } => {
+                put(1, &[&[u8::from(*keeps_all) | u8::from(*has_deltas) << 1], &rate.to_be_bytes()])
+            }
             Self::Want { id, hops, is_handoff } => put(2, &[&id.0, &[*hops], flag(*is_handoff)]),
             Self::Unwant(id) => put(3, &[&id.0]),
             Self::Have(id, have) => {
                 put(4, &[&id.0, &have.pieces.to_be_bytes(), &[have.distance.unwrap_or(u8::MAX)], flag(have.is_kept)])
             }
             Self::Fetch(id) => put(5, &[&id.0]),
-            Self::Get(get) => put(6, &[&get.id.0, &get.piece.to_be_bytes(), &get.offset.to_be_bytes()]),
+            Self::Get(get) if get.is_outline => put(10, &[&get.id.0, &get.piece.to_be_bytes()]),
+            Self::Get(Get { id, piece, offset, known: Known(known), .. }) => {
+                let known = if *known == 0 { &[][..] } else { &known.to_be_bytes() };
+                put(6, &[&id.0, &piece.to_be_bytes(), &offset.to_be_bytes(), known])
+            }
             Self::Data(bytes) => put(7, &[bytes]),
             Self::Missing => put(8, &[]),
             Self::Cancel => put(9, &[]),
+            Self::Outline(bytes) => put(11, &[bytes]),
         }
     }
 
@@ -86,7 +107,10 @@ impl Frame {
         let id = |body: &mut Bytes| body.try_get_u128().ok().map(|id| Id(id.to_be_bytes()));
         let rest = &mut body;
         Some(match kind {
-            1 => Self::Hello { keeps_all: rest.try_get_u8().ok()? & 1 == 1, rate: rest.try_get_u64().ok()? },
+            1 => {
+                let (flags, rate) = (rest.try_get_u8().ok()?, rest.try_get_u64().ok()?);
+                Self::Hello { keeps_all: flags & 1 != 0, has_deltas: flags & 2 != 0, rate }
+            }
             2 => Self::Want { id: id(rest)?, hops: rest.try_get_u8().ok()?, is_handoff: rest.first() == Some(&1) },
             3 => Self::Unwant(id(rest)?),
             4 => {
@@ -101,10 +125,18 @@ impl Frame {
                 )
             }
             5 => Self::Fetch(id(rest)?),
-            6 => Self::Get(Get { id: id(rest)?, piece: rest.try_get_u32().ok()?, offset: rest.try_get_u32().ok()? }),
+            6 => Self::Get(Get {
+                id: id(rest)?,
+                piece: rest.try_get_u32().ok()?,
+                offset: rest.try_get_u32().ok()?,
+                known: Known(rest.try_get_u128().unwrap_or(0)),
+                is_outline: false,
+            }),
             7 => Self::Data(body),
             8 => Self::Missing,
             9 => Self::Cancel,
+            10 => Self::Get(Get { is_outline: true, ..Get::whole(id(rest)?, rest.try_get_u32().ok()?) }),
+            11 => Self::Outline(body),
             _ => return None,
         })
     }
@@ -118,7 +150,8 @@ mod tests {
     fn frames_have_fixed_bytes_and_short_ones_are_refused() {
         let (id, text) = (Id([0xaa; 16]), "aa".repeat(16));
         for (frame, bytes) in [
-            (Frame::Hello { keeps_all: true, rate: 256 }, "01000009010000000000000100".to_owned()),
+            (Frame::Hello { keeps_all: true, has_deltas: false, rate: 256 }, "01000009010000000000000100".to_owned()),
+            (Frame::Hello { keeps_all: false, has_deltas: true, rate: 0 }, "01000009020000000000000000".to_owned()),
             (Frame::Want { id, hops: 7, is_handoff: false }, format!("02000011{text}07")),
             (Frame::Want { id, hops: 0, is_handoff: true }, format!("02000012{text}0001")),
             (Frame::Unwant(id), format!("03000010{text}")),
@@ -128,7 +161,13 @@ mod tests {
                 format!("04000016{text}000000030001"),
             ),
             (Frame::Fetch(id), format!("05000010{text}")),
-            (Frame::Get(Get { id, piece: 1, offset: 2 }), format!("06000018{text}0000000100000002")),
+            (Frame::Get(Get { offset: 2, ..Get::whole(id, 1) }), format!("06000018{text}0000000100000002")),
+            (
+                Frame::Get(Get { known: Known(5), ..Get::whole(id, 1) }),
+                format!("06000028{text}0000000100000000{:032x}", 5),
+            ),
+            (Frame::Get(Get { is_outline: true, ..Get::whole(id, 1) }), format!("0a000014{text}00000001")),
+            (Frame::Outline(Bytes::from_static(b"a")), "0b00000161".to_owned()),
             (Frame::Data(Bytes::from_static(b"a")), "0700000161".to_owned()),
             (Frame::Missing, "08000000".to_owned()),
             (Frame::Cancel, "09000000".to_owned()),
@@ -137,10 +176,13 @@ mod tests {
             frame.encode(&mut out);
             assert_eq!(hex::encode(&out), bytes);
             let ((kind, length), body) = (Frame::header(out.get_u32()), out.freeze());
-            let has_flag =
-                matches!(frame, Frame::Want { is_handoff: true, .. } | Frame::Have(_, Have { is_kept: true, .. }));
+            let optional = match frame {
+                Frame::Want { is_handoff: true, .. } | Frame::Have(_, Have { is_kept: true, .. }) => 1,
+                Frame::Get(Get { known: Known(1..), .. }) => 16,
+                _ => 0,
+            };
             assert_eq!((length, Frame::decode(kind, body.clone())), (body.len(), Some(frame)));
-            assert!(kind >= 7 || Frame::decode(kind, body.slice(1 + usize::from(has_flag)..)).is_none());
+            assert!(kind >= 7 && kind != 10 || Frame::decode(kind, body.slice(1 + optional..)).is_none());
         }
     }
 }

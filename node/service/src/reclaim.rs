@@ -1,7 +1,10 @@
 //! Measures the disk for the [budget](crate::budget), and frees it when it runs short.
 //!
 //! A delete frees little by itself. The history of the document stays until its tombstone is collected, and the old rows
-//! stay until their tables are compacted. Near the budget, this task brings both forward.
+//! stay until their tables are compacted. Near the budget, this task brings both forward. A store at [`rest`] gives space
+//! back on any disk.
+
+mod rest;
 
 use crate::budget::{Budget, DiskUse, Level, Volume};
 use crate::changes::blocking;
@@ -13,6 +16,7 @@ use peat_node_core::Input;
 use peat_node_messages::Message;
 use peat_store::disk_space::{allocated_bytes, free_bytes, journal_bytes};
 use peat_store::{Footprint, Store, StoreError, Usage};
+use rest::Rest;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -118,12 +122,12 @@ impl Reclaimer {
     }
 
     async fn keep_freeing(&self, measured: &watch::Receiver<Option<Measured>>, may_exceed: bool) {
-        let (mut measured, mut has_compacted) = (measured.clone(), false);
+        let (mut measured, mut has_compacted, mut rest) = (measured.clone(), false, Rest::default());
         while measured.changed().await.is_ok() {
             let Some(Measured { volume, journals, free }) = *measured.borrow_and_update() else { continue };
             let room = if may_exceed { volume.files + volume.indexes + volume.store + free } else { volume.size };
             let started = Instant::now();
-            if let Err(error) = self.free(volume, journals, room, &mut has_compacted).await {
+            if let Err(error) = self.free(volume, journals, room, &mut has_compacted, &mut rest).await {
                 warn!(error = %ErrorChain(&error), "cannot free the disk space of deleted documents");
                 sleep(TICK * IDLE_TICKS).await;
             }
@@ -132,25 +136,34 @@ impl Reclaimer {
     }
 
     /// `room`: bytes that the node may take meanwhile.
-    async fn free(&self, volume: Volume, journals: u64, room: u64, has_compacted: &mut bool) -> Result<(), StoreError> {
+    async fn free(
+        &self,
+        volume: Volume,
+        journals: u64,
+        room: u64,
+        has_compacted: &mut bool,
+        rest: &mut Rest,
+    ) -> Result<(), StoreError> {
         if is_worth_collecting(self.store.usage(), self.budget.disk_use(), self.quota) {
             expiry::collect_early(&self.store, &self.messages).await;
         }
         let (store, disk) = (Arc::clone(&self.store), self.budget.disk_use());
         let is_first = !*has_compacted;
+        let chores = rest.chores(store.usage(), journals, store.footprint().tables, Instant::now());
         let work = move || {
             let mut footprint = store.footprint();
             // The rows of the journals go to tables first.
             let fits = volume.files + volume.indexes + journals + footprint.tables <= room;
-            if fits && volume.has_small_journals() && journals > volume.journals() / 4 * 3 {
-                store.empty_journals()?;
+            let is_urgent = volume.has_small_journals() && journals > volume.journals() / 4 * 3;
+            if fits && (is_urgent || chores.empties_journals) {
+                store.empty_journals(is_urgent)?;
             }
             // The garbage of earlier processes is not known.
             footprint.garbage += if is_first && disk.level >= Level::Full { footprint.tables } else { 0 };
-            let compacts = is_worth_compacting(footprint, disk)
+            let compacts = (chores.compacts || is_worth_compacting(footprint, disk))
                 && has_room(Volume { size: room, ..volume }, journals, footprint, store.usage());
             if compacts {
-                debug!(footprint.tables, footprint.garbage, "compacting the store, because its disk runs short");
+                debug!(footprint.tables, footprint.garbage, "compacting the store");
                 store.compact()?;
             }
             Ok(compacts)

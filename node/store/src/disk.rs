@@ -405,11 +405,14 @@ impl Store for DiskStore {
         Ok(())
     }
 
-    fn empty_journals(&self) -> Result<(), StoreError> {
+    fn empty_journals(&self, is_urgent: bool) -> Result<(), StoreError> {
         if !self.has_long_journal() {
             return Ok(());
         }
         let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);
+        if !is_urgent && self.backup_readers.has_any() {
+            return Ok(());
+        }
         // The next commit opens a poisoned engine again, and tells the driver.
         let Some(closing) = engine.take_if(|engine| !engine.is_poisoned()) else { return Ok(()) };
         self.backup_readers.end_all();

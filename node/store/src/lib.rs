@@ -210,11 +210,12 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// [`StoreError::Commit`]; nothing is lost then.
     fn compact(&self) -> Result<(), StoreError>;
 
-    /// Empties the journals, which otherwise grow to 64 MB. Reads and commits wait meanwhile, and backups end.
+    /// Empties the journals, which otherwise grow to 64 MB. Reads and commits wait meanwhile. While a backup
+    /// is read, this does nothing unless it `is_urgent`; then the backup ends.
     ///
     /// # Errors
     /// The store could not be opened again. The next commit tries that.
-    fn empty_journals(&self) -> Result<(), StoreError>;
+    fn empty_journals(&self, is_urgent: bool) -> Result<(), StoreError>;
 
     /// How much was quarantined so far.
     fn quarantined(&self) -> Quarantine;

@@ -267,7 +267,7 @@ impl Store for MemoryStore {
         Ok(())
     }
 
-    fn empty_journals(&self) -> Result<(), StoreError> {
+    fn empty_journals(&self, _: bool) -> Result<(), StoreError> {
         Ok(())
     }
 

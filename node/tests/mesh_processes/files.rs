@@ -2,6 +2,7 @@
 
 mod attachments;
 mod backup;
+mod deltas;
 mod encryption;
 mod faults;
 mod http;
@@ -72,6 +73,16 @@ fn info(node: &Node, name: &str) -> Option<Value> {
 async fn wait_for_state(node: &Node, name: &str, state: &str) -> Value {
     wait_for(&format!("{name} to be {state}"), || async { info(node, name).filter(|file| file["state"] == state) })
         .await
+}
+
+/// Bytes that a node has got from its one neighbour on the present connection.
+async fn received(node: &Node) -> usize {
+    let bytes = || {
+        let peers = run(&mut peat_node(&["peers", "-o", "json", "--api", &node.api_url()]));
+        let peer: Value = serde_json::from_str(peers.lines().next()?).unwrap();
+        peer["details"]["connection"]["bytesReceived"].as_str()?.parse().ok()
+    };
+    wait_for("a connection", async || bytes()).await
 }
 
 /// The files of the contents of a node.

@@ -92,7 +92,7 @@ class Node:
                 connection.settimeout(MAX_SILENCE)
                 if reports_open:
                     yield None
-                for line in filter(bytes.strip, response):
+                for line in filter(bytes.strip, lines(response)):
                     message = json.loads(line)
                     # The field `error` of a message is a text.
                     if isinstance(message.get("error"), dict):
@@ -238,3 +238,14 @@ def is_loopback(host: str) -> bool:
         return host == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:
         return False
+
+
+def lines(response: http.client.HTTPResponse) -> Iterator[bytes]:
+    """The whole lines of a body as they arrive. The response's own iterator takes several calls for each."""
+    begun: list[bytes] = []
+    while part := response.read1():
+        *ends, rest = part.split(b"\n")
+        for end in ends:
+            yield b"".join([*begun, end])
+            begun = []
+        begun.append(rest)

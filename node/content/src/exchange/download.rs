@@ -1,8 +1,10 @@
 //! Which piece a node requests from which neighbour, and the pieces that are under way.
 
+use super::deltas::Request;
 use super::needs::Need;
 use super::{Exchange, MAX_GETS, Neighbour, Violation};
 use crate::catalog::{Content, Held, Obstacle};
+use crate::delta::{Known, USUAL_OUTLINE_BYTES};
 use crate::disk::Checked;
 use crate::spec::{Id, Spec};
 use crate::wire::Get;
@@ -20,11 +22,12 @@ pub(super) const STALL_TIME: Duration = Duration::from_secs(30);
 /// Most begun pieces that wait in memory for another connection.
 const MAX_BEGUN: usize = 32;
 
-/// A piece with all its bytes, not checked yet.
+/// The answer to a get, not checked yet.
 #[derive(Debug)]
 pub(crate) struct Arrived {
     pub(crate) spec: Spec,
     pub(crate) piece: u32,
+    pub(crate) request: Request,
     pub(crate) bytes: Vec<u8>,
     /// Whether its first bytes came from another connection.
     pub(crate) is_resumed: bool,
@@ -45,12 +48,20 @@ pub(super) struct Requests {
 impl Requests {
     pub(super) fn add(&mut self, bytes: &[u8], now: Duration) -> Result<Option<Arrived>, Violation> {
         self.progress(bytes.len(), now);
-        let (_, first) = self.open.front_mut().ok_or(Violation("data that was not requested"))?;
+        let first = self.open.front_mut().filter(|(_, first)| !first.is_outline());
+        let (_, first) = first.ok_or(Violation("data that was not requested"))?;
         let remaining = remaining(first);
         let left = remaining.checked_sub(bytes.len()).ok_or(Violation("more data than was requested"))?;
         first.bytes.reserve_exact(remaining);
         first.bytes.extend_from_slice(bytes);
         Ok(if left == 0 { self.pop().map(|(_, arrived)| arrived) } else { None })
+    }
+
+    pub(super) fn add_outline(&mut self, bytes: &[u8], now: Duration) -> Result<Arrived, Violation> {
+        self.progress(bytes.len(), now);
+        let is_due = self.open.front().is_some_and(|(_, first)| first.is_outline());
+        let (_, first) = is_due.then(|| self.pop()).flatten().ok_or(Violation("an outline that was not requested"))?;
+        Ok(Arrived { bytes: bytes.to_vec(), ..first })
     }
 
     fn pop(&mut self) -> Option<(Id, Arrived)> {
@@ -73,8 +84,17 @@ impl Requests {
     }
 }
 
+impl Arrived {
+    const fn is_outline(&self) -> bool {
+        matches!(self.request, Request::Outline(_))
+    }
+}
+
 fn remaining(piece: &Arrived) -> usize {
-    piece.spec.piece_bytes(piece.piece) - piece.bytes.len()
+    if piece.is_outline() {
+        return USUAL_OUTLINE_BYTES;
+    }
+    piece.request.known().bytes_to_send(piece.spec.piece_bytes(piece.piece)) - piece.bytes.len()
 }
 
 /// The pieces that are under way on all connections.
@@ -83,16 +103,16 @@ pub(super) struct Downloads {
     /// The connection that was last asked for a piece, until that is stored.
     assigned: BTreeMap<(Id, u32), ConnId>,
     /// The first bytes of pieces whose gets have ended, the oldest first.
-    begun: VecDeque<(Id, u32, Vec<u8>)>,
+    begun: VecDeque<(Id, u32, Known, Vec<u8>)>,
 }
 
 impl Downloads {
     /// Ends the oldest get of a connection, and keeps its bytes. Returns its content.
     pub(super) fn give_up(&mut self, conn: ConnId, requests: &mut Requests) -> Option<Id> {
-        let (id, Arrived { piece, bytes, .. }) = requests.pop()?;
+        let (id, Arrived { piece, request, bytes, .. }) = requests.pop()?;
         self.release(conn, id, piece);
         if !bytes.is_empty() {
-            self.begun.push_back((id, piece, bytes));
+            self.begun.push_back((id, piece, request.known(), bytes));
             self.begun.drain(..self.begun.len().saturating_sub(MAX_BEGUN));
         }
         Some(id)
@@ -104,9 +124,13 @@ impl Downloads {
         }
     }
 
-    fn take_begun(&mut self, id: Id, piece: u32) -> Vec<u8> {
+    fn take_begun(&mut self, id: Id, piece: u32, known: Known) -> Vec<u8> {
         let index = self.begun.iter().position(|begun| (begun.0, begun.1) == (id, piece));
-        index.and_then(|index| self.begun.remove(index)).map(|(.., bytes)| bytes).unwrap_or_default()
+        index
+            .and_then(|index| self.begun.remove(index))
+            .filter(|begun| begun.2 == known)
+            .map(|(.., bytes)| bytes)
+            .unwrap_or_default()
     }
 }
 
@@ -123,14 +147,19 @@ impl Exchange {
             while neighbour.requests.has_room()
                 && let Some((spec, piece)) = self.next_piece(id, neighbour, now)
                 && self.catalog.admit(id)
+                && let Some(request) = self.request(spec, piece, neighbour.has_deltas)
             {
-                let bytes = self.downloads.take_begun(id, piece);
-                gets.push(Get { id, piece, offset: bytes.len() as u32 });
+                let (known, is_outline) = (request.known(), matches!(request, Request::Outline(_)));
+                let bytes = if is_outline { Vec::new() } else { self.downloads.take_begun(id, piece, known) };
+                gets.push(Get { id, piece, offset: bytes.len() as u32, known, is_outline });
                 self.downloads.assigned.insert((id, piece), conn);
                 if neighbour.requests.open.is_empty() {
                     neighbour.requests.progress(0, now);
                 }
-                neighbour.requests.open.push_back((id, Arrived { spec, piece, is_resumed: !bytes.is_empty(), bytes }));
+                neighbour
+                    .requests
+                    .open
+                    .push_back((id, Arrived { spec, piece, request, is_resumed: !bytes.is_empty(), bytes }));
             }
         }
         gets
@@ -151,7 +180,7 @@ impl Exchange {
     }
 
     fn next_piece(&self, id: Id, neighbour: &Neighbour, now: Duration) -> Option<(Spec, u32)> {
-        let content = self.catalog.get(id)?;
+        let content = self.catalog.get(id).filter(|_| !self.is_preparing(id))?;
         let (is_thin, available) = (neighbour.conditions.is_thin, neighbour.have(id).pieces);
         // A thin link carries nothing that a fast one can.
         let fast = self.neighbours.values().filter(|other| is_thin && !other.conditions.is_thin);
@@ -218,7 +247,7 @@ impl Exchange {
     pub(super) fn bytes_in_memory(&self, id: Id) -> u64 {
         let first = self.neighbours.values().filter_map(|neighbour| neighbour.requests.open.front());
         let open = first.map(|(id, open)| (*id, open.piece, open.bytes.len()));
-        let begun = self.downloads.begun.iter().map(|(id, piece, bytes)| (*id, *piece, bytes.len()));
+        let begun = self.downloads.begun.iter().map(|(id, piece, _, bytes)| (*id, *piece, bytes.len()));
         let pieces = open.chain(begun).filter(|(other, piece, _)| *other == id && self.lacks(id, *piece));
         pieces.map(|(.., bytes)| bytes as u64).sum()
     }

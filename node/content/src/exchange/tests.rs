@@ -63,7 +63,8 @@ impl World {
 
     fn connect(&mut self, a: usize, b: usize, conditions: Conditions) {
         for (from, to) in [(a, b), (b, a)] {
-            let hello = Frame::Hello { keeps_all: self.nodes[from].0.catalog.mode == Mode::All, rate: 0 };
+            let hello =
+                Frame::Hello { keeps_all: self.nodes[from].0.catalog.mode == Mode::All, has_deltas: true, rate: 0 };
             self.pipes.insert((from, to), Pipe { frames: [hello].into(), answer: None });
             self.nodes[from].0.set_conditions(conn(to), conditions.clone());
         }
@@ -130,7 +131,8 @@ impl World {
             if let Frame::Data(bytes) = &frame {
                 *self.received.entry((from, to)).or_default() += bytes.len();
             }
-            if let Some(Arrived { spec, piece, bytes, is_resumed }) = node.receive(conn(from), frame, self.now).unwrap()
+            if let Some(Arrived { spec, piece, bytes, is_resumed, .. }) =
+                node.receive(conn(from), frame, self.now).unwrap()
             {
                 let is_right = bytes == vec![piece as u8; spec.piece_bytes(piece)];
                 node.stored(conn(from), spec.id(), piece, is_right);
@@ -290,7 +292,7 @@ fn neighbour_that_may_not_read_learns_and_gets_nothing() {
     world.put(file, Priority::Routine, &[0]);
     world.run(5);
     assert_eq!(world.state(1, file), State::Searching);
-    assert!(!world.nodes[0].0.may_serve(conn(1), Get { id: file.id(), piece: 0, offset: 0 }));
+    assert!(!world.nodes[0].0.may_serve(conn(1), Get::whole(file.id(), 0)));
     world.nodes[0].0.set_conditions(conn(1), with(Permissions::ALL));
     world.run(1);
     assert_eq!(world.state(1, file), State::Here);
@@ -332,7 +334,7 @@ fn too_much_of_anything_breaks_the_protocol() {
     );
     let id = |number: usize| Id((number as u128).to_be_bytes());
     assert!(!(0..=MAX_WANTS).all(|number| receive(0, Frame::Want { id: id(number), hops: 0, is_handoff: false })));
-    assert!(!(0..=MAX_GETS).all(|number| receive(0, Frame::Get(Get { id: id(number), piece: 0, offset: 0 }))));
+    assert!(!(0..=MAX_GETS).all(|number| receive(0, Frame::Get(Get::whole(id(number), 0)))));
 }
 
 #[test]

@@ -2,19 +2,19 @@
 
 use super::{Contents, TICK};
 use crate::catalog::Mode;
-use crate::exchange::{Arrived, Conditions, Violation};
+use crate::delta;
+use crate::exchange::{Conditions, Violation};
 use crate::wire::{Frame, Get, MAX_BODY_BYTES};
 use bytes::{Bytes, BytesMut};
 use peat_node_core::ids::ConnId;
 use std::convert::Infallible;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep, sleep_until};
-use tracing::{error, warn};
 
 /// The link to a neighbour, which files share with documents.
 pub trait Link: Sync {
@@ -128,8 +128,8 @@ impl<L: Link, W: AsyncWrite + Unpin> Connection<'_, L, W> {
 
     async fn write_frames(&self) -> Result<Infallible, End> {
         let config = &self.contents.0.config;
-        self.write(&[Frame::Hello { keeps_all: config.mode == Mode::All, rate: config.rate.map_or(0, u64::from) }])
-            .await?;
+        let (keeps_all, rate) = (config.mode == Mode::All, config.rate.map_or(0, u64::from));
+        self.write(&[Frame::Hello { keeps_all, has_deltas: true, rate }]).await?;
         loop {
             let frames = self.contents.step(|exchange, now| exchange.frames(self.conn, now));
             if !frames.is_empty() {
@@ -156,7 +156,7 @@ impl<L: Link, W: AsyncWrite + Unpin> Connection<'_, L, W> {
     /// Sends a piece, as fast as the link and the limits of both nodes allow. False if a part of it is not sent.
     async fn answer(&self, get: Get, earliest: &mut Instant) -> io::Result<bool> {
         let may_serve = || self.contents.step(|exchange, _| exchange.may_serve(self.conn, get));
-        let piece = if may_serve() { self.contents.read_piece(get.id, get.piece).await.ok() } else { None };
+        let piece = if may_serve() { self.contents.read_answer(get).await.ok() } else { None };
         let Some(piece) = piece.filter(|piece| piece.len() >= get.offset as usize) else { return Ok(false) };
         let mut rest = Bytes::from(piece).slice(get.offset as usize..);
         loop {
@@ -169,6 +169,7 @@ impl<L: Link, W: AsyncWrite + Unpin> Connection<'_, L, W> {
             if !may_serve() {
                 return Ok(false);
             }
+            let most = if get.is_outline { MAX_BODY_BYTES } else { most };
             let slice = rest.split_to(most.clamp(1, MAX_BODY_BYTES).min(rest.len()));
             if let Some(rate) = rate {
                 // A timer may be late, and the next slices make up for that.
@@ -176,7 +177,7 @@ impl<L: Link, W: AsyncWrite + Unpin> Connection<'_, L, W> {
                 *earliest = late.max(*earliest) + Duration::from_secs_f64(slice.len() as f64 / rate as f64);
             }
             self.contents.0.sent.fetch_add(slice.len() as u64, Ordering::Relaxed);
-            self.write(&[Frame::Data(slice)]).await?;
+            self.write(&[if get.is_outline { Frame::Outline(slice) } else { Frame::Data(slice) }]).await?;
             if rest.is_empty() {
                 return Ok(true);
             }
@@ -194,7 +195,7 @@ impl<L: Link, W: AsyncWrite + Unpin> Connection<'_, L, W> {
             let frame = Frame::decode(kind, body.into()).ok_or(End::Violation(Violation("an unknown frame")))?;
             if let Frame::Hello { rate, .. } = frame {
                 self.their_rate.store(rate, Ordering::Relaxed);
-            } else if let Frame::Data(_) = frame {
+            } else if let Frame::Data(_) | Frame::Outline(_) = frame {
                 self.contents.0.received.fetch_add(length as u64, Ordering::Relaxed);
                 // There may be room for the next get.
                 self.wakers.frames.notify_one();
@@ -209,30 +210,11 @@ impl<L: Link, W: AsyncWrite + Unpin> Connection<'_, L, W> {
 }
 
 impl Contents {
-    async fn store(self, conn: ConnId, Arrived { spec, piece, bytes, is_resumed }: Arrived) {
-        let lease = self.lease(spec, |_| ());
-        let (id, sha256) = (lease.id, spec.sha256);
-        if !self.step(|exchange, _| exchange.lacks(id, piece)) {
-            return self.step(|exchange, _| exchange.stored(conn, id, piece, false));
-        }
-        let written = self.blocking(move |disk| disk.blob_or_create(spec)?.write(piece, bytes)).await;
-        self.step(|exchange, now| {
-            exchange.stored(conn, id, piece, matches!(written, Ok(true)));
-            match written {
-                Ok(true) => {}
-                // The wrong bytes may be those of another neighbour.
-                Ok(false) if is_resumed => {}
-                Ok(false) => {
-                    warn!(%sha256, piece, "a neighbour sent a wrong piece of a file; the node asks others");
-                    exchange.distrust(conn, id);
-                }
-                Err(error) if error.kind() == ErrorKind::InvalidData => exchange.damaged(id),
-                Err(error) => {
-                    error!(%sha256, %error, "cannot write the content of a file; the node tries again later");
-                    exchange.catalog.pause(id, now);
-                }
-            }
-        });
-        self.0.arrivals.notify_waiters();
+    /// All bytes of the answer to a get.
+    async fn read_answer(&self, get: Get) -> io::Result<Vec<u8>> {
+        let contents = self.clone();
+        let answer =
+            move |piece: Vec<u8>| if get.is_outline { delta::outline(&piece) } else { get.known.leave_out(piece) };
+        self.blocking(move |_| contents.read_piece_blocking(get.id, get.piece).map(answer)).await
     }
 }

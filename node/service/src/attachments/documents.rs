@@ -2,7 +2,7 @@
 
 use crate::changes::{CollectionFilter, FeedEvent};
 use crate::handle::{FileError, HandleError, Items, NodeHandle, file_key};
-use peat_content::{DescriptionError, Hash};
+use peat_content::{ATTACHMENTS, DescriptionError, Hash};
 use peat_node_core::docs::Document;
 use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_core::event::{Condition, Edit, WriteOptions};
@@ -10,9 +10,6 @@ use peat_node_core::ids::{Collection, FILE_COLLECTION, Key, RECEIPT_COLLECTION};
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, UNIX_EPOCH};
 use tracing::warn;
-
-/// The folder of distributions among the files.
-const FOLDER: &str = "peat.attachments/";
 
 /// How long a distribution waits for nodes that are out of reach, and how long these count as having an inbox.
 pub(super) const LIFETIME: Duration = Duration::from_secs(30 * 86_400);
@@ -29,7 +26,7 @@ pub(super) fn now() -> u64 {
 
 /// Whether the file `name` is a distribution.
 pub(crate) fn is_attachment(name: &str) -> bool {
-    name.starts_with(FOLDER)
+    name.starts_with(ATTACHMENTS)
 }
 
 /// Whether `text` has the form of [`Distribution::id`].
@@ -148,7 +145,7 @@ pub(super) enum Subject<'a> {
 impl<'a> Subject<'a> {
     pub(super) fn of(key: &'a Key) -> Option<Self> {
         if key.collection() == FILE_COLLECTION {
-            let (id, path) = key.doc_id().strip_prefix(FOLDER)?.split_once('/')?;
+            let (id, path) = key.doc_id().strip_prefix(ATTACHMENTS)?.split_once('/')?;
             return Some(Self::File { id, path });
         }
         Some(match key.doc_id().split_once('/')? {
@@ -160,7 +157,7 @@ impl<'a> Subject<'a> {
 
     pub(super) fn key(self) -> Result<Key, FileError> {
         let id = match self {
-            Self::File { id, path } => return file_key(&format!("{FOLDER}{id}/{path}")),
+            Self::File { id, path } => return file_key(&format!("{ATTACHMENTS}{id}/{path}")),
             Self::Receipt { id, endpoint } => format!("{id}/{endpoint}"),
             Self::Inbox { endpoint } => format!("inbox/{endpoint}"),
             Self::Bundle { sender, id } => format!("bundle/{sender}/{id}"),

@@ -57,6 +57,10 @@ impl BackupReaders {
         }))
     }
 
+    pub(super) fn has_any(&self) -> bool {
+        locked(&self.0).iter().any(|reader| reader.strong_count() > 0)
+    }
+
     /// Before the engine is closed.
     pub(super) fn end_all(&self) {
         for reader in locked(&self.0).drain(..).filter_map(|reader| reader.upgrade()) {

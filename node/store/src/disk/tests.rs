@@ -304,6 +304,17 @@ fn closing_empties_the_journal() {
 }
 
 #[test]
+fn journal_is_emptied_during_a_backup_only_if_that_is_urgent() {
+    let (_folder, store) = empty_store();
+    store.commit(&(0..5000).map(|i| (key(&format!("{i:06}")), visible(vec![7; 500]))).collect()).unwrap();
+    let mut backup = store.entries().unwrap();
+    store.empty_journals(false).unwrap();
+    assert!(store.has_long_journal() && backup.next().unwrap().is_ok());
+    store.empty_journals(true).unwrap();
+    assert!(!store.has_long_journal() && backup.next().unwrap().is_err());
+}
+
+#[test]
 fn unknown_format_in_meta_is_refused() {
     let (folder, store) = empty_store();
     store

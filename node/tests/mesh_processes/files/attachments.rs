@@ -1,6 +1,6 @@
 //! The four calls of attachments, inboxes and outboxes.
 
-use super::{CHUNK, content, info, node};
+use super::{CHUNK, content, info, node, received};
 use connectrpc::{ConnectError, ErrorCode};
 use peat_cluster::apt;
 use peat_proto::sidecar::peat::sidecar::v1::SubscribeAttachmentBundleRequest;
@@ -427,4 +427,18 @@ async fn commands_of_the_manual_send_a_file() {
     }
     assert_eq!(delivered(&receiver, "report.csv").unwrap(), b"1,2\n");
     assert!(info(&receiver, &format!("peat.attachments/{}/report.csv", bash.run("printf $ID").trim())).is_some());
+}
+
+#[tokio::test]
+async fn attachment_that_is_sent_again_costs_only_its_change() {
+    let sender = site(&[], &[]).await;
+    let receiver = site(&[&sender], &[]).await;
+    let (old, mut costs) = (content(8 * CHUNK, 1), Vec::new());
+    for bytes in [old.clone(), [b"new", &old[..]].concat()] {
+        let before = received(&receiver).await;
+        send(&sender, &to_all(&[&offer(&sender, "log", &bytes)])).await.unwrap();
+        wait_for_file(&receiver, "log", &bytes).await;
+        costs.push(received(&receiver).await - before);
+    }
+    assert!(costs[0] > old.len() && costs[1] < CHUNK / 4, "{costs:?}");
 }

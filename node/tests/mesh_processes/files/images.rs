@@ -1,6 +1,6 @@
 //! Images between processes: versions, platforms and tags. `registry_tools` has the clients that users have.
 
-use super::{CHUNK, content, file, info, node, put, refusal, stored, wait_for_state};
+use super::{CHUNK, content, file, info, node, put, received, refusal, stored, wait_for_state};
 use peat_cluster::apt;
 use peat_test_kit::node::{Node, OTHER_KEY, peat_node, wait_for, wait_until};
 use peat_test_kit::run;
@@ -220,4 +220,19 @@ async fn blob_that_a_push_has_found_outlasts_the_delete_of_its_image() {
     let path = hub.dir().join("layout/blobs").join(pushed["digest"].as_str().unwrap().replace(':', "/"));
     run(curl(&hub, "manifests/2").await.arg("--upload-file").arg(path));
     assert_eq!(pull(&hub, "2").await, b"layer");
+}
+
+#[tokio::test]
+async fn uncompressed_layer_of_a_tag_costs_only_its_change() {
+    let hub = node("all", &[], &[]).await;
+    let ship = node("all", &[&hub], &["--registry"]).await;
+    let (old, mut costs) = (content(8 * CHUNK, 1), Vec::new());
+    for layer in [old.clone(), [b"new", &old[..]].concat()] {
+        let (before, manifest) = (received(&ship).await, manifest(&hub, &layer));
+        run(&mut put_image(&hub, &manifest, &["app:stable"]));
+        wait_for_image(&ship, |image| image["digest"] == manifest["digest"] && image["state"] == "here").await;
+        assert!(pull(&ship, "stable").await == layer);
+        costs.push(received(&ship).await - before);
+    }
+    assert!(costs[0] > old.len() && costs[1] < CHUNK / 4, "{costs:?}");
 }
