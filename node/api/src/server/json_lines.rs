@@ -26,6 +26,9 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// Sent into silence. JSON allows white space before the next message, and a reader of lines sees no empty one.
 const WHITE_SPACE: &[u8] = b" ";
 
+/// Lines that are ready together go into one chunk of about this size, which clients read faster than many.
+const CHUNK_BYTES: usize = 16 * 1024;
+
 /// Whether a request has plain JSON, calls a stream and asks for lines.
 pub(super) fn is_requested<B>(request: &Request<B>, methods: &Router) -> bool {
     accepted(request.headers()).any(|media_type| media_type == JSON_LINES)
@@ -51,6 +54,7 @@ pub(super) fn wrap<B: Body>(request: &mut Request<B>) -> Bytes {
 pub(super) struct JsonLines {
     /// The next envelope, as far as it has arrived.
     received: BytesMut,
+    has_ended: bool,
     silence: Pin<Box<Sleep>>,
 }
 
@@ -58,7 +62,7 @@ impl JsonLines {
     /// Also changes the content type of the response.
     pub(super) fn new(headers: &mut HeaderMap) -> Self {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON_LINES));
-        Self { received: BytesMut::new(), silence: Box::pin(tokio::time::sleep(KEEP_ALIVE)) }
+        Self { received: BytesMut::new(), has_ended: false, silence: Box::pin(tokio::time::sleep(KEEP_ALIVE)) }
     }
 
     /// Returns the next lines of `body`, a Connect stream.
@@ -70,29 +74,27 @@ impl JsonLines {
     where
         B: Body<Data = Bytes, Error = Infallible> + Unpin,
     {
-        let bytes = loop {
+        let mut lines = BytesMut::new();
+        while !self.has_ended && lines.len() < CHUNK_BYTES {
             match Pin::new(&mut *body).poll_frame(cx) {
-                Poll::Ready(None) => return Poll::Ready(None),
-                Poll::Ready(Some(Ok(frame))) => {
-                    let lines = frame.into_data().map(|envelopes| self.decode(&envelopes)).unwrap_or_default();
-                    if !lines.is_empty() {
-                        break lines;
-                    }
-                }
+                Poll::Ready(None) => self.has_ended = true,
+                Poll::Ready(Some(Ok(frame))) => self.decode(&frame.into_data().unwrap_or_default(), &mut lines),
                 Poll::Pending => {
-                    ready!(self.silence.as_mut().poll(cx));
-                    break Bytes::from_static(WHITE_SPACE);
+                    if lines.is_empty() {
+                        ready!(self.silence.as_mut().poll(cx));
+                        lines.extend_from_slice(WHITE_SPACE);
+                    }
+                    break;
                 }
             }
-        };
+        }
         self.silence.as_mut().reset(Instant::now() + KEEP_ALIVE);
-        Poll::Ready(Some(Ok(Frame::data(bytes))))
+        Poll::Ready((!lines.is_empty()).then(|| Ok(Frame::data(lines.freeze()))))
     }
 
-    /// Returns the lines of all envelopes that are complete.
-    fn decode(&mut self, envelopes: &[u8]) -> Bytes {
+    /// Adds the lines of all envelopes that are complete.
+    fn decode(&mut self, envelopes: &[u8], lines: &mut BytesMut) {
         self.received.extend_from_slice(envelopes);
-        let mut lines = BytesMut::new();
         // Fails only above a limit, which it does not have here.
         while let Ok(Some(envelope)) = Envelope::decode(&mut self.received) {
             // The end of a stream without an error is the end of the response.
@@ -101,7 +103,6 @@ impl JsonLines {
                 lines.put_u8(b'\n');
             }
         }
-        lines.freeze()
     }
 }
 
@@ -122,11 +123,13 @@ mod tests {
         let (first, second) = (Envelope::data(r#"{"a":1}"#.into()).encode(), Envelope::data("{}".into()).encode());
         let envelopes: Vec<u8> = first.into_iter().chain(second).chain(end).collect();
         for size in 1..=envelopes.len() {
-            let mut decoder = lines();
-            let text: Vec<u8> = envelopes.chunks(size).flat_map(|part| decoder.decode(part)).collect();
-            assert_eq!(text, b"{\"a\":1}\n{}\n{\"error\":{\"code\":\"aborted\"}}\n", "{size}");
+            let (mut decoder, mut text) = (lines(), BytesMut::new());
+            envelopes.chunks(size).for_each(|part| decoder.decode(part, &mut text));
+            assert_eq!(text, "{\"a\":1}\n{}\n{\"error\":{\"code\":\"aborted\"}}\n", "{size}");
         }
-        assert_eq!(lines().decode(&Envelope::end_stream("{}".into()).encode()), "", "no error, no line");
+        let mut text = BytesMut::new();
+        lines().decode(&Envelope::end_stream("{}".into()).encode(), &mut text);
+        assert_eq!(text, "", "no error, no line");
     }
 
     #[tokio::test(start_paused = true)]
