@@ -73,8 +73,8 @@ pub(crate) struct Library {
     /// The names of referrers by their subject.
     referrers: BTreeSet<(BlobKey, String)>,
     collected: Collected,
-    /// The contents of attachments by their path, the last one last.
-    attachments: BTreeMap<String, Vec<Spec>>,
+    /// The contents of attachments by their path, and of deleted files by their name. The newest is the last.
+    earlier: BTreeMap<String, Vec<(SystemTime, Spec)>>,
     /// The tags and pins whose referrers this node fetches.
     followed: BTreeSet<String>,
     /// Blobs that were uploaded, and when. No manifest names them yet.
@@ -103,7 +103,7 @@ impl Library {
             holders,
             referrers,
             collected: Collected::default(),
-            attachments: BTreeMap::new(),
+            earlier: BTreeMap::new(),
             followed,
             staged,
             details,
@@ -144,7 +144,7 @@ impl Library {
         let known = document.clone().filter(|_| name.starts_with(FOLDER)).map(|document| self.read(document));
         let Some(known) = known.filter(|known| known.place.is_some()) else {
             self.followed.remove(name);
-            return self.describe_file(name, document.map(|document| document.description), catalog, now);
+            return self.describe_file(name, document, catalog, now);
         };
         self.index(&known, true);
         if known.is_reference() {
@@ -161,7 +161,8 @@ impl Library {
         self.images.insert(name.to_owned(), known);
     }
 
-    fn describe_file(&mut self, name: &str, new: Option<Description>, catalog: &mut Catalog, now: Duration) {
+    fn describe_file(&mut self, name: &str, new: Option<Record>, catalog: &mut Catalog, now: Duration) {
+        let (new, written) = new.map(|new| (new.description, new.written)).unzip();
         let (details, old) = (self.details.remove(name), catalog.spec_of(name).filter(|spec| catalog.is_whole(spec)));
         if new.as_ref().is_none_or(|new| catalog.is_whole(&new.content)) {
             self.set_complete(name, None, catalog, now);
@@ -171,7 +172,11 @@ impl Library {
             self.set_complete(name, Some(Complete::superseded(version)), catalog, now);
         }
         catalog.describe(name, new.as_ref().map(|new| self.claim(name, new, catalog)), now);
-        new.iter().for_each(|new| self.choose_base(name, new.content, catalog));
+        match (new.as_ref().zip(written), old) {
+            (Some((new, written)), _) => self.choose_base(name, new.content, written, catalog),
+            (None, Some(old)) => self.remember(name, old, SystemTime::UNIX_EPOCH),
+            (None, None) => {}
+        }
         self.details.extend(new.filter(Description::has_details).map(|new| (name.to_owned(), new)));
     }
 
@@ -254,7 +259,7 @@ impl Library {
     pub(crate) fn sweep(&mut self, catalog: &mut Catalog, now: Duration) {
         self.unstage(|_, age| age >= STAGING_TIME, catalog, now);
         self.sweep_complete(catalog, now);
-        self.sweep_attachments(catalog);
+        self.sweep_earlier(catalog);
     }
 
     fn read(&self, document: Record) -> Arc<Known> {

@@ -6,45 +6,67 @@ use crate::catalog::Catalog;
 use crate::delta::MIN_BYTES;
 use crate::description::ATTACHMENTS;
 use crate::spec::Spec;
+use peat_images::FOLDER;
+use std::time::SystemTime;
+
+/// Most versions of one path that are remembered.
+const MAX_EARLIER: usize = 4;
 
 impl Library {
-    /// The base of a file is its last complete version. That of an attachment is the last one with its path.
-    pub(super) fn choose_base(&mut self, name: &str, new: Spec, catalog: &mut Catalog) {
-        if new.size < MIN_BYTES {
-            return;
+    /// The base of a file is its last complete version, also if that was deleted. That of an attachment is the newest
+    /// one with its path.
+    pub(super) fn choose_base(&mut self, name: &str, new: Spec, written: SystemTime, catalog: &mut Catalog) {
+        let path = name.strip_prefix(ATTACHMENTS).and_then(|rest| rest.split_once('/'));
+        let key = path.map_or_else(|| name.to_owned(), |(_, path)| format!("{ATTACHMENTS}{path}"));
+        if path.is_some() {
+            self.remember(&key, new, written);
         }
-        let mut base = self.complete.get(name).and_then(|old| old.version.specs().next());
-        if let Some((_, path)) = name.strip_prefix(ATTACHMENTS).and_then(|rest| rest.split_once('/')) {
-            let earlier = self.attachments.entry(path.to_owned()).or_default();
-            earlier.retain(|other| *other != new);
-            base = earlier.iter().rfind(|other| catalog.is_whole(other)).copied();
-            earlier.push(new);
-        }
-        set_base(new, base, catalog);
+        // After a start, the descriptions come in the order of their names.
+        let earlier = self.earlier.get(&key).into_iter().flatten().map(|(_, spec)| *spec);
+        let last = self.complete.get(name).and_then(|old| old.version.specs().next());
+        let base = last.or_else(|| earlier.clone().rfind(|spec| catalog.is_whole(spec)));
+        earlier.chain([new]).for_each(|spec| set_base(spec, base, catalog));
     }
 
-    /// The base of a tag's new layer is the replaced one that is nearest in size. Compression leaves nothing in common.
+    /// Notes a version whose content may outlast its description.
+    pub(super) fn remember(&mut self, key: &str, spec: Spec, written: SystemTime) {
+        if spec.size >= MIN_BYTES {
+            let earlier = self.earlier.entry(key.to_owned()).or_default();
+            earlier.retain(|(_, other)| *other != spec);
+            earlier.insert(earlier.partition_point(|(other, _)| *other <= written), (written, spec));
+            earlier.drain(..earlier.len().saturating_sub(MAX_EARLIER));
+        }
+    }
+
+    /// An image is compared with the last complete version of its tag, or else with the newest tag of its repository.
+    /// The base of a layer is the replaced one that is nearest in size. Compression leaves nothing in common.
     pub(super) fn choose_bases(&self, newest: &Version, catalog: &mut Catalog) {
-        let Some(old) = self.complete.get(newest.head().name()).filter(|old| old.is_superseded) else { return };
-        let only_in = |version, other| uncompressed(version).filter(move |blob| !has(other, blob));
-        let replaced = Vec::from_iter(only_in(&old.version, newest).filter(|blob| catalog.is_whole(&blob.spec)));
-        for new in only_in(newest, &old.version) {
+        let missing = Vec::from_iter(uncompressed(newest).filter(|blob| !catalog.is_whole(&blob.spec)));
+        let Some((_, image)) = newest.head().place.as_ref().filter(|_| !missing.is_empty()) else { return };
+        let prefix = format!("{FOLDER}{}", image.repository);
+        let tags = self.complete.range(prefix.clone()..).take_while(|(name, _)| name.starts_with(&prefix));
+        let is_sibling =
+            |old: &&Version| old.head().place.as_ref().is_some_and(|it| it.1.repository == image.repository);
+        let rank = |old: &&Version| (old.head().name() == newest.head().name(), old.head().document.written);
+        let Some(old) = tags.map(|(_, old)| &old.version).filter(is_sibling).max_by_key(rank) else { return };
+        let replaced = Vec::from_iter(uncompressed(old).filter(|it| catalog.is_whole(&it.spec) && !has(newest, it)));
+        for new in missing {
             let alike = replaced.iter().filter(|old| old.usage == new.usage).map(|old| old.spec);
             set_base(new.spec, alike.min_by_key(|old| old.size.abs_diff(new.spec.size)), catalog);
         }
     }
 
-    /// Forgets the attachments whose content is gone.
-    pub(super) fn sweep_attachments(&mut self, catalog: &Catalog) {
-        self.attachments.retain(|_, earlier| {
-            earlier.retain(|spec| catalog.get(spec.id()).is_some());
+    /// Forgets the versions whose content is gone.
+    pub(super) fn sweep_earlier(&mut self, catalog: &Catalog) {
+        self.earlier.retain(|_, earlier| {
+            earlier.retain(|(_, spec)| catalog.get(spec.id()).is_some());
             !earlier.is_empty()
         });
     }
 }
 
 fn set_base(new: Spec, base: Option<Spec>, catalog: &mut Catalog) {
-    if let Some(base) = base {
+    if let Some(base) = base.filter(|base| *base != new) {
         catalog.update(new.id(), |content| content.base = Some(base.id()));
     }
 }

@@ -432,13 +432,17 @@ async fn commands_of_the_manual_send_a_file() {
 #[tokio::test]
 async fn attachment_that_is_sent_again_costs_only_its_change() {
     let sender = site(&[], &[]).await;
-    let receiver = site(&[&sender], &[]).await;
-    let (old, mut costs) = (content(8 * CHUNK, 1), Vec::new());
-    for bytes in [old.clone(), [b"new", &old[..]].concat()] {
+    let mut receiver = site(&[&sender], &[]).await;
+    let (old, mut costs) = (content(4 * CHUNK, 1), Vec::new());
+    let others = (2..7).map(|seed| content(CHUNK, seed));
+    for bytes in others.chain([old.clone(), [b"new", &old[..]].concat()]) {
+        // Distributions have random ids, and a start finds them in that order.
+        receiver.kill();
+        receiver.start(&[]).await;
         let before = received(&receiver).await;
         send(&sender, &to_all(&[&offer(&sender, "log", &bytes)])).await.unwrap();
         wait_for_file(&receiver, "log", &bytes).await;
         costs.push(received(&receiver).await - before);
     }
-    assert!(costs[0] > old.len() && costs[1] < CHUNK / 4, "{costs:?}");
+    assert!(costs[5] > old.len() && costs[6] < CHUNK / 4, "{costs:?}");
 }

@@ -1,7 +1,8 @@
 //! Files of which a node has an earlier version.
 
-use super::{CHUNK, content, get, info, node, put, received, stored, wait_for_state};
+use super::{CHUNK, content, file, get, info, node, put, received, stored, wait_for_state};
 use peat_test_kit::node::{Node, OTHER_KEY, wait_until};
+use peat_test_kit::run;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 
@@ -30,6 +31,8 @@ async fn only_the_changed_part_of_a_file_travels() {
         let cost = update(&sender, &receiver, &bytes).await;
         assert!(cost < added + 60_000, "{cost} bytes for {added}");
     }
+    run(&mut file(&sender, &["delete", "disk"]));
+    wait_until("the delete", async || info(&receiver, "disk").is_none()).await;
     // It has one chunk, and no list.
     bytes.truncate(200_000);
     assert!(update(&sender, &receiver, &bytes).await < 30_000);

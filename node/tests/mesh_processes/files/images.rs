@@ -223,16 +223,17 @@ async fn blob_that_a_push_has_found_outlasts_the_delete_of_its_image() {
 }
 
 #[tokio::test]
-async fn uncompressed_layer_of_a_tag_costs_only_its_change() {
+async fn uncompressed_layer_of_a_moved_or_new_tag_costs_only_its_change() {
     let hub = node("all", &[], &[]).await;
     let ship = node("all", &[&hub], &["--registry"]).await;
     let (old, mut costs) = (content(8 * CHUNK, 1), Vec::new());
-    for layer in [old.clone(), [b"new", &old[..]].concat()] {
+    for (tag, front) in [("1", ""), ("1", "new"), ("2", "newer")] {
+        let layer = [front.as_bytes(), &old[..]].concat();
         let (before, manifest) = (received(&ship).await, manifest(&hub, &layer));
-        run(&mut put_image(&hub, &manifest, &["app:stable"]));
+        run(&mut put_image(&hub, &manifest, &[&format!("app:{tag}")]));
         wait_for_image(&ship, |image| image["digest"] == manifest["digest"] && image["state"] == "here").await;
-        assert!(pull(&ship, "stable").await == layer);
+        assert!(pull(&ship, tag).await == layer);
         costs.push(received(&ship).await - before);
     }
-    assert!(costs[0] > old.len() && costs[1] < CHUNK / 4, "{costs:?}");
+    assert!(costs[0] > old.len() && costs[1].max(costs[2]) < CHUNK / 4, "{costs:?}");
 }
