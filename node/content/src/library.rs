@@ -156,6 +156,8 @@ impl Library {
             let is_target = claim.is_target && !is_member;
             let is_optional = claim.is_optional || is_member && self.skips_platforms(catalog);
             catalog.describe(name, [Claim { is_target, is_optional, ..claim }], now);
+            // It may arrive before its tag, and is fetched at once.
+            self.choose_bases(&Version(vec![Arc::clone(&known)]), catalog);
             self.set_complete(name, None, catalog, now);
         }
         self.images.insert(name.to_owned(), known);

@@ -44,7 +44,8 @@ impl Exchange {
         let (id, content) = (spec.id(), self.catalog.get(spec.id())?);
         let base = content.base.filter(|base| self.catalog.get(*base).is_some_and(|base| base.is_whole()));
         let base = base.filter(|_| spec.size >= delta::MIN_BYTES && spec.chunk_of(piece).is_some());
-        Some(match (base, self.deltas.get(&id), &content.held) {
+        let is_outdated = |delta: &&Delta| matches!(delta, Delta::Ready(old, _) if Some(old.id) != base);
+        Some(match (base, self.deltas.get(&id).filter(|delta| !is_outdated(delta)), &content.held) {
             (Some(base), None, Some(Held::Partial(missing))) => {
                 self.preparations.push(Preparation { spec, missing: missing.clone(), base });
                 self.deltas.insert(id, Delta::Preparing);

@@ -51,8 +51,8 @@ impl Library {
         let Some(old) = tags.map(|(_, old)| &old.version).filter(is_sibling).max_by_key(rank) else { return };
         let replaced = Vec::from_iter(uncompressed(old).filter(|it| catalog.is_whole(&it.spec) && !has(newest, it)));
         for new in missing {
-            let alike = replaced.iter().filter(|old| old.usage == new.usage).map(|old| old.spec);
-            set_base(new.spec, alike.min_by_key(|old| old.size.abs_diff(new.spec.size)), catalog);
+            let distance = |old: &&&Blob| (old.usage != new.usage, old.spec.size.abs_diff(new.spec.size));
+            set_base(new.spec, replaced.iter().min_by_key(distance).map(|old| old.spec), catalog);
         }
     }
 

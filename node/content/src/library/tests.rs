@@ -502,3 +502,20 @@ fn version_without_the_platform_of_a_node_does_not_replace_one_that_has_it() {
     assert_eq!((amd.pull("app:1"), arm.pull("app:1"), amd.numbers()), (Some(1), Some(2), [1, 51, 101].into()));
     assert_eq!(amd.library.list(&"app".parse().unwrap(), &amd.catalog)[0].lacks.as_deref(), Some(AMD));
 }
+
+#[test]
+fn layer_that_arrives_before_its_tag_gets_a_base_unless_it_is_compressed() {
+    for (media_type, has_base) in [("layer.v1.tar", true), ("layer.v1.tar+gzip", false)] {
+        let (mut hub, mut keeper) = (Node::new(0), Node::new(0));
+        let content = |number| Spec { size: 100_000, ..view(number, "").content };
+        let image = |name, number| {
+            let layer = View { size: 100_000, content: content(100 + number), ..view(100 + number, media_type) };
+            NewImage { parts: vec![(layer, Usage::default())], ..image(name, number, ImageOptions::default()) }
+        };
+        [&mut hub, &mut keeper].into_iter().for_each(|node| node.put(&image("app:1", 1), at(1)));
+        hub.put(&image("app:2", 2), at(2));
+        hub.rows.retain(|_, (_, description)| description.as_ref().is_some_and(|it| it.is_member));
+        keeper.sync_descriptions(&hub, at(3));
+        assert_eq!(keeper.catalog.get(content(102).id()).unwrap().base, has_base.then(|| content(101).id()));
+    }
+}
