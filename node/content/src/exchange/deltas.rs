@@ -1,6 +1,6 @@
 //! How far a node is with making contents of their bases, and what it therefore asks for.
 
-use super::Exchange;
+use super::{Exchange, Neighbour};
 use crate::catalog::Held;
 use crate::delta::{self, Base, Known, Patch};
 use crate::spec::{Id, Spec};
@@ -40,10 +40,14 @@ pub(super) enum Delta {
 
 impl Exchange {
     /// None if the base has to be read first.
-    pub(super) fn request(&mut self, spec: Spec, piece: u32, has_deltas: bool) -> Option<Request> {
+    pub(super) fn request(&mut self, spec: Spec, piece: u32, neighbour: &Neighbour) -> Option<Request> {
         let (id, content) = (spec.id(), self.catalog.get(spec.id())?);
         let base = content.base.filter(|base| self.catalog.get(*base).is_some_and(|base| base.is_whole()));
         let base = base.filter(|_| spec.size >= delta::MIN_BYTES && spec.chunk_of(piece).is_some());
+        // A get shows which blocks of an outline the base has, so a neighbour could spell out a base that it may not read.
+        let described = base.and_then(|base| self.catalog.get(base)).filter(|base| base.is_described());
+        let has_deltas =
+            neighbour.has_deltas && described.into_iter().chain([content]).all(|it| neighbour.may_read(Some(it)));
         let is_outdated = |delta: &&Delta| matches!(delta, Delta::Ready(old, _) if Some(old.id) != base);
         Some(match (base, self.deltas.get(&id).filter(|delta| !is_outdated(delta)), &content.held) {
             (Some(base), None, Some(Held::Partial(missing))) => {

@@ -458,3 +458,24 @@ fn node_that_may_only_write_files_gets_receipts_but_no_content() {
     world.run(1);
     assert_eq!(world.nodes[0].0.neighbours[&conn(1)].have(foreign.id()), Have::default());
 }
+
+#[test]
+fn only_a_neighbour_that_may_read_a_file_is_asked_for_outlines() {
+    for read in [true, false] {
+        let (mut world, old, new) = (World::new(&[Mode::All; 2], &[]), spec(1, SLICE), spec(2, SLICE));
+        world.put(old, Priority::Routine, &[0]);
+        world.put(new, Priority::Routine, &[1]);
+        let node = &mut world.nodes[0].0;
+        node.catalog.update(new.id(), |content| content.base = Some(old.id()));
+        node.prepared(new.id(), Some((Vec::new(), crate::delta::Base::new(old.id(), 0, std::iter::empty()))));
+        node.set_conditions(conn(1), with(Permissions::new(Permission { read, write: true }, [])));
+        let have = Frame::Have(new.id(), Have { pieces: 1, distance: Some(0), is_kept: false });
+        let mut gets = Vec::new();
+        for frame in [Frame::Hello { keeps_all: true, has_deltas: true, rate: 0 }, have] {
+            node.receive(conn(1), frame, STEP).unwrap();
+            node.reconcile(STEP);
+            gets.extend(node.frames(conn(1), STEP).into_iter().filter(|frame| matches!(frame, Frame::Get(_))));
+        }
+        assert_eq!(gets, [Frame::Get(Get { is_outline: read, ..Get::whole(new.id(), 0) })]);
+    }
+}
