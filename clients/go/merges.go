@@ -54,13 +54,7 @@ func (c *Client) SetMergeRules(ctx context.Context, collection string, rules map
 	if isSame {
 		return nil
 	}
-	if _, err := c.Sidecar.SetCollectionConfig(ctx, &sidecarv1.SetCollectionConfigRequest{Config: config}); err != nil {
-		return err
-	}
-	if config, err = c.policy(ctx, collection); err == nil && len(rules) > 0 && len(config.MergeRules) == 0 {
-		return &Error{Code: connect.CodeUnimplemented, Message: "the node runs an earlier release, which has no merge rules"}
-	}
-	return err
+	return c.setPolicy(ctx, config, "merge rules", func(of *sidecarv1.CollectionConfig) int { return len(of.MergeRules) })
 }
 
 // SetIndexes replaces the indexes of a collection on every node, and keeps its other settings. An index has up to four
@@ -83,11 +77,17 @@ func (c *Client) SetIndexes(ctx context.Context, collection string, indexes ...[
 	if slices.EqualFunc(present, config.Indexes, func(a, b *sidecarv1.Index) bool { return slices.Equal(a.Paths, b.Paths) }) {
 		return nil
 	}
+	return c.setPolicy(ctx, config, "indexes", func(of *sidecarv1.CollectionConfig) int { return len(of.Indexes) })
+}
+
+// setPolicy fails if the node drops the settings that count counts, as an earlier release does without an error.
+func (c *Client) setPolicy(ctx context.Context, config *sidecarv1.CollectionConfig, settings string, count func(*sidecarv1.CollectionConfig) int) error {
 	if _, err := c.Sidecar.SetCollectionConfig(ctx, &sidecarv1.SetCollectionConfigRequest{Config: config}); err != nil {
 		return err
 	}
-	if config, err = c.policy(ctx, collection); err == nil && len(indexes) > 0 && len(config.Indexes) == 0 {
-		return &Error{Code: connect.CodeUnimplemented, Message: "the node runs an earlier release, which has no indexes"}
+	stored, err := c.policy(ctx, config.Collection)
+	if err == nil && count(config) > 0 && count(stored) == 0 {
+		return &Error{Code: connect.CodeUnimplemented, Message: "the node runs an earlier release, which has no " + settings}
 	}
 	return err
 }

@@ -1,7 +1,7 @@
 //! How far a node is with making contents of their bases, and what it therefore asks for.
 
 use super::{Exchange, Neighbour};
-use crate::catalog::Held;
+use crate::catalog::{Content, Held};
 use crate::delta::{self, Base, Known, Patch};
 use crate::spec::{Id, Spec};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,8 +40,8 @@ pub(super) enum Delta {
 
 impl Exchange {
     /// None if the base has to be read first.
-    pub(super) fn request(&mut self, spec: Spec, piece: u32, neighbour: &Neighbour) -> Option<Request> {
-        let (id, content) = (spec.id(), self.catalog.get(spec.id())?);
+    pub(super) fn request(&mut self, id: Id, piece: u32, neighbour: &Neighbour) -> Option<Request> {
+        let content @ &Content { spec, .. } = self.catalog.get(id)?;
         let base = content.base.filter(|base| self.catalog.get(*base).is_some_and(|base| base.is_whole()));
         let base = base.filter(|_| spec.size >= delta::MIN_BYTES && spec.chunk_of(piece).is_some());
         // A get shows which blocks of an outline the base has, so a neighbour could spell out a base that it may not read.

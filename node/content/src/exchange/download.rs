@@ -147,7 +147,7 @@ impl Exchange {
             while neighbour.requests.has_room()
                 && let Some((spec, piece)) = self.next_piece(id, neighbour, now)
                 && self.catalog.admit(id)
-                && let Some(request) = self.request(spec, piece, neighbour)
+                && let Some(request) = self.request(id, piece, neighbour)
             {
                 let (known, is_outline) = (request.known(), matches!(request, Request::Outline(_)));
                 let bytes = if is_outline { Vec::new() } else { self.downloads.take_begun(id, piece, known) };
