@@ -34,7 +34,7 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	$(MAKE) lint
 	PEAT_KILLS=$(KILLS) cargo xtask test --only nodes --filter killed::
 	$(MAKE) test-disks
-	PEAT_EARLIER_NODE=$(CURDIR)/target/f2beaf90/target/debug/peat-node cargo xtask test --only control-plane --filter last_release
+	PEAT_EARLIER_NODE=$(CURDIR)/target/f2beaf90/target/debug/peat-node cargo xtask test --only nodes --only control-plane --filter last_release
 	PEAT_FAULT_RUNS=$(KILLS) cargo xtask test --only nodes --filter go_client
 	PEAT_CHAOS_SECS=$(CHAOS_SECONDS) cargo xtask test --only pods --filter chaos::
 	PEAT_STORE_STEPS=$(STORE_STEPS) cargo xtask test --only pods --filter store_faults::

@@ -93,6 +93,10 @@ def _with_setup(name: str, setup: str, seconds: int) -> Run:
     return replace(run, setup=setup, seconds=seconds, goals=goals | {"diverged": 0}, is_quick=False)
 
 
+def _relayed(case: Callable[[System, int], Figures], link: str, seconds: int, goals: Figures) -> Run:
+    return Run(case, LINKS[link], seconds, goals | {"diverged": 0}, setup="relay")
+
+
 RUNS = (
     *_BASIC,
     Run(files.file, LINKS["loopback"], 120, {"s": 120, "MiB": 100}),
@@ -116,9 +120,20 @@ RUNS = (
     _converging(cases.interrupted_large, "iridium", 900, {"kB": 1200}),
     *(
         _with_setup(name, setup, seconds)
-        for setup in ("certificates", "relay", "both", "five", "meshed")
+        for setup in ("certificates", "both", "five", "meshed")
         for name, seconds in (("idle@geo", 120), ("field@geo", 60), ("bulk@geo", 300), ("bulk@iridium", 1200))
     ),
+    _relayed(cases.idle, "geo", 120, {"kB/h": 75, "disconnects": 0, "connect kB": 22}),
+    _relayed(cases.idle, "iridium", 240, {"kB/h": 75, "disconnects": 0}),
+    _relayed(cases.idle, "radio", 240, {"kB/h": 75, "disconnects": 0}),
+    _relayed(cases.field, "geo", 60, {"B/update": 400, "last one s": 3}),
+    # 1.3 times the bytes of a direct connection.
+    _relayed(cases.bulk, "geo", 300, {"kB": 218, "s": 300}),
+    _relayed(cases.bulk, "iridium", 1200, {"kB": 238, "s": 1200}),
+    _relayed(cases.bulk, "radio", 1200, {"kB": 260, "s": 1200}),
+    _relayed(cases.bulk, "iridium-outages", 1200, {"s": 1200}),
+    _relayed(cases.reconnect, "geo", 60, {"s": 60}),
+    _relayed(files.file, "geo", 400, {"s": 400}),
     _with_setup("catch_up@geo", "same", 300),
     _with_setup("catch_up@iridium", "same", 900),
 )

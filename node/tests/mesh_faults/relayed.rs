@@ -2,18 +2,19 @@
 
 use super::packet_filter::{A, B, drop_packets, install_nft, wait_until_disconnected};
 use super::pair::{node, put_each, report, wait_until_equal};
-use peat_cluster::{or_skip, packages::RELAY};
+use peat_cluster::{Unsupported, or_skip, packages::RELAY};
 use peat_proto::sidecar::peat::node::v1::PeersRequest;
 use peat_test_kit::node::network::Network;
-use peat_test_kit::node::{Node, wait_until, within};
+use peat_test_kit::node::{KEY, Node, never_for, wait_until, within};
 use peat_test_kit::pki::{Authority, Pair};
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Stdio};
+use std::time::Duration;
 use tempfile::TempDir;
 
-const HOST: &str = "127.0.0.3";
-const URL: &str = "https://127.0.0.3:3343";
+const HOST: &str = "192.0.2.3";
+const URL: &str = "https://192.0.2.3:3343";
 
 /// A relay with a certificate of its own authority. It is killed when this is dropped.
 struct Relay {
@@ -22,7 +23,9 @@ struct Relay {
 }
 
 impl Relay {
-    fn prepare() -> Self {
+    /// Gives `network` the address of the relay.
+    fn prepare(network: &Network) -> Self {
+        network.run(&format!("ip address add {HOST}/32 dev lo"));
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::new("relay");
         let Pair { chain, key } = authority.pair(rcgen::CertificateParams::new([HOST.to_owned()]).unwrap());
@@ -87,7 +90,7 @@ async fn nodes_connect_through_a_relay_and_switch_to_a_direct_path() {
     let Some(program) = or_skip(RELAY.ensure().await) else { return };
     install_nft().await;
     let network = Network::new();
-    let mut relay = Relay::prepare();
+    let mut relay = Relay::prepare(&network);
     let (mut a, mut b) = (node(A), node(B));
     for node in [&mut a, &mut b] {
         node.in_network_of(network.pid());
@@ -124,4 +127,114 @@ async fn nodes_connect_through_a_relay_and_switch_to_a_direct_path() {
     relay.start(&program, &network);
     assert_eq!(wait_until_equal(&a, &b, "notes").await.len(), 103);
     wait_for_route(&a, URL).await;
+}
+
+/// How a router translates the ports of its network.
+#[derive(Debug, Clone, Copy)]
+enum Router {
+    /// One port for all destinations, of which only those may answer that were sent to.
+    Usual,
+    /// Another port for each destination.
+    Symmetric,
+    /// Anybody may send to the node, but only the relay knows its public address.
+    Forwarding,
+}
+
+/// A router with the public address `198.51.number.2`, and the private network behind it.
+fn private_network(internet: &Network, number: u8, kind: Router) -> [Network; 2] {
+    let (router, inside) = (internet.sibling(), internet.sibling());
+    internet.run(&format!(
+        "ip link add r{number} type veth peer name wan netns {}
+         ip address add 198.51.{number}.1/24 dev r{number} && ip link set r{number} up
+         echo 1 > /proc/sys/net/ipv4/ip_forward",
+        router.pid()
+    ));
+    router.run(&format!(
+        "ip address add 198.51.{number}.2/24 dev wan && ip link set wan up && ip route add default via 198.51.{number}.1
+         ip link add lan type veth peer name lan netns {}
+         ip address add 10.0.{number}.1/24 dev lan && ip link set lan up
+         echo 1 > /proc/sys/net/ipv4/ip_forward",
+        inside.pid()
+    ));
+    inside.run(&format!(
+        "ip address add 10.0.{number}.2/24 dev lan && ip link set lan up && ip route add default via 10.0.{number}.1"
+    ));
+    let (ports, inbound) = match kind {
+        Router::Usual => ("", String::new()),
+        Router::Symmetric => ("fully-random", String::new()),
+        Router::Forwarding => ("", format!("iifname wan dnat to 10.0.{number}.2")),
+    };
+    router.rules(&format!(
+        "table ip router {{
+           chain out {{ type nat hook postrouting priority 100; oifname wan masquerade {ports}; }}
+           chain to {{ type nat hook prerouting priority -100; {inbound}\n }}
+           chain own {{ type filter hook input priority 0; iifname wan drop; }}
+         }}\n"
+    ));
+    [router, inside]
+}
+
+/// Node `a` dials `b` through the relay. Each is behind a router of its own. `route`: where `a` then finds `b`.
+async fn behind_routers(program: &Path, [first, second]: [Router; 2], route: &str) {
+    let internet = Network::new();
+    let mut relay = Relay::prepare(&internet);
+    relay.start(program, &internet);
+    let networks = [private_network(&internet, 1, first), private_network(&internet, 2, second)];
+    let [mut a, mut b] = networks.each_ref().map(|[_, inside]| {
+        let mut node = Node::prepare(&["--shared-key", KEY]);
+        node.in_network_of(inside.pid());
+        node.add_flags(&relay.flags().each_ref().map(String::as_str));
+        node
+    });
+    a.add_flags(&["--peer", &format!("{}@{URL}", b.id)]);
+    tokio::join!(a.start(&[]), b.start(&[]));
+    wait_for_route(&a, route).await;
+    if route != URL {
+        relay.kill();
+    }
+    put_each(&b, "notes", (0..50).map(|n| (n.to_string(), report(n)))).await;
+    assert_eq!(wait_until_equal(&a, &b, "notes").await.len(), 50, "{first:?}, {second:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_behind_address_translation_punch_a_direct_path_where_there_can_be_one() {
+    use Router::{Forwarding, Symmetric, Usual};
+    let Some(program) = or_skip(RELAY.ensure().await) else { return };
+    install_nft().await;
+    tokio::join!(
+        behind_routers(&program, [Usual, Usual], "198.51.2.2:"),
+        behind_routers(&program, [Symmetric, Forwarding], "198.51.2.2:"),
+        behind_routers(&program, [Forwarding, Symmetric], "198.51.2.2:"),
+        behind_routers(&program, [Symmetric, Symmetric], URL),
+    );
+}
+
+/// `make test-long` builds the node of `f2beaf90`, and names it in `PEAT_EARLIER_NODE`.
+#[tokio::test(flavor = "multi_thread")]
+async fn last_release_exchanges_documents_through_the_relay_whichever_side_dials() {
+    let earlier = std::env::var_os("PEAT_EARLIER_NODE").ok_or(Unsupported("in make test-long".to_owned()).into());
+    let (Some(earlier), Some(program)) = (or_skip(earlier), or_skip(RELAY.ensure().await)) else { return };
+    install_nft().await;
+    for earlier_dials in [false, true] {
+        let network = Network::new();
+        let mut relay = Relay::prepare(&network);
+        relay.start(&program, &network);
+        network.rules(&drop_packets(&[(A, B), (B, A)]));
+        let (mut a, mut b) = (node(A), node(B));
+        for node in [&mut a, &mut b] {
+            node.in_network_of(network.pid());
+            node.add_flags(&relay.flags().each_ref().map(String::as_str));
+        }
+        if earlier_dials { &mut a } else { &mut b }.with_program(earlier.as_ref());
+        a.add_flags(&["--peer", &format!("{}@{URL}", b.id)]);
+        tokio::join!(a.start(&[]), b.start(&[]));
+        put_each(&a, "notes", (0..50).map(|n| (format!("a-{n}"), report(n)))).await;
+        put_each(&b, "notes", (0..50).map(|n| (format!("b-{n}"), report(n)))).await;
+        assert_eq!(wait_until_equal(&a, &b, "notes").await.len(), 100);
+        wait_for_route(&a, URL).await;
+        never_for(Duration::from_secs(20), "the end of an idle connection", async || a.log().contains("disconnected"))
+            .await;
+        network.rules("delete table ip partition");
+        wait_for_route(&a, &format!("{B}:{}", b.port)).await;
+    }
 }

@@ -6,7 +6,6 @@ use super::endpoint::Endpoint;
 use super::handshake::HandshakeError;
 use super::keyring::Role;
 use super::metrics::HandshakeOutcome;
-use super::relay::{self, RelayEndpoint};
 use super::session::AuthenticatedConnection;
 use super::{Shared, handshake_timeout};
 use futures::FutureExt as _;
@@ -29,8 +28,7 @@ const MAX_INBOUND: usize = 1024;
 pub(super) async fn run(shared: Arc<Shared>) {
     let (handshakes, inbound) = (Arc::new(Semaphore::new(MAX_HANDSHAKES)), Arc::new(Semaphore::new(MAX_INBOUND)));
     let acceptor = Acceptor { shared: &shared, handshakes, inbound };
-    let direct = shared.endpoints.all.iter().map(|endpoint| acceptor.direct(endpoint).boxed());
-    let all = select_all(direct.chain(shared.relay.iter().map(|relay| acceptor.relayed(relay).boxed())));
+    let all = select_all(shared.endpoints.all.iter().map(|endpoint| acceptor.accept(endpoint).boxed()));
     // An endpoint that has closed does not recover by itself.
     if shared.stop.run_until_cancelled(all).await.is_some() {
         shared.lost.cancel();
@@ -44,25 +42,13 @@ struct Acceptor<'a> {
 }
 
 impl Acceptor<'_> {
-    async fn direct(&self, endpoint: &Endpoint) {
+    async fn accept(&self, endpoint: &Endpoint) {
         while let Some(incoming) = endpoint.quic.accept().await {
             if self.is_under_load() && !incoming.remote_address_validated() {
                 let _ = incoming.retry();
             } else if let Some(permits) = self.permits() {
                 let (first_answer, connection) = endpoint.accept(incoming);
                 self.spawn(permits, first_answer, connection);
-            } else {
-                incoming.refuse();
-            }
-        }
-    }
-
-    async fn relayed(&self, relay: &RelayEndpoint) {
-        while let Some(incoming) = relay.endpoint.accept().await {
-            if self.is_under_load() && !incoming.remote_addr_validated() {
-                let _ = incoming.retry();
-            } else if let Some(permits) = self.permits() {
-                self.spawn(permits, relay::FIRST_ANSWER, relay.accept(incoming));
             } else {
                 incoming.refuse();
             }

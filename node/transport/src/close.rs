@@ -93,7 +93,7 @@ impl Refusal {
         }
     }
 
-    fn code(&self) -> u32 {
+    pub(super) fn code(&self) -> u32 {
         match self {
             Self::Version { .. } => 16,
             Self::Mode => 17,

@@ -15,8 +15,9 @@ use super::echo::{Echo, MAX_FIRST_ANSWER};
 use super::handshake::HandshakeError;
 use super::keyring::Role;
 use super::metrics::HandshakeOutcome;
+use super::relay::is_relayed;
 use super::session::AuthenticatedConnection;
-use super::{Shared, handshake_timeout, relay};
+use super::{Shared, handshake_timeout, punch};
 use error::DialError;
 use futures::future::join_all;
 use iroh::EndpointId;
@@ -26,10 +27,10 @@ use peat_node_core::peers::backoff::TIMEOUT as USUAL_TIMEOUT;
 use peat_node_messages::Message;
 use peat_node_messages::address::{is_dialable, is_relay_url};
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::lookup_host;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
@@ -47,6 +48,9 @@ const SLOW_ANSWER: Duration = Duration::from_millis(300);
 
 /// Direct addresses have this long to answer before the relay is tried too.
 const RELAY_DELAY: Duration = Duration::from_millis(300);
+
+/// The first interval between two echo requests through the relay, which loses none while the peer is there.
+const RELAYED_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Longest interval between echo requests while the relay carries a connection.
 const DIRECT_RETRY: Duration = Duration::from_secs(60);
@@ -101,30 +105,46 @@ async fn serve(shared: &Arc<Shared>, authenticated: AuthenticatedConnection, mut
     if !connection.is_relayed() {
         return shared.serve(authenticated, Direction::Out, &sockets).await;
     }
-    sockets.extend(
-        authenticated.handshake.offer.addresses.iter().filter(|address| shared.endpoints.towards(**address).is_some()),
-    );
-    sockets.sort_unstable();
-    sockets.dedup();
+    sockets
+        .extend(authenticated.handshake.offer.addresses.iter().filter(|address| shared.endpoints.is_direct(**address)));
     let relayed = Arc::clone(shared);
     shared.tasks.spawn(async move { relayed.serve(authenticated, Direction::Out, &[]).await });
-    let direct = async {
-        loop {
-            let echo = shared.echo(connection.peer, &sockets, (ECHO_INTERVAL, DIRECT_RETRY)).await;
-            match dial_at(shared, connection.peer, echo).await {
-                Ok(direct) => return direct,
-                Err(DialError::Connect(_)) => sleep(DIRECT_RETRY).await,
-                // Another node has that address in this network, or only small datagrams pass.
-                Err(_) => sockets.retain(|socket| *socket != echo.address),
-            }
-        }
-    };
+    let (found, punched) = watch::channel(Vec::new());
     let direct = tokio::select! {
         () = connection.closed() => return,
         () = shared.stop.cancelled() => return,
-        direct = direct => direct,
+        () = punch::call(shared, &connection, &found) => return,
+        direct = find_direct(shared, connection.peer, &sockets, punched) => direct,
     };
-    shared.serve(direct, Direction::Out, &sockets).await;
+    let address = [direct.connection.address];
+    shared.serve(direct, Direction::Out, &address).await;
+}
+
+/// Asks at the `known` addresses and at those of hole punching, until a connection is made.
+async fn find_direct(
+    shared: &Shared,
+    peer: PeerId,
+    known: &[SocketAddr],
+    mut punched: watch::Receiver<Vec<SocketAddr>>,
+) -> AuthenticatedConnection {
+    let mut useless = Vec::new();
+    loop {
+        let mut sockets = [known, &punched.borrow_and_update()].concat();
+        sockets.sort_unstable();
+        sockets.dedup();
+        useless.retain(|socket| sockets.contains(socket));
+        sockets.retain(|socket| !useless.contains(socket));
+        let echo = tokio::select! {
+            echo = shared.echo(peer, &sockets, (ECHO_INTERVAL, DIRECT_RETRY)) => echo,
+            Ok(()) = punched.changed() => continue,
+        };
+        match dial_at(shared, peer, echo).await {
+            Ok(direct) => return direct,
+            Err(DialError::Connect(_)) => sleep(DIRECT_RETRY).await,
+            // Another node has that address in this network, or only small datagrams pass.
+            Err(_) => useless.push(echo.address),
+        }
+    }
 }
 
 /// Returns the connection, and the direct addresses of the peer.
@@ -132,62 +152,56 @@ async fn dial(shared: &Shared, request: &DialRequest) -> Result<(AuthenticatedCo
     let DialRequest { peer, addresses, .. } = request;
     // Fails without credentials, because this node could not authenticate.
     shared.credentials.mode().map_err(DialError::Refused)?;
-    let id = EndpointId::from_bytes(&peer.0).map_err(|_| DialError::InvalidKey)?;
+    EndpointId::from_bytes(&peer.0).map_err(|_| DialError::InvalidKey)?;
     let usable: Vec<_> = addresses.iter().filter(|address| is_dialable(address, shared.relay_url().as_ref())).collect();
     if usable.is_empty() && !addresses.is_empty() {
         return Err(DialError::OtherRelay(addresses.join(", ")));
     }
-    let Resolved { sockets, tried, unusable } = resolve(shared, &usable).await;
+    let Resolved { sockets, tried, mut unusable } = resolve(shared, &usable).await;
     if tried.is_empty() {
         return Err(DialError::Unresolved(unusable.join("; ")));
     }
-    let mut direct = pin!(dial_directly(shared, request, sockets.clone()));
-    let mut relayed = pin!(async {
-        let relay = shared.relay.as_ref().filter(|_| usable.iter().any(|address| is_relay_url(address)))?;
-        if !sockets.is_empty() {
-            sleep(RELAY_DELAY).await;
-        }
-        let connected = timeout(request.timeout.max(relay::FIRST_ANSWER), relay.connect(id)).await.ok()?;
-        Some(connected.map_err(DialError::Connect))
-    });
-    let result = tokio::select! {
-        first = &mut direct => match first {
-            Some(Ok(_) | Err(DialError::RefusedByPeer { .. } | DialError::Refused(_))) => first,
-            Some(Err(_)) | None => over_relay(shared, relayed.await).await.or(first),
-        },
-        first = &mut relayed => match first {
-            Some(Ok(_)) => over_relay(shared, first).await,
-            Some(Err(error)) => direct.await.or(Some(Err(error))),
-            None => direct.await,
-        },
-    };
-    let silent = || DialError::Timeout([&[tried.join(", ")][..], &unusable].concat().join("; "));
-    Ok((result.ok_or_else(silent)??, sockets.clone()))
+    let relay = shared.endpoints.relay().filter(|_| usable.iter().any(|address| is_relay_url(address)));
+    let all = sockets.iter().copied().chain(relay.and_then(|relay| relay.address_of(*peer))).collect();
+    if let Some(result) = try_each(shared, request, all).await {
+        return Ok((result?, sockets));
+    }
+    if relay.is_some_and(|relay| !relay.is_connected()) {
+        unusable.push("this node is not connected to the relay".to_owned());
+    }
+    Err(DialError::Timeout([&[tried.join(", ")][..], &unusable].concat().join("; ")))
 }
 
-/// Authenticates the peer, if the relay has brought an answer.
-async fn over_relay(
-    shared: &Shared,
-    connected: Option<Result<Connection, DialError>>,
-) -> Option<Result<AuthenticatedConnection, DialError>> {
-    match connected? {
-        Ok(connection) => Some(authenticate(shared, &connection, relay::FIRST_ANSWER).await),
-        Err(error) => Some(Err(error)),
+/// Resolves when one of the addresses answers. The direct ones are asked first.
+pub(super) async fn first_echo(shared: &Shared, peer: PeerId, addresses: &[SocketAddr], interval: Duration) -> Echo {
+    let (relayed, direct): (Vec<_>, Vec<_>) = addresses.iter().partition(|address| is_relayed(**address));
+    let through_relay = async {
+        let relay = shared.endpoints.relay().filter(|_| !relayed.is_empty())?;
+        if !direct.is_empty() {
+            sleep(RELAY_DELAY).await;
+        }
+        relay.connected().await;
+        let echo = shared.echo(peer, &relayed, (interval.max(RELAYED_INTERVAL), Duration::MAX)).await;
+        Some(echo)
+    };
+    tokio::select! {
+        echo = shared.echo(peer, &direct, (interval, Duration::MAX)) => echo,
+        Some(echo) = through_relay => echo,
     }
 }
 
 /// Tries each address that answers, until the peer is found. None if none answers.
-async fn dial_directly(
+async fn try_each(
     shared: &Shared,
     request: &DialRequest,
     mut sockets: Vec<SocketAddr>,
 ) -> Option<Result<AuthenticatedConnection, DialError>> {
     let interval = if request.repeats { ECHO_INTERVAL } else { request.timeout * 2 };
-    let (mut end, mut failure) = (Instant::now() + request.timeout, None);
+    // The way through the relay may be longer than the last one was.
+    let least = if sockets.iter().any(|socket| is_relayed(*socket)) { RELAYED_INTERVAL } else { Duration::ZERO };
+    let (mut end, mut failure) = (Instant::now() + request.timeout.max(least), None);
     while !sockets.is_empty() {
-        let Ok(echo) = timeout_at(end, shared.echo(request.peer, &sockets, (interval, Duration::MAX))).await else {
-            break;
-        };
+        let Ok(echo) = timeout_at(end, first_echo(shared, request.peer, &sockets, interval)).await else { break };
         // After failures the engine allows more time, and so does the handshake: echoes may have flattered the link.
         let first_answer =
             echo.first_answer.max(request.timeout.saturating_sub(USUAL_TIMEOUT) / 3).min(MAX_FIRST_ANSWER);
@@ -232,9 +246,13 @@ async fn shake_hands(shared: &Shared, peer: PeerId, echo: Echo) -> Result<Authen
         Ok(Ok(connection)) => {
             CloseCode::OTHER_NODE.close(&connection);
             shared.traffic.count_failed(peer, &connection);
+            if connection.is_relayed() {
+                return Err(DialError::Connect("the relay has connected this node with another one".to_owned()));
+            }
             return Err(DialError::OtherNode { found: connection.peer, address });
         }
         Ok(Err(reason)) => DialError::Connect(reason),
+        Err(_) if is_relayed(address) => DialError::Connect("the handshake through the relay timed out".to_owned()),
         Err(_) => {
             let (addresses, limit) = ([address], echo.first_answer + ECHO_INTERVAL * 4);
             match timeout(limit, shared.echo(peer, &addresses, (ECHO_INTERVAL, limit))).await {
@@ -244,7 +262,7 @@ async fn shake_hands(shared: &Shared, peer: PeerId, echo: Echo) -> Result<Authen
         }
     };
     let (packets, bytes) = meter.estimate().sent();
-    shared.traffic.count_sent(peer, packets, bytes, address.is_ipv6());
+    shared.traffic.count_sent(peer, packets, bytes, address);
     Err(error)
 }
 
@@ -289,7 +307,7 @@ pub(super) struct Resolved<'a> {
     pub(super) unusable: Vec<String>,
 }
 
-/// Resolves host names. Iroh resolves the name of the relay when it connects to it.
+/// Resolves host names. The relay gives no socket.
 pub(super) async fn resolve<'a>(shared: &Shared, addresses: &[&'a Address]) -> Resolved<'a> {
     let lookups = addresses.iter().map(|address| async move {
         if is_relay_url(address) {
@@ -299,8 +317,7 @@ pub(super) async fn resolve<'a>(shared: &Shared, addresses: &[&'a Address]) -> R
             Ok(Ok(found)) => found.collect(),
             Ok(Err(_)) | Err(_) => return Err(format!("no address of {address} could be resolved")),
         };
-        let usable: Vec<_> =
-            found.iter().copied().filter(|target| shared.endpoints.towards(*target).is_some()).collect();
+        let usable: Vec<_> = found.iter().copied().filter(|target| shared.endpoints.is_direct(*target)).collect();
         let family = if found.iter().any(SocketAddr::is_ipv4) { "IPv4" } else { "IPv6" };
         if usable.is_empty() {
             Err(format!("{address} needs {family}, which this node does not use"))

@@ -5,7 +5,10 @@
 //!
 //! The request is a QUIC packet of a reserved version, and the reply a Version Negotiation packet (RFC 9000, sections
 //! 15 and 17.2.1). Earlier releases therefore answer too. The reply of this one is no longer than the request.
+//!
+//! A *knock* is a reply without a request. It [opens address translation](super::punch), and shows where it comes from.
 
+use super::relay::is_relayed;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -30,19 +33,26 @@ const MAX_TWIN_WAIT: Duration = Duration::from_millis(700);
 /// Longest time that a handshake is expected to need for its first answer.
 pub(super) const MAX_FIRST_ANSWER: Duration = Duration::from_secs(24);
 
+/// Least time that a handshake through the relay is expected to need for its first answer.
+const RELAYED_ANSWER: Duration = Duration::from_secs(1);
+
 /// Replies that may wait to be read. Further ones count as lost.
 const QUEUED_REPLIES: usize = 64;
 
-type Nonce = [u8; 4];
+pub(super) type Nonce = [u8; 4];
 
 fn request(nonce: Nonce) -> Vec<u8> {
     [&REQUEST[..], &nonce, &[0; 5]].concat()
 }
 
-/// The reply, if `datagram` is a request. It names version 1.
+/// It names version 1.
+pub(super) fn reply(nonce: &Nonce) -> Vec<u8> {
+    [&[0xc0][..], &REPLY, nonce, &[0, 0, 0, 1]].concat()
+}
+
+/// The reply, if `datagram` is a request.
 pub(super) fn reply_to(datagram: &[u8]) -> Option<Vec<u8>> {
-    let nonce = datagram.strip_prefix(&REQUEST)?.strip_suffix(&[0; 5]).filter(|nonce| nonce.len() == 4)?;
-    Some([&[0xc0][..], &REPLY, nonce, &[0, 0, 0, 1]].concat())
+    Some(reply(datagram.strip_prefix(&REQUEST)?.strip_suffix(&[0; 5])?.try_into().ok()?))
 }
 
 /// The nonce, if `datagram` is a reply.
@@ -75,18 +85,29 @@ struct Reply {
 /// Where and when each request was sent, and the dial that waits for it.
 type Requests = HashMap<Nonce, (SocketAddr, Instant, mpsc::Sender<Reply>)>;
 
-/// The unanswered requests of a node.
+/// The unanswered requests of a node, and who waits for the knocks with each nonce.
 #[derive(Debug, Default)]
-pub(super) struct Echoes(Mutex<Requests>);
+pub(super) struct Echoes(Mutex<Requests>, Mutex<HashMap<Nonce, mpsc::Sender<SocketAddr>>>);
 
 impl Echoes {
     /// Passes a reply to its dial. Returns whether `datagram` is a reply.
-    pub(super) fn receive(&self, datagram: &[u8]) -> bool {
+    pub(super) fn receive(&self, from: SocketAddr, datagram: &[u8]) -> bool {
         let Some(nonce) = nonce_of_reply(datagram) else { return false };
         if let Some((address, sent, replies)) = self.requests().get(nonce) {
             let _ = replies.try_send(Reply { address: *address, sent: *sent, received: Instant::now() });
         }
+        if let Some(knocks) = self.knocks().get(nonce).filter(|_| !is_relayed(from)) {
+            let _ = knocks.try_send(from);
+        }
         true
+    }
+
+    /// A new nonce, and the addresses from which knocks with it come.
+    pub(super) fn expect_knocks(&self) -> (Nonce, mpsc::Receiver<SocketAddr>) {
+        let (nonce, (sender, receiver), mut knocks) = (rand::random(), mpsc::channel(QUEUED_REPLIES), self.knocks());
+        knocks.retain(|_, sender| !sender.is_closed());
+        knocks.insert(nonce, sender);
+        (nonce, receiver)
     }
 
     /// Asks at all `addresses` until one answers: now, after `interval`, and then after twice as long each time, up to
@@ -106,7 +127,7 @@ impl Echoes {
                 let nonce = rand::random();
                 self.requests().insert(nonce, (*address, now, sender.clone()));
                 // Twice: the replies arrive as far apart as the link needs to send one.
-                (0..2).for_each(|_| send(*address, &request(nonce)));
+                (0..if is_relayed(*address) { 1 } else { 2 }).for_each(|_| send(*address, &request(nonce)));
             }
             if let Ok(Some(reply)) = timeout_at(now + interval, replies.recv()).await {
                 break reply;
@@ -114,6 +135,13 @@ impl Echoes {
             interval = longest.min(interval * 2);
         };
         let round_trip = first.received - first.sent;
+        if is_relayed(first.address) {
+            // TCP hides the rate. It also repeats what is lost, so it costs nothing to expect a late answer.
+            return Echo {
+                address: first.address,
+                first_answer: MAX_FIRST_ANSWER.min(round_trip * 4 + RELAYED_ANSWER),
+            };
+        }
         let most = MAX_SPACING.min(round_trip / 2);
         // If the twin of this reply is lost, the replies to the next request may be on their way.
         let twins = async {
@@ -131,6 +159,10 @@ impl Echoes {
         Echo { address: first.address, first_answer: MAX_FIRST_ANSWER.min(round_trip + spacing * ECHOES_PER_HANDSHAKE) }
     }
 
+    fn knocks(&self) -> MutexGuard<'_, HashMap<Nonce, mpsc::Sender<SocketAddr>>> {
+        self.1.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn requests(&self) -> MutexGuard<'_, Requests> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -144,6 +176,7 @@ mod tests {
     fn reply_is_no_longer_than_the_request_and_gets_no_reply() {
         let reply = reply_to(&request([7; 4])).unwrap();
         assert!(reply.len() <= request([7; 4]).len() && reply_to(&reply).is_none());
-        assert!(Echoes::default().receive(&reply) && !Echoes::default().receive(&request([7; 4])));
+        let (echoes, from) = (Echoes::default(), SocketAddr::from(([192, 0, 2, 1], 7)));
+        assert!(echoes.receive(from, &reply) && !echoes.receive(from, &request([7; 4])));
     }
 }

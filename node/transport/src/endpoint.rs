@@ -1,11 +1,13 @@
-//! The endpoints of direct connections: one UDP socket for each address family, with Iroh's QUIC library.
+//! The endpoints of Iroh's QUIC library: one with a UDP socket for each address family, and one at the relay.
 //!
 //! On the wire they are endpoints of Iroh without multipath and hole punching, whose timers do not fit slow links. See
 //! `docs/adr/0021-thin-links.md`.
 
 use super::congestion::Meter;
-use super::connection::{Connection, configure};
+use super::connection::{Connection, settings};
 use super::echo::{Echo, Echoes, MAX_FIRST_ANSWER};
+use super::punch;
+use super::relay::{self, Relay, is_relayed};
 use super::socket::{Sender, Socket};
 use super::split::Splitting;
 use super::tls::Tls;
@@ -20,9 +22,6 @@ use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Least time that a handshake is expected to need for its first answer: a busy machine takes that long.
-const MIN_FIRST_ANSWER: Duration = Duration::from_millis(200);
 
 /// The first connection id of a dial begins with this, and then has [`Echo::first_answer`] in milliseconds. Without
 /// that, the acceptor would repeat its answer before it can have arrived.
@@ -39,6 +38,9 @@ pub enum TransportError {
         /// The cause.
         source: Box<dyn Error + Send + Sync>,
     },
+    /// TLS for the relay could not be set up.
+    #[error("prepare the connection to the relay (--relay, --relay-ca)")]
+    Relay(#[source] Box<dyn Error + Send + Sync>),
 }
 
 /// One socket with its endpoint.
@@ -47,7 +49,11 @@ pub(super) struct Endpoint {
     pub(super) quic: noq::Endpoint,
     pub(super) address: SocketAddr,
     server: ServerConfig,
-    sender: Arc<Sender>,
+    sender: Arc<dyn Sender>,
+    /// None: the socket is UDP.
+    relay: Option<Arc<Relay>>,
+    /// Whether its connections take part in hole punching.
+    accepts_calls: bool,
 }
 
 /// All sockets.
@@ -60,8 +66,8 @@ pub(super) struct Endpoints {
 }
 
 impl Endpoints {
-    /// Binds the UDP sockets. Nothing is sent before the first dial.
-    pub(super) fn bind(identity: &Identity, config: &Config) -> Result<Self, TransportError> {
+    /// Binds the UDP sockets. Nothing is sent before the first dial. With a relay, also returns its client.
+    pub(super) fn bind(identity: &Identity, config: &Config) -> Result<(Self, Option<relay::Client>), TransportError> {
         let (echoes, splitting, tls) = (Arc::default(), Arc::default(), Tls::new(identity));
         let bind = |ip| {
             let address = SocketAddr::new(ip, config.udp_port);
@@ -75,12 +81,36 @@ impl Endpoints {
             // Optional, because some hosts have no IPv6.
             all.extend(bind(Ipv6Addr::UNSPECIFIED.into()));
         }
-        Ok(Self { all, echoes, splitting, tls })
+        let mut client = None;
+        if let Some(relay) = &config.relay {
+            let (relay, socket, to_run) =
+                Relay::new(identity, relay).map_err(|error| TransportError::Relay(error.into()))?;
+            let socket = Socket::new(Box::new(socket), Arc::clone(&relay) as _, Arc::clone(&echoes), Arc::default());
+            let endpoint = Endpoint::new(socket, identity, &tls).map_err(TransportError::Relay)?;
+            all.push(Endpoint { relay: Some(relay), accepts_calls: !config.is_metered, ..endpoint });
+            client = Some(to_run);
+        }
+        Ok((Self { all, echoes, splitting, tls }, client))
+    }
+
+    /// The endpoints with UDP sockets.
+    pub(super) fn direct(&self) -> impl Iterator<Item = &Endpoint> {
+        self.all.iter().filter(|endpoint| endpoint.relay.is_none())
+    }
+
+    pub(super) fn relay(&self) -> Option<&Relay> {
+        self.all.iter().find_map(|endpoint| endpoint.relay.as_deref())
     }
 
     /// The endpoint that can reach `address`.
     pub(super) fn towards(&self, address: SocketAddr) -> Option<&Endpoint> {
-        self.all.iter().find(|endpoint| endpoint.address.is_ipv4() == address.is_ipv4())
+        let kind = |address: SocketAddr| (address.is_ipv4(), is_relayed(address));
+        self.all.iter().find(|endpoint| kind(endpoint.address) == kind(address))
+    }
+
+    /// Whether a UDP socket can send to `address`.
+    pub(super) fn is_direct(&self, address: SocketAddr) -> bool {
+        self.towards(address).is_some_and(|endpoint| endpoint.relay.is_none())
     }
 
     pub(super) fn send(&self, address: SocketAddr, datagram: &[u8]) {
@@ -93,10 +123,13 @@ impl Endpoints {
         let mut config = ClientConfig::new(Arc::new(self.tls.client().map_err(|error| root_cause(&error))?));
         let millis = u16::try_from(echo.first_answer.as_millis()).unwrap_or(u16::MAX).to_be_bytes();
         let first_id = move || ConnectionId::new(&[&HINT[..], &millis, &rand::random::<[u8; 8]>()].concat());
-        config.transport_config(transport(&meter, echo.first_answer)).initial_dst_cid_provider(Arc::new(first_id));
+        config
+            .transport_config(endpoint.transport(&meter, echo.first_answer))
+            .initial_dst_cid_provider(Arc::new(first_id));
         let connecting = endpoint.quic.connect_with(config, echo.address, "peer.invalid");
         let connection = connecting.map_err(|error| root_cause(&error))?.await.map_err(|error| root_cause(&error))?;
-        Connection::direct(connection, meter).ok_or_else(|| "the peer has no key".to_owned())
+        Connection::new(connection, meter, endpoint.relay.clone())
+            .ok_or_else(|| "the connection ended at once".to_owned())
     }
 }
 
@@ -119,27 +152,25 @@ impl Endpoint {
             Box::new(socket),
             Arc::new(TokioRuntime),
         )?;
-        Ok(Self { quic, address, server, sender })
+        Ok(Self { quic, address, server, sender, relay: None, accepts_calls: false })
     }
 
     /// How long the dialer expects to wait for the first answer, and the connection once it is made.
     pub(super) fn accept(&self, incoming: Incoming) -> (Duration, impl Future<Output = Option<Connection>> + use<>) {
         let hint = incoming.orig_dst_cid().strip_prefix(&HINT).and_then(<[u8]>::first_chunk).copied();
         let first_answer = Duration::from_millis(hint.map_or(0, u16::from_be_bytes).into()).min(MAX_FIRST_ANSWER);
-        let (mut server, meter) = (self.server.clone(), Arc::default());
-        server.transport_config(transport(&meter, first_answer));
-        (
-            first_answer,
-            async move { Connection::direct(incoming.accept_with(Arc::new(server)).ok()?.await.ok()?, meter) },
-        )
+        let (mut server, meter, relay) = (self.server.clone(), Arc::default(), self.relay.clone());
+        server.transport_config(self.transport(&meter, first_answer));
+        let connection =
+            async move { Connection::new(incoming.accept_with(Arc::new(server)).ok()?.await.ok()?, meter, relay) };
+        (first_answer, connection)
     }
-}
 
-fn transport(meter: &Arc<Meter>, first_answer: Duration) -> Arc<TransportConfig> {
-    let mut config = TransportConfig::default();
-    // QUIC repeats its first packet after three times this value.
-    configure!(config, meter, first_answer.max(MIN_FIRST_ANSWER) / 2);
-    Arc::new(config)
+    fn transport(&self, meter: &Arc<Meter>, first_answer: Duration) -> Arc<TransportConfig> {
+        let mut config = settings(meter, first_answer);
+        config.datagram_receive_buffer_size(self.accepts_calls.then_some(punch::BUFFER_BYTES));
+        Arc::new(config)
+    }
 }
 
 /// Connection ids of four random bytes. Every packet has one.

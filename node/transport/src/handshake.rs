@@ -59,7 +59,7 @@ pub(super) enum HandshakeError {
 }
 
 /// Most addresses in an offer.
-const MAX_ADDRESSES: usize = 8;
+pub(super) const MAX_ADDRESSES: usize = 8;
 
 /// What a node says about itself: a count and that many numbers of capabilities, then a count and that many addresses,
 /// each as a length and a text; then its name in the same way, and eight bytes for its process. Counts and lengths have

@@ -25,6 +25,7 @@ mod metrics;
 mod network;
 mod notices;
 mod path;
+mod punch;
 mod relay;
 mod request;
 mod session;
@@ -55,20 +56,19 @@ use credentials::PeerProof;
 use dial::{DialFailures, DialRequest};
 use echo::Echo;
 use endpoint::Endpoints;
-use futures::future::{join, join_all};
+use futures::future::join_all;
 use network::Interfaces;
 use peat_node_core::event::{Address, Input, NetworkAction, Priority};
 use peat_node_core::ids::{ConnId, PeerId};
 use peat_node_identity::Identity;
 use peat_node_messages::{Message, Network};
-use relay::RelayEndpoint;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use streams::{FrameQueue, ReceiveBudget};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -113,7 +113,6 @@ struct LiveConnection {
     urgent_queue: Option<FrameQueue>,
     connection: Connection,
     proof: PeerProof,
-    since: Instant,
 }
 
 struct Shared {
@@ -127,20 +126,24 @@ struct Shared {
     /// Tells this process from others with the same key.
     process: u64,
     credentials: Credentials,
-    relay: Option<RelayEndpoint>,
+    /// Taken when the node starts to listen.
+    relay_client: Mutex<Option<relay::Client>>,
+    /// Counts the changes of the addresses and of the default route.
+    network_changes: watch::Sender<u64>,
+    public_address: punch::PublicAddress,
     messages: mpsc::Sender<Message>,
     traffic: Arc<ConnectionStats>,
     metrics: Arc<TransportMetrics>,
     files: Option<Files>,
     connections: Mutex<BTreeMap<ConnId, LiveConnection>>,
     dial_failures: DialFailures,
-    /// Whether the last echo came over a link that Iroh's search for the relay would fill.
-    has_slow_echo: AtomicBool,
     next_conn: AtomicU64,
     receive_budget: ReceiveBudget,
     runtime: tokio::runtime::Handle,
     tasks: TaskTracker,
     stop: CancellationToken,
+    /// Cancelled when the connections are closed, after `stop`.
+    closed: CancellationToken,
     /// Cancelled when an endpoint closed although the node did not close it.
     lost: CancellationToken,
 }
@@ -162,8 +165,9 @@ impl Transport {
     /// [`TransportError::Bind`], for example if the port is in use.
     pub async fn bind(setup: Setup<'_>) -> Result<Self, TransportError> {
         let Setup { identity, name, config, credentials, messages, traffic, metrics, files, stop } = setup;
+        let (endpoints, relay_client) = Endpoints::bind(identity, config)?;
         Ok(Self(Arc::new(Shared {
-            endpoints: Endpoints::bind(identity, config)?,
+            endpoints,
             interfaces: Interfaces::watch().await,
             is_metered: config.is_metered,
             is_partial: config.is_partial,
@@ -172,19 +176,21 @@ impl Transport {
             name: name.to_owned(),
             process: rand::random(),
             credentials,
-            relay: RelayEndpoint::bind(identity, config).await?,
+            relay_client: Mutex::new(relay_client),
+            network_changes: watch::Sender::new(0),
+            public_address: punch::PublicAddress::default(),
             messages,
             traffic,
             metrics,
             files,
             connections: Mutex::default(),
             dial_failures: DialFailures::default(),
-            has_slow_echo: AtomicBool::new(false),
             next_conn: AtomicU64::new(1),
             receive_budget: ReceiveBudget::default(),
             runtime: tokio::runtime::Handle::current(),
             tasks: TaskTracker::new(),
             stop,
+            closed: CancellationToken::new(),
             lost: CancellationToken::new(),
         })))
     }
@@ -200,15 +206,17 @@ impl Transport {
         sockets.iter().map(ToString::to_string).chain(self.0.relay_url()).collect()
     }
 
-    /// Starts to accept connections, and to watch the relay and the network.
+    /// Starts to accept connections, to watch the network, and to connect to the relay.
     pub fn listen(&self) {
         let shared = Arc::clone(&self.0);
         self.0.tasks.spawn(async move {
-            let relay = join_all(shared.relay.iter().map(|relay| relay.monitor(&shared.metrics, &shared.stop)));
-            let network = shared.interfaces.on_change(|| shared.on_network_change());
-            let discovery = join_all(shared.relay.iter().map(|relay| relay.limit_discovery(|| shared.uses())));
-            tokio::join!(relay, shared.stop.run_until_cancelled(join(network, discovery)));
+            shared.stop.run_until_cancelled(shared.interfaces.on_change(|| shared.on_network_change())).await;
         });
+        if let Some(client) = self.0.relay_client.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            let shared = Arc::clone(&self.0);
+            // It outlasts the other tasks, because their connections close through it.
+            tokio::spawn(async move { shared.closed.run_until_cancelled(client.run(&shared)).await });
+        }
         self.0.tasks.spawn(accept::run(Arc::clone(&self.0)));
     }
 
@@ -232,15 +240,16 @@ impl Transport {
         self.0.tasks.close();
         let finish = async {
             self.0.tasks.wait().await;
-            let direct = join_all(self.0.endpoints.all.iter().map(|endpoint| {
+            join_all(self.0.endpoints.all.iter().map(|endpoint| {
                 endpoint.quic.close(0_u32.into(), b"");
                 endpoint.quic.wait_all_draining()
-            }));
-            tokio::join!(direct, join_all(self.0.relay.iter().map(|relay| relay.endpoint.close())));
+            }))
+            .await;
         };
         if timeout(limit, finish).await.is_err() {
             debug!(?limit, "the node stops with open connections: they did not close in time");
         }
+        self.0.closed.cancel();
     }
 }
 
@@ -279,39 +288,29 @@ impl Shared {
     }
 
     fn bound_sockets(&self) -> Vec<SocketAddr> {
-        self.endpoints.all.iter().map(|endpoint| endpoint.address).collect()
+        self.endpoints.direct().map(|endpoint| endpoint.address).collect()
     }
 
     fn relay_url(&self) -> Option<Address> {
-        self.relay.as_ref().map(|relay| relay.url.to_string())
-    }
-
-    fn uses(&self) -> Vec<relay::Use> {
-        let used = |live: &LiveConnection| relay::Use {
-            is_relayed: live.connection.is_relayed(),
-            is_thin: live.connection.meter.estimate().link(self.is_metered).is_thin(),
-            age: live.since.elapsed(),
-        };
-        let dial = relay::Use { is_relayed: false, is_thin: true, age: Duration::ZERO };
-        let dial = self.has_slow_echo.load(Ordering::Relaxed).then_some(dial);
-        self.connections().values().map(used).chain(dial).collect()
+        self.endpoints.relay().map(|relay| relay.url.to_string())
     }
 
     /// Connections continue from the new addresses, and peers without one are dialled now.
     async fn on_network_change(&self) {
-        self.endpoints.all.iter().for_each(|endpoint| endpoint.quic.handle_network_change(None));
+        self.endpoints.direct().for_each(|endpoint| endpoint.quic.handle_network_change(None));
+        self.network_changes.send_modify(|changes| *changes += 1);
         let _ = self.messages.send(Message::Event(Input::NetworkChanged)).await;
     }
 
     /// Resolves when something answers at one of the addresses of `peer`.
     async fn echo(&self, peer: PeerId, addresses: &[SocketAddr], intervals: (Duration, Duration)) -> Echo {
-        let send = |address: SocketAddr, datagram: &[u8]| {
-            self.traffic.count_sent(peer, 1, datagram.len() as u64, address.is_ipv6());
-            self.endpoints.send(address, datagram);
-        };
-        let echo = self.endpoints.echoes.ask(addresses, intervals, send).await;
-        self.has_slow_echo.store(echo.first_answer > relay::FIRST_ANSWER / 2, Ordering::Relaxed);
-        echo
+        self.endpoints.echoes.ask(addresses, intervals, |address, datagram| self.send(peer, address, datagram)).await
+    }
+
+    /// Sends a datagram beside QUIC, at the expense of `peer`.
+    fn send(&self, peer: PeerId, address: SocketAddr, datagram: &[u8]) {
+        self.traffic.count_sent(peer, 1, datagram.len() as u64, address);
+        self.endpoints.send(address, datagram);
     }
 }
 

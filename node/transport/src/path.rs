@@ -1,7 +1,8 @@
 //! Watches the network path of a connection: keeps it open, and notices when it is lost.
 //!
 //! The [`Link`](peat_node_core::link::Link) sets the times. An idle connection carries only the pings of the side that
-//! dialled, which keep its address translation alive. See `docs/adr/0017-changes-of-network.md`.
+//! dialled, which keep its address translation alive. See `docs/adr/0017-changes-of-network.md`. The relay reports
+//! when a peer has left, so its connections need few pings.
 
 use super::connection::Connection;
 use peat_node_core::event::Direction;
@@ -16,10 +17,16 @@ const DOUBT_AFTER: Duration = Duration::from_secs(2);
 /// Pings that must stay unanswered although an echo was answered.
 const PINGS_AFTER_ECHO: u32 = 4;
 
+/// Interval of pings through the relay, on any link, and the silence that ends such a connection in any case.
+const RELAYED_KEEP_ALIVE: Duration = Duration::from_secs(60);
+const RELAYED_SILENCE: Duration = Duration::from_secs(170);
+
 /// Resolves when `connection` has no path, or when nothing has arrived on it for too long. Calls `each_second` meanwhile.
 pub(super) async fn lost(connection: &Connection, direction: Direction, is_metered: bool, each_second: impl Fn()) {
-    let (mut last, mut silence, mut since_ping) = (None, Duration::ZERO, Duration::ZERO);
+    let (mut received, mut silence, mut since_ping) = (0, Duration::ZERO, Duration::ZERO);
     let mut translation = Translation::default();
+    let interruptions = || connection.relay.as_ref().map(|relay| relay.interruptions(connection.address));
+    let mut known_interruptions = interruptions();
     loop {
         // Intervals are counted, so that a process that was suspended reads what has arrived before it decides.
         sleep(CHECK_INTERVAL).await;
@@ -27,24 +34,28 @@ pub(super) async fn lost(connection: &Connection, direction: Direction, is_meter
         connection.meter.estimate().on_tick(Instant::now());
         each_second();
         let Some(path) = connection.path() else { return };
-        // Another path says nothing about this one: it may be just as silent.
-        let before = last.replace((path.id, path.datagrams_received));
-        if before.is_some_and(|(id, received)| id == path.id && received < path.datagrams_received) {
+        if std::mem::replace(&mut received, path.datagrams_received) < path.datagrams_received {
             silence = Duration::ZERO;
         }
         let link = connection.meter.estimate().link(is_metered);
-        if silence >= link.silence_limit() {
+        let (usual, suspicious_silence) = if connection.is_relayed() {
+            (RELAYED_KEEP_ALIVE, silence.min(connection.meter.estimate().unanswered_for(Instant::now())))
+        } else {
+            (link.keep_alive(), silence)
+        };
+        if suspicious_silence >= link.silence_limit() || silence >= RELAYED_SILENCE {
             return;
         }
         // The other side pings only if it must find out whether the dialer is still there.
         let keep_alive = match direction {
-            Direction::Out => translation.keep_alive(link.keep_alive(), path.challenges, Instant::now()),
-            Direction::In => link.keep_alive() * 3 / 2 + CHECK_INTERVAL,
+            Direction::Out => translation.keep_alive(usual, path.challenges, Instant::now()),
+            Direction::In => usual * 3 / 2 + CHECK_INTERVAL,
         };
         let is_idle = silence + CHECK_INTERVAL >= keep_alive && since_ping >= keep_alive;
         // QUIC repeats lost data ever more rarely, and would miss much of a short time between two outages.
         let is_overdue = connection.meter.estimate().is_data_overdue(Instant::now()) && since_ping >= link.round_trip;
-        if is_idle || is_overdue {
+        let is_interrupted = std::mem::replace(&mut known_interruptions, interruptions()) != known_interruptions;
+        if is_idle || is_overdue || is_interrupted {
             connection.ping();
             since_ping = Duration::ZERO;
         }

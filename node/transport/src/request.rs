@@ -5,20 +5,19 @@
 
 use super::close;
 use super::connection::Connection;
-use super::dial::{ECHO_INTERVAL, resolve};
+use super::dial::{ECHO_INTERVAL, first_echo, resolve};
 use super::handshake::{self, HandshakeError};
+use super::relay::is_relayed;
 use super::sites::OPERATOR_TIMEOUT;
-use super::{Shared, Transport, handshake_timeout, relay};
-use iroh::EndpointId;
+use super::{Shared, Transport, handshake_timeout};
 use peat_federation::{Answer, Gateway, Message as _, Request};
 use peat_node_core::ids::PeerId;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long a site waits for a first sign of any gateway, and how long if it can try the relay next.
+/// How long a site waits for a first sign of any gateway.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(12);
-const ECHO_TIMEOUT_WITH_RELAY: Duration = Duration::from_secs(2);
 
 impl Transport {
     /// Asks `gateways` until one has a lasting answer. Any failure is a temporary refusal.
@@ -26,25 +25,26 @@ impl Transport {
         let shared = &self.0;
         let addresses: Vec<_> = gateways.iter().flat_map(|gateway| &gateway.addresses).collect();
         let resolved = resolve(shared, &addresses).await;
-        let (mut sockets, tried) = (resolved.sockets, resolved.tried.join(", "));
-        let silent = (!sockets.is_empty()).then(|| format!("no answer from {tried} (UDP)"));
+        let (mut sockets, tried, relay) = (resolved.sockets, resolved.tried.join(", "), shared.endpoints.relay());
+        let silent = match relay {
+            Some(relay) => Some(format!("no answer from {tried} (UDP), nor through the relay {}", relay.url)),
+            None => (!sockets.is_empty()).then(|| format!("no answer from {tried} (UDP)")),
+        };
         let mut answer = Answer::later(silent.into_iter().chain(resolved.unusable).collect::<Vec<_>>().join("; "));
         let ids = gateways.iter().filter_map(|gateway| Some(PeerId(gateway.id[..].try_into().ok()?)));
         let ids: Vec<PeerId> = ids.collect();
-        let limit = if shared.relay.is_some() { ECHO_TIMEOUT_WITH_RELAY } else { ECHO_TIMEOUT };
+        sockets.extend(ids.iter().filter_map(|id| relay?.address_of(*id)));
         while let Some(first) = ids.first().filter(|_| answer.is_temporary && !sockets.is_empty()) {
-            let Ok(echo) = timeout(limit, shared.echo(*first, &sockets, (ECHO_INTERVAL, limit))).await else { break };
+            let Ok(echo) = timeout(ECHO_TIMEOUT, first_echo(shared, *first, &sockets, ECHO_INTERVAL)).await else {
+                break;
+            };
             sockets.retain(|socket| *socket != echo.address);
             let connect = || shared.endpoints.connect(echo, Arc::default());
             answer = match ask(connect(), request, echo.first_answer).await {
                 Some(answer) => answer,
+                None if is_relayed(echo.address) => Answer::later("the handshake through the relay timed out"),
                 None => ask_split(shared, echo.address, ask(connect(), request, echo.first_answer)).await,
             };
-        }
-        for id in ids.iter().filter_map(|id| EndpointId::from_bytes(&id.0).ok()) {
-            let Some(relay) = shared.relay.as_ref().filter(|_| answer.is_temporary) else { break };
-            let silent = || Answer::later(format!("no answer from {tried} (UDP), nor through the relay {}", relay.url));
-            answer = ask(relay.connect(id), request, relay::FIRST_ANSWER / 4).await.unwrap_or_else(silent);
         }
         answer
     }

@@ -8,7 +8,7 @@ use super::history::Cloned;
 use super::keyring::{ChannelBinding, Role};
 use super::metrics::HandshakeOutcome;
 use super::streams::{OutgoingStream, StreamError, Streams};
-use super::{LiveConnection, SHUTDOWN_TIMEOUT, Shared, notices, path, sites};
+use super::{LiveConnection, SHUTDOWN_TIMEOUT, Shared, notices, path, punch, sites};
 use noq::{RecvStream, SendStream};
 use peat_node_core::access::{Origin, Place};
 use peat_node_core::capability::{Capabilities, Capability};
@@ -88,13 +88,7 @@ impl Shared {
         let conn = ConnId(self.next_conn.fetch_add(1, Ordering::Relaxed));
         let (queue, main) = OutgoingStream::new(send);
         let (urgent_queue, urgent) = OutgoingStream::open_urgent(&connection).unzip();
-        let live = LiveConnection {
-            queue,
-            urgent_queue,
-            connection: connection.clone(),
-            proof: proof.clone(),
-            since: Instant::now(),
-        };
+        let live = LiveConnection { queue, urgent_queue, connection: connection.clone(), proof: proof.clone() };
         let certificate = proof.clone().into_certificate();
         let origin = certificate.as_ref().map(|certificate| certificate.origin.clone()).unwrap_or_default();
         let name = match (&origin, &certificate) {
@@ -150,6 +144,7 @@ impl Shared {
             let ended = tokio::select! {
                 () = notices => Ok(()),
                 () = files => Ok(()),
+                () = punch::answer(self, &connection), if connection.is_relayed() && direction == Direction::In => Ok(()),
                 ended = streams.write(main, urgent) => ended,
                 ended = streams.read(recv, self.receive_budget.clone()) => ended,
                 () = connection.closed() => Ok(()),
@@ -198,7 +193,7 @@ impl Shared {
         if !connection.meter.estimate().take_black_hole() || connection.is_relayed() {
             return;
         }
-        let (peer, address) = (connection.peer.short(), connection.path().and_then(|path| path.remote?.parse().ok()));
+        let (peer, address) = (connection.peer.short(), connection.path().and_then(|path| path.remote.parse().ok()));
         let Some(address) = address else { return };
         if capabilities.has(Capability::Splitting) && self.endpoints.splitting.start(address) {
             info!(%peer, %address, "full packets do not reach a peer; the node splits them");

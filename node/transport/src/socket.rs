@@ -1,12 +1,14 @@
-//! A UDP socket of the mesh. It carries QUIC, answers [echo requests](super::echo), and passes low MTUs: by IP
+//! A socket of the mesh. It carries QUIC, answers [echo requests](super::echo), and passes low MTUs: by IP
 //! fragments, or by [splitting](super::split).
 
 use super::echo::{self, Echoes};
+use super::relay::is_relayed;
 use super::split::{self, Joiner, Splitting};
 use noq::udp::{RecvMeta, Transmit, UdpSocketState};
 use noq::{AsyncUdpSocket, Runtime as _, TokioRuntime, UdpSender};
 use socket2::{Domain, Protocol, Type};
 use std::collections::VecDeque;
+use std::fmt::Debug;
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::num::NonZeroUsize;
@@ -29,15 +31,19 @@ const REPEATED_BYTES: usize = 800;
 const MAX_INITIALS: u8 = 12;
 
 /// Sends single datagrams beside QUIC.
+pub(super) trait Sender: Debug + Send + Sync {
+    /// A datagram that cannot be sent counts as lost.
+    fn send(&self, destination: SocketAddr, source: Option<IpAddr>, contents: &[u8]);
+}
+
 #[derive(Debug)]
-pub(super) struct Sender {
+struct Udp {
     socket: UdpSocket,
     state: UdpSocketState,
 }
 
-impl Sender {
-    /// A datagram that cannot be sent counts as lost.
-    pub(super) fn send(&self, destination: SocketAddr, src_ip: Option<IpAddr>, contents: &[u8]) {
+impl Sender for Udp {
+    fn send(&self, destination: SocketAddr, src_ip: Option<IpAddr>, contents: &[u8]) {
         let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip };
         let _ = self.state.try_send((&self.socket).into(), &transmit);
     }
@@ -47,7 +53,7 @@ impl Sender {
 #[derive(Debug)]
 pub(super) struct Socket {
     inner: Box<dyn AsyncUdpSocket>,
-    pub(super) sender: Arc<Sender>,
+    pub(super) sender: Arc<dyn Sender>,
     echoes: Arc<Echoes>,
     splitting: Arc<Splitting>,
     joiner: Joiner,
@@ -70,14 +76,16 @@ impl Socket {
         if address.is_ipv4() {
             allow_fragments(&socket)?;
         }
-        Ok(Self {
-            inner,
-            sender: Arc::new(Sender { socket, state }),
-            echoes,
-            splitting,
-            joiner: Joiner::default(),
-            ready: VecDeque::new(),
-        })
+        Ok(Self::new(inner, Arc::new(Udp { socket, state }), echoes, splitting))
+    }
+
+    pub(super) fn new(
+        inner: Box<dyn AsyncUdpSocket>,
+        sender: Arc<dyn Sender>,
+        echoes: Arc<Echoes>,
+        splitting: Arc<Splitting>,
+    ) -> Self {
+        Self { inner, sender, echoes, splitting, joiner: Joiner::default(), ready: VecDeque::new() }
     }
 
     /// Handles an echo, a part, or a datagram that came together with one.
@@ -86,7 +94,7 @@ impl Socket {
             self.sender.send(meta.addr, meta.dst_ip, &reply);
         } else if split::is_part(datagram) {
             self.ready.extend(self.joiner.add(meta.addr, datagram, &self.splitting).map(|whole| (*meta, whole)));
-        } else if !self.echoes.receive(datagram) {
+        } else if !self.echoes.receive(meta.addr, datagram) {
             self.ready.push_back((*meta, datagram.to_vec()));
         }
     }
@@ -110,7 +118,8 @@ impl AsyncUdpSocket for Socket {
         Box::pin(ConnectionSender {
             inner: self.inner.create_sender(),
             splitting: Arc::clone(&self.splitting),
-            to_repeat: REPEATED,
+            // The way through the relay is TCP, which repeats what is lost.
+            to_repeat: if self.local_addr().is_ok_and(is_relayed) { 0 } else { REPEATED },
             initials: 0,
         })
     }

@@ -1,13 +1,15 @@
 //! Statistics of live connections, and traffic totals of the process.
 //!
-//! Bytes are UDP payload, except for those spent on a peer: these include the headers of UDP and IP, as a bill does.
+//! Bytes are UDP payload, except for those spent on a peer: these include the headers, as a bill does.
 
 use super::connection::Connection;
 use super::history::History;
+use super::relay::is_relayed;
 use peat_node_core::capability::Capabilities;
 use peat_node_core::ids::{ConnId, PeerId};
 use peat_node_messages::{ConnectionInfo, Contact, Svid, Traffic, TrafficStats};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -17,7 +19,6 @@ const MAX_PEERS: usize = 8192;
 #[derive(Debug)]
 struct Entry {
     connection: Connection,
-    is_ipv6: bool,
     since: SystemTime,
     version: u16,
     capabilities: Capabilities,
@@ -32,9 +33,9 @@ struct Connections {
     histories: BTreeMap<PeerId, History>,
 }
 
-fn spent(connection: &Connection, is_ipv6: bool) -> u64 {
+fn spent(connection: &Connection) -> u64 {
     let stats = connection.stats();
-    [stats.udp_tx, stats.udp_rx].iter().map(|udp| udp.bytes + udp.datagrams * header_bytes(is_ipv6)).sum()
+    [stats.udp_tx, stats.udp_rx].iter().map(|udp| udp.bytes + udp.datagrams * header_bytes(connection.address)).sum()
 }
 
 fn last_seen(connection: &Connection) -> SystemTime {
@@ -65,9 +66,13 @@ impl Connections {
     }
 }
 
-/// The headers of IP and UDP.
-const fn header_bytes(is_ipv6: bool) -> u64 {
-    if is_ipv6 { 48 } else { 28 }
+/// The headers of IP and UDP. For the relay, about those of its frame, WebSocket, TLS, TCP and an acknowledgement.
+fn header_bytes(address: SocketAddr) -> u64 {
+    match address {
+        _ if is_relayed(address) => 160,
+        SocketAddr::V4(_) => 28,
+        SocketAddr::V6(_) => 48,
+    }
 }
 
 /// The connections of a node.
@@ -88,17 +93,10 @@ impl ConnectionStats {
         capabilities: Capabilities,
         certificate: Option<Svid>,
     ) {
-        let is_ipv6 = connection.path().and_then(|path| path.remote).is_some_and(|remote| remote.starts_with('['));
         self.connections().history(connection.peer).has_certificate =
             certificate.as_ref().is_some_and(|svid| !svid.spiffe_id.is_empty());
-        let entry = Entry {
-            connection: connection.clone(),
-            is_ipv6,
-            since: SystemTime::now(),
-            version,
-            capabilities,
-            certificate,
-        };
+        let entry =
+            Entry { connection: connection.clone(), since: SystemTime::now(), version, capabilities, certificate };
         self.connections().live.insert(conn, entry);
     }
 
@@ -106,7 +104,7 @@ impl ConnectionStats {
         let mut connections = self.connections();
         if let Some(entry) = connections.live.remove(&conn) {
             connections.closed = add(connections.closed, &entry.connection);
-            connections.spend(entry.connection.peer, spent(&entry.connection, entry.is_ipv6));
+            connections.spend(entry.connection.peer, spent(&entry.connection));
             let contact = &mut connections.history(entry.connection.peer).contact;
             contact.last_seen = contact.last_seen.max(Some(last_seen(&entry.connection)));
         }
@@ -118,13 +116,13 @@ impl ConnectionStats {
     }
 
     /// Counts datagrams that were sent to `peer` without a connection.
-    pub(super) fn count_sent(&self, peer: PeerId, datagrams: u64, bytes: u64, is_ipv6: bool) {
-        self.connections().spend(peer, bytes + datagrams * header_bytes(is_ipv6));
+    pub(super) fn count_sent(&self, peer: PeerId, datagrams: u64, bytes: u64, address: SocketAddr) {
+        self.connections().spend(peer, bytes + datagrams * header_bytes(address));
     }
 
     /// Counts a connection that was made for `peer` and is not used.
     pub(super) fn count_failed(&self, peer: PeerId, connection: &Connection) {
-        self.connections().spend(peer, spent(connection, false));
+        self.connections().spend(peer, spent(connection));
     }
 
     fn connections(&self) -> MutexGuard<'_, Connections> {
@@ -142,7 +140,7 @@ impl Traffic for ConnectionStats {
         let connections = self.connections();
         let live = connections.live.values().filter(|live| live.connection.peer == *peer);
         let earlier = connections.histories.get(peer).map_or(0, |history| history.spent);
-        live.map(|live| spent(&live.connection, live.is_ipv6)).sum::<u64>() + earlier
+        live.map(|live| spent(&live.connection)).sum::<u64>() + earlier
     }
 
     fn contact(&self, peer: &PeerId) -> (Contact, bool) {
@@ -175,7 +173,7 @@ impl Traffic for ConnectionStats {
         let usual = Duration::from_secs(2) + estimate.link(false).answer_delay();
         Some(ConnectionInfo {
             round_trip: path.as_ref().map(|path| path.round_trip),
-            remote: path.and_then(|path| path.remote),
+            remote: path.map(|path| path.remote),
             rate: estimate.measured_rate(),
             loss: estimate.loss(),
             unacknowledged: estimate.unacknowledged(),

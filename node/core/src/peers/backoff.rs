@@ -43,9 +43,9 @@ const QUIET_DELAY: Duration = Duration::from_secs(16);
 /// Longest delay between any dials: a peer that returns is found within five minutes.
 const MAX_QUIET_DELAY: Duration = Duration::from_secs(270);
 
-/// The longest delay between quiet dials. It grows with their price: a dial through the relay sends full packets.
+/// The longest delay between quiet dials. It grows with their price: an echo through the relay has larger headers.
 pub(super) fn quiet_delay(addresses: &[Address], is_metered: bool) -> Duration {
-    let price: u32 = addresses.iter().map(|address| if address.contains("://") { 20 } else { 1 }).sum();
+    let price: u32 = addresses.iter().map(|address| if address.contains("://") { 3 } else { 1 }).sum();
     QUIET_DELAY.saturating_mul(price * if is_metered { 6 } else { 1 }).min(MAX_QUIET_DELAY)
 }
 

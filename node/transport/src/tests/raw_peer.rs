@@ -120,7 +120,7 @@ async fn version_refusal_by_peer_is_permanent() {
     let (raw, connection, _send, _recv) = accept_dial(&a).await;
     let [later, _] = unsupported_versions();
     let refusal = version_refusal(later, PROTOCOL_VERSIONS);
-    close::refuse(&connection::Connection::relayed(connection, Arc::default()), &refusal);
+    connection.close(refusal.code().into(), refusal.to_string().as_bytes());
     let Input::DialFailed { failure, .. } = a.next().await else { panic!("the dial did not fail") };
     assert_eq!(failure, DialFailure::Refused(format!("refused by the peer: {refusal}")));
     assert!(a.has_counted("dial_failures", "refused_by_peer") && !a.has_refused("version"));
