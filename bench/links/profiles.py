@@ -37,6 +37,7 @@ LINKS = {
         IRIDIUM,
         Profile("radio", 9_600, 2.0, 0.05),
         Profile("narrow", 2_400, 4.0, 0.05),
+        Profile("mobile", 2_000_000, 0.05),
         Profile("loopback", 100_000_000_000, 0),  # Both hosts are one.
         Profile("broadband", 20_000_000, 0.6, 0.001),
         replace(GEO, name="lossy", loss=0.05),

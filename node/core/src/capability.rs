@@ -25,15 +25,17 @@ pub enum Capability {
     Terms = 8,
     /// It holds a [part](crate::hold) of the mesh, and is sent nothing until its terms say which.
     Partial = 9,
-    /// It accepts [`Frame::ReceiptRequest`](crate::sync::frame::Frame::ReceiptRequest) and all later frames. It also
+    /// It accepts [`Frame::ReceiptRequest`](crate::sync::frame::Frame::ReceiptRequest) and the frames up to 33. It also
     /// confirms documents that this node may only read there.
     Receipts = 10,
     /// Its data directory ends with its pod.
     Ephemeral = 11,
+    /// It accepts [`Frame::Newest`](crate::sync::frame::Frame::Newest).
+    Newest = 12,
 }
 
 impl Capability {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Pieces,
         Self::Packing,
         Self::Metered,
@@ -45,6 +47,7 @@ impl Capability {
         Self::Partial,
         Self::Receipts,
         Self::Ephemeral,
+        Self::Newest,
     ];
 }
 

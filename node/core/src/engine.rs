@@ -40,6 +40,7 @@ use crate::sync::absent::Absent;
 use crate::sync::broadcast::FirstSenders;
 use crate::sync::digest::Digest;
 use crate::sync::frame::Stage;
+use crate::sync::newest::Newest;
 use crate::sync::outbox::{Classes, Outbox, Since};
 use crate::timestamp::{Now, is_unset};
 use rand::SeedableRng;
@@ -197,6 +198,7 @@ impl MeshEngine {
             stage: first_sync.committed,
             is_leaving: false,
             disk_fault: None,
+            newest: Newest::default(),
             is_full: false,
             has_disk_failed: false,
             uptime: Duration::ZERO,
@@ -232,6 +234,7 @@ impl MeshEngine {
             self.local.stage = Stage::New;
         }
         let at_hub = self.restore_ledgers(&rows);
+        self.local.newest = Newest::of(rows.iter().filter_map(RowSummary::newest));
         self.local.replica.restore(rows, wall);
         self.restore_replication();
         self.doubt_if_stale(at_hub);

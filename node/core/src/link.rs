@@ -58,6 +58,11 @@ impl Link {
         is_slow || self.is_metered || self.round_trip >= Duration::from_millis(250)
     }
 
+    /// Whether bytes are worth saving when nodes meet again.
+    pub(crate) fn is_dear(&self) -> bool {
+        self.is_thin() || self.is_worth_packing()
+    }
+
     /// Silence after which the side that dialled sends a ping. Address translation forgets a flow after 30 s at the
     /// earliest.
     pub fn keep_alive(&self) -> Duration {
@@ -78,11 +83,7 @@ impl Link {
 
     /// Shortest time between two requests for a receipt. Outside a data centre, each one costs packets that count.
     pub(crate) fn receipt_interval(&self) -> Duration {
-        if self.is_thin() || self.is_worth_packing() {
-            self.comparison_interval()
-        } else {
-            self.delay() * 20 + RECEIPTS
-        }
+        if self.is_dear() { self.comparison_interval() } else { self.delay() * 20 + RECEIPTS }
     }
 
     /// How much longer an answer may take than on a fast link: it waits behind other frames in both directions.

@@ -3,10 +3,12 @@
 use crate::access::Border;
 use crate::batch::PendingRows;
 use crate::custody::Custody;
+use crate::docs::row::Revision;
 use crate::event::StorageFault;
 use crate::ids::{Key, PeerId};
 use crate::replica::Replica;
 use crate::sync::frame::Stage;
+use crate::sync::newest::Newest;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 
@@ -36,6 +38,7 @@ pub(crate) struct Local {
     pub(crate) me: PeerId,
     pub(crate) replica: Replica,
     pub(crate) custody: Custody,
+    pub(crate) newest: Newest,
     pub(crate) border: Border,
     /// The stage of this node's first sync.
     pub(crate) stage: Stage,
@@ -58,13 +61,15 @@ impl Local {
         self.disk_fault.or_else(|| self.is_full.then_some(StorageFault::DiskFull))
     }
 
-    /// Reports to custody that the row of `key` has changed: by a local write, or by a merge.
+    /// Records that the row of `key` has changed: by a local write, or by a merge.
     pub(crate) fn record_change(&mut self, key: &Key, sender: Option<Sender>, batch: &PendingRows<'_>) {
         // A peer that holds less may hold even less after its next start.
         if !sender.is_some_and(|sender| sender.covers) {
             self.custody.void_complete_copy();
         }
-        let written = || self.replica.stored_revision(key, batch).ok().flatten().map(|revision| revision.written());
+        let revision = self.replica.stored_revision(key, batch).ok().flatten();
+        revision.iter().for_each(|revision| self.newest.record(key, revision.newest()));
+        let written = || revision.as_ref().map(Revision::written);
         match sender {
             None => self.custody.record_write(key, self.replica.wall()),
             Some(Sender { peer, .. }) if self.custody.is_leaving(&peer) => {

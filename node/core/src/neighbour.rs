@@ -41,6 +41,7 @@ mod filter;
 mod first_sync;
 mod full_disk;
 mod lifecycle;
+mod parting;
 mod probes;
 mod receipts;
 mod receive;
@@ -129,6 +130,7 @@ pub(crate) struct Neighbour {
     /// Uptime at which this node opens the next comparison of roots.
     next_root: Duration,
     comparisons: Comparisons,
+    parting: parting::Parting,
     /// Comparisons since one of the two disks became full.
     paused_comparisons: u32,
     /// Whether the roots were equal at some time on this connection.
@@ -192,6 +194,7 @@ impl Neighbour {
             must_send_root: false,
             next_root: Duration::ZERO,
             comparisons: Comparisons::default(),
+            parting: parting::Parting::default(),
             paused_comparisons: 0,
             was_equal: false,
             may_lack_documents: false,
@@ -339,6 +342,7 @@ impl Neighbour {
     fn has_work(&self, uptime: Duration) -> bool {
         !self.is_settled()
             || self.must_send_root
+            || self.parting.must_send()
             || !self.collected.is_empty()
             || self.has_ack_requests()
             || self.acks.iter().any(|acks| !acks.is_empty())

@@ -25,7 +25,7 @@ pub(super) const CONNECTION_WINDOW: u32 = STREAM_WINDOW / 2 * 3;
 /// Flow control window of a connection before its peer is authenticated. A handshake needs a few kilobytes.
 pub(super) const UNAUTHENTICATED_WINDOW: u32 = 64 * 1024;
 
-/// Longer than any silence that [`super::path`] tolerates: that module decides when a connection is lost.
+/// Longer than any silence that [`super::path`] tolerates on a direct connection: that module decides when one is lost.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Least time that a handshake is expected to need for its first answer: a busy machine takes that long.

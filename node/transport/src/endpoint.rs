@@ -6,6 +6,7 @@
 use super::congestion::Meter;
 use super::connection::{Connection, settings};
 use super::echo::{Echo, Echoes, MAX_FIRST_ANSWER};
+use super::path::RELAYED_SILENCE;
 use super::punch;
 use super::relay::{self, Relay, is_relayed};
 use super::socket::{Sender, Socket};
@@ -168,7 +169,10 @@ impl Endpoint {
 
     fn transport(&self, meter: &Arc<Meter>, first_answer: Duration) -> Arc<TransportConfig> {
         let mut config = settings(meter, first_answer);
-        config.datagram_receive_buffer_size(self.accepts_calls.then_some(punch::BUFFER_BYTES));
+        if self.relay.is_some() {
+            config.max_idle_timeout((RELAYED_SILENCE * 2).try_into().ok());
+            config.datagram_receive_buffer_size(self.accepts_calls.then_some(punch::BUFFER_BYTES));
+        }
         Arc::new(config)
     }
 }

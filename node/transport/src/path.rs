@@ -18,8 +18,8 @@ const DOUBT_AFTER: Duration = Duration::from_secs(2);
 const PINGS_AFTER_ECHO: u32 = 4;
 
 /// Interval of pings through the relay, on any link, and the silence that ends such a connection in any case.
-const RELAYED_KEEP_ALIVE: Duration = Duration::from_secs(60);
-const RELAYED_SILENCE: Duration = Duration::from_secs(170);
+const RELAYED_KEEP_ALIVE: Duration = Duration::from_secs(120);
+pub(super) const RELAYED_SILENCE: Duration = Duration::from_secs(360);
 
 /// Resolves when `connection` has no path, or when nothing has arrived on it for too long. Calls `each_second` meanwhile.
 pub(super) async fn lost(connection: &Connection, direction: Direction, is_metered: bool, each_second: impl Fn()) {

@@ -153,6 +153,19 @@ impl FullDoc {
         self.doc.get_changes(heads).into_iter().map(|mut change| change.bytes().into_owned()).collect()
     }
 
+    /// The heads of the changes up to `time`, without those that depend on a later one.
+    pub(crate) fn heads_at(&self, time: Timestamp) -> Result<Vec<ChangeHash>, FullError> {
+        let (mut included, mut heads) = (BTreeSet::new(), BTreeSet::new());
+        for change in catch_panic(|| Ok(self.doc.get_changes_meta(&[])))? {
+            if from_change_time(change.timestamp) <= time && change.deps.iter().all(|dep| included.contains(dep)) {
+                heads.retain(|head| !change.deps.contains(head));
+                heads.insert(change.hash);
+                included.insert(change.hash);
+            }
+        }
+        Ok(heads.into_iter().collect())
+    }
+
     /// As many of [`FullDoc::changes_since`] as fit into `room` bytes, but at least one; and the heads to continue from
     /// if there are more.
     ///

@@ -28,7 +28,9 @@ impl Neighbour {
             return;
         }
         if self.shared_root(local) != theirs {
-            if !(self.link.is_thin() && self.is_comparing()) {
+            if self.waits_for_sample(local) {
+                self.compare_again();
+            } else if !(self.link.is_thin() && self.is_comparing()) {
                 self.compare_further(local, [Bucket::ROOT].into_iter());
             }
         } else {

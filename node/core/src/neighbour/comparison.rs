@@ -87,8 +87,14 @@ impl Neighbour {
         let begins = self.must_send_root || self.digests.contains(root) || self.key_lists.contains_key(root);
         let first = &mut self.comparisons.documents_first;
         let pending = self.outbox.small_len();
-        *first = (begins && self.link.is_thin()).then(|| first.unwrap_or(pending).min(pending));
+        *first = (begins && self.link.is_dear()).then(|| first.unwrap_or(pending).min(pending));
         first.is_some_and(|documents| documents > 0)
+    }
+
+    /// A pending comparison also waits for the documents that were queued just now.
+    pub(super) const fn compare_after_documents(&mut self) {
+        self.comparisons.documents_first = None;
+        self.compare_again();
     }
 
     /// A document was taken from the outbox.

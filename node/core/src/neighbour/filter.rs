@@ -44,7 +44,7 @@ impl Neighbour {
             Frame::Deletes { .. } | Frame::Receipt { .. } => {}
             // These name no documents.
             Frame::ReceiptRequest(_) | Frame::Disk(_) | Frame::HubReport(_) => {}
-            Frame::ProbeDeletes(_) | Frame::DeletesResult(_) => {}
+            Frame::ProbeDeletes(_) | Frame::DeletesResult(_) | Frame::Newest(_) => {}
             Frame::Root(_) | Frame::Children(_) | Frame::SetPushMode(_) | Frame::PartialRoot(..) => {}
             Frame::KnownPermissions(_) | Frame::Permissions(_) | Frame::Terms(_) => {}
             Frame::Probe(_)

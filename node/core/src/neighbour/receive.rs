@@ -134,6 +134,7 @@ impl Neighbour {
                 self.on_hub_report(report);
                 events.push(Event::HubReport);
             }
+            Frame::Newest(sample) => self.on_sample(local, &sample),
             Frame::Children(theirs) => self.on_children(local, &theirs),
             Frame::Keys { bucket, after, upto, rows } => {
                 let theirs = self.without_collected(local, rows, batch);

@@ -109,6 +109,9 @@ impl Neighbour {
         if let Some(frame) = self.first_sync_frame(local.stage).or_else(|| self.receipt_frame()) {
             return Some(frame);
         }
+        if let Some(frame) = self.sample_frame(local) {
+            return Some(frame);
+        }
         if let Some(mode) = self.push.mode_request.take() {
             return Some(Frame::SetPushMode(mode));
         }

@@ -128,11 +128,12 @@ impl Replica {
         let loaded = self.load_view(key, view, batch)?;
         let payload = match &loaded {
             Loaded::Full(Full { doc, lifecycle, .. }) => {
-                let heads: &[_] = match since {
-                    Since::Start => &[],
-                    Since::Heads(heads) => heads,
+                let heads = match since {
+                    Since::Start => Vec::new(),
+                    Since::Heads(heads) => heads.clone(),
+                    Since::Time(time) => doc.heads_at(*time)?,
                 };
-                let (changes, rest) = doc.next_changes(heads, room)?;
+                let (changes, rest) = doc.next_changes(&heads, room)?;
                 let changes = changes.into_iter().map(Bytes::from).collect();
                 (Payload::Changes { lifecycle: *lifecycle, changes }, rest.map(Since::Heads))
             }
@@ -216,7 +217,7 @@ fn stored_payload(
         Since::Heads(theirs) if theirs == heads => {
             return Ok(Some(Payload::Changes { lifecycle, changes: Vec::new() }));
         }
-        Since::Heads(_) => return Ok(None),
+        Since::Heads(_) | Since::Time(_) => return Ok(None),
         Since::Start => {}
     }
     let Some(bytes) = batch.history(key, view.layout.records)?.filter(|bytes| bytes.len() <= room) else {

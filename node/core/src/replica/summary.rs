@@ -41,6 +41,11 @@ impl RowSummary {
         })
     }
 
+    /// The key and the newest timestamp, unless the row is a collected tombstone.
+    pub(crate) fn newest(&self) -> Option<(&Key, Timestamp)> {
+        Some((self.entry.as_ref()?.key(), self.newest))
+    }
+
     /// The key of a document or a delete, and the wall time of its last write.
     pub(crate) fn written(&self) -> Option<(&Key, Duration)> {
         Some((self.entry.as_ref().map(Entry::key).or(self.deleted.as_deref())?, self.written.wall()))

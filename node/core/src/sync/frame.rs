@@ -11,6 +11,7 @@ mod receipts;
 mod wire;
 
 use super::digest::{Bucket, Digest, FAN_OUT, VersionPrefix};
+use super::newest::Sampled;
 use super::terms::Terms;
 use crate::access::Permissions;
 use crate::docs::Kind;
@@ -152,6 +153,9 @@ pub enum Frame {
     HubReport(HubReport),
     /// As [`Frame::Collected`], of tombstones that were collected early to free a disk. The receiver always follows.
     CollectedEarly(Vec<(Key, Version)>),
+    /// A sample of the sender's [newest](super::newest) rows. The receiver answers with its own, and sends what it has
+    /// written since the two parted.
+    Newest(Vec<Sampled>),
 }
 
 /// What a node of a site knows about the writes that have not reached the hub.
@@ -342,6 +346,7 @@ const DELETES_RESULT: u8 = 30;
 const DELETES: u8 = 31;
 const HUB_REPORT: u8 = 32;
 const COLLECTED_EARLY: u8 = 33;
+const NEWEST: u8 = 34;
 
 /// Frames with fewer bytes of documents are not compressed: one small document hardly shrinks.
 const MIN_COMPRESSED: usize = 4 << 10;
@@ -412,6 +417,13 @@ impl Frame {
             Self::Collected(rows) | Self::CollectedEarly(rows) => {
                 out.put_u8(if matches!(self, Self::Collected(_)) { COLLECTED } else { COLLECTED_EARLY });
                 put_list(&mut out, rows, put_version);
+            }
+            Self::Newest(sample) => {
+                out.put_u8(NEWEST);
+                put_list(&mut out, sample, |out, (hash, written)| {
+                    out.put_u32(*hash);
+                    out.put_u64(written.0);
+                });
             }
             Self::SetPushMode(push) => out.extend([PUSH, u8::from(*push == PushMode::Eager)]),
             Self::Permissions(permissions) => {
@@ -538,6 +550,9 @@ impl Frame {
             ACK => Self::Ack(take_list(input, 12, |input| Ok((take_key(input)?, take_u64(input)?)))?),
             COLLECTED => Self::Collected(take_list(input, 20, take_version)?),
             COLLECTED_EARLY => Self::CollectedEarly(take_list(input, 20, take_version)?),
+            NEWEST => Self::Newest(take_list(input, 12, |input| {
+                Ok((u32::from_be_bytes(take_array(input)?), Timestamp(take_u64(input)?)))
+            })?),
             PUSH => Self::SetPushMode(match take_u8(input)? {
                 0 => PushMode::Lazy,
                 1 => PushMode::Eager,

@@ -11,7 +11,7 @@
 //!   The receiver of documents that flow one way acknowledges them ([`one_way`]).
 //! - **Receipts**: a [`tally`] confirms the documents that were sent, many at a time.
 //! - **Thin links**: a large document travels in [`pieces`], no document travels twice ([`recent`]), and the outbox
-//!   outlasts a connection ([`absent`]).
+//!   outlasts a connection ([`absent`]). Nodes that meet again first send their [`newest`] rows.
 
 pub(crate) mod absent;
 pub(crate) mod broadcast;
@@ -19,6 +19,7 @@ pub(crate) mod catch_up;
 pub mod digest;
 pub(crate) mod flow;
 pub mod frame;
+pub mod newest;
 pub(crate) mod one_way;
 pub(crate) mod outbox;
 pub(crate) mod pieces;

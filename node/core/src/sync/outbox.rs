@@ -12,6 +12,7 @@ use crate::event::Priority;
 use crate::ids::Key;
 use crate::ids::POLICY_COLLECTION;
 use crate::policy::PriorityClass;
+use crate::timestamp::Timestamp;
 use automerge::ChangeHash;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -24,6 +25,8 @@ pub(crate) enum Since {
     Start,
     /// After these heads: the peer has everything up to them, or was sent it. If not, the peer notices and asks.
     Heads(Vec<ChangeHash>),
+    /// After this time, as far as can be [estimated](super::newest).
+    Time(Timestamp),
 }
 
 /// The classes that policies set, by collection.

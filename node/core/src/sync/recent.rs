@@ -57,10 +57,15 @@ impl Recent {
         let sent = self.sent.remove(key).or_else(|| self.sent_before.remove(key))?;
         let fits = match (&sent.since, theirs) {
             (Since::Start, _) => true,
+            (Since::Time(_), _) => false,
             (Since::Heads(since), Some(Revision::Full { heads, .. })) => since == heads,
             (Since::Heads(since), Some(Revision::Latest { .. }) | None) => since.is_empty(),
         };
         (fits && uptime < sent.uptime + MAX_AGE).then_some(sent.version)
+    }
+
+    pub(crate) fn has_sent(&self, key: &Key) -> bool {
+        self.sent.contains_key(key) || self.sent_before.contains_key(key)
     }
 
     /// `key` was requested.

@@ -2,6 +2,7 @@
 
 use crate::node::{TestNode, exchange, noise, sync, sync_once};
 use peat_node_core::access::AccessPolicy;
+use peat_node_core::event::{Condition, Edit};
 use peat_node_core::ids::POLICY_COLLECTION;
 use peat_node_core::link::Link;
 use peat_node_core::policy::{Policy, PriorityClass};
@@ -122,8 +123,24 @@ fn newer_position_replaces_the_one_that_waits() {
 }
 
 #[test]
+fn nodes_that_both_wrote_and_restarted_send_their_changes_without_listing_keys() {
+    let (mut a, mut b) = pair(2000);
+    a.disconnect();
+    b.disconnect();
+    (0..200).for_each(|n| a.merge(&(n * 10).to_string(), r#"{"seen":true}"#));
+    (0..200).for_each(|n| b.put(&format!("new-{n}"), "{}"));
+    a.write("5", Edit::Delete, Condition::Always).unwrap();
+    a.restart();
+    b.restart();
+    sync(&mut a, &mut b);
+    assert_eq!((b.read("5"), a.read("new-7").as_deref()), (None, Some("{}")));
+    assert!(b.read("70").unwrap().contains("seen"));
+    assert!(a.sent + b.sent < 100_000, "{} and {} bytes", a.sent, b.sent);
+}
+
+#[test]
 fn catching_up_sends_changes_and_nothing_back_also_after_a_restart() {
-    for (restarts, most) in [(false, 25_000), (true, 55_000)] {
+    for (restarts, most) in [(false, 25_000), (true, 25_000)] {
         let (mut a, mut b) = pair(100);
         a.disconnect();
         b.disconnect();

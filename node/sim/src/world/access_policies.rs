@@ -244,7 +244,7 @@ pub(super) fn named_keys(frame: &Frame) -> (Vec<&Key>, Vec<&Key>) {
         Frame::Receipt { .. } | Frame::ReceiptRequest(_) | Frame::Disk(_) | Frame::HubReport(_) => {
             (Vec::new(), Vec::new())
         }
-        Frame::ProbeDeletes(_) | Frame::DeletesResult(_) => (Vec::new(), Vec::new()),
+        Frame::ProbeDeletes(_) | Frame::DeletesResult(_) | Frame::Newest(_) => (Vec::new(), Vec::new()),
         Frame::Root(_) | Frame::Children(_) | Frame::SetPushMode(_) | Frame::Permissions(_) => (Vec::new(), Vec::new()),
         Frame::PartialRoot(..)
         | Frame::KnownPermissions(_)

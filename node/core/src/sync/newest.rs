@@ -1,0 +1,173 @@
+//! The rows that were written last, from which two nodes estimate when they parted.
+//!
+//! After an outage or a restart, a comparison costs three times as much as the changes that it finds. So each node first
+//! sends a [sample](Newest::sample) of its rows: all of the newest, and ever fewer of the older ones. The newest of them
+//! that the other has too shows the time of parting, and the other sends what it has written since. The estimate only
+//! saves bytes: the comparison follows in any case.
+
+use crate::ids::Key;
+use crate::timestamp::Timestamp;
+use sha2::{Digest as _, Sha256};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// Rows that are remembered at least; twice as many at most.
+const REMEMBERED: usize = 1 << 14;
+
+/// A sample skips at most one in this many of the rows before each of its own. That bounds what is sent in vain.
+const STEP: usize = 8;
+
+/// A row of a sample: the hash of its key, and its timestamp.
+pub type Sampled = (u32, Timestamp);
+
+/// Counts the changes of a process.
+pub(crate) type Position = u64;
+
+#[derive(Debug)]
+struct Entry {
+    key: Key,
+    written: Timestamp,
+    position: Position,
+}
+
+/// The newest rows of a node.
+#[derive(Debug, Default)]
+pub(crate) struct Newest {
+    entries: Vec<Entry>,
+    position: Position,
+    /// Whether each key has one entry, and the newest come first.
+    is_tidy: bool,
+}
+
+impl Newest {
+    /// Begins with the stored rows.
+    pub(crate) fn of<'a>(rows: impl Iterator<Item = (&'a Key, Timestamp)>) -> Self {
+        let mut rows: Vec<_> = rows.filter(|(_, written)| !written.is_expiry()).collect();
+        if rows.len() > REMEMBERED {
+            rows.select_nth_unstable_by_key(REMEMBERED, |(_, written)| Reverse(*written));
+            rows.truncate(REMEMBERED);
+        }
+        let entries = rows.into_iter().map(|(key, written)| Entry { key: key.clone(), written, position: 0 });
+        Self { entries: entries.collect(), ..Self::default() }
+    }
+
+    /// The row of `key` has changed. An expiry does not count, because nodes write it also while they are apart.
+    pub(crate) fn record(&mut self, key: &Key, written: Timestamp) {
+        if self.entries.len() >= 2 * REMEMBERED {
+            self.tidy();
+        }
+        if !written.is_expiry() {
+            (self.position, self.is_tidy) = (self.position + 1, false);
+            self.entries.push(Entry { key: key.clone(), written, position: self.position });
+        }
+    }
+
+    pub(crate) const fn position(&self) -> Position {
+        self.position
+    }
+
+    /// A sample of the rows that are `shared` and have not changed after `position`.
+    pub(crate) fn sample(&mut self, position: Position, shared: impl Fn(&Key) -> bool) -> Vec<Sampled> {
+        let mut rows = self.rows(position, shared).enumerate();
+        let mut skipped = 0;
+        let next = || {
+            let (rank, entry) = rows.nth(skipped)?;
+            skipped = rank / STEP;
+            Some((hash(&entry.key), entry.written))
+        };
+        std::iter::from_fn(next).collect()
+    }
+
+    /// The time after which the node with `sample` has none of the writes of this one, as far as can be told, and the
+    /// rows with such writes.
+    pub(crate) fn lacking(
+        &mut self,
+        sample: &[Sampled],
+        position: Position,
+        shared: impl Fn(&Key) -> bool,
+    ) -> Option<(Timestamp, Vec<Key>)> {
+        let theirs: BTreeMap<u32, Timestamp> = sample.iter().copied().collect();
+        let is_here = |entry: &Entry| {
+            let leaf = u32::from(entry.key.leaf()) << 16;
+            theirs.range(leaf..=leaf | 0xffff).next()?;
+            theirs.get(&hash(&entry.key)).copied().filter(|time| *time <= entry.written)
+        };
+        let parted = self.rows(Position::MAX, &shared).filter_map(is_here).max();
+        // Without a row in common, it still cannot have anything newer than its newest.
+        let parted = parted.or_else(|| theirs.values().copied().max())?;
+        let newer = self.rows(position, shared).take_while(|entry| entry.written > parted);
+        Some((parted, newer.map(|entry| entry.key.clone()).collect()))
+    }
+
+    /// The newest come first.
+    fn rows(&mut self, position: Position, shared: impl Fn(&Key) -> bool) -> impl Iterator<Item = &Entry> {
+        self.tidy();
+        self.entries.iter().filter(move |entry| entry.position <= position && shared(&entry.key))
+    }
+
+    fn tidy(&mut self) {
+        if std::mem::replace(&mut self.is_tidy, true) {
+            return;
+        }
+        // The leaf spares most comparisons of texts.
+        self.entries.sort_unstable_by(|a, b| {
+            a.key.leaf().cmp(&b.key.leaf()).then_with(|| a.key.cmp(&b.key)).then(b.position.cmp(&a.position))
+        });
+        self.entries.dedup_by(|older, last| older.key.leaf() == last.key.leaf() && older.key == last.key);
+        self.entries.sort_unstable_by_key(|entry| Reverse(entry.written));
+        self.entries.truncate(REMEMBERED);
+    }
+}
+
+/// The first four bytes of its SHA-256. The first two are its leaf.
+fn hash(key: &Key) -> u32 {
+    let digest = Sha256::digest(key.as_bytes());
+    u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::Collection;
+    use std::time::Duration;
+
+    /// Writes these documents, one in each second from `start` on.
+    fn write(newest: &mut Newest, ids: std::ops::Range<u64>, start: u64) {
+        let collection = Collection::parse("c").unwrap();
+        for (id, second) in ids.zip(start..) {
+            newest.record(&Key::new(&collection, &id.to_string()).unwrap(), Timestamp::at(Duration::from_secs(second)));
+        }
+    }
+
+    fn lacking(here: &mut Newest, there: &mut Newest) -> usize {
+        let sample = there.sample(there.position(), |_| true);
+        assert!(sample.len() < 80);
+        here.lacking(&sample, here.position(), |_| true).map_or(0, |(_, keys)| keys.len())
+    }
+
+    #[test]
+    fn estimate_has_all_writes_since_the_parting_and_few_others() {
+        let [mut a, mut b] = <[Newest; 2]>::default();
+        write(&mut a, 0..50_000, 0);
+        assert_eq!(lacking(&mut a, &mut b), 0);
+        write(&mut b, 0..50_000, 0);
+        assert_eq!(lacking(&mut a, &mut b), 0);
+        write(&mut a, 49_000..50_000, 60_000);
+        assert_eq!((lacking(&mut a, &mut b), lacking(&mut b, &mut a)), (1000, 0));
+        write(&mut b, 70_000..72_000, 60_000);
+        assert!((1000..=1000 + 2000 / STEP).contains(&lacking(&mut a, &mut b)));
+        assert!((2000..=2000 + 1000 + 2000 / STEP).contains(&lacking(&mut b, &mut a)));
+        assert!(a.entries.len() <= 2 * REMEMBERED);
+    }
+
+    #[test]
+    fn writes_that_arrive_on_the_new_connection_do_not_hide_earlier_ones() {
+        let [mut a, mut b] = <[Newest; 2]>::default();
+        [&mut a, &mut b].into_iter().for_each(|newest| write(newest, 0..100, 0));
+        write(&mut a, 100..200, 100);
+        let connected = [a.position(), b.position()];
+        [&mut a, &mut b].into_iter().for_each(|newest| write(newest, 200..201, 200));
+        let (_, keys) = a.lacking(&b.sample(connected[1], |_| true), connected[0], |_| true).unwrap();
+        assert_eq!(keys.len(), 100);
+    }
+}
