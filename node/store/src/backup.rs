@@ -25,7 +25,7 @@ pub use restore::{RestoreError, restore, restore_stream};
 
 use crate::codec::BackupEntry;
 use crate::fail_point::{FailPoint, reach};
-use crate::format::{ENCRYPTED_FORMAT, FORMAT as STORE_FORMAT};
+use crate::format::Format;
 use crate::{BackupEntries, StoreError};
 use std::iter::Peekable;
 use tracing::warn;
@@ -143,7 +143,8 @@ impl Encoder {
             State::Header => {
                 self.state = State::Entries;
                 let is_encrypted = matches!(self.entries.peek(), Some(Ok(BackupEntry::DataKey(_))));
-                let store_format = if is_encrypted { ENCRYPTED_FORMAT } else { STORE_FORMAT };
+                // A backup has values and no tables, so earlier releases can restore that of a compressed store.
+                let store_format = Format { is_encrypted, is_compressed: false }.number();
                 let format = if self.counts.is_partial { PART_FORMAT } else { FORMAT };
                 Ok(Some([&MAGIC[..], &format.to_be_bytes(), &store_format.to_be_bytes()].concat()))
             }

@@ -20,11 +20,13 @@ use crate::damage::DamagedRecords;
 use crate::encryption::at_rest::{StoreKeys, WrappedKey};
 use crate::fail_point::{FailPoint, is_armed, reach};
 use crate::fjall_files::{self, journal};
-use crate::format::{self, ENCRYPTED_FORMAT, FORMAT};
+use crate::format::{self, Format, LATEST};
 use crate::{Position, Row, RowScanner, Seq, StoreError, StoreId, Usage};
 use error::EnginePanicked;
+use fjall::config::{BlockSizePolicy, CompressionPolicy};
 use fjall::{
-    Database, Guard, Keyspace, KeyspaceCreateOptions, KvPair, OwnedWriteBatch, PersistMode, Readable as _, Slice,
+    CompressionType, Database, Guard, Keyspace, KeyspaceCreateOptions, KvPair, OwnedWriteBatch, PersistMode,
+    Readable as _, Slice,
 };
 use peat_node_core::event::Write;
 use peat_node_core::ids::Key;
@@ -43,6 +45,10 @@ const ROWS_MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Smaller in proportion: a log entry is a tenth of a row.
 const LOG_MEMTABLE_BYTES: u64 = 1024 * 1024;
+
+/// A read takes a whole block. Histories are read rarely, and larger blocks compress better.
+const BLOCK_BYTES: u32 = 4 * 1024;
+const HISTORY_BLOCK_BYTES: u32 = 16 * 1024;
 
 /// Limit for all full journals: the size of one, fjall's minimum. From there on, fjall writes out the memtables that
 /// keep them from being deleted. So a full one and the current one may exist: 128 MiB.
@@ -84,6 +90,8 @@ pub(crate) struct Written {
 pub(crate) struct FjallStore {
     pub(crate) id: StoreId,
     pub(crate) codec: Codec,
+    /// As `meta` had it when the store was opened.
+    format: Format,
     folder: PathBuf,
     pub(crate) database: Database,
     pub(crate) rows: Keyspace,
@@ -118,14 +126,24 @@ impl FjallStore {
         let failed = |error| OpenError::new(folder, error);
         let builder = Database::builder(folder).cache_size(CACHE_BYTES).worker_threads(WORKERS);
         let builder = builder.max_cached_files(Some(OPEN_FILES)).max_journaling_size(JOURNAL_BYTES);
-        let builder = builder.manual_journal_persist(true);
+        // Damaged journals are read without fjall.
+        let builder = builder.manual_journal_persist(true).journal_compression(CompressionType::None);
         let database = builder.open().map_err(failed)?;
+        // A keyspace that exists keeps its options.
         let keyspace = |name, memtable| {
-            database.keyspace(name, || KeyspaceCreateOptions::default().max_memtable_size(memtable)).map_err(failed)
+            let compression =
+                if [META, QUARANTINE].contains(&name) { CompressionType::None } else { CompressionType::Lz4 };
+            let options = KeyspaceCreateOptions::default().max_memtable_size(memtable);
+            let options = options.data_block_compression_policy(CompressionPolicy::all(compression));
+            let block_bytes = if name == HISTORY { HISTORY_BLOCK_BYTES } else { BLOCK_BYTES };
+            database
+                .keyspace(name, || options.data_block_size_policy(BlockSizePolicy::all(block_bytes)))
+                .map_err(failed)
         };
         let mut engine = Self {
             id: StoreId::default(),
             codec: Codec::default(),
+            format: Format::NEW,
             folder: folder.to_owned(),
             rows: keyspace(ROWS, ROWS_MEMTABLE_BYTES)?,
             history: keyspace(HISTORY, ROWS_MEMTABLE_BYTES)?,
@@ -136,14 +154,15 @@ impl FjallStore {
         };
         if let Some(found) = engine.meta.get(META_FORMAT).map_err(failed)? {
             let found = found.iter().fold(0_u64, |number, byte| number << 8 | u64::from(*byte));
-            if !u32::try_from(found).is_ok_and(format::is_known) {
+            let Some(format) = u32::try_from(found).ok().and_then(Format::of) else {
                 let (path, found) = (folder.to_owned(), found.to_string());
-                return Err(OpenError::Fatal(StoreError::Format { path, found, known: ENCRYPTED_FORMAT }));
-            }
+                return Err(OpenError::Fatal(StoreError::Format { path, found, known: LATEST }));
+            };
+            engine.format = format;
         }
         engine.id = engine.read_or_create_id().map_err(failed)?;
         engine.unlock(keys)?;
-        format::record(folder, engine.format());
+        format::record(folder, Format { is_encrypted: engine.codec.encrypts(), ..engine.format }.number());
         // These keyspaces are written so seldom that their memtables would keep an old journal for long. But `meta`
         // is written out here only once: later each process adds its incarnation to it, and a start, perhaps on a full
         // disk, should not wait for that.
@@ -159,7 +178,7 @@ impl FjallStore {
             return Ok(id);
         }
         let id = uuid::Uuid::new_v4().into_bytes();
-        self.set_meta([(META_FORMAT, &FORMAT.to_be_bytes()), (META_ID, &id)])?;
+        self.set_meta([(META_FORMAT, &self.format.number().to_be_bytes()), (META_ID, &id)])?;
         Ok(id)
     }
 

@@ -1,6 +1,6 @@
 //! The format of a store, recorded in two places so that no single damaged file makes the store unreadable.
 //!
-//! The file `format` has one line, `format 2` (or 3 where values are encrypted) and a checksum. fjall records its own
+//! The file `format` has one line, `format 4` and a checksum: see [`Format`] for the numbers. fjall records its own
 //! version in the file `version` and takes a store without it for a new one. [`check`] compares both:
 //!
 //! | `format` | `version` | result |
@@ -19,17 +19,32 @@ use std::path::Path;
 use tracing::warn;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Format of a store whose values are plain.
-pub(crate) const FORMAT: u32 = 2;
-
-/// Format of a store whose values are encrypted, so that releases that cannot decrypt them refuse it.
-pub(crate) const ENCRYPTED_FORMAT: u32 = 3;
+/// The highest number that this release reads.
+pub(crate) const LATEST: u32 = 5;
 
 const FILE: &str = "format";
 
-/// Whether this release reads `format`.
-pub(crate) const fn is_known(format: u32) -> bool {
-    matches!(format, FORMAT | ENCRYPTED_FORMAT)
+/// What a release must be able to do to read a store. The numbers are 2 for nothing of it, 3 for encrypted values, 4 for
+/// compressed tables, and 5 for both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Format {
+    pub(crate) is_encrypted: bool,
+    /// Decided when a store is created, so that an earlier release can open its own store again after an upgrade.
+    pub(crate) is_compressed: bool,
+}
+
+impl Format {
+    /// That of a new store.
+    pub(crate) const NEW: Self = Self { is_encrypted: false, is_compressed: true };
+
+    /// None unless this release reads it.
+    pub(crate) fn of(number: u32) -> Option<Self> {
+        (2..=LATEST).contains(&number).then_some(Self { is_encrypted: number % 2 == 1, is_compressed: number >= 4 })
+    }
+
+    pub(crate) fn number(self) -> u32 {
+        2 + u32::from(self.is_encrypted) + 2 * u32::from(self.is_compressed)
+    }
 }
 
 /// Returns whether the file `version` of the store in `folder` has to be repaired.
@@ -38,10 +53,10 @@ pub(crate) const fn is_known(format: u32) -> bool {
 /// [`StoreError::Format`] if another release wrote the store.
 pub(crate) fn check(folder: &Path) -> Result<bool, StoreError> {
     let failed = |source| StoreError::open(folder, source);
-    let refused = |found| Err(StoreError::Format { path: folder.to_owned(), found, known: ENCRYPTED_FORMAT });
+    let refused = |found| Err(StoreError::Format { path: folder.to_owned(), found, known: LATEST });
     let recorded = read_if_exists(&folder.join(FILE)).map_err(failed)?.and_then(|line| parse(&line));
     match (recorded, fjall_files::version(folder).map_err(failed)?) {
-        (Some(format), _) if !is_known(format) => refused(format.to_string()),
+        (Some(format), _) if Format::of(format).is_none() => refused(format.to_string()),
         (_, Version::Known) => Ok(false),
         (None, Version::Other(version)) => refused(format!("{version} of the engine")),
         (Some(_), Version::Other(_)) | (_, Version::Damaged) => Ok(true),
@@ -105,7 +120,7 @@ mod tests {
         drop(store);
         let folder = data.path().join(FOLDER);
         assert_eq!(fs::read(folder.join("version")).unwrap(), VERSION, "{case}");
-        assert_eq!(parse(&fs::read(folder.join(FILE)).unwrap()), Some(FORMAT), "{case}");
+        assert_eq!(parse(&fs::read(folder.join(FILE)).unwrap()), Some(4), "{case}");
     }
 
     fn open_error(data: &TempDir) -> String {
@@ -151,10 +166,10 @@ mod tests {
     fn store_of_newer_release_is_refused_unchanged() {
         let data = data_with_store();
         let folder = data.path().join(FOLDER);
-        let newer = ENCRYPTED_FORMAT + 1;
+        let newer = LATEST + 1;
         fs::write(folder.join(FILE), line(newer)).unwrap();
         let text = open_error(&data);
-        assert!(text.ends_with(&format!("has format {newer}, this release reads {ENCRYPTED_FORMAT}")), "{text}");
+        assert!(text.ends_with(&format!("has format {newer}, this release reads {LATEST}")), "{text}");
         fs::remove_file(folder.join(FILE)).unwrap();
         fs::write(folder.join("version"), b"FJL\x04").unwrap();
         let text = open_error(&data);

@@ -51,7 +51,10 @@ fn client(node: &Node, args: &[&str]) -> Command {
 
 /// Starts `node` and compares its documents with an export of the release.
 async fn assert_documents(mut node: Node, flags: &[&str], export: &Path) {
+    let file = node.data().join("store/format");
+    let format = fs::read_to_string(&file).unwrap();
     node.start(flags).await;
+    assert_eq!(fs::read_to_string(&file).unwrap(), format, "its release must be able to open it again");
     let api = node.api_url();
     let documents = tokio::task::spawn_blocking(move || run(&mut peat_node(&["export", "--api", &api]))).await.unwrap();
     assert_eq!(documents, fs::read_to_string(export).unwrap(), "{}", export.display());

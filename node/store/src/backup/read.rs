@@ -138,8 +138,8 @@ impl<R: Read> Decoder<R> {
         }
         read_exact(&mut source, &mut store)?;
         let store = u32::from_be_bytes(store);
-        if !format::is_known(store) {
-            return Err(BackupError::Format { what: "store format", found: store, known: format::FORMAT });
+        if format::Format::of(store).is_none() {
+            return Err(BackupError::Format { what: "store format", found: store, known: format::LATEST });
         }
         let counts = Counts { is_partial: format == PART_FORMAT, ..Counts::default() };
         let mut decoder = Self { source, body: Vec::new(), used: 0, sections: 0, format, counts, part: None };

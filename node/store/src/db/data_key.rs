@@ -6,7 +6,7 @@
 use super::{FjallStore, META_FORMAT, OpenError};
 use crate::codec::Codec;
 use crate::encryption::at_rest::{Cipher, StoreKeyError, StoreKeys, WrappedKey};
-use crate::format::{ENCRYPTED_FORMAT, FORMAT};
+use crate::format::Format;
 use crate::{StoreError, sync};
 use std::fs;
 use std::path::Path;
@@ -22,7 +22,7 @@ impl FjallStore {
         let refused = |source| OpenError::Fatal(StoreError::Key { path: self.folder.clone(), source });
         let found = self.wrapped_data_keys();
         let (cipher, wrapped) = match (found.is_empty(), keys.is_empty()) {
-            (true, _) if self.has_encrypted_format() => return Err(refused(StoreKeyError::Damaged)),
+            (true, _) if self.format.is_encrypted => return Err(refused(StoreKeyError::Damaged)),
             (true, true) => return Ok(()),
             (true, false) if !self.is_empty() => return Ok(()),
             (true, false) => Cipher::create(keys).map_err(refused)?,
@@ -48,7 +48,8 @@ impl FjallStore {
     pub(super) fn write_data_key(&self, wrapped: &WrappedKey) -> fjall::Result<()> {
         let bytes = wrapped.bytes();
         if self.meta.get(META_DATA_KEY)?.is_none_or(|found| *found != *bytes) {
-            self.set_meta([(META_DATA_KEY, bytes), (META_FORMAT, &ENCRYPTED_FORMAT.to_be_bytes())])?;
+            let format = Format { is_encrypted: true, ..self.format }.number();
+            self.set_meta([(META_DATA_KEY, bytes), (META_FORMAT, &format.to_be_bytes())])?;
         }
         if read_file(&self.folder).as_ref() != Some(wrapped) {
             sync::replace_file(&self.folder, FILE, bytes)?;
@@ -60,16 +61,6 @@ impl FjallStore {
     pub(super) fn wrapped_data_keys(&self) -> Vec<WrappedKey> {
         let in_meta = self.meta.get(META_DATA_KEY).ok().flatten().and_then(|bytes| WrappedKey::parse(&bytes));
         read_file(&self.folder).into_iter().chain(in_meta).collect()
-    }
-
-    /// The format of this store, by whether its values are encrypted.
-    pub(super) fn format(&self) -> u32 {
-        if self.codec.encrypts() { ENCRYPTED_FORMAT } else { FORMAT }
-    }
-
-    fn has_encrypted_format(&self) -> bool {
-        let format = self.meta.get(META_FORMAT);
-        format.is_ok_and(|found| found.is_some_and(|found| *found == ENCRYPTED_FORMAT.to_be_bytes()))
     }
 
     /// Whether there is nothing that would have to be encrypted.

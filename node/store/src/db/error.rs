@@ -5,7 +5,7 @@
 
 use crate::StoreError;
 use crate::error::Source;
-use crate::format::ENCRYPTED_FORMAT;
+use crate::format::LATEST;
 use std::io;
 use std::path::Path;
 
@@ -24,7 +24,7 @@ impl OpenError {
             fjall::Error::InvalidVersion(found) => Self::Fatal(StoreError::Format {
                 path: path.to_owned(),
                 found: format!("of the engine: {found:?}"),
-                known: ENCRYPTED_FORMAT,
+                known: LATEST,
             }),
             // Missing permissions, a full or a dead disk: moving files would make it worse.
             fjall::Error::Io(cause) | fjall::Error::Storage(fjall::LsmError::Io(cause)) if !is_data_error(&cause) => {

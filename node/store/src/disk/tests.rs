@@ -325,7 +325,7 @@ fn unknown_format_in_meta_is_refused() {
         .unwrap();
     drop(store);
     let refused = DiskStore::open(folder.path()).unwrap_err();
-    assert!(matches!(&refused, StoreError::Format { found, known: 3, .. } if found == "9"), "{refused}");
+    assert!(matches!(&refused, StoreError::Format { found, known: 5, .. } if found == "9"), "{refused}");
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
 }
 
@@ -524,4 +524,16 @@ fn removed_row_leaves_nothing_and_its_number_is_not_assigned_again() {
     drop(store);
     let store = DiskStore::open(folder.path()).unwrap();
     assert_eq!((store.entries().unwrap().count(), store.last_seq()), (0, 1));
+}
+
+#[test]
+fn new_store_compresses_its_tables_and_says_so_in_its_format() {
+    let (folder, store) = empty_store();
+    let row =
+        |n: usize| format!(r#"{{"site":"aurora","kind":"pressure","unit":"kPa","quality":"good","n":{n}}}"#).repeat(4);
+    store.commit(&(0..5000).map(|n| (key(&n.to_string()), visible(row(n).into_bytes()))).collect()).unwrap();
+    store.compact().unwrap();
+    let tables = store.footprint().tables as usize;
+    assert!((1..5000 * row(0).len() / 2).contains(&tables), "{tables} bytes");
+    assert!(fs::read_to_string(folder.path().join(FOLDER).join("format")).unwrap().starts_with("format 4 "));
 }
