@@ -32,10 +32,12 @@ pub enum Capability {
     Ephemeral = 11,
     /// It accepts [`Frame::Newest`](crate::sync::frame::Frame::Newest).
     Newest = 12,
+    /// It accepts packed frames whose values are sorted into lanes.
+    Lanes = 13,
 }
 
 impl Capability {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Pieces,
         Self::Packing,
         Self::Metered,
@@ -48,6 +50,7 @@ impl Capability {
         Self::Receipts,
         Self::Ephemeral,
         Self::Newest,
+        Self::Lanes,
     ];
 }
 

@@ -13,6 +13,7 @@ use super::connection::Connection;
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt as _;
 use noq::{RecvStream, SendStream};
+use peat_node_core::capability::{Capabilities, Capability};
 use peat_node_core::event::{Input, Priority};
 use peat_node_core::ids::ConnId;
 use peat_node_core::sync::frame::packing::{MAX_PACKED_BYTES, Packer, Unpacker};
@@ -128,8 +129,8 @@ async fn reserve(budget: &Arc<Semaphore>, bytes: u32) -> Result<OwnedSemaphorePe
 pub(super) struct Streams {
     pub(super) conn: ConnId,
     pub(super) connection: Connection,
-    /// Whether the peer accepts packed frames.
-    pub(super) may_pack: bool,
+    /// Those of the peer.
+    pub(super) capabilities: Capabilities,
     pub(super) is_metered: bool,
     pub(super) messages: mpsc::Sender<Message>,
 }
@@ -173,8 +174,10 @@ impl Streams {
                 let is_full = sizes.iter().sum::<usize>() + 4 * frames.len() >= WRITE_BATCH;
                 next = if is_full { None } else { queue.try_recv().ok() };
             }
-            let packs = self.may_pack && meter.estimate().link(self.is_metered).is_worth_packing();
-            let mut chunks = if packs { pack(&mut packer, frames)? } else { with_lengths(frames).collect() };
+            let packs =
+                self.capabilities.has(Capability::Packing) && meter.estimate().link(self.is_metered).is_worth_packing();
+            let mut chunks =
+                if packs { pack(&mut packer, self.capabilities, frames)? } else { with_lengths(frames).collect() };
             let written = chunks.iter().map(|chunk| chunk.len() as u64).sum();
             meter.estimate().on_written(written);
             send.write_all_chunks(&mut chunks).await.map_err(|_| StreamError::Ended)?;
@@ -256,12 +259,12 @@ impl Streams {
 }
 
 /// One record of `frames`. Only the last of a batch can be too large for that; it follows as it is.
-fn pack(packer: &mut Option<Packer>, mut frames: Vec<Bytes>) -> io::Result<Vec<Bytes>> {
+fn pack(packer: &mut Option<Packer>, capabilities: Capabilities, mut frames: Vec<Bytes>) -> io::Result<Vec<Bytes>> {
     let is_too_large = frames.iter().map(|frame| frame.len() + 4).sum::<usize>() > MAX_PACKED_BYTES;
     let large = frames.pop_if(|_| is_too_large);
     let packer = match packer {
         Some(packer) => packer,
-        None => packer.insert(Packer::new()?),
+        None => packer.insert(Packer::new(capabilities.has(Capability::Lanes))?),
     };
     let record = packer.pack(&frames)?;
     Ok([prefix(length_of(&record) | PACKED), record].into_iter().chain(with_lengths(large)).collect())

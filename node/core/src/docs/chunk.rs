@@ -14,7 +14,7 @@ use std::ops::Range;
 
 const MAGIC: [u8; 4] = [0x85, 0x6f, 0x4a, 0x83];
 /// Magic, checksum and type.
-const HEAD: usize = 9;
+pub(super) const HEAD: usize = 9;
 /// Where the checksum stands.
 pub(crate) const CHECKSUM: Range<usize> = MAGIC.len()..HEAD - 1;
 /// Automerge deflates a change that is longer than this.

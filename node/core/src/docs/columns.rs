@@ -1,4 +1,4 @@
-//! Counts the operations of a change without decoding them.
+//! Reads the columns of a change without decoding its operations.
 //!
 //! Columns are run-length encoded, so a change of a hundred bytes can claim billions of operations, and Automerge
 //! allocates all of them before anybody can count. Source: Automerge binary document format, "Change Chunks" and
@@ -9,6 +9,11 @@ use super::{chunk, leb128};
 /// Specifications of the columns that Automerge expands whatever the others contain: the actions of operations, and the
 /// actors of the writes that they overwrite.
 const COUNTED: [u64; 2] = [0x42, 0x71];
+/// Those of the values, and of their lengths and types.
+const VALUES: u64 = 0x57;
+const VALUE_METADATA: u64 = 0x56;
+/// Most values that [`value_column`] lists.
+const MAX_VALUES: usize = 1 << 16;
 /// Flag in a specification: the column is compressed. Automerge accepts no such change.
 const DEFLATED: u64 = 8;
 
@@ -16,18 +21,7 @@ const DEFLATED: u64 = 8;
 /// determined. Stops counting above `most`.
 pub(super) fn count_operations(change: &[u8], most: u64) -> Option<u64> {
     let mut input = Input(chunk::content(change)?);
-    let deps = input.number()?;
-    input.skip(deps.checked_mul(32)?)?;
-    input.skip_prefixed()?;
-    // Sequence number, first operation and time. The width of a number does not depend on its sign.
-    (0..3).try_for_each(|_| input.number().map(drop))?;
-    input.skip_prefixed()?;
-    let others = input.number()?;
-    (0..others).try_for_each(|_| input.skip_prefixed())?;
-    let mut columns = Vec::new();
-    for _ in 0..input.number()? {
-        columns.push((input.number()?, input.number()?));
-    }
+    let columns = input.header()?;
     let mut most_entries = 0;
     for (specification, length) in columns {
         let column = input.skip(length)?;
@@ -36,6 +30,37 @@ pub(super) fn count_operations(change: &[u8], most: u64) -> Option<u64> {
         }
     }
     Some(most_entries)
+}
+
+/// Where the values of a change stand.
+pub(crate) struct ValueColumn {
+    /// The offset of the first in the chunk.
+    pub(crate) start: usize,
+    /// Of each that has bytes: sixteen times its length, plus its type.
+    pub(crate) metadata: Vec<u64>,
+}
+
+/// Reads only what stands before the values of a plain change. None if that is malformed, or if there are very many.
+pub(crate) fn value_column(change: &[u8]) -> Option<ValueColumn> {
+    let mut input = Input(change.get(chunk::HEAD..)?);
+    input.number()?;
+    let mut metadata = Vec::new();
+    for (specification, length) in input.header()?.into_iter().take_while(|(specification, _)| *specification < VALUES)
+    {
+        let mut column = Input(input.skip(length)?);
+        while specification == VALUE_METADATA && !column.0.is_empty() {
+            let count = column.signed()?;
+            let (distinct, each) =
+                if count < 0 { (count.unsigned_abs(), 1) } else { (1, usize::try_from(count).ok()?) };
+            for _ in 0..distinct {
+                let value = column.number()?;
+                if value >> 4 != 0 {
+                    metadata.resize(metadata.len().checked_add(each).filter(|all| *all <= MAX_VALUES)?, value);
+                }
+            }
+        }
+    }
+    Some(ValueColumn { start: change.len() - input.0.len(), metadata })
 }
 
 /// Number of entries in a column of numbers. Stops counting above `most`.
@@ -66,6 +91,19 @@ fn entries(column: &[u8], most: u64) -> Option<u64> {
 struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
+    /// Reads the content of a change up to its columns. Returns the specification and the length of each.
+    fn header(&mut self) -> Option<Vec<(u64, u64)>> {
+        let deps = self.number()?;
+        self.skip(deps.checked_mul(32)?)?;
+        self.skip_prefixed()?;
+        // Sequence number, first operation and time. The width of a number does not depend on its sign.
+        (0..3).try_for_each(|_| self.number().map(drop))?;
+        self.skip_prefixed()?;
+        let others = self.number()?;
+        (0..others).try_for_each(|_| self.skip_prefixed())?;
+        (0..self.number()?).map(|_| Some((self.number()?, self.number()?))).collect()
+    }
+
     fn skip(&mut self, bytes: u64) -> Option<&'a [u8]> {
         let (skipped, rest) = self.0.split_at_checked(usize::try_from(bytes).ok()?)?;
         self.0 = rest;

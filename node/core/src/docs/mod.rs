@@ -9,7 +9,7 @@
 
 pub mod author;
 pub(crate) mod chunk;
-mod columns;
+pub(crate) mod columns;
 pub mod compaction;
 pub mod encrypted;
 pub mod full;

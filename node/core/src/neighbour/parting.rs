@@ -6,22 +6,29 @@ use crate::local::Local;
 use crate::sync::frame::{Frame, Stage};
 use crate::sync::newest::{Position, Sampled};
 use crate::sync::outbox::Since;
+use crate::timestamp::Timestamp;
 
-/// Each side sends one sample on a connection, or none does.
+/// On a connection, each side sends its sample and then its answer, or none sends anything.
 #[derive(Debug, Default)]
 pub(super) struct Parting {
     /// Later changes are pushed as usual.
     connected: Position,
     is_wanted: bool,
     is_sent: bool,
-    is_received: bool,
-    /// Whether a root of the peer was ignored, because its sample had not come yet.
+    /// The peer's frames so far.
+    received: u8,
+    /// The row of its sample that is here too, and whether that is still to be sent.
+    common: Option<Sampled>,
+    must_answer: bool,
+    /// The newest row of its sample.
+    their_newest: Option<Timestamp>,
+    /// Whether a root of the peer was ignored, because its answer had not come yet.
     has_skipped_root: bool,
 }
 
 impl Parting {
     pub(super) const fn must_send(&self) -> bool {
-        self.is_wanted && !self.is_sent
+        self.is_wanted && !self.is_sent || self.must_answer
     }
 }
 
@@ -37,29 +44,41 @@ impl Neighbour {
         self.link.is_dear() && self.capabilities.has(Capability::Newest) && local.stage == Stage::Done
     }
 
-    /// The roots differ. Returns whether the comparison waits for the peer's sample. It does so only once.
+    /// The roots differ. Returns whether the comparison waits for the peer's answer. It does so only once.
     pub(super) fn waits_for_sample(&mut self, local: &Local) -> bool {
         let has_parted = !self.was_equal && self.stage() == Some(Stage::Done) && self.can_estimate_parting(local);
         let parting = &mut self.parting;
         parting.is_wanted |= has_parted;
-        parting.is_wanted && !parting.is_received && !std::mem::replace(&mut parting.has_skipped_root, true)
+        parting.is_wanted && parting.received < 2 && !std::mem::replace(&mut parting.has_skipped_root, true)
     }
 
     pub(super) fn sample_frame(&mut self, local: &mut Local) -> Option<Frame> {
-        self.parting.must_send().then(|| {
-            self.parting.is_sent = true;
-            Frame::Newest(local.newest.sample(self.parting.connected, |key| self.flow.shares(key)))
-        })
+        let parting = &mut self.parting;
+        if parting.is_wanted && !std::mem::replace(&mut parting.is_sent, true) {
+            return Some(Frame::Newest(local.newest.sample(parting.connected, |key| self.flow.shares(key))));
+        }
+        std::mem::take(&mut parting.must_answer).then(|| Frame::Newest(parting.common.into_iter().collect()))
     }
 
     pub(super) fn on_sample(&mut self, local: &mut Local, sample: &[Sampled]) {
-        if std::mem::replace(&mut self.parting.is_received, true) || !self.can_compare() {
+        if !self.can_compare() {
             return;
         }
-        self.parting.is_wanted = true;
-        self.must_send_root |= self.parting.has_skipped_root;
-        let lacking = local.newest.lacking(sample, self.parting.connected, |key| self.flow.shares(key));
-        let Some((parted, keys)) = lacking else { return };
+        let (parting, newest) = (&mut self.parting, sample.iter().map(|(_, written)| *written).max());
+        parting.received = parting.received.saturating_add(1);
+        if parting.received == 1 {
+            parting.common = local.newest.common(sample, |key| self.flow.shares(key));
+            (parting.is_wanted, parting.must_answer, parting.their_newest) = (true, true, newest);
+        } else if parting.received == 2 {
+            self.must_send_root |= parting.has_skipped_root;
+            // Without a row in common, the peer still cannot have anything newer than its newest.
+            let parted = newest.max(parting.common.map(|(_, written)| written)).or(parting.their_newest);
+            parted.into_iter().for_each(|parted| self.send_since(local, parted));
+        }
+    }
+
+    fn send_since(&mut self, local: &mut Local, parted: Timestamp) {
+        let keys = local.newest.after(parted, self.parting.connected, |key| self.flow.shares(key));
         for key in &keys {
             if local.replica.index.version(key).is_some() && !self.recent.has_sent(key) && !self.outbox.contains(key) {
                 self.enqueue(key, Since::Time(parted));

@@ -5,6 +5,7 @@
 //! negotiation and [`packing`] belong to the connection.
 
 mod compression;
+mod lanes;
 pub mod packing;
 mod permissions;
 mod receipts;
@@ -153,8 +154,8 @@ pub enum Frame {
     HubReport(HubReport),
     /// As [`Frame::Collected`], of tombstones that were collected early to free a disk. The receiver always follows.
     CollectedEarly(Vec<(Key, Version)>),
-    /// A sample of the sender's [newest](super::newest) rows. The receiver answers with its own, and sends what it has
-    /// written since the two parted.
+    /// A sample of the sender's [newest](super::newest) rows. The second such frame of a connection answers the
+    /// receiver's sample, and has at most one row. The receiver then sends what it has written since the two parted.
     Newest(Vec<Sampled>),
 }
 

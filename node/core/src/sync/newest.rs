@@ -1,9 +1,9 @@
 //! The rows that were written last, from which two nodes estimate when they parted.
 //!
 //! After an outage or a restart, a comparison costs three times as much as the changes that it finds. So each node first
-//! sends a [sample](Newest::sample) of its rows: all of the newest, and ever fewer of the older ones. The newest of them
-//! that the other has too shows the time of parting, and the other sends what it has written since. The estimate only
-//! saves bytes: the comparison follows in any case.
+//! sends a [sample](Newest::sample) of its rows: all of the newest, and ever fewer of the older ones. The other answers
+//! with the newest of them that it has too. The later of the two answers is the time of parting, and both send what they
+//! have written since. The estimate only saves bytes: the comparison follows in any case.
 
 use crate::ids::Key;
 use crate::timestamp::Timestamp;
@@ -78,25 +78,21 @@ impl Newest {
         std::iter::from_fn(next).collect()
     }
 
-    /// The time after which the node with `sample` has none of the writes of this one, as far as can be told, and the
-    /// rows with such writes.
-    pub(crate) fn lacking(
-        &mut self,
-        sample: &[Sampled],
-        position: Position,
-        shared: impl Fn(&Key) -> bool,
-    ) -> Option<(Timestamp, Vec<Key>)> {
+    /// The newest row of a peer's `sample` that is here too, perhaps with later writes.
+    pub(crate) fn common(&mut self, sample: &[Sampled], shared: impl Fn(&Key) -> bool) -> Option<Sampled> {
         let theirs: BTreeMap<u32, Timestamp> = sample.iter().copied().collect();
         let is_here = |entry: &Entry| {
             let leaf = u32::from(entry.key.leaf()) << 16;
             theirs.range(leaf..=leaf | 0xffff).next()?;
-            theirs.get(&hash(&entry.key)).copied().filter(|time| *time <= entry.written)
+            let (hash, time) = theirs.get_key_value(&hash(&entry.key))?;
+            (*time <= entry.written).then_some((*hash, *time))
         };
-        let parted = self.rows(Position::MAX, &shared).filter_map(is_here).max();
-        // Without a row in common, it still cannot have anything newer than its newest.
-        let parted = parted.or_else(|| theirs.values().copied().max())?;
-        let newer = self.rows(position, shared).take_while(|entry| entry.written > parted);
-        Some((parted, newer.map(|entry| entry.key.clone()).collect()))
+        self.rows(Position::MAX, shared).filter_map(is_here).max_by_key(|(_, time)| *time)
+    }
+
+    /// The rows that are `shared`, were written after `time`, and have not changed after `position`.
+    pub(crate) fn after(&mut self, time: Timestamp, position: Position, shared: impl Fn(&Key) -> bool) -> Vec<Key> {
+        self.rows(position, shared).take_while(|entry| entry.written > time).map(|entry| entry.key.clone()).collect()
     }
 
     /// The newest come first.
@@ -139,24 +135,26 @@ mod tests {
         }
     }
 
-    fn lacking(here: &mut Newest, there: &mut Newest) -> usize {
-        let sample = there.sample(there.position(), |_| true);
-        assert!(sample.len() < 80);
-        here.lacking(&sample, here.position(), |_| true).map_or(0, |(_, keys)| keys.len())
+    /// How many rows each of two nodes sends, that have connected at these positions.
+    fn sent(mut nodes: [&mut Newest; 2], connected: [Position; 2]) -> [usize; 2] {
+        let samples = [0, 1].map(|node| nodes[node].sample(connected[node], |_| true));
+        assert!(samples.iter().all(|sample| sample.len() < 80));
+        let times = [0, 1].map(|node| Some(nodes[node].common(&samples[1 - node], |_| true)?.1));
+        let parted = times[0].max(times[1]).unwrap();
+        [0, 1].map(|node| nodes[node].after(parted, connected[node], |_| true).len())
     }
 
     #[test]
     fn estimate_has_all_writes_since_the_parting_and_few_others() {
         let [mut a, mut b] = <[Newest; 2]>::default();
-        write(&mut a, 0..50_000, 0);
-        assert_eq!(lacking(&mut a, &mut b), 0);
-        write(&mut b, 0..50_000, 0);
-        assert_eq!(lacking(&mut a, &mut b), 0);
+        [&mut a, &mut b].into_iter().for_each(|newest| write(newest, 0..50_000, 0));
+        assert_eq!(sent([&mut a, &mut b], [Position::MAX; 2]), [0, 0]);
         write(&mut a, 49_000..50_000, 60_000);
-        assert_eq!((lacking(&mut a, &mut b), lacking(&mut b, &mut a)), (1000, 0));
+        assert_eq!(sent([&mut a, &mut b], [Position::MAX; 2]), [1000, 0]);
+        write(&mut a, 80_000..81_000, 61_000);
         write(&mut b, 70_000..72_000, 60_000);
-        assert!((1000..=1000 + 2000 / STEP).contains(&lacking(&mut a, &mut b)));
-        assert!((2000..=2000 + 1000 + 2000 / STEP).contains(&lacking(&mut b, &mut a)));
+        let [from_a, from_b] = sent([&mut a, &mut b], [Position::MAX; 2]);
+        assert!(from_a == 2000 && (2000..=2000 + 2000 / STEP).contains(&from_b), "{from_a}, {from_b}");
         assert!(a.entries.len() <= 2 * REMEMBERED);
     }
 
@@ -167,7 +165,6 @@ mod tests {
         write(&mut a, 100..200, 100);
         let connected = [a.position(), b.position()];
         [&mut a, &mut b].into_iter().for_each(|newest| write(newest, 200..201, 200));
-        let (_, keys) = a.lacking(&b.sample(connected[1], |_| true), connected[0], |_| true).unwrap();
-        assert_eq!(keys.len(), 100);
+        assert_eq!(sent([&mut a, &mut b], connected), [100, 0]);
     }
 }

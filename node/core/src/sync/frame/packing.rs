@@ -8,7 +8,11 @@
 //!
 //! The receiver predicts the last two as the sender does. The sender combines each with its prediction by exclusive or,
 //! which leaves zeros if the prediction is right, and loses nothing if it is wrong.
+//!
+//! A frame with many changes is also split into [lanes]. It is then the byte 0, and the frame without its values and each
+//! lane, all behind their lengths.
 
+use super::lanes::{self, LANES};
 use super::{Frame, FrameError, Payload};
 use crate::docs::row::{Revision, Version};
 use crate::docs::{chunk, leb128};
@@ -28,8 +32,15 @@ pub const MAX_PACKED_BYTES: usize = MAX_RECORD_BYTES / 4;
 
 /// The context is the last 256 KiB. With these tables, a packer and an unpacker take about 2 MB together.
 const WINDOW_LOG: u32 = 18;
-const TABLE_LOG: u32 = 15;
+const TABLE_LOG: u32 = 16;
 const LEVEL: i32 = 9;
+
+/// The first byte of a frame in lanes, which is no tag, and the fewest changes for which lanes pay.
+const IN_LANES: u8 = 0;
+const MIN_CHANGES_IN_LANES: usize = 6;
+
+/// A lane of this length gets a block of Zstandard, and so a Huffman code, of its own.
+const OWN_BLOCK_BYTES: usize = 600;
 
 /// Documents whose last change is remembered, at most.
 const REMEMBERED: usize = 1024;
@@ -37,20 +48,21 @@ const REMEMBERED: usize = 1024;
 /// Compresses the frames of one stream.
 pub struct Packer {
     writer: Writer<Vec<u8>, raw::Encoder<'static>>,
+    has_lanes: bool,
     predictor: Predictor,
 }
 
 impl Packer {
-    /// A packer without context.
+    /// A packer without context. `has_lanes`: whether the peer accepts lanes.
     ///
     /// # Errors
     /// Only if memory is short.
-    pub fn new() -> io::Result<Self> {
+    pub fn new(has_lanes: bool) -> io::Result<Self> {
         let mut encoder = raw::Encoder::new(LEVEL)?;
         encoder.set_parameter(CParameter::WindowLog(WINDOW_LOG))?;
         encoder.set_parameter(CParameter::HashLog(TABLE_LOG))?;
         encoder.set_parameter(CParameter::ChainLog(TABLE_LOG))?;
-        Ok(Self { writer: Writer::new(Vec::new(), encoder), predictor: Predictor::default() })
+        Ok(Self { writer: Writer::new(Vec::new(), encoder), has_lanes, predictor: Predictor::default() })
     }
 
     /// Makes one record of `frames`, which have at most [`MAX_PACKED_BYTES`] together, counting four more for each.
@@ -59,20 +71,25 @@ impl Packer {
     /// Only if memory is short.
     pub fn pack(&mut self, frames: &[Bytes]) -> io::Result<Bytes> {
         let mut room = MAX_RECORD_BYTES - MAX_PACKED_BYTES;
-        let mut record = Vec::new();
         for frame in frames {
             let prepared = self.prepare(frame, &mut room);
-            let bytes = prepared.as_ref().unwrap_or(frame);
-            leb128::put(&mut record, (bytes.len() as u64) << 1 | u64::from(prepared.is_some()));
-            record.extend(bytes);
+            let (mut header, parts) = (Vec::new(), prepared.as_deref().unwrap_or_else(|| std::slice::from_ref(frame)));
+            let length: usize = parts.iter().map(Bytes::len).sum();
+            leb128::put(&mut header, (length as u64) << 1 | u64::from(prepared.is_some()));
+            self.writer.write_all(&header)?;
+            for part in parts {
+                let has_own_block = parts.len() > 1 && part.len() >= OWN_BLOCK_BYTES;
+                has_own_block.then(|| self.writer.flush()).transpose()?;
+                self.writer.write_all(part)?;
+                has_own_block.then(|| self.writer.flush()).transpose()?;
+            }
         }
-        self.writer.write_all(&record)?;
         self.writer.flush()?;
         Ok(std::mem::take(self.writer.writer_mut()).into())
     }
 
-    /// None if the frame has no documents, or they need more than `room` bytes.
-    fn prepare(&mut self, frame: &Bytes, room: &mut usize) -> Option<Bytes> {
+    /// The parts of the prepared frame. None if it has no documents, or they need more than `room` bytes.
+    fn prepare(&mut self, frame: &Bytes, room: &mut usize) -> Option<Vec<Bytes>> {
         let decoded = Frame::has_documents(frame).then(|| Frame::decode(frame.clone()))?;
         let Ok(Frame::Docs(mut docs)) = decoded else { return None };
         let mut left = *room;
@@ -82,8 +99,51 @@ impl Packer {
         }
         *room = room.checked_sub(Frame::Docs(docs.clone()).plain().len())?;
         docs.iter_mut().for_each(|doc| self.predictor.combine(doc, Side::Sender));
-        Some(Frame::Docs(docs).plain())
+        let in_lanes = self.has_lanes.then(|| split(docs.clone())).flatten();
+        let whole = Frame::Docs(docs).plain();
+        // Lanes may be a little longer.
+        let fits = |parts: &Vec<Bytes>| {
+            let more = parts.iter().map(Bytes::len).sum::<usize>().saturating_sub(whole.len());
+            room.checked_sub(more).map(|left| *room = left).is_some()
+        };
+        Some(in_lanes.filter(fits).unwrap_or_else(|| vec![whole]))
     }
+}
+
+type Docs = Vec<(Key, Version, Payload)>;
+
+/// None if the changes are few, or one is malformed.
+fn split(mut docs: Docs) -> Option<Vec<Bytes>> {
+    let all: Vec<_> = docs.iter_mut().flat_map(|(_, _, payload)| changes(payload)).collect();
+    if all.len() < MIN_CHANGES_IN_LANES {
+        return None;
+    }
+    let mut lanes = std::array::from_fn(|_| Vec::new());
+    for change in all {
+        *change = lanes::split(change, &mut lanes)?.into();
+    }
+    let (rest, used) = (Frame::Docs(docs).plain(), lanes.iter().take_while(|lane| !lane.is_empty()));
+    let part = |(mut part, bytes): (Vec<u8>, &[u8])| {
+        leb128::put(&mut part, bytes.len() as u64);
+        part.extend(bytes);
+        part.into()
+    };
+    Some([(vec![IN_LANES], &rest[..])].into_iter().chain(used.map(|lane| (Vec::new(), &lane[..]))).map(part).collect())
+}
+
+/// Undoes [`split`], from behind its first byte.
+fn join(mut input: &[u8]) -> Option<Docs> {
+    let mut part = || {
+        let (length, width) = leb128::read(input)?;
+        input.split_off(..width)?;
+        input.split_off(..usize::try_from(length).ok()?)
+    };
+    let Ok(Frame::Docs(mut docs)) = Frame::decode_plain(Bytes::copy_from_slice(part()?)) else { return None };
+    let mut lanes: [&[u8]; LANES] = std::array::from_fn(|_| part().unwrap_or_default());
+    for change in docs.iter_mut().flat_map(|(_, _, payload)| changes(payload)) {
+        *change = lanes::join(change, &mut lanes)?.into();
+    }
+    (input.is_empty() && lanes.iter().all(|lane| lane.is_empty())).then_some(docs)
 }
 
 /// Restores the frames of one stream.
@@ -134,7 +194,11 @@ impl Unpacker {
     }
 
     fn restore(&mut self, prepared: Bytes) -> Result<Bytes, FrameError> {
-        let Frame::Docs(mut docs) = Frame::decode_plain(prepared)? else { return Err(FrameError::Field("packing")) };
+        let frame = match prepared.split_first() {
+            Some((&IN_LANES, parts)) => Frame::Docs(join(parts).ok_or(FrameError::Field("packing"))?),
+            _ => Frame::decode_plain(prepared)?,
+        };
+        let Frame::Docs(mut docs) = frame else { return Err(FrameError::Field("packing")) };
         for doc in &mut docs {
             self.predictor.combine(doc, Side::Receiver);
             // Changes are stored as they arrive.
@@ -232,7 +296,11 @@ mod tests {
 
     /// Sends each frame as a record. Returns their sizes.
     fn send(frames: &[Frame]) -> Vec<usize> {
-        let (mut packer, mut unpacker) = (Packer::new().unwrap(), Unpacker::new().unwrap());
+        send_with(true, frames)
+    }
+
+    fn send_with(has_lanes: bool, frames: &[Frame]) -> Vec<usize> {
+        let (mut packer, mut unpacker) = (Packer::new(has_lanes).unwrap(), Unpacker::new().unwrap());
         let send = |frame: &Frame| {
             let record = packer.pack(&[frame.encode()]).unwrap();
             let [received] = &unpacker.unpack(&record).unwrap()[..] else { panic!("one frame") };
@@ -259,9 +327,27 @@ mod tests {
         assert!(sizes[1] * 5 < sizes[0], "{sizes:?}");
     }
 
+    /// One frame with all documents of `frames`.
+    fn together(frames: impl Iterator<Item = Frame>) -> Frame {
+        Frame::Docs(frames.flat_map(|frame| if let Frame::Docs(docs) = frame { docs } else { Vec::new() }).collect())
+    }
+
+    fn reading(n: u64) -> Frame {
+        let (value, list) = (n.wrapping_mul(2_654_435_761) % 100_000, vec![n; if n == 7 { 200 } else { 0 }]);
+        let json = format!(r#"{{"value":{value}.25e-3,"on":true,"unit":"","pump":"p{}","list":{list:?}}}"#, n % 7);
+        edit(&mut FullDoc::new([7; 16]), &format!("r{n}"), &json, n)
+    }
+
+    #[test]
+    fn lanes_make_many_new_documents_shorter() {
+        let frames = [together((1..300).map(reading))];
+        let [without, with] = [false, true].map(|has_lanes| send_with(has_lanes, &frames)[0]);
+        assert!(with * 10 < without * 9, "{with} and {without} bytes");
+    }
+
     #[test]
     fn record_that_expands_past_the_limit_is_rejected() {
-        let mut packer = Packer::new().unwrap();
+        let mut packer = Packer::new(true).unwrap();
         let record = packer.pack(&[vec![0; 4 * MAX_RECORD_BYTES].into()]).unwrap();
         assert_eq!(Unpacker::new().unwrap().unpack(&record), Err(FrameError::Field("packing")));
     }
@@ -282,6 +368,17 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn damaged_change_among_others_loses_nothing_in_lanes(place: prop::sample::Index, byte: u8) {
+            let Frame::Docs(mut docs) = together((1..7).map(reading)) else { panic!("documents") };
+            let change = &mut changes(&mut docs[3].2)[0];
+            let mut bytes = change.to_vec();
+            // Behind the type, which says whether the change is deflated.
+            *place.get_mut(&mut bytes[9..]) = byte;
+            *change = bytes.into();
+            send(&[Frame::Docs(docs)]);
+        }
+
         #[test]
         fn wrong_predictions_and_invalid_changes_lose_nothing(version: Version, tail: Vec<u8>, length in 0_u8..100) {
             let change = [&[0x85, 0x6f, 0x4a, 0x83, 1, 2, 3, 4, 1, length][..], &tail].concat();
