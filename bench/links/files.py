@@ -63,6 +63,29 @@ def huge_file(pair: System, seconds: int) -> Figures:
     return _transfer(pair, seconds, 2048 * _MIB)
 
 
+def _processor(pair: System, seconds: int, count: int, size: int) -> Figures:
+    """The processor time of both hosts, with the command that puts the files."""
+    pair.flags = ["--files", "all"]
+    (folder := pair.folder / "photos").mkdir()
+    for number in range(count):
+        (folder / str(number)).write_bytes(os.urandom(size))
+    connect(pair, seconds)
+    meter, before = Meter(pair), pair.processor_seconds()
+    pair.put_file(folder)
+    is_late = math.isinf(wait_until(lambda: pair.count_files() == count, seconds, pause=0.5))
+    return {"s": math.inf if is_late else meter.seconds(), "processor s": pair.processor_seconds() - before}
+
+
+def one_large_file(pair: System, seconds: int) -> Figures:
+    """A file of 300 MB."""
+    return _processor(pair, seconds, 1, 300_000_000)
+
+
+def small_files(pair: System, seconds: int) -> Figures:
+    """3,000 files of 10 kB."""
+    return _processor(pair, seconds, 3000, 10_000)
+
+
 def _update(pair: System, seconds: int, change: Callable[[bytes], bytes]) -> Figures:
     """Both hosts get a file of 100 MB over a fast link, and start again. Then A changes it."""
     pair.flags, profile, old = ["--files", "all"], pair.link.profile, os.urandom(100_000_000)

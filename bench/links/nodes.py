@@ -141,6 +141,9 @@ class Peat(System):
         with self.nodes[1].request(_API, f"/files/?prefix={name}", None) as response:
             return any(it["state"] == "here" and sha256 in (None, it["sha256"]) for it in json.load(response)["files"])
 
+    def count_files(self) -> int:
+        return int(self.nodes[1].admin("/metrics")[1].partition(b"\npeat_node_files_here ")[2].split()[0])
+
     def found_equal(self) -> bool:
         """Whether a comparison since the start has shown that both nodes have the same documents."""
         return any(b"\npeat_node_documents_only_here 0" in node.admin("/metrics")[1] for node in self.nodes)

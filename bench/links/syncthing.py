@@ -87,3 +87,6 @@ class Syncthing(System):
     def has_file(self, name: str, sha256: str | None = None) -> bool:
         path = self.folder / "b" / "files" / name
         return path.exists() and (sha256 is None or sha256 == hashlib.sha256(path.read_bytes()).hexdigest())
+
+    def count_files(self) -> int:
+        return sum(path.is_file() for path in (self.folder / "b" / "files").rglob("[!.]*"))

@@ -1,6 +1,7 @@
 """What the cases need of a system that carries documents from host A to host B."""
 
 import math
+import os
 import subprocess
 import threading
 import time
@@ -77,11 +78,15 @@ class System(ABC):
         """Hands whole documents to the server on A."""
 
     def put_file(self, path: Path) -> None:
-        """Hands a file to the server on A."""
+        """Hands a file or a directory to the server on A."""
         raise NotImplementedError
 
     def has_file(self, name: str, sha256: str | None = None) -> bool:
         """Whether B has the whole file, in any version or in this one."""
+        raise NotImplementedError
+
+    def count_files(self) -> int:
+        """How many whole files B has."""
         raise NotImplementedError
 
     def write(self, collection: str, documents: Mapping[str, Document]) -> None:
@@ -141,6 +146,12 @@ class System(ABC):
         """The most resident bytes that one of the programs has had."""
         texts = (Path(f"/proc/{process.pid}/status").read_text() for process in self._processes.values())
         return max(int(text.partition("VmHWM:")[2].split()[0]) * 1024 for text in texts)
+
+    def processor_seconds(self) -> float:
+        """Of the programs, and of the commands that have ended."""
+        texts = (Path(f"/proc/{process.pid}/stat").read_text() for process in self._processes.values())
+        ticks = sum(int(field) for text in texts for field in text.rpartition(")")[2].split()[11:13])
+        return ticks / os.sysconf("SC_CLK_TCK") + os.times().children_user + os.times().children_system
 
     def check(self) -> None:
         """Fails if a program has ended by itself."""

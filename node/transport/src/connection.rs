@@ -46,9 +46,7 @@ pub(super) fn settings(meter: &Arc<Meter>, first_answer: Duration) -> TransportC
         .receive_window(UNAUTHENTICATED_WINDOW.into())
         .send_window(CONNECTION_WINDOW.into())
         // Probes for larger packets cost 11 kB, and prove nothing where IP may split them.
-        .mtu_discovery_config(None)
-        // On virtual Ethernet pairs the kernel may accept segmented sends and lose them.
-        .enable_segmentation_offload(false);
+        .mtu_discovery_config(None);
     config
 }
 

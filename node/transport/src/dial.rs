@@ -220,7 +220,7 @@ async fn try_each(
 
 /// Connects at an address that has answered. If full packets do not pass, tries once more with split ones.
 async fn dial_at(shared: &Shared, peer: PeerId, echo: Echo) -> Result<AuthenticatedConnection, DialError> {
-    let (address, splitting) = (echo.address, &shared.endpoints.splitting);
+    let (address, splitting) = (echo.address, &shared.endpoints.common.splitting);
     let mut result = shake_hands(shared, peer, echo).await;
     if matches!(result, Err(DialError::OnlySmallDatagrams(_))) && splitting.start(address) {
         result = shake_hands(shared, peer, echo).await;

@@ -5,12 +5,11 @@
 
 use super::congestion::Meter;
 use super::connection::{Connection, settings};
-use super::echo::{Echo, Echoes, MAX_FIRST_ANSWER};
+use super::echo::{Echo, MAX_FIRST_ANSWER};
 use super::path::RELAYED_SILENCE;
 use super::punch;
 use super::relay::{self, Relay, is_relayed};
-use super::socket::{Sender, Socket};
-use super::split::Splitting;
+use super::socket::{Common, Sender, Socket};
 use super::tls::Tls;
 use crate::config::Config;
 use noq::{ClientConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, Incoming, ServerConfig};
@@ -27,6 +26,9 @@ use std::time::Duration;
 /// The first connection id of a dial begins with this, and then has [`Echo::first_answer`] in milliseconds. Without
 /// that, the acceptor would repeat its answer before it can have arrived.
 const HINT: [u8; 2] = *b"p4";
+
+/// With the frames of the relay, WebSocket and TLS, such a packet fills a usual TCP segment.
+const RELAYED_PACKET_BYTES: u16 = 1380;
 
 /// The transport could not start.
 #[derive(Debug, thiserror::Error)]
@@ -61,18 +63,17 @@ pub(super) struct Endpoint {
 #[derive(Debug)]
 pub(super) struct Endpoints {
     pub(super) all: Vec<Endpoint>,
-    pub(super) echoes: Arc<Echoes>,
-    pub(super) splitting: Arc<Splitting>,
+    pub(super) common: Common,
     tls: Tls,
 }
 
 impl Endpoints {
     /// Binds the UDP sockets. Nothing is sent before the first dial. With a relay, also returns its client.
     pub(super) fn bind(identity: &Identity, config: &Config) -> Result<(Self, Option<relay::Client>), TransportError> {
-        let (echoes, splitting, tls) = (Arc::default(), Arc::default(), Tls::new(identity));
+        let (common, tls) = (Common::default(), Tls::new(identity));
         let bind = |ip| {
             let address = SocketAddr::new(ip, config.udp_port);
-            let socket = Socket::bind(address, Arc::clone(&echoes), Arc::clone(&splitting)).map_err(Into::into);
+            let socket = Socket::bind(address, common.clone()).map_err(Into::into);
             socket
                 .and_then(|socket| Endpoint::new(socket, identity, &tls))
                 .map_err(|source| TransportError::Bind { address, source })
@@ -86,12 +87,12 @@ impl Endpoints {
         if let Some(relay) = &config.relay {
             let (relay, socket, to_run) =
                 Relay::new(identity, relay).map_err(|error| TransportError::Relay(error.into()))?;
-            let socket = Socket::new(Box::new(socket), Arc::clone(&relay) as _, Arc::clone(&echoes), Arc::default());
+            let socket = Socket::new(Box::new(socket), Arc::clone(&relay) as _, common.clone());
             let endpoint = Endpoint::new(socket, identity, &tls).map_err(TransportError::Relay)?;
             all.push(Endpoint { relay: Some(relay), accepts_calls: !config.is_metered, ..endpoint });
             client = Some(to_run);
         }
-        Ok((Self { all, echoes, splitting, tls }, client))
+        Ok((Self { all, common, tls }, client))
     }
 
     /// The endpoints with UDP sockets.
@@ -170,6 +171,7 @@ impl Endpoint {
     fn transport(&self, meter: &Arc<Meter>, first_answer: Duration) -> Arc<TransportConfig> {
         let mut config = settings(meter, first_answer);
         if self.relay.is_some() {
+            config.initial_mtu(RELAYED_PACKET_BYTES).min_mtu(RELAYED_PACKET_BYTES);
             config.max_idle_timeout((RELAYED_SILENCE * 2).try_into().ok());
             config.datagram_receive_buffer_size(self.accepts_calls.then_some(punch::BUFFER_BYTES));
         }

@@ -1,5 +1,6 @@
 //! Estimates round trip, rate and loss of a link from the packets of its connection.
 
+use super::offload::MIN_SEGMENTS;
 use super::split::PART_BYTES;
 use peat_node_core::link::{Link, PACKET_BYTES};
 use std::collections::VecDeque;
@@ -69,6 +70,7 @@ pub(super) struct Estimate {
     /// The last measured rate, with the round trip of that time.
     measured: Option<(u64, Duration)>,
     large_lost: Option<LostInARow>,
+    has_lost_burst: bool,
     /// Packets that needed an acknowledgement, and their bytes.
     sent: (u64, u64),
     /// Bytes of all acknowledged packets.
@@ -169,6 +171,7 @@ impl Estimate {
             let lost = self.large_lost.get_or_insert(first);
             lost.reports += u32::from(std::mem::replace(&mut lost.last_report, now) != now);
             (lost.packets, lost.smallest) = (lost.packets + 1, lost.smallest.min(bytes));
+            self.has_lost_burst |= lost.packets as usize >= MIN_SEGMENTS;
         }
         self.count_packet(true);
     }
@@ -224,6 +227,11 @@ impl Estimate {
     /// Whether large packets are lost and small ones are not. Says so once for each run of losses.
     pub(super) fn take_black_hole(&mut self) -> bool {
         self.large_lost.take_if(|lost| lost.packets >= 16 && lost.reports >= 5).is_some()
+    }
+
+    /// Whether several large packets were lost in a row since the last call.
+    pub(super) fn take_lost_burst(&mut self) -> bool {
+        std::mem::take(&mut self.has_lost_burst)
     }
 
     pub(super) const fn sent(&self) -> (u64, u64) {

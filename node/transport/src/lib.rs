@@ -24,6 +24,7 @@ mod keyring;
 mod metrics;
 mod network;
 mod notices;
+mod offload;
 mod path;
 mod punch;
 mod relay;
@@ -304,7 +305,11 @@ impl Shared {
 
     /// Resolves when something answers at one of the addresses of `peer`.
     async fn echo(&self, peer: PeerId, addresses: &[SocketAddr], intervals: (Duration, Duration)) -> Echo {
-        self.endpoints.echoes.ask(addresses, intervals, |address, datagram| self.send(peer, address, datagram)).await
+        self.endpoints
+            .common
+            .echoes
+            .ask(addresses, intervals, |address, datagram| self.send(peer, address, datagram))
+            .await
     }
 
     /// Sends a datagram beside QUIC, at the expense of `peer`.

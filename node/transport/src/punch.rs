@@ -70,7 +70,7 @@ pub(super) async fn call(shared: &Shared, connection: &Connection, found: &watch
     let mut network = shared.network_changes.subscribe();
     while !shared.is_metered && connection.max_datagram_size().is_some() {
         let round = async {
-            let (nonce, mut knocks) = shared.endpoints.echoes.expect_knocks();
+            let (nonce, mut knocks) = shared.endpoints.common.echoes.expect_knocks();
             send_call(shared, connection, nonce).await;
             let mut knocking = Vec::new();
             loop {
@@ -149,7 +149,7 @@ async fn discover(shared: &Shared, connection: &Connection) -> Option<SocketAddr
         timeout(ECHO_TIMEOUT, shared.echo(connection.peer, &servers, (ECHO_INTERVAL, ECHO_TIMEOUT))).await.ok()?;
     let (mut tls, mut transport) = (relay.tls.clone(), TransportConfig::default());
     tls.alpn_protocols = vec![ALPN_QUIC_ADDR_DISC.to_vec()];
-    transport.receive_observed_address_reports(true).mtu_discovery_config(None).enable_segmentation_offload(false);
+    transport.receive_observed_address_reports(true).mtu_discovery_config(None);
     transport.initial_rtt(echo.first_answer.max(ECHO_INTERVAL));
     let mut config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).ok()?));
     config.transport_config(Arc::new(transport));

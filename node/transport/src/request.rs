@@ -56,7 +56,7 @@ async fn ask_split(
     address: std::net::SocketAddr,
     again: impl Future<Output = Option<Answer>>,
 ) -> Answer {
-    let splitting = &shared.endpoints.splitting;
+    let splitting = &shared.endpoints.common.splitting;
     let is_started = splitting.start(address);
     let answer = if is_started { again.await } else { None };
     if is_started && answer.is_none() {

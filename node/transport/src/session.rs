@@ -113,8 +113,8 @@ impl Shared {
         let connected = Input::Connected { conn, peer, direction, version, capabilities, link, origin };
         let mut is_lost = false;
         if self.messages.send(Message::Event(connected)).await.is_ok() {
-            let (may_pack, messages) = (capabilities.has(Capability::Packing), self.messages.clone());
-            let streams = Streams { conn, connection: connection.clone(), may_pack, is_metered, messages };
+            let messages = self.messages.clone();
+            let streams = Streams { conn, connection: connection.clone(), capabilities, is_metered, messages };
             let each_second = || {
                 streams.report_link();
                 self.check_for_black_hole(&connection, capabilities);
@@ -144,6 +144,7 @@ impl Shared {
             let ended = tokio::select! {
                 () = notices => Ok(()),
                 () = files => Ok(()),
+                () = self.endpoints.common.offload.follow(&connection) => Ok(()),
                 () = punch::answer(self, &connection), if connection.is_relayed() && direction == Direction::In => Ok(()),
                 ended = streams.write(main, urgent) => ended,
                 ended = streams.read(recv, self.receive_budget.clone()) => ended,
@@ -195,7 +196,7 @@ impl Shared {
         }
         let (peer, address) = (connection.peer.short(), connection.path().and_then(|path| path.remote.parse().ok()));
         let Some(address) = address else { return };
-        if capabilities.has(Capability::Splitting) && self.endpoints.splitting.start(address) {
+        if capabilities.has(Capability::Splitting) && self.endpoints.common.splitting.start(address) {
             info!(%peer, %address, "full packets do not reach a peer; the node splits them");
         } else {
             // A dial finds the cause, and pauses between its attempts.

@@ -2,6 +2,7 @@
 //! fragments, or by [splitting](super::split).
 
 use super::echo::{self, Echoes};
+use super::offload::{MIN_SEGMENTS, Offload};
 use super::relay::is_relayed;
 use super::split::{self, Joiner, Splitting};
 use noq::udp::{RecvMeta, Transmit, UdpSocketState};
@@ -49,20 +50,27 @@ impl Sender for Udp {
     }
 }
 
+/// What all sockets of a node share.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Common {
+    pub(super) echoes: Arc<Echoes>,
+    pub(super) splitting: Arc<Splitting>,
+    pub(super) offload: Arc<Offload>,
+}
+
 /// The socket as QUIC uses it.
 #[derive(Debug)]
 pub(super) struct Socket {
     inner: Box<dyn AsyncUdpSocket>,
     pub(super) sender: Arc<dyn Sender>,
-    echoes: Arc<Echoes>,
-    splitting: Arc<Splitting>,
+    common: Common,
     joiner: Joiner,
     /// Datagrams for QUIC from the last read that could not stay in its buffers.
     ready: VecDeque<(RecvMeta, Vec<u8>)>,
 }
 
 impl Socket {
-    pub(super) fn bind(address: SocketAddr, echoes: Arc<Echoes>, splitting: Arc<Splitting>) -> io::Result<Self> {
+    pub(super) fn bind(address: SocketAddr, common: Common) -> io::Result<Self> {
         let socket = socket2::Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
         if address.is_ipv6() {
             socket.set_only_v6(true)?;
@@ -76,16 +84,11 @@ impl Socket {
         if address.is_ipv4() {
             allow_fragments(&socket)?;
         }
-        Ok(Self::new(inner, Arc::new(Udp { socket, state }), echoes, splitting))
+        Ok(Self::new(inner, Arc::new(Udp { socket, state }), common))
     }
 
-    pub(super) fn new(
-        inner: Box<dyn AsyncUdpSocket>,
-        sender: Arc<dyn Sender>,
-        echoes: Arc<Echoes>,
-        splitting: Arc<Splitting>,
-    ) -> Self {
-        Self { inner, sender, echoes, splitting, joiner: Joiner::default(), ready: VecDeque::new() }
+    pub(super) fn new(inner: Box<dyn AsyncUdpSocket>, sender: Arc<dyn Sender>, common: Common) -> Self {
+        Self { inner, sender, common, joiner: Joiner::default(), ready: VecDeque::new() }
     }
 
     /// Handles an echo, a part, or a datagram that came together with one.
@@ -93,8 +96,8 @@ impl Socket {
         if let Some(reply) = echo::reply_to(datagram) {
             self.sender.send(meta.addr, meta.dst_ip, &reply);
         } else if split::is_part(datagram) {
-            self.ready.extend(self.joiner.add(meta.addr, datagram, &self.splitting).map(|whole| (*meta, whole)));
-        } else if !self.echoes.receive(meta.addr, datagram) {
+            self.ready.extend(self.joiner.add(meta.addr, datagram, &self.common.splitting).map(|whole| (*meta, whole)));
+        } else if !self.common.echoes.receive(meta.addr, datagram) {
             self.ready.push_back((*meta, datagram.to_vec()));
         }
     }
@@ -117,7 +120,8 @@ impl AsyncUdpSocket for Socket {
     fn create_sender(&self) -> Pin<Box<dyn UdpSender>> {
         Box::pin(ConnectionSender {
             inner: self.inner.create_sender(),
-            splitting: Arc::clone(&self.splitting),
+            common: self.common.clone(),
+            destination: None,
             // The way through the relay is TCP, which repeats what is lost.
             to_repeat: if self.local_addr().is_ok_and(is_relayed) { 0 } else { REPEATED },
             initials: 0,
@@ -164,19 +168,34 @@ impl AsyncUdpSocket for Socket {
 #[derive(Debug)]
 struct ConnectionSender {
     inner: Pin<Box<dyn UdpSender>>,
-    splitting: Arc<Splitting>,
+    common: Common,
+    /// That of the last datagram.
+    destination: Option<SocketAddr>,
     to_repeat: u8,
     initials: u8,
 }
 
 impl UdpSender for ConnectionSender {
     fn poll_send(mut self: Pin<&mut Self>, transmit: &Transmit<'_>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.destination = Some(transmit.destination);
+        if let Some(size) = transmit.segment_size {
+            let is_long = transmit.contents.len().div_ceil(size) >= MIN_SEGMENTS;
+            if is_long && self.common.splitting.split(transmit.destination, &transmit.contents[..size]).is_none() {
+                return self.inner.as_mut().poll_send(transmit, cx);
+            }
+            let single = |contents| Transmit { contents, segment_size: None, ..*transmit };
+            let mut datagrams = transmit.contents.chunks(size).map(single);
+            ready!(datagrams.next().map_or(Poll::Ready(Ok(())), |first| self.as_mut().poll_send(&first, cx)))?;
+            // One that does not fit into the socket's buffer counts as lost.
+            datagrams.for_each(|datagram| drop(self.as_mut().poll_send(&datagram, cx)));
+            return Poll::Ready(Ok(()));
+        }
         // Long header, fixed bit, and the type Initial. Replies of the endpoint itself are shorter.
         let is_initial = transmit.contents.len() >= 1200 && transmit.contents[0] >> 4 == 0xc;
         if is_initial && self.initials >= MAX_INITIALS {
             return Poll::Ready(Ok(()));
         }
-        if let Some(parts) = self.splitting.split(transmit.destination, transmit.contents) {
+        if let Some(parts) = self.common.splitting.split(transmit.destination, transmit.contents) {
             for contents in &parts {
                 // A part that does not fit into the socket's buffer counts as lost.
                 let _ = self.inner.as_mut().poll_send(&Transmit { contents, ..*transmit }, cx);
@@ -192,5 +211,10 @@ impl UdpSender for ConnectionSender {
         }
         self.to_repeat = self.to_repeat.saturating_sub(1);
         Poll::Ready(Ok(()))
+    }
+
+    fn max_transmit_segments(&self) -> NonZeroUsize {
+        let is_on = self.destination.is_some_and(|address| self.common.offload.is_on(address));
+        if is_on { self.inner.max_transmit_segments() } else { NonZeroUsize::MIN }
     }
 }
