@@ -53,6 +53,9 @@ impl Neighbour {
                 catch_up.on_children(*bucket, are_equal, local.uptime);
             }
         }
+        if differing.is_empty() && theirs.iter().any(|(bucket, _)| *bucket == Bucket::ROOT) {
+            self.on_equal_children();
+        }
         self.compare_further(local, differing.into_iter());
     }
 

@@ -30,6 +30,8 @@ pub(super) struct Comparisons {
     last_root: Option<(Digest, Duration)>,
     /// Documents to send before the pending comparison begins.
     documents_first: Option<usize>,
+    /// Whether the children of the root were found equal before the roots were.
+    had_equal_children: bool,
 }
 
 impl Neighbour {
@@ -67,6 +69,13 @@ impl Neighbour {
         let is_first = !std::mem::replace(&mut self.was_equal, true);
         self.must_send_root |= is_first && self.capabilities.has(Capability::FirstSync);
         self.first_sync.catch_up.iter_mut().for_each(CatchUp::on_equal_roots);
+    }
+
+    /// The roots differed only by documents that were on their way. The peer learns that from another root, which would
+    /// otherwise be minutes away on a thin link.
+    pub(super) const fn on_equal_children(&mut self) {
+        let is_first = !std::mem::replace(&mut self.comparisons.had_equal_children, true);
+        self.must_send_root |= is_first && !self.was_equal;
     }
 
     /// The two nodes may differ. The next comparison shows whether that was repaired.

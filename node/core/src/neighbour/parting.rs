@@ -82,6 +82,7 @@ impl Neighbour {
         for key in &keys {
             if local.replica.index.version(key).is_some() && !self.recent.has_sent(key) && !self.outbox.contains(key) {
                 self.enqueue(key, Since::Time(parted));
+                self.must_send_root = true;
             }
         }
         self.compare_after_documents();

@@ -16,6 +16,9 @@ use std::time::Duration;
 /// On a fast link, a transfer counts as over after this time without a frame.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// While no awaited document comes, rounds get as far apart as this many intervals of comparisons.
+const MAX_STALLED: u32 = 64;
+
 /// Most keys to wait for. Further buckets stay open.
 const MAX_AWAITED: usize = 1 << 16;
 
@@ -32,6 +35,8 @@ pub(crate) struct CatchUp {
     heard: Duration,
     /// Rounds of questions since a bucket was closed.
     fruitless: u32,
+    /// Rounds since one of the awaited documents came. A full disk, for one, keeps them all away.
+    stalled: u32,
     /// Rounds take turns: the root is cheap, and often enough.
     asks_for_root: bool,
 }
@@ -39,7 +44,16 @@ pub(crate) struct CatchUp {
 impl CatchUp {
     pub(crate) fn new(uptime: Duration) -> Self {
         let (open, awaited) = (BTreeSet::from([Bucket::ROOT]), BTreeSet::new());
-        Self { open, awaited, listing: None, asked: uptime, heard: uptime, fruitless: 0, asks_for_root: true }
+        Self {
+            open,
+            awaited,
+            listing: None,
+            asked: uptime,
+            heard: uptime,
+            fruitless: 0,
+            stalled: 0,
+            asks_for_root: true,
+        }
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -64,11 +78,14 @@ impl CatchUp {
         let pause = PAUSE + link.delay() * 2 + link.answer_delay();
         let quiet = self.heard.max(bulk) + pause;
         let patient = self.asked + pause.saturating_mul(1 << self.fruitless.min(16));
-        quiet.max(patient).min(self.asked + link.comparison_interval() * 2)
+        let stalled =
+            pause.saturating_mul((1 << self.stalled.min(16)) - 1).min(link.comparison_interval() * MAX_STALLED);
+        quiet.max(patient).min(self.asked + link.comparison_interval() * 2).max(self.asked + stalled)
     }
 
     /// Begins a round of questions. Returns the buckets whose children to ask about; none: ask about the root.
     pub(crate) fn ask(&mut self, uptime: Duration) -> Option<BTreeSet<Bucket>> {
+        self.stalled = self.stalled.saturating_add((!self.awaited.is_empty()).into());
         self.open.extend(std::mem::take(&mut self.awaited).iter().map(|key| Bucket::of(key.leaf(), DEPTH)));
         let asks_for_root = self.asks_for_root || self.open.contains(&Bucket::ROOT);
         (self.asked, self.fruitless, self.asks_for_root) = (uptime, self.fruitless.saturating_add(1), !asks_for_root);
@@ -77,6 +94,7 @@ impl CatchUp {
 
     /// The neighbour has the same rows as this node.
     pub(crate) fn on_equal_roots(&mut self) {
+        self.stalled = 0;
         self.open.clear();
         self.awaited.clear();
     }
@@ -115,7 +133,9 @@ impl CatchUp {
 
     /// All that the neighbour has of `key` is here.
     pub(crate) fn on_document(&mut self, key: &Key) {
-        self.awaited.remove(key);
+        if self.awaited.remove(key) {
+            self.stalled = 0;
+        }
     }
 
     /// Closes `bucket` and all below it.

@@ -78,16 +78,28 @@ impl Newest {
         std::iter::from_fn(next).collect()
     }
 
-    /// The newest row of a peer's `sample` that is here too, perhaps with later writes.
+    /// The newest row of a peer's `sample` that this node had too when they parted.
+    ///
+    /// A row that is later here is in doubt, since both may have written it while apart. So the answer is the row that
+    /// best divides the sample into older ones that are here and newer ones that are not.
     pub(crate) fn common(&mut self, sample: &[Sampled], shared: impl Fn(&Key) -> bool) -> Option<Sampled> {
-        let theirs: BTreeMap<u32, Timestamp> = sample.iter().copied().collect();
-        let is_here = |entry: &Entry| {
+        let mut here: BTreeMap<u32, Option<Timestamp>> = sample.iter().map(|(hash, _)| (*hash, None)).collect();
+        for entry in self.rows(Position::MAX, shared) {
             let leaf = u32::from(entry.key.leaf()) << 16;
-            theirs.range(leaf..=leaf | 0xffff).next()?;
-            let (hash, time) = theirs.get_key_value(&hash(&entry.key))?;
-            (*time <= entry.written).then_some((*hash, *time))
-        };
-        self.rows(Position::MAX, shared).filter_map(is_here).max_by_key(|(_, time)| *time)
+            if here.range(leaf..=leaf | 0xffff).next().is_some() {
+                here.entry(hash(&entry.key)).and_modify(|written| *written = Some(entry.written));
+            }
+        }
+        let (mut common, mut lead) = (None, 0);
+        for &(hash, theirs) in sample.iter().rev() {
+            match here.get(&hash).copied().flatten().filter(|ours| *ours >= theirs) {
+                Some(ours) if ours == theirs || lead == 0 => (common, lead) = (Some((hash, theirs)), 0),
+                Some(_) => lead -= 1,
+                // Before the first that is here, rows are older than those that this node remembers.
+                None => lead += usize::from(common.is_some()),
+            }
+        }
+        common
     }
 
     /// The rows that are `shared`, were written after `time`, and have not changed after `position`.
@@ -156,6 +168,18 @@ mod tests {
         let [from_a, from_b] = sent([&mut a, &mut b], [Position::MAX; 2]);
         assert!(from_a == 2000 && (2000..=2000 + 2000 / STEP).contains(&from_b), "{from_a}, {from_b}");
         assert!(a.entries.len() <= 2 * REMEMBERED);
+    }
+
+    #[test]
+    fn document_that_both_wrote_while_apart_does_not_hide_the_others() {
+        let [mut a, mut b] = <[Newest; 2]>::default();
+        [&mut a, &mut b].into_iter().for_each(|newest| write(newest, 0..5000, 0));
+        write(&mut a, 0..300, 6000);
+        write(&mut b, 300..600, 6000);
+        write(&mut a, 999..1000, 7000);
+        write(&mut b, 999..1000, 7001);
+        let sent = sent([&mut a, &mut b], [Position::MAX; 2]);
+        assert!(sent.iter().all(|rows| (301..=301 + 300 / STEP).contains(rows)), "{sent:?}");
     }
 
     #[test]

@@ -18,6 +18,9 @@ const MAX_DOCUMENTS: usize = 1 << 12;
 /// Most unanswered questions, and most answers that wait to be sent.
 const MAX_QUESTIONS: usize = 16;
 
+/// The end of a burst of this many documents is worth a question of its own.
+const MANY_DOCUMENTS: usize = 128;
+
 /// Most documents that an answer names. With more, its sum is wrong on purpose.
 const MAX_DIFFERING: usize = 256;
 
@@ -54,6 +57,13 @@ impl Sent {
         }
         self.open.sum = self.open.sum.wrapping_add(summand(key, version));
         self.open.documents.push((key.clone(), mark));
+    }
+
+    /// Nothing more is pending. After many documents, a question costs little beside them, and does not wait.
+    pub(crate) const fn on_all_sent(&mut self) {
+        if self.open.documents.len() >= MANY_DOCUMENTS {
+            self.next_question = Duration::ZERO;
+        }
     }
 
     /// Whether every document has had an answer.

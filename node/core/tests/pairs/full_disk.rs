@@ -54,6 +54,21 @@ fn peer_of_a_full_node_sends_only_deletes_until_it_has_space() {
 }
 
 #[test]
+fn full_node_does_not_repeat_its_first_sync_without_end() {
+    let (mut peer, mut full) = (TestNode::new(1), TestNode::empty(2));
+    (0..500).for_each(|n| peer.put(&n.to_string(), "{}"));
+    full.tell(Input::DiskFull(true));
+    peer.connect(&full);
+    full.connect(&peer);
+    talk(&mut peer, &mut full, 600);
+    let (_, comparisons) = talk(&mut peer, &mut full, 600);
+    assert!(comparisons < 10, "{comparisons} comparisons");
+    full.tell(Input::DiskFull(false));
+    talk(&mut peer, &mut full, 15);
+    assert!(full.digest() == peer.digest() && full.is_up_to_date());
+}
+
+#[test]
 fn full_node_gives_its_documents_and_gets_the_deletes_that_it_has_missed() {
     let (mut peer, mut full) = (TestNode::new(1), TestNode::new(2));
     peer.put("old", &large(1));

@@ -135,6 +135,7 @@ fn nodes_that_both_wrote_and_restarted_send_their_changes_without_listing_keys()
     sync(&mut a, &mut b);
     assert_eq!((b.read("5"), a.read("new-7").as_deref()), (None, Some("{}")));
     assert!(b.read("70").unwrap().contains("seen"));
+    assert!(a.is_up_to_date() && b.is_up_to_date());
     assert!(a.sent + b.sent < 100_000, "{} and {} bytes", a.sent, b.sent);
 }
 
