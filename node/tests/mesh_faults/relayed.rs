@@ -2,6 +2,7 @@
 
 use super::packet_filter::{A, B, drop_packets, install_nft, wait_until_disconnected};
 use super::pair::{node, put_each, report, wait_until_equal};
+use peat_cluster::binaries::{Binary, BinaryCache};
 use peat_cluster::{Unsupported, or_skip, packages::RELAY};
 use peat_proto::sidecar::peat::node::v1::PeersRequest;
 use peat_test_kit::node::network::Network;
@@ -25,20 +26,24 @@ struct Relay {
 impl Relay {
     /// Gives `network` the address of the relay.
     fn prepare(network: &Network) -> Self {
-        network.run(&format!("ip address add {HOST}/32 dev lo"));
+        Self::prepare_at(network, HOST)
+    }
+
+    fn prepare_at(network: &Network, host: &str) -> Self {
+        network.run(&format!("ip address add {host}/32 dev lo"));
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::new("relay");
-        let Pair { chain, key } = authority.pair(rcgen::CertificateParams::new([HOST.to_owned()]).unwrap());
+        let Pair { chain, key } = authority.pair(rcgen::CertificateParams::new([host.to_owned()]).unwrap());
         let file = |name: &str| folder.path().join(name);
         fs::write(file("authority.pem"), authority.pem()).unwrap();
         fs::write(file("certificate.pem"), chain).unwrap();
         fs::write(file("key.pem"), key).unwrap();
         let lines = [
-            format!("http_bind_addr = \"{HOST}:3340\""),
+            format!("http_bind_addr = \"{host}:3340\""),
             "enable_metrics = false".to_owned(),
             "enable_quic_addr_discovery = true".to_owned(),
             "[tls]".to_owned(),
-            format!("https_bind_addr = \"{HOST}:3343\""),
+            format!("https_bind_addr = \"{host}:3343\""),
             "cert_mode = \"Manual\"".to_owned(),
             format!("manual_cert_path = {:?}", file("certificate.pem")),
             format!("manual_key_path = {:?}", file("key.pem")),
@@ -212,7 +217,8 @@ async fn nodes_behind_address_translation_punch_a_direct_path_where_there_can_be
 /// `make test-long` builds the node of `f2beaf90`, and names it in `PEAT_EARLIER_NODE`.
 #[tokio::test(flavor = "multi_thread")]
 async fn last_release_exchanges_documents_through_the_relay_whichever_side_dials() {
-    let earlier = std::env::var_os("PEAT_EARLIER_NODE").ok_or(Unsupported("in make test-long".to_owned()).into());
+    let earlier =
+        std::env::var_os("PEAT_EARLIER_NODE").ok_or_else(|| Unsupported("in make test-long".to_owned()).into());
     let (Some(earlier), Some(program)) = (or_skip(earlier), or_skip(RELAY.ensure().await)) else { return };
     install_nft().await;
     for earlier_dials in [false, true] {
@@ -237,4 +243,60 @@ async fn last_release_exchanges_documents_through_the_relay_whichever_side_dials
         network.rules("delete table ip partition");
         wait_for_route(&a, &format!("{B}:{}", b.port)).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_says_why_it_is_not_at_the_relay() {
+    let Some(program) = or_skip(RELAY.ensure().await) else { return };
+    let network = Network::new();
+    let mut relay = Relay::prepare(&network);
+    relay.start(&program, &network);
+    let flags = relay.flags();
+    let flags = flags.each_ref().map(String::as_str);
+    let [mut untrusting, mut original, mut clone] = [A; 3].map(node);
+    fs::copy(original.data().join("endpoint.key"), clone.data().join("endpoint.key")).unwrap();
+    [&mut untrusting, &mut original, &mut clone].into_iter().for_each(|node| node.in_network_of(network.pid()));
+    tokio::join!(untrusting.start(&flags[..2]), original.start(&flags));
+    let meetings = |node: &Node| node.log().matches("peers can meet this node").count();
+    wait_until("the registration", async || meetings(&original) == 1).await;
+    clone.start(&flags).await;
+    wait_until("a warning about the clone", async || original.log().contains("a key of its own")).await;
+    wait_until("advice about the certificate", async || untrusting.log().contains("with --relay-ca")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_move_to_a_spare_relay_of_the_same_name_and_return_together() {
+    const SPARE: &str = "192.0.2.4";
+    let Some(program) = or_skip(RELAY.ensure().await) else { return };
+    let coredns = BinaryCache::from_env().unwrap().ensure(&[Binary::Coredns]).await.unwrap().path(Binary::Coredns);
+    install_nft().await;
+    let network = Network::new();
+    let [mut first, mut spare] = [HOST, SPARE].map(|host| Relay::prepare_at(&network, host));
+    let [corefile, resolver] = ["Corefile", "resolv.conf"].map(|name| first.folder.path().join(name));
+    fs::write(&corefile, format!(".:53 {{\n hosts {{\n {SPARE} relay.test\n {HOST} relay.test\n }}\n}}\n")).unwrap();
+    fs::write(&resolver, "nameserver 127.0.0.1\n").unwrap();
+    let mut dns = tokio::process::Command::from(within(network.pid()));
+    let _dns = dns.arg(coredns).arg("-conf").arg(corefile).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    // Without TLS, the relay serves clients on its first port.
+    for (relay, host) in [(&first, HOST), (&spare, SPARE)] {
+        let config = format!("http_bind_addr = \"{host}:3340\"\nenable_metrics = false\n");
+        fs::write(relay.folder.path().join("relay.toml"), config).unwrap();
+    }
+    spare.start(&program, &network);
+    network.rules(&drop_packets(&[(A, B), (B, A)]));
+    let (mut a, mut b, url) = (node(A), node(B), "http://relay.test:3340");
+    for node in [&mut a, &mut b] {
+        node.in_network_of(network.pid());
+        node.with_resolver(&resolver);
+        node.add_flags(&["--relay", url]);
+    }
+    a.add_flags(&["--peer", &format!("{}@{url}", b.id)]);
+    tokio::join!(a.start(&[]), b.start(&[]));
+    wait_for_route(&a, url).await;
+    first.start(&program, &network);
+    a.kill();
+    a.start(&[]).await;
+    wait_until("the return", async || b.log().contains(&format!("{HOST}:3340"))).await;
+    put_each(&b, "notes", [("one".to_owned(), report(0))]).await;
+    assert_eq!(wait_until_equal(&a, &b, "notes").await.len(), 1);
 }

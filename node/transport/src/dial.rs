@@ -15,7 +15,7 @@ use super::echo::{Echo, MAX_FIRST_ANSWER};
 use super::handshake::HandshakeError;
 use super::keyring::Role;
 use super::metrics::HandshakeOutcome;
-use super::relay::is_relayed;
+use super::relay::{Relay, is_relayed};
 use super::session::AuthenticatedConnection;
 use super::{Shared, handshake_timeout, punch};
 use error::DialError;
@@ -166,9 +166,7 @@ async fn dial(shared: &Shared, request: &DialRequest) -> Result<(AuthenticatedCo
     if let Some(result) = try_each(shared, request, all).await {
         return Ok((result?, sockets));
     }
-    if relay.is_some_and(|relay| !relay.is_connected()) {
-        unusable.push("this node is not connected to the relay".to_owned());
-    }
+    unusable.extend(relay.and_then(Relay::problem));
     Err(DialError::Timeout([&[tried.join(", ")][..], &unusable].concat().join("; ")))
 }
 

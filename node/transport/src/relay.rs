@@ -4,6 +4,7 @@
 //! as they do over UDP. See `docs/adr/0013-one-relay.md`.
 
 mod client;
+mod session;
 mod socket;
 mod tunnel;
 
@@ -73,6 +74,14 @@ impl Routes {
     }
 }
 
+#[derive(Debug)]
+struct State {
+    /// How often this node has arrived at the relay or left it.
+    changes: u64,
+    /// Why it is not there.
+    problem: Option<String>,
+}
+
 /// What the tasks of a node share of its relay.
 #[derive(Debug)]
 pub(super) struct Relay {
@@ -81,8 +90,7 @@ pub(super) struct Relay {
     pub(super) tls: rustls::ClientConfig,
     routes: Mutex<Routes>,
     outgoing: mpsc::Sender<(EndpointId, Bytes)>,
-    /// How often this node has arrived at the relay or left it. It is there while the number is odd.
-    changes: watch::Sender<u64>,
+    state: watch::Sender<State>,
 }
 
 impl Relay {
@@ -95,7 +103,7 @@ impl Relay {
             tls: authorities.client_config(default_provider())?,
             routes: Mutex::default(),
             outgoing,
-            changes: watch::Sender::new(0),
+            state: watch::Sender::new(State { changes: 0, problem: Some("it is still connecting".to_owned()) }),
         });
         let client = Client { relay: Arc::clone(&relay), key: identity.secret(), to_send, incoming };
         Ok((Arc::clone(&relay), Socket { relay, received }, client))
@@ -108,16 +116,22 @@ impl Relay {
 
     /// Changes whenever datagrams to the peer at `address` may have been lost. Otherwise the relay delivers all.
     pub(super) fn interruptions(&self, address: SocketAddr) -> u64 {
-        *self.changes.borrow() + self.routes().by_address.get(&address).map_or(0, |route| route.departures)
+        let changes = self.state.borrow().changes;
+        changes + self.routes().by_address.get(&address).map_or(0, |route| route.departures)
     }
 
     /// Resolves when this node is connected to the relay.
     pub(super) async fn connected(&self) {
-        let _ = self.changes.subscribe().wait_for(|changes| changes % 2 == 1).await;
+        let _ = self.state.subscribe().wait_for(|state| state.problem.is_none()).await;
     }
 
-    pub(super) fn is_connected(&self) -> bool {
-        *self.changes.borrow() % 2 == 1
+    /// Why this node is not connected to the relay, as a sentence for people.
+    pub(super) fn problem(&self) -> Option<String> {
+        self.state
+            .borrow()
+            .problem
+            .as_ref()
+            .map(|problem| format!("this node is not connected to the relay: {problem}"))
     }
 
     /// The host, as a resolver and TLS take it.

@@ -7,7 +7,7 @@ use super::close;
 use super::connection::Connection;
 use super::dial::{ECHO_INTERVAL, first_echo, resolve};
 use super::handshake::{self, HandshakeError};
-use super::relay::is_relayed;
+use super::relay::{Relay, is_relayed};
 use super::sites::OPERATOR_TIMEOUT;
 use super::{Shared, Transport, handshake_timeout};
 use peat_federation::{Answer, Gateway, Message as _, Request};
@@ -30,7 +30,8 @@ impl Transport {
             Some(relay) => Some(format!("no answer from {tried} (UDP), nor through the relay {}", relay.url)),
             None => (!sockets.is_empty()).then(|| format!("no answer from {tried} (UDP)")),
         };
-        let mut answer = Answer::later(silent.into_iter().chain(resolved.unusable).collect::<Vec<_>>().join("; "));
+        let reasons = silent.into_iter().chain(resolved.unusable).chain(relay.and_then(Relay::problem));
+        let mut answer = Answer::later(reasons.collect::<Vec<_>>().join("; "));
         let ids = gateways.iter().filter_map(|gateway| Some(PeerId(gateway.id[..].try_into().ok()?)));
         let ids: Vec<PeerId> = ids.collect();
         sockets.extend(ids.iter().filter_map(|id| relay?.address_of(*id)));

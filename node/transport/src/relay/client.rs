@@ -1,35 +1,29 @@
-//! Keeps the node connected to its relay, with Iroh's client, and passes datagrams in both directions.
+//! Keeps the node connected to its relay, and says why it is not.
+//!
+//! The name of the relay may lead to several servers, which do not forward to each other. So all nodes prefer the lowest
+//! address that works, and return to it.
 
 use super::Relay;
+use super::session::{Failure, Session};
 use super::tunnel::Tunnel;
 use crate::Shared;
+use crate::session::CLONE_ADVICE;
 use bytes::Bytes;
-use futures::{SinkExt as _, StreamExt as _};
-use iroh::dns::DnsResolver;
 use iroh::{EndpointId, SecretKey};
-use iroh_relay::client::{ClientBuilder, ClientSink, ClientStream};
-use iroh_relay::protos::relay::{ClientToRelayMsg, Datagrams, RelayToClientMsg, Status};
 use peat_cli::output::root_cause;
 use peat_node_core::event::Input;
 use peat_node_messages::Message;
-use std::convert::Infallible;
-use std::error::Error;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::net::lookup_host;
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-/// Shorter interruptions are not logged.
+/// Shorter failures to connect are not logged.
 const OUTAGE_AFTER: Duration = Duration::from_secs(5);
-
-/// Timeout of the handshakes of TLS, WebSocket and the relay together.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The relay pings a client that has sent nothing for 16 s or more, and drops it unless it answers within 5 s. On a slow
-/// link one lost packet takes longer. So the node sends a pong before it is asked, which also costs half as much.
-const KEEP_ALIVE: Duration = Duration::from_secs(14);
 
 /// The pause between attempts doubles from the first to a longest one. That is longer once TCP connects, because such an
 /// attempt costs twenty times as much.
@@ -37,7 +31,19 @@ const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 const LONGEST_DEAR_PAUSE: Duration = Duration::from_secs(300);
 
-type Failure = Box<dyn Error + Send + Sync>;
+/// A node at another address than the lowest tries the lower ones after the first of these times, and then ever more
+/// rarely up to the second.
+const RETURN_INTERVALS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(120));
+
+/// What to do about a failure whose text has one of these parts.
+const ADVICE: [(&[&str], &str); 6] = [
+    (&["UnknownIssuer"], "name the authority of its certificate with --relay-ca"),
+    (&["CaUsedAsEndEntity"], "its certificate must be signed by an authority, and must not be one itself"),
+    (&["expired", "not valid yet"], "check the clock of this machine, and the dates of the certificate"),
+    (&["InvalidContentType"], "that port has no TLS, so check the scheme and the port of --relay"),
+    (&["HTTP version", "404"], "no relay answers there without TLS, so check the scheme and the port of --relay"),
+    (&["servername"], "with https, --relay needs a host name or an IPv4 address"),
+];
 
 /// The other end of the queues of a [`Relay`] and its [`Socket`](super::Socket).
 #[derive(Debug)]
@@ -48,21 +54,15 @@ pub(crate) struct Client {
     pub(super) incoming: mpsc::Sender<(SocketAddr, Bytes)>,
 }
 
-/// How the node has fared since it was last at the relay for a while.
-struct Attempts {
-    since: Instant,
-    failed: u32,
-    /// Those among them in which TCP connected.
-    dear: u32,
-    /// Whether the last log line said that the relay is connected.
-    logged: Option<bool>,
-}
+/// The failures since the node was last at the relay for a while: without a TCP connection, and with one.
+#[derive(Default)]
+struct Failures([u32; 2]);
 
-impl Attempts {
+impl Failures {
     /// Records a failure, and returns the pause before the next attempt.
-    fn fail(&mut self, is_dear: bool) -> Duration {
+    fn add(&mut self, is_dear: bool) -> Duration {
         let (count, longest) =
-            if is_dear { (&mut self.dear, LONGEST_DEAR_PAUSE) } else { (&mut self.failed, LONGEST_PAUSE) };
+            (&mut self.0[usize::from(is_dear)], if is_dear { LONGEST_DEAR_PAUSE } else { LONGEST_PAUSE });
         let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(*count)).min(longest);
         *count = count.saturating_add(1);
         // The clients of a relay that has restarted do not all return at once.
@@ -72,124 +72,133 @@ impl Attempts {
 
 impl Client {
     /// Never resolves.
-    pub(crate) async fn run(mut self, shared: &Shared) {
-        let relay = Arc::clone(&self.relay);
+    pub(crate) async fn run(self, shared: &Shared) {
+        let Self { relay, key, mut to_send, incoming } = self;
         let (url, mut network) = (&relay.url, shared.network_changes.subscribe());
-        let mut attempts = Attempts { since: Instant::now(), failed: 0, dear: 0, logged: None };
+        let (mut failures, mut since, mut logged) = (Failures::default(), Instant::now(), None);
         loop {
-            let port = url.port_or_known_default().unwrap_or(443);
-            let (error, is_dear) = match self.discard_during(Tunnel::open(relay.host(), port)).await {
-                Ok(tunnel) => tokio::select! {
-                    Err(error) = self.visit(tunnel, shared, &mut attempts) => (error, true),
-                    _ = network.changed() => ("the network of this machine has changed".into(), false),
-                },
-                Err(error) => (error.into(), false),
-            };
-            if relay.is_connected() {
-                if attempts.since.elapsed() > LONGEST_PAUSE {
-                    (attempts.failed, attempts.dear) = (0, 0);
+            let is_dear = match discard_during(&mut to_send, connect(&relay, &key)).await {
+                Ok(mut session) => {
+                    since = Instant::now();
+                    let set_displaced = |is_displaced| relay.set_displaced(is_displaced, shared);
+                    let cause = loop {
+                        info!(address = %session.address, "peers can meet this node at the relay {url}");
+                        relay.set_problem(None, shared);
+                        let address = session.address;
+                        session = tokio::select! {
+                            Err(error) = session.run(&relay, &mut to_send, &incoming, set_displaced) => break explain(&error),
+                            _ = network.changed() => break "the network of this machine has changed".to_owned(),
+                            lower = return_below(&relay, &key, address) => lower,
+                        };
+                    };
+                    info!("the node connects to the relay {url} anew: {cause}");
+                    relay.set_problem(Some(cause), shared);
+                    let has_lasted = std::mem::replace(&mut since, Instant::now()).elapsed() > LONGEST_PAUSE;
+                    (failures, logged) = (if has_lasted { Failures::default() } else { failures }, None);
+                    true
                 }
-                attempts.since = Instant::now();
-                relay.set_connected(false, shared);
-            } else if attempts.since.elapsed() >= OUTAGE_AFTER && attempts.logged.replace(false) != Some(false) {
-                warn!("the relay {url} cannot be reached, the node tries again: {}", root_cause(&*error));
-            }
-            let _ = self.discard_during(timeout(attempts.fail(is_dear), network.changed())).await;
+                Err((error, is_dear)) => {
+                    let cause = explain(&error);
+                    if since.elapsed() >= OUTAGE_AFTER && logged.replace(is_dear) != Some(is_dear) {
+                        warn!("the relay {url} cannot be reached, the node tries again: {cause}");
+                    }
+                    relay.set_problem(Some(cause), shared);
+                    is_dear
+                }
+            };
+            let _ = discard_during(&mut to_send, timeout(failures.add(is_dear), network.changed())).await;
         }
     }
+}
 
-    /// Without a connection, datagrams are lost, as they are on a link that is down.
-    async fn discard_during<T>(&mut self, task: impl Future<Output = T>) -> T {
-        let discard = async {
-            while self.to_send.recv().await.is_some() {}
-            std::future::pending().await
-        };
-        tokio::select! {
-            done = task => done,
-            never = discard => never,
-        }
+/// Without a connection, datagrams are lost, as they are on a link that is down.
+async fn discard_during<D, T>(datagrams: &mut mpsc::Receiver<D>, task: impl Future<Output = T>) -> T {
+    let discard = async {
+        while datagrams.recv().await.is_some() {}
+        std::future::pending().await
+    };
+    tokio::select! {
+        done = task => done,
+        never = discard => never,
     }
+}
 
-    /// Registers at the relay, and passes datagrams until that fails.
-    async fn visit(&mut self, tunnel: Tunnel, shared: &Shared, attempts: &mut Attempts) -> Result<Infallible, Failure> {
-        let relay = Arc::clone(&self.relay);
-        let builder = ClientBuilder::new(relay.url.clone(), self.key.clone(), DnsResolver::builder().build());
-        let builder = builder.tls_client_config(relay.tls.clone()).proxy_url(tunnel.url()?.parse()?);
-        let session = async {
-            let connected = self.discard_during(timeout(HANDSHAKE_TIMEOUT, builder.connect())).await;
-            let (stream, sink) = connected.map_err(|_| "its handshake takes too long")??.split();
-            attempts.since = Instant::now();
-            relay.set_connected(true, shared);
-            if attempts.logged.replace(true) != Some(true) {
-                info!("peers can meet this node at the relay {}", relay.url);
-            }
-            // Peers without a connection are dialled now.
-            let _ = shared.messages.try_send(Message::Event(Input::NetworkChanged));
-            let (ping, pings) = watch::channel([0; 8]);
-            tokio::select! {
-                ended = receive(stream, &relay, &self.incoming, &ping) => ended,
-                ended = send(sink, &mut self.to_send, pings) => ended,
-            }
+/// Lowest first.
+async fn addresses(relay: &Relay) -> io::Result<Vec<SocketAddr>> {
+    let mut addresses =
+        Vec::from_iter(lookup_host((relay.host(), relay.url.port_or_known_default().unwrap_or(443))).await?);
+    addresses.sort_unstable();
+    Ok(addresses)
+}
+
+async fn connect(relay: &Relay, key: &SecretKey) -> Result<Session, (Failure, bool)> {
+    connect_to(relay, key, addresses(relay).await.map_err(|error| (error.into(), false))?).await
+}
+
+/// Tries each address that answers. An error comes with whether TCP has connected.
+async fn connect_to(
+    relay: &Relay,
+    key: &SecretKey,
+    mut addresses: Vec<SocketAddr>,
+) -> Result<Session, (Failure, bool)> {
+    let mut failure = None;
+    loop {
+        let tunnel = match Tunnel::open(&addresses).await {
+            Ok(tunnel) => tunnel,
+            Err(error) => return Err(failure.map_or_else(|| (error.into(), false), |failure| (failure, true))),
         };
-        tokio::select! {
-            biased;
-            Err(error) = tunnel.run() => Err(error.into()),
-            ended = session => ended,
+        addresses.retain(|address| *address != tunnel.address);
+        match Session::begin(relay, key, tunnel).await {
+            Ok(session) => return Ok(session),
+            Err(error) => failure = Some(error),
         }
     }
+}
+
+/// Resolves when the node is registered at a lower address of the same family.
+async fn return_below(relay: &Relay, key: &SecretKey, address: SocketAddr) -> Session {
+    let (mut interval, longest) = RETURN_INTERVALS;
+    loop {
+        sleep(interval).await;
+        let mut lower = addresses(relay).await.unwrap_or_default();
+        lower.retain(|other| other.is_ipv4() == address.is_ipv4() && *other < address);
+        interval = match (lower.is_empty(), connect_to(relay, key, lower).await) {
+            (_, Ok(session)) => return session,
+            (false, Err((_, false))) => longest.min(interval * 2),
+            // A name costs a query each time.
+            (true, _) | (false, Err((_, true))) => LONGEST_DEAR_PAUSE,
+        };
+    }
+}
+
+fn explain(error: &Failure) -> String {
+    let cause = root_cause(&**error);
+    if cause.contains("close_notify") {
+        return "the connection has ended".to_owned();
+    }
+    let advice = ADVICE.iter().find(|(parts, _)| parts.iter().any(|part| cause.contains(part)));
+    advice.map_or_else(|| cause.clone(), |(_, advice)| format!("{cause}: {advice}"))
 }
 
 impl Relay {
-    fn set_connected(&self, is_connected: bool, shared: &Shared) {
-        self.changes.send_modify(|changes| *changes += 1);
-        shared.metrics.relay_connected(is_connected);
+    /// None: peers can reach this node at the relay from now on.
+    fn set_problem(&self, problem: Option<String>, shared: &Shared) {
+        shared.metrics.relay_connected(problem.is_none());
+        if problem.is_none() {
+            // Peers without a connection are dialled now.
+            let _ = shared.messages.try_send(Message::Event(Input::NetworkChanged));
+        }
+        self.state.send_modify(|state| {
+            state.changes += u64::from(state.problem.is_none() || problem.is_none());
+            state.problem = problem;
+        });
     }
-}
 
-async fn receive(
-    mut stream: ClientStream,
-    relay: &Relay,
-    incoming: &mpsc::Sender<(SocketAddr, Bytes)>,
-    ping: &watch::Sender<[u8; 8]>,
-) -> Result<Infallible, Failure> {
-    loop {
-        match stream.next().await.ok_or("it has closed the connection")?? {
-            RelayToClientMsg::Datagrams { remote_endpoint_id, mut datagrams } => {
-                let address = relay.routes().get(remote_endpoint_id).0;
-                while !datagrams.contents.is_empty() {
-                    incoming.send((address, datagrams.take_segments(1).contents)).await?;
-                }
-            }
-            RelayToClientMsg::EndpointGone(id) => relay.routes().get(id).1.departures += 1,
-            RelayToClientMsg::Ping(data) => ping.send(data)?,
-            RelayToClientMsg::Status(Status::Healthy) => {}
-            RelayToClientMsg::Status(status) => warn!(%status, "the relay {} reports a problem", relay.url),
-            _ => {}
-        }
-    }
-}
-
-async fn send(
-    mut sink: ClientSink,
-    to_send: &mut mpsc::Receiver<(EndpointId, Bytes)>,
-    mut pings: watch::Receiver<[u8; 8]>,
-) -> Result<Infallible, Failure> {
-    let mut batch = Vec::new();
-    loop {
-        let needs_pong = tokio::select! {
-            biased;
-            _ = pings.changed() => true,
-            _ = to_send.recv_many(&mut batch, 32) => false,
-            () = sleep(KEEP_ALIVE) => true,
-        };
-        if needs_pong {
-            let data = *pings.borrow_and_update();
-            sink.feed(ClientToRelayMsg::Pong(data)).await?;
-        }
-        for (dst_endpoint_id, contents) in batch.drain(..) {
-            let datagrams = Datagrams { ecn: None, segment_size: None, contents };
-            sink.feed(ClientToRelayMsg::Datagrams { dst_endpoint_id, datagrams }).await?;
-        }
-        sink.flush().await?;
+    fn set_displaced(&self, is_displaced: bool, shared: &Shared) {
+        let problem = is_displaced.then(|| format!("another node there has its endpoint id: {CLONE_ADVICE}"));
+        problem
+            .iter()
+            .for_each(|problem| warn!("the relay {} no longer forwards to this node, since {problem}", self.url));
+        self.set_problem(problem, shared);
     }
 }

@@ -11,7 +11,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional_with_sizes};
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 /// The kernel sends four requests in this time, and would then wait for eight seconds more.
@@ -29,10 +29,12 @@ const BUFFER_BYTES: usize = 32 * 1024;
 pub(super) struct Tunnel {
     listener: TcpListener,
     remote: TcpStream,
+    pub(super) address: SocketAddr,
 }
 
 impl Tunnel {
-    pub(super) async fn open(host: &str, port: u16) -> io::Result<Self> {
+    /// Connects to the first of `addresses` that answers.
+    pub(super) async fn open(addresses: &[SocketAddr]) -> io::Result<Self> {
         let attempt = |(address, number): (SocketAddr, u32)| {
             async move {
                 sleep(NEXT_ADDRESS * number).await;
@@ -40,15 +42,15 @@ impl Tunnel {
             }
             .boxed()
         };
-        let attempts: Vec<_> = lookup_host((host, port)).await?.zip(0..).map(attempt).collect();
+        let attempts: Vec<_> = addresses.iter().copied().zip(0..).map(attempt).collect();
         if attempts.is_empty() {
             return Err(io::Error::other("its name has no address"));
         }
-        let silent = |_| io::Error::other(format!("no answer on TCP port {port}"));
+        let silent = |_| io::Error::other(format!("no answer on TCP port {}", addresses[0].port()));
         let (remote, _) = timeout(CONNECT_TIMEOUT, select_ok(attempts)).await.map_err(silent)??;
         remote.set_nodelay(true)?;
         limit_silence(&remote)?;
-        Ok(Self { listener: TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?, remote })
+        Ok(Self { listener: TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?, address: remote.peer_addr()?, remote })
     }
 
     /// The URL of the proxy.
@@ -58,7 +60,7 @@ impl Tunnel {
 
     /// Serves one user, whichever host it asks for, until both sides have closed.
     pub(super) async fn run(self) -> io::Result<()> {
-        let Self { listener, mut remote } = self;
+        let Self { listener, mut remote, .. } = self;
         let (mut local, _) = listener.accept().await?;
         drop(listener);
         local.set_nodelay(true)?;
