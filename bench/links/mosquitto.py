@@ -1,6 +1,7 @@
 """Mosquitto: a broker on each host, and bridges from B to A with QoS 1. Commands have a bridge of their own."""
 
 import json
+import signal
 import socket
 import struct
 import subprocess
@@ -10,7 +11,7 @@ from functools import cached_property
 from documents import Document, encode
 from hosts import Host
 from pki import Authority
-from system import System, in_background
+from system import System, in_background, wait_until
 
 INSTALL = "apt-get install mosquitto, or micromamba install -c conda-forge mosquitto"
 _CLIENTS, _BRIDGES = 1883, 8883
@@ -105,6 +106,17 @@ class Mosquitto(System):
         for name, document in documents.items():
             self._writer.send(_PUBLISH, _string(f"{collection}/{name}") + b"\0\1" + encode(document).encode())
             self._writer.receive()
+
+    def delete(self, collection: str, names: list[str]) -> None:
+        """A broker forgets what it has delivered."""
+
+    def disk(self) -> tuple[int, int]:
+        """The broker has its queue only in memory until it is told to save it."""
+        saved = self.folder / "a.db"
+        before = saved.stat().st_mtime_ns
+        self._processes["a"].send_signal(signal.SIGUSR1)
+        wait_until(lambda: saved.stat().st_mtime_ns != before, 60)
+        return super().disk()
 
     def stop(self, process: subprocess.Popen[bytes]) -> None:
         process.terminate()  # Only then the broker saves its sessions.

@@ -109,3 +109,7 @@ class Nats(System):
         for first in range(0, len(entries), 1000):
             batch = entries[first : first + 1000]
             self._writer.request({f"$KV.{bucket}.{collection}.{name}": document for name, document in batch})
+
+    def delete(self, collection: str, names: list[str]) -> None:
+        """Purges the collection, which leaves no markers. The mirror keeps its copies."""
+        self._writer.request({"$JS.API.STREAM.PURGE.KV_data": {"filter": f"$KV.data.{collection}.>"}})

@@ -70,7 +70,9 @@ class Node:
         return self.request(_API, "/peat.node.v1.Node/Watch", "{}", "application/x-ndjson")
 
     def edit(self, collection: str, documents: Mapping[str, Document], how: str) -> None:
-        edits = [{"collection": collection, "docId": name, how: encode(value)} for name, value in documents.items()]
+        self.write([{"collection": collection, "docId": name, how: encode(value)} for name, value in documents.items()])
+
+    def write(self, edits: list[dict[str, object]]) -> None:
         for first in range(0, len(edits), 1000):
             for result in self.call("Write", {"edits": edits[first : first + 1000]})["results"]:
                 if "error" in result:
@@ -127,6 +129,9 @@ class Peat(System):
 
     def merge(self, collection: str, patches: Mapping[str, Document]) -> None:
         self.nodes[0].edit(collection, patches, "mergeJson")
+
+    def delete(self, collection: str, names: list[str]) -> None:
+        self.nodes[0].write([{"collection": collection, "docId": name, "delete": {}} for name in names])
 
     def run(self, node: Node, *args: str | Path) -> str:
         """The output of a command for a node."""

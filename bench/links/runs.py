@@ -6,9 +6,10 @@ from types import FunctionType
 from typing import cast
 
 import cases
+import disk
 import files
 from cases import Figures
-from profiles import LINKS, Profile
+from profiles import FAST, LINKS, Profile
 from system import System
 
 
@@ -32,7 +33,7 @@ class Run:
         return {self.title, self.link.name, self.setup, str(self)}
 
     def is_for(self, system: str) -> bool:
-        if system == "peat" or self.setup != "plain" or self.case in (cases.gossip, cases.metered, files.image):
+        if system == "peat" or self.setup != "plain" or self.case in (cases.gossip, cases.metered, files.image, disk.latest_disk):
             return system == "peat"
         return (system == "syncthing") == (self.case.__module__ == files.__name__)
 
@@ -103,6 +104,8 @@ RUNS = (
     Run(files.huge_file, LINKS["loopback"], 600, {"s": 600, "MiB": 100}),
     Run(files.one_large_file, LINKS["loopback"], 300, {"s": 300}),
     Run(files.small_files, LINKS["loopback"], 300, {"s": 300}),
+    Run(disk.disk, FAST, 600, {"stored MB": 40, "deleted MB": 15}),
+    Run(disk.latest_disk, FAST, 600, {"stored MB": 40, "deleted MB": 15}),
     Run(files.changed_file, LINKS["geo"], 300, {"kB": 1260}),
     Run(files.shifted_file, LINKS["geo"], 300, {"kB": 330}),
     Run(files.image, LINKS["geo"], 120, {"kB": 25}),

@@ -77,6 +77,10 @@ class System(ABC):
     def put(self, collection: str, documents: Mapping[str, Document]) -> None:
         """Hands whole documents to the server on A."""
 
+    def delete(self, collection: str, names: list[str]) -> None:
+        """Removes documents at A that B has."""
+        raise NotImplementedError
+
     def put_file(self, path: Path) -> None:
         """Hands a file or a directory to the server on A."""
         raise NotImplementedError
@@ -152,6 +156,12 @@ class System(ABC):
         texts = (Path(f"/proc/{process.pid}/stat").read_text() for process in self._processes.values())
         ticks = sum(int(field) for text in texts for field in text.rpartition(")")[2].split()[11:13])
         return ticks / os.sysconf("SC_CLK_TCK") + os.times().children_user + os.times().children_system
+
+    def disk(self) -> tuple[int, int]:
+        """The bytes that the server on A has allocated on its disk, and has written to it."""
+        paths = [*self.folder.glob("a.db"), *(self.folder / "a").rglob("*")]
+        written = Path(f"/proc/{self._processes['a'].pid}/io").read_text().partition("write_bytes:")[2].split()[0]
+        return sum(path.stat().st_blocks * 512 for path in paths), int(written)
 
     def check(self) -> None:
         """Fails if a program has ended by itself."""
