@@ -11,11 +11,12 @@ pub(super) use error::DialFailures;
 use super::close::{self, CloseCode, Refusal};
 use super::congestion::Meter;
 use super::connection::Connection;
-use super::echo::{Echo, MAX_FIRST_ANSWER};
+use super::datagram::is_relayed;
+use super::echo::{ECHO_INTERVAL, Echo, MAX_FIRST_ANSWER};
 use super::handshake::HandshakeError;
 use super::keyring::Role;
 use super::metrics::HandshakeOutcome;
-use super::relay::{Relay, is_relayed};
+use super::relay::Relay;
 use super::session::AuthenticatedConnection;
 use super::{Shared, handshake_timeout, punch};
 use error::DialError;
@@ -39,9 +40,6 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// When the stream of a handshake ends, the close code with the reason may arrive a little later.
 const CLOSE_REASON_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The first interval between two echo requests of a dial.
-pub(super) const ECHO_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Where the first answer takes this long, a failed handshake is worth a longer pause.
 const SLOW_ANSWER: Duration = Duration::from_millis(300);

@@ -8,7 +8,7 @@
 //!
 //! A *knock* is a reply without a request. It [opens address translation](super::punch), and shows where it comes from.
 
-use super::relay::is_relayed;
+use super::datagram::is_relayed;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -26,6 +26,9 @@ const ECHOES_PER_HANDSHAKE: u32 = 2 * 1228 / 43;
 
 /// How long one echo takes to send at 2.4 kbit/s, the slowest supported link.
 const MAX_SPACING: Duration = Duration::from_millis(150);
+
+/// The first interval between two echo requests of a dial.
+pub(super) const ECHO_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Longest wait for two replies to one request.
 const MAX_TWIN_WAIT: Duration = Duration::from_millis(700);

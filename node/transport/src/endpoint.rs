@@ -5,11 +5,12 @@
 
 use super::congestion::Meter;
 use super::connection::{Connection, settings};
+use super::datagram::{Sender, is_relayed};
 use super::echo::{Echo, MAX_FIRST_ANSWER};
 use super::path::RELAYED_SILENCE;
 use super::punch;
-use super::relay::{self, Relay, is_relayed};
-use super::socket::{Common, Sender, Socket};
+use super::relay::{self, Relay};
+use super::socket::{Common, Socket};
 use super::tls::Tls;
 use crate::config::Config;
 use noq::{ClientConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, Incoming, ServerConfig};

@@ -1,6 +1,5 @@
 //! Estimates round trip, rate and loss of a link from the packets of its connection.
 
-use super::offload::MIN_SEGMENTS;
 use super::split::PART_BYTES;
 use peat_node_core::link::{Link, PACKET_BYTES};
 use std::collections::VecDeque;
@@ -29,6 +28,9 @@ const PING_BYTES: u64 = 100;
 
 /// The loss is that of about this many recent packets.
 const LOSS_PACKETS: f64 = 200.0;
+
+/// This many large packets in a row are a burst.
+pub(super) const BURST_PACKETS: usize = 4;
 
 /// A measurement of the rate that is under way.
 #[derive(Debug, Clone, Copy)]
@@ -171,7 +173,7 @@ impl Estimate {
             let lost = self.large_lost.get_or_insert(first);
             lost.reports += u32::from(std::mem::replace(&mut lost.last_report, now) != now);
             (lost.packets, lost.smallest) = (lost.packets + 1, lost.smallest.min(bytes));
-            self.has_lost_burst |= lost.packets as usize >= MIN_SEGMENTS;
+            self.has_lost_burst |= lost.packets as usize >= BURST_PACKETS;
         }
         self.count_packet(true);
     }

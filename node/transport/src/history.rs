@@ -4,6 +4,10 @@ use peat_node_messages::Contact;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+/// What to do about two nodes with one key.
+pub(super) const CLONE_ADVICE: &str =
+    "each copy of a disk needs a key of its own; see docs/operate/storage.md#make-a-disk-image";
+
 /// Outages that are further apart have nothing to do with each other.
 const OUTAGES_APART: Duration = Duration::from_secs(600);
 

@@ -11,6 +11,7 @@ mod config;
 mod congestion;
 mod connection;
 mod credentials;
+mod datagram;
 mod dial;
 mod echo;
 mod endpoint;

@@ -4,13 +4,14 @@
 //! So only fast connections use it, short batches never do, and a lost burst suspends it.
 
 use super::connection::Connection;
+use super::estimate::BURST_PACKETS;
 use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Shorter batches are sent one datagram at a time. So a connection whose window has shrunk by losses goes on.
-pub(super) const MIN_SEGMENTS: usize = 4;
+pub(super) const MIN_SEGMENTS: usize = BURST_PACKETS;
 
 /// On longer paths, the processor is rarely the limit.
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(20);

@@ -7,8 +7,7 @@
 
 use super::Shared;
 use super::connection::Connection;
-use super::dial::ECHO_INTERVAL;
-use super::echo::{self, Nonce};
+use super::echo::{self, ECHO_INTERVAL, Nonce};
 use super::handshake::MAX_ADDRESSES;
 use super::handshake_timeout;
 use futures::StreamExt as _;

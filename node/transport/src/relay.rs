@@ -1,6 +1,6 @@
 //! The relay of `--relay`, as one more network that carries datagrams.
 //!
-//! Each peer at the relay gets a [made-up socket address](is_relayed), so echoes, QUIC and the mesh handshake work there
+//! Each peer at the relay gets a [made-up socket address](made_up), so echoes, QUIC and the mesh handshake work there
 //! as they do over UDP. See `docs/adr/0013-one-relay.md`.
 
 mod client;
@@ -11,7 +11,7 @@ mod tunnel;
 pub(super) use client::Client;
 pub(super) use socket::Socket;
 
-use super::socket::Sender;
+use super::datagram::{Sender, made_up};
 use crate::config;
 use bytes::Bytes;
 use iroh::{EndpointId, RelayUrl};
@@ -21,28 +21,16 @@ use peat_node_identity::Identity;
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::{mpsc, watch};
-
-/// The upper half of made-up addresses: `100::/64`, which no network routes (RFC 6666).
-const PREFIX: u128 = 0x100 << 112;
 
 /// Most peers with an address. Anybody at the relay may send a datagram.
 const MAX_ROUTES: usize = 8192;
 
 /// Datagrams that may wait for the relay, and those that may wait for QUIC.
 const QUEUED: usize = 256;
-
-/// Whether `address` stands for a peer at the relay.
-pub(super) fn is_relayed(address: SocketAddr) -> bool {
-    matches!(address.ip(), IpAddr::V6(ip) if ip.to_bits() >> 64 == PREFIX >> 64)
-}
-
-fn made_up(number: u64) -> SocketAddr {
-    (Ipv6Addr::from_bits(PREFIX | u128::from(number)), 1).into()
-}
 
 #[derive(Debug, Clone, Copy)]
 struct Route {
@@ -159,6 +147,7 @@ impl Sender for Relay {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::datagram::is_relayed;
     use iroh::SecretKey;
 
     #[test]

@@ -5,9 +5,11 @@
 
 use super::close;
 use super::connection::Connection;
-use super::dial::{ECHO_INTERVAL, first_echo, resolve};
+use super::datagram::is_relayed;
+use super::dial::{first_echo, resolve};
+use super::echo::ECHO_INTERVAL;
 use super::handshake::{self, HandshakeError};
-use super::relay::{Relay, is_relayed};
+use super::relay::Relay;
 use super::sites::OPERATOR_TIMEOUT;
 use super::{Shared, Transport, handshake_timeout};
 use peat_federation::{Answer, Gateway, Message as _, Request};

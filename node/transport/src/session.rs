@@ -4,7 +4,7 @@ use super::close::{self, CloseCode, Refusal};
 use super::connection::Connection;
 use super::credentials::PeerProof;
 use super::handshake::{HandshakeData, HandshakeError, Offer, answer, handshake};
-use super::history::Cloned;
+use super::history::{CLONE_ADVICE, Cloned};
 use super::keyring::{ChannelBinding, Role};
 use super::metrics::HandshakeOutcome;
 use super::streams::{OutgoingStream, StreamError, Streams};
@@ -27,9 +27,6 @@ pub(super) const EXPORTER_LABEL: &[u8] = b"EXPORTER-peat-mesh-proof";
 
 /// The first and the longest interval between echo requests while a connection is silent.
 const BYPASS_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
-
-pub(super) const CLONE_ADVICE: &str =
-    "each copy of a disk needs a key of its own; see docs/operate/storage.md#make-a-disk-image";
 
 /// A connection whose peer has proved its membership.
 pub(super) struct AuthenticatedConnection {

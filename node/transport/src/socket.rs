@@ -1,15 +1,14 @@
 //! A socket of the mesh. It carries QUIC, answers [echo requests](super::echo), and passes low MTUs: by IP
 //! fragments, or by [splitting](super::split).
 
+use super::datagram::{Sender, is_relayed};
 use super::echo::{self, Echoes};
 use super::offload::{MIN_SEGMENTS, Offload};
-use super::relay::is_relayed;
 use super::split::{self, Joiner, Splitting};
 use noq::udp::{RecvMeta, Transmit, UdpSocketState};
 use noq::{AsyncUdpSocket, Runtime as _, TokioRuntime, UdpSender};
 use socket2::{Domain, Protocol, Type};
 use std::collections::VecDeque;
-use std::fmt::Debug;
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::num::NonZeroUsize;
@@ -30,12 +29,6 @@ const REPEATED_BYTES: usize = 800;
 /// Most full packets with which one connection may begin. After a handshake has failed half way, the QUIC library
 /// repeats its last one as fast as it may.
 const MAX_INITIALS: u8 = 12;
-
-/// Sends single datagrams beside QUIC.
-pub(super) trait Sender: Debug + Send + Sync {
-    /// A datagram that cannot be sent counts as lost.
-    fn send(&self, destination: SocketAddr, source: Option<IpAddr>, contents: &[u8]);
-}
 
 #[derive(Debug)]
 struct Udp {

@@ -3,8 +3,8 @@
 //! Bytes are UDP payload, except for those spent on a peer: these include the headers, as a bill does.
 
 use super::connection::Connection;
+use super::datagram::is_relayed;
 use super::history::History;
-use super::relay::is_relayed;
 use peat_node_core::capability::Capabilities;
 use peat_node_core::ids::{ConnId, PeerId};
 use peat_node_messages::{ConnectionInfo, Contact, Svid, Traffic, TrafficStats};

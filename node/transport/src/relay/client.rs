@@ -7,7 +7,7 @@ use super::Relay;
 use super::session::{Failure, Session};
 use super::tunnel::Tunnel;
 use crate::Shared;
-use crate::session::CLONE_ADVICE;
+use crate::history::CLONE_ADVICE;
 use bytes::Bytes;
 use iroh::{EndpointId, SecretKey};
 use peat_cli::output::root_cause;

@@ -1,6 +1,7 @@
 //! The relay as a socket of QUIC.
 
-use super::{Relay, made_up};
+use super::Relay;
+use crate::datagram::made_up;
 use bytes::Bytes;
 use iroh::EndpointId;
 use noq::udp::{RecvMeta, Transmit};
