@@ -71,11 +71,11 @@ impl Neighbour {
         self.first_sync.catch_up.iter_mut().for_each(CatchUp::on_equal_roots);
     }
 
-    /// The roots differed only by documents that were on their way. The peer learns that from another root, which would
-    /// otherwise be minutes away on a thin link.
-    pub(super) const fn on_equal_children(&mut self) {
+    /// The roots differed only by documents that were on their way. The peer learns that from another root, which on a
+    /// thin link would otherwise be minutes away.
+    pub(super) fn on_equal_children(&mut self) {
         let is_first = !std::mem::replace(&mut self.comparisons.had_equal_children, true);
-        self.must_send_root |= is_first && !self.was_equal;
+        self.must_send_root |= is_first && !self.was_equal && self.link.is_thin();
     }
 
     /// The two nodes may differ. The next comparison shows whether that was repaired.
