@@ -68,6 +68,9 @@ impl Neighbour {
         self.may_lack_documents = false;
         let is_first = !std::mem::replace(&mut self.was_equal, true);
         self.must_send_root |= is_first && self.capabilities.has(Capability::FirstSync);
+        if is_first && self.link.is_dear() {
+            self.receipts.sent.on_caught_up();
+        }
         self.first_sync.catch_up.iter_mut().for_each(CatchUp::on_equal_roots);
     }
 

@@ -70,9 +70,6 @@ impl Neighbour {
             }
             self.request_after_content(&key);
         }
-        if priority == Priority::Normal && !docs.is_empty() && self.outbox.is_empty() && self.link.is_dear() {
-            self.receipts.sent.on_all_sent();
-        }
         (!docs.is_empty()).then_some(Frame::Docs(docs))
     }
 

@@ -18,7 +18,7 @@ const MAX_DOCUMENTS: usize = 1 << 12;
 /// Most unanswered questions, and most answers that wait to be sent.
 const MAX_QUESTIONS: usize = 16;
 
-/// The end of a burst of this many documents is worth a question of its own.
+/// A catch-up with this many documents is worth a question of its own.
 const MANY_DOCUMENTS: usize = 128;
 
 /// Most documents that an answer names. With more, its sum is wrong on purpose.
@@ -59,8 +59,8 @@ impl Sent {
         self.open.documents.push((key.clone(), mark));
     }
 
-    /// Nothing more is pending. After many documents, a question costs little beside them, and does not wait.
-    pub(crate) const fn on_all_sent(&mut self) {
+    /// The peer has caught up. After many documents, a question costs little beside them, and does not wait.
+    pub(crate) const fn on_caught_up(&mut self) {
         if self.open.documents.len() >= MANY_DOCUMENTS {
             self.next_question = Duration::ZERO;
         }
