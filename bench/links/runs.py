@@ -134,8 +134,8 @@ RUNS = (
     _relayed(cases.idle, "radio", 240, {"kB/h": 75, "disconnects": 0}),
     _relayed(cases.field, "geo", 60, {"B/update": 400, "last one s": 3}),
     # 1.3 times the bytes of a direct connection.
-    _relayed(cases.bulk, "geo", 300, {"kB": 218, "s": 300}),
-    _relayed(cases.bulk, "iridium", 1200, {"kB": 238, "s": 1200}),
+    _relayed(cases.bulk, "geo", 300, {"kB": 180, "s": 300}),
+    _relayed(cases.bulk, "iridium", 1200, {"kB": 230, "s": 1200}),
     _relayed(cases.bulk, "radio", 1200, {"kB": 260, "s": 1200}),
     _relayed(cases.bulk, "iridium-outages", 1200, {"s": 1200}),
     _relayed(cases.reconnect, "geo", 60, {"s": 60}),
