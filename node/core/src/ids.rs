@@ -134,8 +134,8 @@ pub fn partition_of<'a>(collection: &str, doc_id: &'a str) -> &'a str {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
     text: Arc<str>,
-    /// Leaf in the hash tree. Derived from `text`, and cached because every lookup in the index starts with it.
-    leaf: u16,
+    /// Derived from `text`, and cached because every lookup in the index starts with it.
+    short_hash: u32,
 }
 
 impl Key {
@@ -158,7 +158,7 @@ impl Key {
 
     fn from_text(text: String) -> Self {
         let hash = Sha256::digest(&text);
-        Self { text: text.into(), leaf: u16::from_be_bytes([hash[0], hash[1]]) }
+        Self { text: text.into(), short_hash: u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]) }
     }
 
     /// Decodes the output of [`Key::as_bytes`], from disk or from a peer.
@@ -176,19 +176,24 @@ impl Key {
         self.text.as_bytes()
     }
 
+    /// First four bytes of its SHA-256.
+    pub(crate) const fn short_hash(&self) -> u32 {
+        self.short_hash
+    }
+
     /// First two bytes of its SHA-256: the leaf in the tree of [`crate::sync::digest`], equal on all nodes.
     pub(crate) const fn leaf(&self) -> u16 {
-        self.leaf
+        (self.short_hash >> 16) as u16
     }
 
     /// A bound that sorts before every key in `leaf`. It is not the key of a document.
     pub(crate) fn lowest(leaf: u16) -> Self {
-        Self { text: Arc::from(""), leaf }
+        Self { text: Arc::from(""), short_hash: u32::from(leaf) << 16 }
     }
 
     /// A bound that sorts before every key whose bytes begin with `text`, and after all that are less.
     pub(crate) fn bound(text: &str) -> Self {
-        Self { text: text.into(), leaf: 0 }
+        Self { text: text.into(), short_hash: 0 }
     }
 
     /// Common prefix of the keys of all documents in `collection`.

@@ -52,14 +52,14 @@ impl Link {
     }
 
     /// Whether [packing](crate::sync::frame::packing) is worth its time. It costs more work than storing a document,
-    /// which pays where the link is the limit, and on satellites, whose bytes are dear.
+    /// which pays where the link is the limit, and on satellites, whose bytes are expensive.
     pub fn is_worth_packing(&self) -> bool {
         let is_slow = self.round_trip >= Duration::from_millis(5) && self.rate < 500_000;
         is_slow || self.is_metered || self.round_trip >= Duration::from_millis(250)
     }
 
     /// Whether bytes are worth saving when nodes meet again.
-    pub(crate) fn is_dear(&self) -> bool {
+    pub(crate) fn is_costly(&self) -> bool {
         self.is_thin() || self.is_worth_packing()
     }
 
@@ -83,7 +83,7 @@ impl Link {
 
     /// Shortest time between two requests for a receipt. Outside a data centre, each one costs packets that count.
     pub(crate) fn receipt_interval(&self) -> Duration {
-        if self.is_dear() { self.comparison_interval() } else { self.delay() * 20 + RECEIPTS }
+        if self.is_costly() { self.comparison_interval() } else { self.delay() * 20 + RECEIPTS }
     }
 
     /// How much longer an answer may take than on a fast link: it waits behind other frames in both directions.

@@ -68,7 +68,7 @@ impl Neighbour {
         self.may_lack_documents = false;
         let is_first = !std::mem::replace(&mut self.was_equal, true);
         self.must_send_root |= is_first && self.capabilities.has(Capability::FirstSync);
-        if is_first && self.link.is_dear() {
+        if is_first && self.link.is_costly() {
             self.receipts.sent.on_caught_up();
         }
         self.first_sync.catch_up.iter_mut().for_each(CatchUp::on_equal_roots);
@@ -99,7 +99,7 @@ impl Neighbour {
         let begins = self.must_send_root || self.digests.contains(root) || self.key_lists.contains_key(root);
         let first = &mut self.comparisons.documents_first;
         let pending = self.outbox.small_len();
-        *first = (begins && self.link.is_dear()).then(|| first.unwrap_or(pending).min(pending));
+        *first = (begins && self.link.is_costly()).then(|| first.unwrap_or(pending).min(pending));
         first.is_some_and(|documents| documents > 0)
     }
 

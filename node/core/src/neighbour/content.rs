@@ -57,7 +57,7 @@ impl Neighbour {
                 self.outbox.add_large(key, since);
                 continue;
             }
-            if self.link.is_dear() {
+            if self.link.is_costly() {
                 self.recent.record_sent(&key, since, version, local.uptime);
             }
             if let Some(rest) = rest {

@@ -45,7 +45,7 @@ impl Neighbour {
             for (key, since) in written_alone.take_documents() {
                 if self.flow.sends(&key) {
                     // On a fast link the whole document costs less than a request for what the peer lacks.
-                    self.enqueue(&key, if self.link.is_dear() { since } else { Since::Start });
+                    self.enqueue(&key, if self.link.is_costly() { since } else { Since::Start });
                 } else {
                     written_alone.add(&key, since);
                 }

@@ -1,4 +1,4 @@
-//! Before the first comparison on a dear link, sends what was written since the two nodes [parted](crate::sync::newest).
+//! Before the first comparison on a costly link, sends what was written since the two nodes [parted](crate::sync::newest).
 
 use super::Neighbour;
 use crate::capability::Capability;
@@ -14,12 +14,11 @@ pub(super) struct Parting {
     /// Later changes are pushed as usual.
     connected: Position,
     is_wanted: bool,
-    is_sent: bool,
-    /// The peer's frames so far.
+    /// The frames so far.
+    sent: u8,
     received: u8,
-    /// The row of its sample that is here too, and whether that is still to be sent.
+    /// The row of the peer's sample that is here too.
     common: Option<Sampled>,
-    must_answer: bool,
     /// The newest row of its sample.
     their_newest: Option<Timestamp>,
     /// Whether a root of the peer was ignored, because its answer had not come yet.
@@ -28,7 +27,7 @@ pub(super) struct Parting {
 
 impl Parting {
     pub(super) const fn must_send(&self) -> bool {
-        self.is_wanted && !self.is_sent || self.must_answer
+        self.is_wanted && self.sent < 2 && self.sent <= self.received
     }
 }
 
@@ -41,7 +40,7 @@ impl Neighbour {
     }
 
     fn can_estimate_parting(&self, local: &Local) -> bool {
-        self.link.is_dear() && self.capabilities.has(Capability::Newest) && local.stage == Stage::Done
+        self.link.is_costly() && self.capabilities.has(Capability::Newest) && local.stage == Stage::Done
     }
 
     /// The roots differ. Returns whether the comparison waits for the peer's answer. It does so only once.
@@ -54,10 +53,13 @@ impl Neighbour {
 
     pub(super) fn sample_frame(&mut self, local: &mut Local) -> Option<Frame> {
         let parting = &mut self.parting;
-        if parting.is_wanted && !std::mem::replace(&mut parting.is_sent, true) {
-            return Some(Frame::Newest(local.newest.sample(parting.connected, |key| self.flow.shares(key))));
-        }
-        std::mem::take(&mut parting.must_answer).then(|| Frame::Newest(parting.common.into_iter().collect()))
+        parting.must_send().then(|| {
+            parting.sent += 1;
+            Frame::Newest(match parting.sent {
+                1 => local.newest.sample(parting.connected, |key| self.flow.shares(key)),
+                _ => parting.common.into_iter().collect(),
+            })
+        })
     }
 
     pub(super) fn on_sample(&mut self, local: &mut Local, sample: &[Sampled]) {
@@ -68,7 +70,7 @@ impl Neighbour {
         parting.received = parting.received.saturating_add(1);
         if parting.received == 1 {
             parting.common = local.newest.common(sample, |key| self.flow.shares(key));
-            (parting.is_wanted, parting.must_answer, parting.their_newest) = (true, true, newest);
+            (parting.is_wanted, parting.their_newest) = (true, newest);
         } else if parting.received == 2 {
             self.must_send_root |= parting.has_skipped_root;
             // Without a row in common, the peer still cannot have anything newer than its newest.

@@ -7,7 +7,6 @@
 
 use crate::ids::Key;
 use crate::timestamp::Timestamp;
-use sha2::{Digest as _, Sha256};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -73,7 +72,7 @@ impl Newest {
         let next = || {
             let (rank, entry) = rows.nth(skipped)?;
             skipped = rank / STEP;
-            Some((hash(&entry.key), entry.written))
+            Some((entry.key.short_hash(), entry.written))
         };
         std::iter::from_fn(next).collect()
     }
@@ -85,10 +84,7 @@ impl Newest {
     pub(crate) fn common(&mut self, sample: &[Sampled], shared: impl Fn(&Key) -> bool) -> Option<Sampled> {
         let mut here: BTreeMap<u32, Option<Timestamp>> = sample.iter().map(|(hash, _)| (*hash, None)).collect();
         for entry in self.rows(Position::MAX, shared) {
-            let leaf = u32::from(entry.key.leaf()) << 16;
-            if here.range(leaf..=leaf | 0xffff).next().is_some() {
-                here.entry(hash(&entry.key)).and_modify(|written| *written = Some(entry.written));
-            }
+            here.entry(entry.key.short_hash()).and_modify(|written| *written = Some(entry.written));
         }
         let (mut common, mut lead) = (None, 0);
         for &(hash, theirs) in sample.iter().rev() {
@@ -117,20 +113,14 @@ impl Newest {
         if std::mem::replace(&mut self.is_tidy, true) {
             return;
         }
-        // The leaf spares most comparisons of texts.
+        // The hash spares most comparisons of texts.
         self.entries.sort_unstable_by(|a, b| {
-            a.key.leaf().cmp(&b.key.leaf()).then_with(|| a.key.cmp(&b.key)).then(b.position.cmp(&a.position))
+            (a.key.short_hash(), &a.key, b.position).cmp(&(b.key.short_hash(), &b.key, a.position))
         });
-        self.entries.dedup_by(|older, last| older.key.leaf() == last.key.leaf() && older.key == last.key);
+        self.entries.dedup_by(|older, last| (older.key.short_hash(), &older.key) == (last.key.short_hash(), &last.key));
         self.entries.sort_unstable_by_key(|entry| Reverse(entry.written));
         self.entries.truncate(REMEMBERED);
     }
-}
-
-/// The first four bytes of its SHA-256. The first two are its leaf.
-fn hash(key: &Key) -> u32 {
-    let digest = Sha256::digest(key.as_bytes());
-    u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
 }
 
 #[cfg(test)]
