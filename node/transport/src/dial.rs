@@ -114,8 +114,10 @@ async fn serve(shared: &Arc<Shared>, authenticated: AuthenticatedConnection, mut
         () = punch::call(shared, &connection, &found) => return,
         direct = find_direct(shared, connection.peer, &sockets, punched) => direct,
     };
-    let address = [direct.connection.address];
-    shared.serve(direct, Direction::Out, &address).await;
+    sockets.push(direct.connection.address);
+    sockets.sort_unstable();
+    sockets.dedup();
+    shared.serve(direct, Direction::Out, &sockets).await;
 }
 
 /// Asks at the `known` addresses and at those of hole punching, until a connection is made.
@@ -225,8 +227,8 @@ async fn dial_at(shared: &Shared, peer: PeerId, echo: Echo) -> Result<Authentica
             Err(_) => splitting.stop(address),
         }
     }
-    let is_dear = shared.is_metered || echo.first_answer >= SLOW_ANSWER;
-    if is_dear && !matches!(result, Ok(_) | Err(DialError::Connect(_))) {
+    let is_costly = shared.is_metered || echo.first_answer >= SLOW_ANSWER;
+    if is_costly && !matches!(result, Ok(_) | Err(DialError::Connect(_))) {
         let _ = shared.messages.send(Message::Event(Input::HandshakeWasted { peer })).await;
     }
     result

@@ -148,7 +148,7 @@ impl Shared {
                 ended = streams.read(recv, self.receive_budget.clone()) => ended,
                 () = connection.closed() => Ok(()),
                 () = lost => {
-                    info!(peer = %peer.short(), "a peer no longer answers on its network path; the node connects anew");
+                    info!(peer = %peer.short(), "a peer no longer answers on its network path; the node reconnects");
                     is_lost = true;
                     CloseCode::PATH_LOST.close(&connection);
                     Ok(())

@@ -173,7 +173,7 @@ impl UdpSender for ConnectionSender {
         self.destination = Some(transmit.destination);
         if let Some(size) = transmit.segment_size {
             let is_long = transmit.contents.len().div_ceil(size) >= MIN_SEGMENTS;
-            if is_long && self.common.splitting.split(transmit.destination, &transmit.contents[..size]).is_none() {
+            if is_long && !self.common.splitting.is_on(transmit.destination) {
                 return self.inner.as_mut().poll_send(transmit, cx);
             }
             let single = |contents| Transmit { contents, segment_size: None, ..*transmit };

@@ -44,6 +44,10 @@ impl Splitting {
         self.addresses().remove(&address);
     }
 
+    pub(super) fn is_on(&self, address: SocketAddr) -> bool {
+        self.addresses().get(&address).is_some_and(|(until, _)| Instant::now() < *until)
+    }
+
     /// The parts of `datagram`; none if it is sent whole.
     pub(super) fn split(&self, address: SocketAddr, datagram: &[u8]) -> Option<Vec<Vec<u8>>> {
         let wanted = (datagram.len() > PART_BYTES).then(|| self.addresses().get(&address).copied())?;

@@ -25,7 +25,7 @@ pub(super) enum DialError {
     OnlySmallDatagrams(SocketAddr),
     #[error("{0}")]
     Connect(String),
-    #[error("another node answers at {address}. If the peer was installed anew, replace its old id: {found}@{address}")]
+    #[error("another node answers at {address}. If the peer was reinstalled, replace its old id: {found}@{address}")]
     OtherNode { found: PeerId, address: SocketAddr },
     #[error("refused by the peer: {reason}")]
     RefusedByPeer { reason: String, is_permanent: bool },
