@@ -561,6 +561,10 @@ export interface PeersResponse {
    * histories, files, journals, and the space that the store needs to compact its tables. */
   diskBudgetBytes?: string;
   diskUsedBytes?: string;
+  /** The URL of --relay. Empty: the node has none. */
+  relayUrl?: string;
+  /** Why peers cannot meet the node there. Empty: they can. */
+  relayProblem?: string;
 }
 
 /** Writes and deletes of a site that its hub has not confirmed. */

@@ -8,4 +8,4 @@ mod driver;
 mod traffic;
 
 pub use driver::{Message, Network, NodeView, Request, changes_view, fresh_view};
-pub use traffic::{ConnectionInfo, Contact, NoTraffic, Svid, Traffic, TrafficStats};
+pub use traffic::{ConnectionInfo, Contact, NoTraffic, RelayStatus, Svid, Traffic, TrafficStats};

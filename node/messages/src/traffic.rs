@@ -65,6 +65,15 @@ pub struct Contact {
     pub last_seen: Option<SystemTime>,
 }
 
+/// Whether peers can meet a node at its relay.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RelayStatus {
+    /// That of `--relay`.
+    pub url: String,
+    /// Why they cannot, for people.
+    pub problem: Option<String>,
+}
+
 /// Reads the statistics of the connections of a node.
 pub trait Traffic: Debug + Send + Sync {
     /// Bytes on all connections since the process started.
@@ -78,6 +87,9 @@ pub trait Traffic: Debug + Send + Sync {
 
     /// All peers that were connected at some time, by id. Not pods: the operator lists them.
     fn contacts(&self) -> Vec<(PeerId, Contact)>;
+
+    /// None if the node has no relay.
+    fn relay(&self) -> Option<RelayStatus>;
 
     /// How much longer an answer takes on a live connection than on a fast link.
     fn answer_delay(&self, conn: ConnId) -> Option<Duration>;
@@ -108,6 +120,10 @@ impl Traffic for NoTraffic {
 
     fn contacts(&self) -> Vec<(PeerId, Contact)> {
         Vec::new()
+    }
+
+    fn relay(&self) -> Option<RelayStatus> {
+        None
     }
 
     fn answer_delay(&self, _: ConnId) -> Option<Duration> {

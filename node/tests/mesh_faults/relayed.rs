@@ -3,12 +3,13 @@
 use super::packet_filter::{A, B, drop_packets, install_nft, wait_until_disconnected};
 use super::pair::{node, put_each, report, wait_until_equal};
 use peat_cluster::binaries::{Binary, BinaryCache};
-use peat_cluster::{Unsupported, or_skip, packages::RELAY};
+use peat_cluster::{SKIPPED, or_skip, packages::RELAY};
 use peat_proto::sidecar::peat::node::v1::PeersRequest;
 use peat_test_kit::node::network::Network;
 use peat_test_kit::node::{KEY, Node, never_for, wait_until, within};
 use peat_test_kit::pki::{Authority, Pair};
 use std::fs;
+use std::io::Write as _;
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -84,6 +85,13 @@ async fn remote(node: &Node) -> String {
     let peers = node.node_client().peers(PeersRequest::default()).await.unwrap().into_owned().peers;
     let connection = peers.into_iter().find_map(|peer| peer.connection.into_option());
     connection.map(|connection| connection.remote_address).unwrap_or_default()
+}
+
+/// What a subcommand of the running node prints. It must succeed.
+fn run(node: &Node, args: &[&str]) -> String {
+    let output = node.command(args).args(["--api", &node.api_url()]).current_dir(node.dir()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
 }
 
 async fn wait_for_route(node: &Node, address: &str) {
@@ -216,10 +224,11 @@ async fn nodes_behind_address_translation_punch_a_direct_path_where_there_can_be
 
 /// `make test-long` builds the node of `f2beaf90`, and names it in `PEAT_EARLIER_NODE`.
 #[tokio::test(flavor = "multi_thread")]
-async fn last_release_exchanges_documents_through_the_relay_whichever_side_dials() {
-    let earlier =
-        std::env::var_os("PEAT_EARLIER_NODE").ok_or_else(|| Unsupported("in make test-long".to_owned()).into());
-    let (Some(earlier), Some(program)) = (or_skip(earlier), or_skip(RELAY.ensure().await)) else { return };
+async fn last_release_exchanges_documents_and_files_through_the_relay_whichever_side_dials() {
+    let Some(earlier) = std::env::var_os("PEAT_EARLIER_NODE") else {
+        return write!(std::io::stderr(), "\n{SKIPPED}the relay with the last release: in make test-long\n").unwrap();
+    };
+    let Some(program) = or_skip(RELAY.ensure().await) else { return };
     install_nft().await;
     for earlier_dials in [false, true] {
         let network = Network::new();
@@ -237,6 +246,12 @@ async fn last_release_exchanges_documents_through_the_relay_whichever_side_dials
         put_each(&a, "notes", (0..50).map(|n| (format!("a-{n}"), report(n)))).await;
         put_each(&b, "notes", (0..50).map(|n| (format!("b-{n}"), report(n)))).await;
         assert_eq!(wait_until_equal(&a, &b, "notes").await.len(), 100);
+        for (from, to) in [(&a, &b), (&b, &a)] {
+            let (name, content) = (from.id.to_string(), (0..5000).map(report).collect::<String>() + &from.address());
+            fs::write(from.dir().join("upload"), &content).unwrap();
+            run(from, &["file", "put", "upload", &name]);
+            assert!(run(to, &["file", "get", &name, "-", "--wait", "60s"]) == content);
+        }
         wait_for_route(&a, URL).await;
         never_for(Duration::from_secs(20), "the end of an idle connection", async || a.log().contains("disconnected"))
             .await;
@@ -259,9 +274,14 @@ async fn node_says_why_it_is_not_at_the_relay() {
     tokio::join!(untrusting.start(&flags[..2]), original.start(&flags));
     let meetings = |node: &Node| node.log().matches("peers can meet this node").count();
     wait_until("the registration", async || meetings(&original) == 1).await;
+    let says = |node: &Node, text: &str| run(node, &["status"]).contains(text);
+    wait_until("the status at the relay", async || says(&original, &format!("connected to {URL}/"))).await;
     clone.start(&flags).await;
     wait_until("a warning about the clone", async || original.log().contains("a key of its own")).await;
     wait_until("advice about the certificate", async || untrusting.log().contains("with --relay-ca")).await;
+    let absent = format!("peers cannot meet this node at {URL}/: ");
+    wait_until("the clone in the status", async || says(&original, &format!("{absent}another node there"))).await;
+    assert!(says(&untrusting, &absent) && says(&untrusting, "with --relay-ca"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -32,6 +32,9 @@ const MAX_ROUTES: usize = 8192;
 /// Datagrams that may wait for the relay, and those that may wait for QUIC.
 const QUEUED: usize = 256;
 
+/// Why a node that has just started is not at the relay.
+const CONNECTING: &str = "it is still connecting";
+
 #[derive(Debug, Clone, Copy)]
 struct Route {
     id: EndpointId,
@@ -91,7 +94,7 @@ impl Relay {
             tls: authorities.client_config(default_provider())?,
             routes: Mutex::default(),
             outgoing,
-            state: watch::Sender::new(State { changes: 0, problem: Some("it is still connecting".to_owned()) }),
+            state: watch::Sender::new(State { changes: 0, problem: Some(CONNECTING.to_owned()) }),
         });
         let client = Client { relay: Arc::clone(&relay), key: identity.secret(), to_send, incoming };
         Ok((Arc::clone(&relay), Socket { relay, received }, client))

@@ -7,7 +7,7 @@ use super::datagram::is_relayed;
 use super::history::History;
 use peat_node_core::capability::Capabilities;
 use peat_node_core::ids::{ConnId, PeerId};
-use peat_node_messages::{ConnectionInfo, Contact, Svid, Traffic, TrafficStats};
+use peat_node_messages::{ConnectionInfo, Contact, RelayStatus, Svid, Traffic, TrafficStats};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -31,6 +31,7 @@ struct Connections {
     /// Bytes on all closed connections.
     closed: TrafficStats,
     histories: BTreeMap<PeerId, History>,
+    relay: Option<RelayStatus>,
 }
 
 fn spent(connection: &Connection) -> u64 {
@@ -83,6 +84,10 @@ impl ConnectionStats {
     /// Takes over the [`Traffic::contacts`] of an earlier process.
     pub fn restore(&self, contacts: Vec<(PeerId, Contact)>) {
         contacts.into_iter().for_each(|(peer, contact)| self.connections().history(peer).contact = contact);
+    }
+
+    pub(super) fn set_relay(&self, status: RelayStatus) {
+        self.connections().relay = Some(status);
     }
 
     pub(super) fn add(
@@ -154,6 +159,10 @@ impl Traffic for ConnectionStats {
         let peers = connections.histories.iter().filter(|(_, history)| !history.has_certificate);
         let contacts = peers.filter_map(|(peer, _)| Some((*peer, connections.contact(peer)?)));
         contacts.filter(|(_, contact)| contact.last_seen.is_some()).collect()
+    }
+
+    fn relay(&self) -> Option<RelayStatus> {
+        self.connections().relay.clone()
     }
 
     fn answer_delay(&self, conn: ConnId) -> Option<Duration> {

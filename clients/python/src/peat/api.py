@@ -499,6 +499,10 @@ class PeersResponse(TypedDict, total=False):
     """The disk space at which the node refuses puts, and how much of it is used. That counts documents,
     histories, files, journals, and the space that the store needs to compact its tables."""
     diskUsedBytes: str
+    relayUrl: str
+    """The URL of --relay. Empty: the node has none."""
+    relayProblem: str
+    """Why peers cannot meet the node there. Empty: they can."""
 
 
 class NotAtHub(TypedDict, total=False):

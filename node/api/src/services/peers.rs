@@ -120,6 +120,7 @@ fn parse_public_key(id: &str) -> Result<PeerId, ConnectError> {
 pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
     let stats = handle.view().map(|view| view.stats);
     let (unsent, disk) = (stats.unwrap_or_default().unsent, handle.disk_use());
+    let relay = handle.relay().unwrap_or_default();
     let to_absent = |(peer, Contact { name, last_seen }): (PeerId, Contact)| node::Peer {
         endpoint_id: peer.to_string(),
         state: node::PeerState::PEER_STATE_IDLE.into(),
@@ -137,6 +138,8 @@ pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
         unsent_documents: unsent.documents as u64,
         disk_budget_bytes: disk.budget,
         disk_used_bytes: disk.used,
+        relay_url: relay.url,
+        relay_problem: relay.problem.unwrap_or_default(),
         unsent_files: stats.map_or(0, |stats| stats.unsent_files as u64),
         oldest_unsent: unsent.oldest.map(|oldest| to_timestamp(UNIX_EPOCH + oldest)).into(),
         unsent_reason: to_reason(unsent).into(),

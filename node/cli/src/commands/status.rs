@@ -68,6 +68,8 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
             ("leftovers", json!(peers.leftover_documents)),
             ("diskBudgetBytes", json!(peers.disk_budget_bytes)),
             ("diskUsedBytes", json!(peers.disk_used_bytes)),
+            ("relayUrl", json!(peers.relay_url)),
+            ("relayProblem", json!(peers.relay_problem)),
         ]);
         return printer.fields(&fields);
     }
@@ -83,6 +85,7 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
     }
     fields.extend(sync_state::part(&peers).into_iter().map(|(name, text)| (name, json!(text))));
     fields.extend(disk(peers.disk_used_bytes, peers.disk_budget_bytes).map(|text| ("disk", json!(text))));
+    fields.extend(relay(&peers.relay_url, &peers.relay_problem).map(|text| ("relay", json!(text))));
     printer.fields(&fields)?;
     if !peers.peers.is_empty() {
         printer.table(&COLUMNS, &peers.peers.iter().map(row).collect::<Vec<_>>())?;
@@ -100,6 +103,15 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
 fn disk(used: u64, budget: u64) -> Option<String> {
     let state = if used >= budget { "full, so puts are refused: " } else { "" };
     (used > 0).then(|| format!("{state}{} of {} used", size(used), size(budget)))
+}
+
+/// None without a relay.
+fn relay(url: &str, problem: &str) -> Option<String> {
+    match (url, problem) {
+        ("", _) => None,
+        (url, "") => Some(format!("connected to {url}")),
+        (url, problem) => Some(format!("peers cannot meet this node at {url}: {problem}")),
+    }
 }
 
 pub(super) async fn drain(args: &ClientArgs) -> Result<(), CommandError> {

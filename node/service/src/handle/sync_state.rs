@@ -3,7 +3,7 @@
 use super::{HandleError, NodeHandle, Phase};
 use peat_node_core::FirstSync;
 use peat_node_core::ids::PeerId;
-use peat_node_messages::{Contact, fresh_view};
+use peat_node_messages::{Contact, RelayStatus, fresh_view};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -103,5 +103,10 @@ impl NodeHandle {
         let mut all = self.0.traffic.contacts();
         all.retain(|(id, _)| known.binary_search_by_key(id, |known| known.peer).is_err());
         all
+    }
+
+    /// None if the node has no relay.
+    pub fn relay(&self) -> Option<RelayStatus> {
+        self.0.traffic.relay()
     }
 }

@@ -3,16 +3,16 @@
 //! The name of the relay may lead to several servers, which do not forward to each other. So all nodes prefer the lowest
 //! address that works, and return to it.
 
-use super::Relay;
 use super::session::{Failure, Session};
 use super::tunnel::Tunnel;
+use super::{CONNECTING, Relay};
 use crate::Shared;
 use crate::history::CLONE_ADVICE;
 use bytes::Bytes;
 use iroh::{EndpointId, SecretKey};
 use peat_cli::output::root_cause;
 use peat_node_core::event::Input;
-use peat_node_messages::Message;
+use peat_node_messages::{Message, RelayStatus};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const OUTAGE_AFTER: Duration = Duration::from_secs(5);
 /// attempt costs twenty times as much.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-const LONGEST_DEAR_PAUSE: Duration = Duration::from_secs(300);
+const LONGEST_PAUSE_WITH_TCP: Duration = Duration::from_secs(300);
 
 /// A node at another address than the lowest tries the lower ones after the first of these times, and then ever more
 /// rarely up to the second.
@@ -60,9 +60,9 @@ struct Failures([u32; 2]);
 
 impl Failures {
     /// Records a failure, and returns the pause before the next attempt.
-    fn add(&mut self, is_dear: bool) -> Duration {
+    fn add(&mut self, has_tcp: bool) -> Duration {
         let (count, longest) =
-            (&mut self.0[usize::from(is_dear)], if is_dear { LONGEST_DEAR_PAUSE } else { LONGEST_PAUSE });
+            (&mut self.0[usize::from(has_tcp)], if has_tcp { LONGEST_PAUSE_WITH_TCP } else { LONGEST_PAUSE });
         let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(*count)).min(longest);
         *count = count.saturating_add(1);
         // The clients of a relay that has restarted do not all return at once.
@@ -72,41 +72,51 @@ impl Failures {
 
 impl Client {
     /// Never resolves.
-    pub(crate) async fn run(self, shared: &Shared) {
-        let Self { relay, key, mut to_send, incoming } = self;
-        let (url, mut network) = (&relay.url, shared.network_changes.subscribe());
+    pub(crate) async fn run(mut self, shared: &Shared) {
+        let (relay, mut network) = (Arc::clone(&self.relay), shared.network_changes.subscribe());
         let (mut failures, mut since, mut logged) = (Failures::default(), Instant::now(), None);
+        relay.set_problem(Some(CONNECTING.to_owned()), shared);
         loop {
-            let is_dear = match discard_during(&mut to_send, connect(&relay, &key)).await {
-                Ok(mut session) => {
-                    since = Instant::now();
-                    let set_displaced = |is_displaced| relay.set_displaced(is_displaced, shared);
-                    let cause = loop {
-                        info!(address = %session.address, "peers can meet this node at the relay {url}");
-                        relay.set_problem(None, shared);
-                        let address = session.address;
-                        session = tokio::select! {
-                            Err(error) = session.run(&relay, &mut to_send, &incoming, set_displaced) => break explain(&error),
-                            _ = network.changed() => break "the network of this machine has changed".to_owned(),
-                            lower = return_below(&relay, &key, address) => lower,
-                        };
+            let has_tcp = match discard_during(&mut self.to_send, connect(&relay, &self.key)).await {
+                Ok(session) => {
+                    let begun = Instant::now();
+                    let cause = tokio::select! {
+                        error = self.stay(session, shared) => explain(&error),
+                        _ = network.changed() => "the network of this machine has changed".to_owned(),
                     };
-                    info!("the node connects to the relay {url} anew: {cause}");
+                    info!("the node reconnects to the relay {}: {cause}", relay.url);
                     relay.set_problem(Some(cause), shared);
-                    let has_lasted = std::mem::replace(&mut since, Instant::now()).elapsed() > LONGEST_PAUSE;
-                    (failures, logged) = (if has_lasted { Failures::default() } else { failures }, None);
+                    if begun.elapsed() > LONGEST_PAUSE {
+                        failures = Failures::default();
+                    }
+                    (since, logged) = (Instant::now(), None);
                     true
                 }
-                Err((error, is_dear)) => {
+                Err((error, has_tcp)) => {
                     let cause = explain(&error);
-                    if since.elapsed() >= OUTAGE_AFTER && logged.replace(is_dear) != Some(is_dear) {
-                        warn!("the relay {url} cannot be reached, the node tries again: {cause}");
+                    if since.elapsed() >= OUTAGE_AFTER && logged.replace(has_tcp) != Some(has_tcp) {
+                        warn!("the relay {} cannot be reached, the node tries again: {cause}", relay.url);
                     }
                     relay.set_problem(Some(cause), shared);
-                    is_dear
+                    has_tcp
                 }
             };
-            let _ = discard_during(&mut to_send, timeout(failures.add(is_dear), network.changed())).await;
+            let _ = discard_during(&mut self.to_send, timeout(failures.add(has_tcp), network.changed())).await;
+        }
+    }
+
+    /// Runs `session` and those that replace it at lower addresses, until one fails.
+    async fn stay(&mut self, mut session: Session, shared: &Shared) -> Failure {
+        let Self { relay, key, to_send, incoming } = self;
+        let set_displaced = |is_displaced| relay.set_displaced(is_displaced, shared);
+        loop {
+            let address = session.address;
+            info!(%address, "peers can meet this node at the relay {}", relay.url);
+            relay.set_problem(None, shared);
+            session = tokio::select! {
+                Err(error) = session.run(relay, to_send, incoming, set_displaced) => return error,
+                lower = return_below(relay, key, address) => lower,
+            };
         }
     }
 }
@@ -166,7 +176,7 @@ async fn return_below(relay: &Relay, key: &SecretKey, address: SocketAddr) -> Se
             (_, Ok(session)) => return session,
             (false, Err((_, false))) => longest.min(interval * 2),
             // A name costs a query each time.
-            (true, _) | (false, Err((_, true))) => LONGEST_DEAR_PAUSE,
+            (true, _) | (false, Err((_, true))) => LONGEST_PAUSE_WITH_TCP,
         };
     }
 }
@@ -184,6 +194,7 @@ impl Relay {
     /// None: peers can reach this node at the relay from now on.
     fn set_problem(&self, problem: Option<String>, shared: &Shared) {
         shared.metrics.relay_connected(problem.is_none());
+        shared.traffic.set_relay(RelayStatus { url: self.url.to_string(), problem: problem.clone() });
         if problem.is_none() {
             // Peers without a connection are dialled now.
             let _ = shared.messages.try_send(Message::Event(Input::NetworkChanged));

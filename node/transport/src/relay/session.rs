@@ -3,7 +3,7 @@
 use super::Relay;
 use super::tunnel::Tunnel;
 use bytes::Bytes;
-use futures::{SinkExt as _, StreamExt as _};
+use futures::{SinkExt as _, Stream, StreamExt as _};
 use iroh::dns::DnsResolver;
 use iroh::{EndpointId, SecretKey};
 use iroh_relay::client::{ClientBuilder, ClientSink, ClientStream};
@@ -74,12 +74,7 @@ async fn receive(
     set_displaced: impl Fn(bool),
 ) -> Result<Infallible, Failure> {
     loop {
-        let mut next = timeout(SILENCE, stream.next()).await;
-        if next.is_err() {
-            control.send(ClientToRelayMsg::Ping([0; 8]))?;
-            next = timeout(SILENCE / 2, stream.next()).await;
-        }
-        match next.map_err(|_| "it no longer answers")?.ok_or("the connection has ended")?? {
+        match next_or_ping(stream, control).await?? {
             RelayToClientMsg::Datagrams { remote_endpoint_id, mut datagrams } => {
                 let address = relay.routes().get(remote_endpoint_id).0;
                 while !datagrams.contents.is_empty() {
@@ -97,6 +92,19 @@ async fn receive(
             _ => {}
         }
     }
+}
+
+/// The next message of the relay. Fails if it stays silent despite a ping.
+async fn next_or_ping<M>(
+    stream: &mut (impl Stream<Item = M> + Unpin),
+    control: &watch::Sender<ClientToRelayMsg>,
+) -> Result<M, Failure> {
+    let mut next = timeout(SILENCE, stream.next()).await;
+    if next.is_err() {
+        control.send(ClientToRelayMsg::Ping([0; 8]))?;
+        next = timeout(SILENCE / 2, stream.next()).await;
+    }
+    Ok(next.map_err(|_| "it no longer answers")?.ok_or("the connection has ended")?)
 }
 
 async fn send(
@@ -120,5 +128,22 @@ async fn send(
             sink.feed(message).await?;
         }
         sink.flush().await?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::stream;
+    use tokio::time::Instant;
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_relay_is_left_only_if_it_answers_no_ping() {
+        let (control, mut sent) = watch::channel(ClientToRelayMsg::Pong([0; 8]));
+        let answer = async { sent.wait_for(|it| matches!(it, ClientToRelayMsg::Ping(_))).await.is_ok() };
+        assert!(next_or_ping(&mut Box::pin(stream::once(answer)), &control).await.unwrap());
+        let begun = Instant::now();
+        let error = next_or_ping(&mut stream::pending::<()>(), &control).await.unwrap_err();
+        assert_eq!((error.to_string().as_str(), begun.elapsed().as_secs()), ("it no longer answers", 97));
     }
 }

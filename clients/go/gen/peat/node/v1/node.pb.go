@@ -2241,8 +2241,12 @@ type PeersResponse struct {
 	// journals, and the space that the store needs to compact its tables.
 	DiskBudgetBytes uint64 `protobuf:"varint,12,opt,name=disk_budget_bytes,json=diskBudgetBytes,proto3" json:"disk_budget_bytes,omitempty"`
 	DiskUsedBytes   uint64 `protobuf:"varint,13,opt,name=disk_used_bytes,json=diskUsedBytes,proto3" json:"disk_used_bytes,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The URL of --relay. Empty: the node has none.
+	RelayUrl string `protobuf:"bytes,14,opt,name=relay_url,json=relayUrl,proto3" json:"relay_url,omitempty"`
+	// Why peers cannot meet the node there. Empty: they can.
+	RelayProblem  string `protobuf:"bytes,15,opt,name=relay_problem,json=relayProblem,proto3" json:"relay_problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PeersResponse) Reset() {
@@ -2364,6 +2368,20 @@ func (x *PeersResponse) GetDiskUsedBytes() uint64 {
 		return x.DiskUsedBytes
 	}
 	return 0
+}
+
+func (x *PeersResponse) GetRelayUrl() string {
+	if x != nil {
+		return x.RelayUrl
+	}
+	return ""
+}
+
+func (x *PeersResponse) GetRelayProblem() string {
+	if x != nil {
+		return x.RelayProblem
+	}
+	return ""
 }
 
 // Writes and deletes of a site that its hub has not confirmed.
@@ -3318,7 +3336,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12&\n" +
 	"\x04kind\x18\x04 \x01(\x0e2\x12.peat.node.v1.KindR\x04kind\x12\x18\n" +
 	"\apartial\x18\x05 \x01(\bR\apartial\"\x0e\n" +
-	"\fPeersRequest\"\xdf\x04\n" +
+	"\fPeersRequest\"\xa1\x05\n" +
 	"\rPeersResponse\x12(\n" +
 	"\x05peers\x18\x01 \x03(\v2\x12.peat.node.v1.PeerR\x05peers\x125\n" +
 	"\fabsent_peers\x18\x02 \x03(\v2\x12.peat.node.v1.PeerR\vabsentPeers\x126\n" +
@@ -3335,7 +3353,9 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	" \x01(\v2\x16.peat.node.v1.NotAtHubR\bnotAtHub\x12!\n" +
 	"\funsent_files\x18\v \x01(\x04R\vunsentFiles\x12*\n" +
 	"\x11disk_budget_bytes\x18\f \x01(\x04R\x0fdiskBudgetBytes\x12&\n" +
-	"\x0fdisk_used_bytes\x18\r \x01(\x04R\rdiskUsedBytes\"\x90\x01\n" +
+	"\x0fdisk_used_bytes\x18\r \x01(\x04R\rdiskUsedBytes\x12\x1b\n" +
+	"\trelay_url\x18\x0e \x01(\tR\brelayUrl\x12#\n" +
+	"\rrelay_problem\x18\x0f \x01(\tR\frelayProblem\"\x90\x01\n" +
 	"\bNotAtHub\x12\x1c\n" +
 	"\tdocuments\x18\x01 \x01(\x04R\tdocuments\x122\n" +
 	"\x06oldest\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x122\n" +
