@@ -81,7 +81,10 @@ async fn traffic_counters_match_the_bytes_on_the_link() {
     // Measured from here, since the counters do not include failed handshakes.
     let before = counted_and_seen(&pair).await;
     for (node, collection) in [(&pair.a, "from-a"), (&pair.b, "from-b")] {
-        write_all(node, collection, (0..500).map(|n| (format!("{n}"), Some(report(n))))).await;
+        // Packing would shrink regular documents to almost nothing.
+        let mut noise = StdRng::seed_from_u64(7);
+        let mut document = |n| (format!("{n}"), Some(format!(r#"{{"noise":"{}"}}"#, letters(&mut noise, 60))));
+        write_all(node, collection, (0..500).map(&mut document)).await;
         pair.wait_until_equal(collection).await;
     }
     let after = counted_and_seen(&pair).await;
@@ -93,8 +96,17 @@ async fn traffic_counters_match_the_bytes_on_the_link() {
     }
 }
 
-/// Bytes counted by the nodes and by the link, for each direction and side.
+/// Bytes counted by the nodes and by the link, for each direction and side. Packets that pass between the readings would
+/// count on one side only, so this waits until nothing changes.
 async fn counted_and_seen(pair: &Pair) -> [(&'static str, u64, u64); 4] {
+    wait_for("a quiet link", || async {
+        let first = read_counters(pair).await;
+        (first == read_counters(pair).await).then_some(first)
+    })
+    .await
+}
+
+async fn read_counters(pair: &Pair) -> [(&'static str, u64, u64); 4] {
     let (a, b) = (traffic(&pair.a).await, traffic(&pair.b).await);
     let (there, back) = (&pair.link.there, &pair.link.back);
     [
