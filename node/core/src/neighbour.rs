@@ -11,6 +11,7 @@ use crate::event::Priority;
 use crate::ids::{ConnId, Key, PeerId};
 use crate::link::Link;
 use crate::sync::absent::Unfinished;
+use crate::sync::ack_requests::AckRequests;
 use crate::sync::broadcast::PushState;
 use crate::sync::digest::Bucket;
 use crate::sync::flow::Flow;
@@ -96,8 +97,7 @@ pub(crate) struct Neighbour {
     collected: BTreeMap<Key, Version>,
     /// How changes are pushed to the peer, and by it.
     push: PushState,
-    /// By priority: documents whose acknowledgement to request from the peer.
-    ack_requests: [BTreeSet<Key>; 2],
+    ack_requests: AckRequests,
     /// By priority: acknowledgements to send to the peer, with the numbers of its requests.
     acks: [BTreeMap<Key, u64>; 2],
     receipts: Receipts,
@@ -175,7 +175,7 @@ impl Neighbour {
             key_lists: BTreeMap::new(),
             collected: BTreeMap::new(),
             push: PushState::new(),
-            ack_requests: Default::default(),
+            ack_requests: AckRequests::default(),
             acks: Default::default(),
             receipts: Receipts::default(),
             deletes: DeleteProbes::default(),
@@ -235,6 +235,7 @@ impl Neighbour {
     fn next_document(&mut self, priority: Priority) -> Option<(Key, Since)> {
         let next = self.outbox.next(priority)?;
         self.count_for_comparison();
+        self.release_ack_request(&next.0);
         Some(next)
     }
 
@@ -344,7 +345,7 @@ impl Neighbour {
             || self.must_send_root
             || self.parting.must_send()
             || !self.collected.is_empty()
-            || self.has_ack_requests()
+            || !self.ack_requests.is_empty()
             || self.acks.iter().any(|acks| !acks.is_empty())
             || self.has_receipt_work(uptime)
             || self.deletes.has_work(uptime)
@@ -374,6 +375,7 @@ impl Neighbour {
     /// Both nodes have the same version of `key`, so nothing of it is pending.
     fn mark_equal(&mut self, key: &Key) {
         self.outbox.remove(key);
+        self.release_ack_request(key);
         self.requests_after_content.remove(key);
         self.push.forget(key);
         self.first_sync.catch_up.iter_mut().for_each(|catch_up| catch_up.on_document(key));

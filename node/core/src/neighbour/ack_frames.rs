@@ -33,11 +33,11 @@ impl Neighbour {
         }
         let number = local.custody.next_mark();
         let (mut requests, mut size) = (Vec::new(), 0);
-        for key in self.take_ack_requests(priority, MAX_REQUESTS) {
+        for _ in 0..MAX_REQUESTS {
             if size >= self.frame_bytes() {
-                self.ack_requests[priority as usize].insert(key);
-                continue;
+                break;
             }
+            let Some(key) = self.ack_requests.next(priority, |key| self.outbox.contains(key)) else { break };
             let is_awaited = local.custody.concerns.has(&key) || self.one_way.awaits_ack(&key);
             if !is_awaited && self.flow.sends(&key) {
                 continue;

@@ -5,7 +5,6 @@
 
 use super::Neighbour;
 use crate::capability::Capability;
-use crate::event::Priority;
 use crate::ids::Key;
 use crate::local::Local;
 use crate::sync::scope::Scope;
@@ -89,7 +88,7 @@ impl Neighbour {
 
     /// Handles the timers of one-way replication.
     pub(super) fn handle_ack_timers(&mut self, uptime: Duration) {
-        let is_busy = !self.is_settled() || self.has_ack_requests();
+        let is_busy = !self.is_settled() || !self.ack_requests.is_empty();
         self.one_way.answer_delay = self.link.answer_delay();
         self.deletes.handle_timers(uptime, self.link.answer_delay(), self.is_awaited);
         while let Some(lost) = self.receipts.sent.take_lost(uptime) {
@@ -98,14 +97,14 @@ impl Neighbour {
         // A peer whose disk fails would request every document again.
         let most = if self.disk_fault().is_some() { 1 } else { usize::MAX };
         for key in self.one_way.handle_timers(uptime, is_busy, self.is_awaited).take(most) {
-            self.ack_requests[self.outbox.priority(key) as usize].insert(key.clone());
+            self.ack_requests.add(key.clone(), self.outbox.priority(key));
         }
     }
 
     /// Asks the peer to acknowledge `key` once its present state has been sent, if the peer supports that.
     pub(crate) fn request_ack(&mut self, key: &Key) {
         if self.supports_version_2 && self.flow.may_ask(key) {
-            self.ack_requests[self.outbox.priority(key) as usize].insert(key.clone());
+            self.ack_requests.add(key.clone(), self.outbox.priority(key));
         }
     }
 
@@ -134,18 +133,9 @@ impl Neighbour {
         keys.iter().for_each(|key| self.request_ack(key));
     }
 
-    pub(super) fn has_ack_requests(&self) -> bool {
-        self.ack_requests.iter().any(|keys| !keys.is_empty())
-    }
-
-    /// Takes up to `most` documents whose acknowledgement can be requested now, because their content has been sent.
-    pub(super) fn take_ack_requests(&mut self, priority: Priority, most: usize) -> Vec<Key> {
-        let ack_requests = &mut self.ack_requests[priority as usize];
-        let sent: Vec<Key> = ack_requests.iter().filter(|key| !self.outbox.contains(key)).take(most).cloned().collect();
-        for key in &sent {
-            ack_requests.remove(key);
-        }
-        sent
+    /// `key` may have left the outbox, so its acknowledgement can be requested.
+    pub(super) fn release_ack_request(&mut self, key: &Key) {
+        self.ack_requests.release(key, || self.outbox.priority(key));
     }
 
     /// Asks about the documents for which a write concern lacks the peer's receipt.

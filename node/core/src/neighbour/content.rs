@@ -79,6 +79,7 @@ impl Neighbour {
         let piece = slot.as_mut()?.next_piece(priority, most);
         if let Some(Transfer { key, version, .. }) = slot.take_if(|transfer| transfer.remaining() == 0) {
             self.recent.refresh_sent(&key, local.uptime);
+            self.release_ack_request(&key);
             // A receipt is for the present state, and the document may have changed during the transfer.
             if local.replica.index.version(&key) == Some(version) && !self.outbox.contains(&key) {
                 self.record_sent(priority, &key, &version, local.custody.next_mark(), local.uptime);

@@ -104,7 +104,7 @@ impl Neighbour {
         self.requests.clear();
         self.digests.clear();
         self.key_lists.clear();
-        self.ack_requests = Default::default();
+        self.ack_requests.retain(|_| false);
         self.acks = Default::default();
         self.collected.clear();
         self.push = PushState::new();

@@ -61,7 +61,7 @@ impl Neighbour {
     /// Drops what may not flow any more. What flows newly is found by comparisons.
     fn set_flow(&mut self, flow: Flow) {
         self.outbox.retain(|key| flow.sends(key));
-        self.ack_requests.iter_mut().for_each(|keys| keys.retain(|key| flow.sends(key)));
+        self.ack_requests.retain(|key| flow.sends(key));
         self.collected.retain(|key, _| flow.sends(key));
         self.requests.retain(|key| flow.receives(key));
         self.acks.iter_mut().for_each(|acks| acks.retain(|key, _| flow.receives(key)));

@@ -14,6 +14,7 @@
 //!   outlasts a connection ([`absent`]). Nodes that meet again first send their [`newest`] rows.
 
 pub(crate) mod absent;
+pub(crate) mod ack_requests;
 pub(crate) mod broadcast;
 pub(crate) mod catch_up;
 pub mod digest;
