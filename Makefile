@@ -55,8 +55,9 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	cargo xtask sim --seeds $(SEEDS) --mixed --nodes 8
 	cargo xtask sim --seeds $(SEEDS) --parts --nodes 8
 	cargo xtask sim --seeds $(SEEDS) --combined --nodes 4
-	python3 -B bench/links --node target/debug/peat-node $(LINKS)
 	cargo xtask soak --for $(SOAK)
+	# Last, because it fails while a goal is missed.
+	python3 -B bench/links --node target/debug/peat-node $(LINKS)
 
 test-deliveries: ## a release from a hub to a second cluster with Flux, over a thin link with outages; compiles Flux once
 	PEAT_DELIVERIES=1 cargo xtask test --only pods --filter fleet::deliveries
