@@ -240,6 +240,7 @@ async fn last_release_exchanges_documents_and_files_through_the_relay_whichever_
             node.in_network_of(network.pid());
             node.add_flags(&relay.flags().each_ref().map(String::as_str));
         }
+        [&mut a, &mut b].into_iter().for_each(|node| node.add_flags(&["--files", "wanted"]));
         if earlier_dials { &mut a } else { &mut b }.with_program(earlier.as_ref());
         a.add_flags(&["--peer", &format!("{}@{URL}", b.id)]);
         tokio::join!(a.start(&[]), b.start(&[]));

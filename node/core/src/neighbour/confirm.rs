@@ -6,6 +6,7 @@ use crate::event::Outputs;
 use crate::ids::Key;
 use crate::local::Local;
 use crate::replica::Replica;
+use crate::sync::frame::Stage;
 use crate::sync::outbox::Since;
 use crate::unsent::{Mark, Obstacle};
 use std::time::Duration;
@@ -109,6 +110,10 @@ impl Neighbour {
     /// through another node.
     pub(super) fn ask_about_overdue(&mut self, local: &Local) {
         self.repeat_refused();
+        // A new peer fetches everything by itself, and the end of that confirms all writes at once.
+        if self.stage() != Some(Stage::Done) && local.stage == Stage::Done && self.flow.is_all() {
+            return;
+        }
         let as_of = self.overdue_mark(local.custody.mark()).filter(|_| !local.custody.is_leaving(&self.peer));
         let keys = as_of.map(|as_of| self.unconfirmed_at(local, as_of, |_| true));
         keys.iter().flatten().for_each(|key| self.ask_about(key));

@@ -71,6 +71,28 @@ fn first_sync_ends_although_the_roots_are_never_equal() {
 }
 
 #[test]
+fn long_first_sync_confirms_the_writes_without_a_question_about_each() {
+    let (mut old, mut new) = (filled(1, 300), TestNode::empty(2));
+    new.connect(&old);
+    old.connect(&new);
+    assert_eq!(old.stats().unsent.documents, 300);
+    for step in 0..20 {
+        for frame in old.flight() {
+            assert!(!matches!(frame, Frame::AckRequest(_)), "in step {step}");
+            new.receive(&old, frame);
+        }
+        // A receipt is overdue after two intervals of comparisons.
+        if step == 0 {
+            (0..3).for_each(|_| old.advance(Duration::from_secs(7)));
+        }
+        new.flight().into_iter().for_each(|frame| old.receive(&new, frame));
+    }
+    assert_eq!(new.digest(), old.digest());
+    sync(&mut old, &mut new);
+    assert_eq!(old.stats().unsent.documents, 0);
+}
+
+#[test]
 fn lost_content_delays_the_first_sync() {
     let (mut old, mut new) = (filled(1, 5), TestNode::empty(2));
     new.connect(&old);
