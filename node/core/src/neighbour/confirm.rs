@@ -57,7 +57,7 @@ impl Neighbour {
         differing: Vec<Key>,
         outputs: &mut Outputs,
     ) {
-        for (key, as_of) in self.take_confirmed(number, sum, differing) {
+        for (key, as_of) in self.take_confirmed(number, sum, differing, local.uptime) {
             self.accept_key(local, &key, as_of, outputs);
         }
         self.check_complete(local, outputs);

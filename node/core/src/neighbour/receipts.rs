@@ -89,8 +89,16 @@ impl Neighbour {
     }
 
     /// Returns the documents that a receipt confirms, each with the mark at which it left. Asks about the others.
-    pub(super) fn take_confirmed(&mut self, number: u64, sum: u64, differing: Vec<Key>) -> Vec<(Key, Mark)> {
-        let Some(batch) = self.receipts.sent.take_answered(number) else { return Vec::new() };
+    pub(super) fn take_confirmed(
+        &mut self,
+        number: u64,
+        sum: u64,
+        differing: Vec<Key>,
+        uptime: Duration,
+    ) -> Vec<(Key, Mark)> {
+        let Some(batch) = self.receipts.sent.take_answered(number, self.answer_timeout(uptime)) else {
+            return Vec::new();
+        };
         let differing = BTreeSet::from_iter(differing);
         let is_stored = |(key, _): &(Key, Mark)| batch.sum == sum && !differing.contains(key);
         let (stored, doubtful): (Vec<_>, Vec<_>) = batch.documents.into_iter().partition(is_stored);
@@ -209,10 +217,14 @@ impl Neighbour {
     pub(super) fn receipt_request(&mut self, next_mark: impl FnOnce() -> Mark, uptime: Duration) -> Option<Frame> {
         self.receipts.sent.is_due(uptime).then(|| {
             let (mark, is_everything) = (next_mark(), self.is_only_receipt_missing(uptime));
-            let timeout = uptime + ANSWER_LIMIT + self.link.answer_delay() * 2;
+            let timeout = self.answer_timeout(uptime);
             self.receipts.sent.ask(mark, is_everything, uptime + self.link.receipt_interval(), timeout);
             Frame::ReceiptRequest(mark)
         })
+    }
+
+    fn answer_timeout(&self, uptime: Duration) -> Duration {
+        uptime + ANSWER_LIMIT + self.link.answer_delay() * 2
     }
 
     pub(super) fn receipt_deadline(&self) -> Option<Duration> {

@@ -77,8 +77,11 @@ impl Sent {
     }
 
     pub(crate) fn is_due(&self, uptime: Duration) -> bool {
-        let count = self.open.documents.len();
-        count >= MAX_DOCUMENTS || count > 0 && self.next_question <= uptime
+        self.may_ask() && (self.open.documents.len() >= MAX_DOCUMENTS || self.next_question <= uptime)
+    }
+
+    fn may_ask(&self) -> bool {
+        !self.open.documents.is_empty() && self.asked.len() < MAX_QUESTIONS
     }
 
     /// A question leaves at `mark`. The next one waits until `next`, and this one counts as lost at `timeout`.
@@ -87,21 +90,23 @@ impl Sent {
         self.asked.push_back((mark, timeout, Batch { is_everything, ..std::mem::take(&mut self.open) }));
     }
 
-    /// Takes the documents of the question that left at `mark`.
-    pub(crate) fn take_answered(&mut self, mark: Mark) -> Option<Batch> {
+    /// Takes the documents of the question that left at `mark`. The peer answers in order, and may be far behind, so
+    /// later questions do not count as lost before `timeout`.
+    pub(crate) fn take_answered(&mut self, mark: Mark, timeout: Duration) -> Option<Batch> {
+        self.asked.iter_mut().filter(|(asked, ..)| *asked > mark).for_each(|(_, lost, _)| *lost = timeout.max(*lost));
         let position = self.asked.iter().position(|(asked, ..)| *asked == mark)?;
         self.asked.remove(position).map(|(.., batch)| batch)
     }
 
     /// Takes the documents of a question that has waited too long.
     pub(crate) fn take_lost(&mut self, uptime: Duration) -> Option<Batch> {
-        let is_lost = self.asked.len() > MAX_QUESTIONS || self.asked.front()?.1 <= uptime;
+        let is_lost = self.asked.front()?.1 <= uptime;
         is_lost.then(|| self.asked.pop_front()).flatten().map(|(.., batch)| batch)
     }
 
     /// When a question is due, if there `is_room` to send it, or counts as lost.
     pub(crate) fn deadline(&self, is_room: bool) -> Option<Duration> {
-        let question = (is_room && !self.open.documents.is_empty()).then_some(self.next_question);
+        let question = (is_room && self.may_ask()).then_some(self.next_question);
         question.into_iter().chain(self.asked.front().map(|(_, timeout, _)| *timeout)).min()
     }
 }

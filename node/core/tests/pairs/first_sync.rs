@@ -7,6 +7,7 @@ use peat_node_core::event::{DialFailure, Input, Source};
 use peat_node_core::ids::PeerId;
 use peat_node_core::link::Link;
 use peat_node_core::sync::frame::{Frame, VERSION_3, VERSION_4};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 const RADIO: Link = Link { round_trip: Duration::from_secs(2), rate: 1200, ..Link::FAST };
@@ -71,25 +72,21 @@ fn first_sync_ends_although_the_roots_are_never_equal() {
 }
 
 #[test]
-fn long_first_sync_confirms_the_writes_without_a_question_about_each() {
-    let (mut old, mut new) = (filled(1, 300), TestNode::empty(2));
+fn peer_that_is_behind_confirms_its_first_sync_without_a_question_about_each_document() {
+    let (mut old, mut new) = (filled(1, 18_000), TestNode::empty(2));
     new.connect(&old);
     old.connect(&new);
-    assert_eq!(old.stats().unsent.documents, 300);
-    for step in 0..20 {
-        for frame in old.flight() {
-            assert!(!matches!(frame, Frame::AckRequest(_)), "in step {step}");
-            new.receive(&old, frame);
-        }
-        // A receipt is overdue after two intervals of comparisons.
-        if step == 0 {
-            (0..3).for_each(|_| old.advance(Duration::from_secs(7)));
-        }
+    // The buffers of the transport take everything at once. The peer needs four seconds from one receipt to the next.
+    let mut buffered = VecDeque::new();
+    for step in 0..30 {
+        buffered.extend(std::iter::repeat_with(|| old.flight()).take_while(|frames| !frames.is_empty()).flatten());
+        assert!(!buffered.iter().any(|frame| matches!(frame, Frame::AckRequest(_))), "in step {step}");
+        let request = buffered.iter().position(|frame| matches!(frame, Frame::ReceiptRequest(_)));
+        buffered.drain(..request.map_or(buffered.len(), |at| at + 1)).for_each(|frame| new.receive(&old, frame));
+        old.advance(if request.is_some() { Duration::from_secs(4) } else { Duration::from_millis(100) });
         new.flight().into_iter().for_each(|frame| old.receive(&new, frame));
     }
-    assert_eq!(new.digest(), old.digest());
-    sync(&mut old, &mut new);
-    assert_eq!(old.stats().unsent.documents, 0);
+    assert_eq!((new.digest(), old.stats().unsent.documents), (old.digest(), 0));
 }
 
 #[test]
