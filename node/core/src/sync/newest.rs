@@ -41,15 +41,12 @@ pub(crate) struct Newest {
 impl Newest {
     /// Begins with the stored rows.
     pub(crate) fn of<'a>(rows: impl Iterator<Item = (&'a Key, Timestamp)>) -> Self {
-        let mut newest: Vec<(&Key, Timestamp)> = Vec::new();
-        for row in rows.filter(|(_, written)| !written.is_expiry()) {
-            if newest.len() == 2 * REMEMBERED {
-                newest.select_nth_unstable_by_key(REMEMBERED, |(_, written)| Reverse(*written));
-                newest.truncate(REMEMBERED);
-            }
-            newest.push(row);
+        let mut rows: Vec<_> = rows.filter(|(_, written)| !written.is_expiry()).collect();
+        if rows.len() > REMEMBERED {
+            rows.select_nth_unstable_by_key(REMEMBERED, |(_, written)| Reverse(*written));
+            rows.truncate(REMEMBERED);
         }
-        let entries = newest.into_iter().map(|(key, written)| Entry { key: key.clone(), written, position: 0 });
+        let entries = rows.into_iter().map(|(key, written)| Entry { key: key.clone(), written, position: 0 });
         Self { entries: entries.collect(), ..Self::default() }
     }
 
