@@ -3,13 +3,12 @@
 use super::packet_filter::{A, B, drop_packets, install_nft, wait_until_disconnected};
 use super::pair::{node, put_each, report, wait_until_equal};
 use peat_cluster::binaries::{Binary, BinaryCache};
-use peat_cluster::{SKIPPED, or_skip, packages::RELAY};
+use peat_cluster::{or_skip, packages::RELAY, skip};
 use peat_proto::sidecar::peat::node::v1::PeersRequest;
 use peat_test_kit::node::network::Network;
 use peat_test_kit::node::{KEY, Node, never_for, wait_until, within};
 use peat_test_kit::pki::{Authority, Pair};
 use std::fs;
-use std::io::Write as _;
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -226,7 +225,7 @@ async fn nodes_behind_address_translation_punch_a_direct_path_where_there_can_be
 #[tokio::test(flavor = "multi_thread")]
 async fn last_release_exchanges_documents_and_files_through_the_relay_whichever_side_dials() {
     let Some(earlier) = std::env::var_os("PEAT_EARLIER_NODE") else {
-        return write!(std::io::stderr(), "\n{SKIPPED}the relay with the last release: in make test-long\n").unwrap();
+        return skip("the relay with the last release: in make test-long").unwrap();
     };
     let Some(program) = or_skip(RELAY.ensure().await) else { return };
     install_nft().await;

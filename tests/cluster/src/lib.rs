@@ -48,6 +48,6 @@ pub use envtest::EnvtestOptions;
 pub use lifecycle::{ClusterId, DEFAULT_NAME, Status, cluster_for_pods, publish_kubeconfig};
 #[cfg(feature = "client")]
 pub use namespace::{RESTRICTED, TestNamespace};
-pub use skip::{SKIPPED, Unsupported, or_skip, unless_unsupported};
+pub use skip::{SKIPPED, Unsupported, or_skip, skip, unless_unsupported};
 pub use state::{Flavor, default_root};
 pub use wait::wait_for;

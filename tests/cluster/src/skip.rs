@@ -22,9 +22,16 @@ pub fn unless_unsupported<T>(what: &str, set_up: Result<T>) -> Result<Option<T>>
         Err(error) => error.context(what.to_owned()),
     };
     let reason = reason_to_skip(error, std::env::var("CI").is_ok_and(|value| value == "true"))?;
+    skip(&reason).map(|()| None)
+}
+
+/// Reports a test as skipped, also with `CI=true`: for one that another job runs.
+///
+/// # Errors
+/// Standard error cannot be written.
+pub fn skip(reason: &str) -> Result<()> {
     // Not by `eprintln!`: the test harness hides that for a test that passes.
-    write!(std::io::stderr(), "\n{SKIPPED}{reason}\n")?;
-    Ok(None)
+    Ok(write!(std::io::stderr(), "\n{SKIPPED}{reason}\n")?)
 }
 
 /// [`unless_unsupported`] for the running test, which fails at an error.

@@ -5,7 +5,7 @@ mod deliveries;
 mod site_faults;
 pub(crate) mod sites;
 
-use std::{io::Write as _, path::Path};
+use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use peat_cluster::{Cluster, ClusterId, Flavor, cluster_for_pods, image::Image, wait_for};
@@ -22,12 +22,7 @@ const HARBOUR_POD: &str = "harbour-peat-node-0";
 #[tokio::test]
 async fn agents_of_two_clusters_see_each_other() -> Result<()> {
     if !matches!(std::env::var("PEAT_CLUSTER").unwrap_or_default().as_str(), "" | "local") {
-        // No tool is missing, so CI skips it too. Not by `eprintln`, which hides the output of passing tests.
-        return Ok(write!(
-            std::io::stderr(),
-            "\n{}two clusters: only local ones reach each other\n",
-            peat_cluster::SKIPPED
-        )?);
+        return peat_cluster::skip("two clusters: only local ones reach each other");
     }
     let ship = ClusterId::new("ship")?;
     // A crashed run may have left it.

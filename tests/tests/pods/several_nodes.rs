@@ -1,9 +1,7 @@
 //! Pods on different Kubernetes nodes, one of which is drained or lost.
 
-use std::io::Write as _;
-
 use anyhow::{Context as _, Result, ensure};
-use peat_cluster::{SKIPPED, wait_for};
+use peat_cluster::{skip, wait_for};
 use peat_crds::names::annotation;
 use peat_tests::e2e::{NAMESPACE, Release, SELECTOR, TIMEOUT, mesh::Mesh, pod::Member};
 use serde_json::json;
@@ -85,8 +83,7 @@ impl Workers {
 /// Runs `test` alone. Only kind's nodes are ours to drain and switch off.
 async fn on_workers(prefix: &str, test: impl AsyncFnOnce(&Workers) -> Result<()>) -> Result<()> {
     if std::env::var("PEAT_CLUSTER").as_deref() != Ok("kind") {
-        // No tool is missing, so CI skips it too.
-        return Ok(write!(std::io::stderr(), "\n{SKIPPED}{prefix}: needs the nodes of `make test-kind`\n")?);
+        return skip(&format!("{prefix}: needs the nodes of `make test-kind`"));
     }
     let (release, _guard) = Release::exclusive().await?;
     let workers = Workers::find(release, prefix).await?;

@@ -6,7 +6,7 @@
 use std::io::Write as _;
 
 use anyhow::{Context as _, Result, ensure};
-use peat_cluster::{SKIPPED, wait_for};
+use peat_cluster::{skip, wait_for};
 use peat_tests::e2e::{
     Release, TIMEOUT,
     mesh::{Mesh, NAME},
@@ -33,7 +33,7 @@ struct Write {
 #[tokio::test]
 async fn edits_and_faults_lose_no_write_silently() -> Result<()> {
     let Some(steps) = variable("PEAT_STORE_STEPS")? else {
-        return Ok(write!(std::io::stderr(), "\n{SKIPPED}random edits of stores: in make test-long\n")?);
+        return skip("random edits of stores: in make test-long");
     };
     let seed = variable("PEAT_SEED")?.unwrap_or_else(|| rand::rng().random());
     run(seed, steps).await.with_context(|| format!("PEAT_SEED={seed}"))

@@ -10,14 +10,13 @@ use super::number;
 use super::pair::{policy, set_policy};
 use member::{Member, OPEN};
 use model::{COLLECTIONS, Model};
-use peat_cluster::SKIPPED;
+use peat_cluster::skip;
 use peat_test_kit::node::{TIMEOUT, wait_for};
 use peat_test_kit::run;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _, SliceRandom as _};
 use rand::{Rng as _, RngCore as _, SeedableRng as _};
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::path::Path;
 
 /// `--files` of each node.
@@ -221,7 +220,7 @@ impl Mesh {
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_lost_when_the_disks_of_drained_nodes_are_removed() -> anyhow::Result<()> {
     let Some(earlier) = std::env::var_os("PEAT_EARLIER_NODE") else {
-        return Ok(write!(std::io::stderr(), "\n{SKIPPED}removed disks: in make test-long\n")?);
+        return skip("removed disks: in make test-long");
     };
     let seed = number("PEAT_SEED", rand::rng().next_u64());
     // The test harness shows these lines after any failure.

@@ -1,11 +1,10 @@
 //! The profile Production restricts sites, at the hub and among themselves.
 
-use std::io::Write as _;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
-use peat_cluster::{SKIPPED, wait_for};
+use peat_cluster::{skip, wait_for};
 use peat_test_kit::node::{Node, never_for, peat_node, put, wait_until};
 use peat_test_kit::{program, run};
 use serde_json::{Value, json};
@@ -111,10 +110,7 @@ async fn agent_learns_the_signers_of_its_hub_from_the_invitation() -> Result<()>
 #[tokio::test(flavor = "multi_thread")]
 async fn profile_loses_no_document_of_the_last_release_and_restricts_its_sites() -> Result<()> {
     let Some(earlier) = std::env::var_os("PEAT_EARLIER_NODE") else {
-        return Ok(write!(
-            std::io::stderr(),
-            "\n{SKIPPED}the profile with nodes of the last release: in make test-long\n"
-        )?);
+        return skip("the profile with nodes of the last release: in make test-long");
     };
     let [mut gateway, ship, ferry] = [(); 3].map(|()| {
         let mut node = Node::prepare(&[]);

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use peat_cluster::{Cluster, ClusterId, Flavor, SKIPPED, flux, packages, wait_for};
+use peat_cluster::{Cluster, ClusterId, Flavor, flux, packages, skip, wait_for};
 use peat_test_kit::pki::Authority;
 use peat_test_kit::program;
 use peat_test_kit::shell::Shell;
@@ -42,7 +42,7 @@ const FUNCTIONS: &str = r#"
 #[tokio::test(flavor = "multi_thread")]
 async fn flux_runs_what_the_hub_delivers_over_a_thin_link() -> Result<()> {
     if std::env::var_os("PEAT_DELIVERIES").is_none() {
-        return Ok(write!(std::io::stderr(), "\n{SKIPPED}deliveries with Flux in two clusters: in make test-long\n")?);
+        return skip("deliveries with Flux in two clusters: in make test-long");
     }
     let id = ClusterId::new("ship")?;
     id.down().await?;

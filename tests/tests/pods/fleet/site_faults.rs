@@ -3,11 +3,10 @@
 //!
 //! It takes six minutes, so only `make test-long` runs it. `control_plane/sites` has the same faults with processes.
 
-use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use peat_cluster::{ClusterId, Flavor, SKIPPED, wait_for};
+use peat_cluster::{ClusterId, Flavor, skip, wait_for};
 use peat_test_kit::node::Node;
 use peat_tests::NODE_CHART;
 use peat_tests::e2e::mesh::{Mesh, NAME};
@@ -25,7 +24,7 @@ const STORE: &str = "peat-store-coast-0";
 #[tokio::test(flavor = "multi_thread")]
 async fn hub_and_ship_outlast_their_faults() -> Result<()> {
     if std::env::var_os("PEAT_SITE_FAULTS").is_none() {
-        return Ok(write!(std::io::stderr(), "\n{SKIPPED}faults of sites in two clusters: in make test-long\n")?);
+        return skip("faults of sites in two clusters: in make test-long");
     }
     let id = ClusterId::new("ship")?;
     id.down().await?;
