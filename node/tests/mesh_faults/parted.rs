@@ -2,8 +2,9 @@
 
 use super::number;
 use super::pair::{Pair, node, report, write_all};
+use peat_proto::sidecar::peat::node::v1::PeersRequest;
 use peat_test_kit::link::Conditions;
-use peat_test_kit::node::{put, wait_until};
+use peat_test_kit::node::{Node, put, wait_until};
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
@@ -47,6 +48,14 @@ async fn parted_nodes_exchange_their_changes_in_few_bytes_after_the_cut() {
     assert!(bytes as f64 <= MAX_OVERHEAD * changed as f64 + 65_536.0, "{bytes} bytes for {changed} bytes of changes");
 }
 
+/// Measures a round trip. On a busy machine the handshake is slow, and nodes wait longer on a link that seems slow.
+async fn is_fast(node: &Node) -> bool {
+    node.put("pings", &node.id, &report(rand::random::<u16>().into())).await;
+    let peers = node.node_client().peers(PeersRequest::default()).await.unwrap().into_owned().peers;
+    let mut round_trips = peers.iter().filter_map(|peer| peer.connection.round_trip.as_option());
+    round_trips.any(|round_trip| round_trip.seconds == 0 && round_trip.nanos < 20_000_000)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn parted_peer_is_reconnected_within_ten_seconds_beside_ten_dead_ones() {
     // These sockets receive packets and never respond.
@@ -55,6 +64,10 @@ async fn parted_peer_is_reconnected_within_ten_seconds_beside_ten_dead_ones() {
     let pair = Pair::start_with(37, &["--peer", &dead.join(",")]).await;
     pair.wait_until_connected().await;
     for round in 0..2 {
+        wait_until("both nodes to know that the link is fast", async || {
+            is_fast(&pair.a).await && is_fast(&pair.b).await
+        })
+        .await;
         pair.link.set(Conditions::CUT);
         let cut = Instant::now();
         for node in [&pair.a, &pair.b] {
