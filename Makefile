@@ -10,7 +10,7 @@ demo: ## two real clusters and a machine that share documents through an outage
 demo-down: ## takes the demo's clusters down again
 	@cargo xtask demo-down
 
-test: ## everything, with one summary at the end
+test: ## everything but the long tests, with one summary at the end
 	@sh xtask/src/prerequisites.sh test
 	@cargo xtask test
 
@@ -18,7 +18,7 @@ check: ## for contributors: format, lints, and the tests that need neither root 
 	@cargo xtask test --only format --only imports --only scripts --only lints --only generated --only unit
 
 test-kind: ## the suites that need Kubernetes, on three nodes of kind; PEAT_KIND_VERSION chooses its version
-	PEAT_CLUSTER=kind cargo xtask test --only pods --only chart --only control-plane
+	PEAT_CLUSTER=kind cargo xtask test --long --only pods --only chart --only control-plane
 
 # The sizes of `test-long`, as in `make test-long SOAK=10m`.
 SOAK = 1h
@@ -31,7 +31,7 @@ SEEDS = 200
 LINKS = --seed 1 --seed 2 --seed 3
 
 test-long: ## the same faults for hours, and new seeds of the simulator; CI runs it each night
-	$(MAKE) lint
+	cargo xtask test --long
 	PEAT_KILLS=$(KILLS) cargo xtask test --only nodes --filter killed::
 	$(MAKE) test-disks
 	PEAT_EARLIER_NODE=$(CURDIR)/target/f2beaf90/target/debug/peat-node cargo xtask test --only nodes --only control-plane --filter last_release
@@ -42,7 +42,7 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	$(MAKE) test-deliveries
 	PEAT_DELIVERY_SITES=$(NODES) cargo xtask test --only control-plane --filter many_sites
 	PEAT_SITES=$(SITES) cargo xtask test --only control-plane --filter all_sites_are_back
-	PEAT_KUBERNETES=compiled cargo xtask test --only pods --only chart --only control-plane
+	PEAT_KUBERNETES=compiled cargo xtask test --long --only pods --only chart --only control-plane
 	$(MAKE) test-cgroup2
 	$(MAKE) test-kind
 	$(MAKE) test-kind PEAT_KIND_VERSION=1.33.4
@@ -83,7 +83,7 @@ test-release: ## makes a release of this build, installs it as the manual says, 
 	rm -rf "$$PEAT_RELEASE"
 	# Without an engine to talk to, kind gets one of its own, whose network has no way out.
 	DOCKER_HOST=unix:///none cargo test --locked --workspace --features peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods --test release manual_
-	cargo xtask test --only pods
+	cargo xtask test --long --only pods
 	cargo xtask test --only workloads --filter of_the_compose_file
 
 lint: ## format, lints, and the links in comments

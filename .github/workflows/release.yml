@@ -57,7 +57,7 @@ jobs:
         with:
           name: release
           path: target/dist
-      - run: PEAT_RELEASE=$PWD/target/dist as-root cargo xtask test --only pods --only workloads
+      - run: PEAT_RELEASE=$PWD/target/dist as-root cargo xtask test --long --only pods --only workloads
       - run: PEAT_RELEASE=$PWD/target/dist as-root cargo test --locked --package peat-tests --test release arm64
 
   publish:

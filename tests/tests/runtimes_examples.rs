@@ -136,6 +136,7 @@ async fn write_base_image(folder: &Path) {
 /// images and a release build takes an hour. Its `apt-get` does nothing, and its `cargo` copies this build's binaries.
 /// So the compilation inside the image is untested.
 #[tokio::test]
+#[ignore = "long"]
 async fn readme_builds_pushes_and_installs_images_that_start() {
     // The daemon pushes and pulls in a network of its own, so the port is free.
     const REGISTRY: &str = "127.0.0.1:5000";

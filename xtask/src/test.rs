@@ -36,9 +36,12 @@ pub(crate) struct Args {
     /// Run this stage only; may be given more than once.
     #[arg(long, value_enum)]
     only: Vec<Stage>,
-    /// Run only tests whose name contains this text.
+    /// Run only tests whose name contains this text, also long ones.
     #[arg(long)]
     filter: Option<String>,
+    /// Run the long tests and stages too, which `make test` leaves to `make test-long`.
+    #[arg(long)]
+    long: bool,
 }
 
 /// Runs the stages, prints the summary, and exits with code 1 if a stage failed.
@@ -79,8 +82,9 @@ impl Runner {
     /// Runs the selected ones of `stages`, one after the other.
     async fn lane(&self, stages: &[Stage]) -> Vec<Report> {
         let mut reports = Vec::new();
-        let only = &self.args.only;
-        for &stage in stages.iter().filter(|stage| only.contains(stage) || only.is_empty() && !LONG.contains(stage)) {
+        let Args { only, long, .. } = &self.args;
+        let is_default = |stage: &Stage| only.is_empty() && (*long || !LONG.contains(stage));
+        for &stage in stages.iter().filter(|stage| only.contains(stage) || is_default(stage)) {
             self.progress(&format!("{stage:<14} {}", stage.purpose()));
             let start = Instant::now();
             let results = Results::of_stage(stage, self.run(stage).await);
@@ -161,7 +165,8 @@ impl Runner {
     }
 
     async fn run_programs(&self, stage: Stage, env: Env<'_>) -> Result<Results> {
-        self.programs().await?.run(stage, self.args.filter.as_deref(), env, &self.logs).await
+        let filter = self.args.filter.as_deref().or_else(|| self.args.long.then_some(""));
+        self.programs().await?.run(stage, filter, env, &self.logs).await
     }
 }
 

@@ -163,6 +163,7 @@ async fn a_rollback_for_a_group_spares_machines_without_the_last_revision() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_site_gets_no_more_for_a_deployment_to_1000_machines_than_for_one_to_itself() {
     let hub = Node::alone();
     let site = hub.neighbour_holding("*:aurora,*:all");

@@ -113,6 +113,7 @@ async fn an_update_touches_only_changed_services_and_keeps_volumes() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn older_docker_and_compose_update_a_project_alike() {
     let Some(agent) = Agent::older().await else { return };
     update_touches_only_changed_services(agent).await;

@@ -51,6 +51,7 @@ async fn prefetch_pulls_the_image_and_runs_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_rollout_of_a_database_and_its_application_survives_a_restart_of_headquarters() {
     let (mut hub, edge) = pair();
     let mut headquarters = Headquarters::new(&hub).await;

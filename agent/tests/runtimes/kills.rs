@@ -27,6 +27,7 @@ fn spec(machine: &Machine, name: &str, revision: &str) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_hundred_kills_lose_no_answer_and_start_nothing_twice() {
     let Some(mut machine) = Machine::start("aurora", &["--compose-enabled=false"]).await else { return };
     let mut random = SmallRng::seed_from_u64(std::env::var("PEAT_SEED").map_or(1, |seed| seed.parse().unwrap()));

@@ -133,59 +133,63 @@ impl View {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lists_and_views_are_the_same_with_and_without_an_index() {
-    for (seed, flags) in [(1, &[][..]), (2, &["--encryption-key", OTHER_KEY])] {
-        let (flags, rng) = ([&SHARED[..], flags].concat(), &mut StdRng::seed_from_u64(seed));
-        let (mut api, other) = tokio::join!(Api::start(&flags), Api::start(&flags));
-        let indexes: [&[&str]; 3] = [&["/with/a"], &["/with/b", "/with/c"], &["/with/c", "/with/a", "/with/b"]];
-        set_indexes(&other, "c", &indexes).await;
-        let (mut views, mut is_partial, mut indexed) = (Vec::new(), false, 0);
-        for round in 0..8 {
-            // Both nodes edit the same documents apart.
-            api.call("StopSync", &json!({})).await;
-            for node in [&other, &api].into_iter().take(if is_partial { 1 } else { 2 }) {
-                write(node, (0..250).map(|_| random_edit(rng, round == 1)).collect()).await;
-            }
-            api.call("StartSync", &json!({})).await;
-            connect(&api, &other).await;
-            if round % 3 == 2 {
-                // The documents of the other node are arriving.
-                api.node.kill();
-                is_partial = !is_partial;
-                api.node.start(&[if is_partial { "--hold=c:a" } else { "--hold=*" }]).await;
-                api.tcp = api.node.api_address();
-                views.clear();
-                connect(&api, &other).await;
-            }
-            let all = json!({"collection": "c", "pageSize": 1000, "idPrefix": if is_partial { "a:" } else { "" }});
-            wait_until("the same documents, and none that expires", async || {
-                let (ours, theirs) = (api.call("List", &all).await.1, other.call("List", &all).await.1);
-                ours["documents"] == theirs["documents"] && !ids(&ours).iter().any(|id| id.ends_with('!'))
-            })
-            .await;
-            wait_for_state(&api, "c", "READY").await;
-            let mut caller = Caller::Json(JsonClient::unix(&api).await);
-            for _ in 0..60 {
-                let request = random_list(rng);
-                let (documents, left_out, has_index) = answer(&mut caller, &request).await;
-                assert_eq!(
-                    (documents, left_out, false),
-                    answer(&mut caller, &without_index(&request)).await,
-                    "{request}"
-                );
-                indexed += usize::from(has_index);
-                let watched = json!({"collections": ["c"], "query": request["query"], "idPrefix": request["idPrefix"]});
-                let scanned = snapshot(&mut watch(&api, &without_index(&watched)).await).await;
-                assert_eq!(snapshot(&mut watch(&api, &watched).await).await, scanned, "{watched}");
-            }
-            for list in [(); 6].map(|()| random_list(rng)) {
-                views.extend([View::open(&api, without_index(&list)).await, View::open(&api, list).await]);
-            }
-            for view in &mut views {
-                view.catch_up(&mut caller).await;
-            }
+    compare_with_and_without_an_index(1, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn encrypted_lists_and_views_are_the_same_with_and_without_an_index() {
+    compare_with_and_without_an_index(2, &["--encryption-key", OTHER_KEY]).await;
+}
+
+async fn compare_with_and_without_an_index(seed: u64, flags: &[&str]) {
+    let (flags, rng) = ([&SHARED[..], flags].concat(), &mut StdRng::seed_from_u64(seed));
+    let (mut api, other) = tokio::join!(Api::start(&flags), Api::start(&flags));
+    let indexes: [&[&str]; 3] = [&["/with/a"], &["/with/b", "/with/c"], &["/with/c", "/with/a", "/with/b"]];
+    set_indexes(&other, "c", &indexes).await;
+    let (mut views, mut is_partial, mut indexed) = (Vec::new(), false, 0);
+    for round in 0..8 {
+        // Both nodes edit the same documents apart.
+        api.call("StopSync", &json!({})).await;
+        for node in [&other, &api].into_iter().take(if is_partial { 1 } else { 2 }) {
+            write(node, (0..250).map(|_| random_edit(rng, round == 1)).collect()).await;
         }
-        assert!(indexed > 240, "only {indexed} of 480 lists have used an index");
+        api.call("StartSync", &json!({})).await;
+        connect(&api, &other).await;
+        if round % 3 == 2 {
+            // The documents of the other node are arriving.
+            api.node.kill();
+            is_partial = !is_partial;
+            api.node.start(&[if is_partial { "--hold=c:a" } else { "--hold=*" }]).await;
+            api.tcp = api.node.api_address();
+            views.clear();
+            connect(&api, &other).await;
+        }
+        let all = json!({"collection": "c", "pageSize": 1000, "idPrefix": if is_partial { "a:" } else { "" }});
+        wait_until("the same documents, and none that expires", async || {
+            let (ours, theirs) = (api.call("List", &all).await.1, other.call("List", &all).await.1);
+            ours["documents"] == theirs["documents"] && !ids(&ours).iter().any(|id| id.ends_with('!'))
+        })
+        .await;
+        wait_for_state(&api, "c", "READY").await;
+        let mut caller = Caller::Json(JsonClient::unix(&api).await);
+        for _ in 0..60 {
+            let request = random_list(rng);
+            let (documents, left_out, has_index) = answer(&mut caller, &request).await;
+            assert_eq!((documents, left_out, false), answer(&mut caller, &without_index(&request)).await, "{request}");
+            indexed += usize::from(has_index);
+            let watched = json!({"collections": ["c"], "query": request["query"], "idPrefix": request["idPrefix"]});
+            let scanned = snapshot(&mut watch(&api, &without_index(&watched)).await).await;
+            assert_eq!(snapshot(&mut watch(&api, &watched).await).await, scanned, "{watched}");
+        }
+        for list in [(); 6].map(|()| random_list(rng)) {
+            views.extend([View::open(&api, without_index(&list)).await, View::open(&api, list).await]);
+        }
+        for view in &mut views {
+            view.catch_up(&mut caller).await;
+        }
     }
+    assert!(indexed > 240, "only {indexed} of 480 lists have used an index");
 }
 
 fn reading(n: usize, padding: usize) -> Value {

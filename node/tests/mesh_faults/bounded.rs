@@ -56,6 +56,7 @@ async fn size_after_shutdown(node: &mut Node) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn store_does_not_grow_with_the_number_of_puts_of_a_document() {
     let mut node = node("127.0.0.1");
     node.start(&[]).await;
@@ -118,6 +119,7 @@ async fn idle_node_takes_less_than_48_mib() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn receiving_and_loading_documents_takes_bounded_memory() {
     let (mut a, mut b) = (node("127.0.0.1"), node("127.0.0.1"));
     a.start(&[]).await;

@@ -169,6 +169,7 @@ fn missing(before: &Content, now: &Content) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn stopped_node_with_damaged_files_starts_and_is_repaired_by_its_peer() {
     damage_and_repair(End::Stopped).await;
 }

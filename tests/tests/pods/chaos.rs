@@ -30,6 +30,7 @@ const CREATION_LIMIT: Duration = Duration::from_secs(2);
 const STALE_LIMIT: Duration = Duration::from_secs(3);
 
 #[tokio::test]
+#[ignore = "long"]
 async fn mesh_survives_kills_of_everything_around_it() -> Result<()> {
     let seed = variable("PEAT_SEED")?.unwrap_or_else(|| rand::rng().random());
     run(seed, Duration::from_secs(variable("PEAT_CHAOS_SECS")?.unwrap_or(30)))

@@ -20,6 +20,7 @@ const AGENT_IMAGE: &str = "peat.local/uds-agent:1";
 const HARBOUR_POD: &str = "harbour-peat-node-0";
 
 #[tokio::test]
+#[ignore = "long"]
 async fn agents_of_two_clusters_see_each_other() -> Result<()> {
     if !matches!(std::env::var("PEAT_CLUSTER").unwrap_or_default().as_str(), "" | "local") {
         return peat_cluster::skip("two clusters: only local ones reach each other");

@@ -48,7 +48,7 @@ impl Programs {
         Ok((Results::of_check(Stage::Build, &output), Self(programs)))
     }
 
-    /// Runs the programs of `stage`, or only their tests whose name contains `filter`.
+    /// Runs the programs of `stage`. With a `filter`: their tests whose name contains it, also the long ones.
     pub(crate) async fn run(&self, stage: Stage, filter: Option<&str>, env: Env<'_>, logs: &Logs) -> Result<Results> {
         ensure!(!self.0.is_empty(), "the test programs do not compile: see {}", logs.path(Stage::Build).display());
         let mut results = Results::default();
@@ -98,9 +98,13 @@ impl Program {
 
     async fn run(&self, args: &[&str], env: Env<'_>, logs: &Logs) -> Result<Results> {
         let mut command = Command::new(&self.executable);
+        // The one ignored test among the unit tests is a part of another.
+        command.args((!args.is_empty() && self.stage != Stage::Unit).then_some("--include-ignored"));
         command.args(args).current_dir(&self.folder).env("CARGO_MANIFEST_DIR", &self.folder);
         // A backtrace has forty lines of the harness below each message.
         command.env("RUST_BACKTRACE", "0").envs(env.iter().copied());
+        // Kubernetes and the other programs in Go then take more memory, and less processor time.
+        command.env("GOGC", "400");
         command.envs((self.stage == Stage::Simulator).then_some(crate::sim::MEMORY));
         let timeout = if args.is_empty() { PROGRAM_TIMEOUT } else { TIMEOUT };
         Ok(Results::of_tests(&self.name, &logs.run_for(timeout, self.stage, command).await?))

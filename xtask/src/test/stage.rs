@@ -20,8 +20,8 @@ pub(crate) const SUITES: [&[Stage]; 4] = [
 /// Stages that only compute and measure no time. They run at the lowest priority.
 pub(crate) const BACKGROUND: &[Stage] = &[Stage::Lints, Stage::Rustdoc, Stage::Documentation, Stage::Simulator];
 
-/// Stages that run only if `--only` names them, as `make lint` and `make test-long` do.
-pub(crate) const LONG: &[Stage] = &[Stage::Rustdoc];
+/// Stages that run only with `--long`, or if `--only` names them.
+pub(crate) const LONG: &[Stage] = &[Stage::Rustdoc, Stage::LocalClusters];
 
 /// One stage, in the order of the summary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -36,7 +36,7 @@ pub(crate) enum Stage {
     Scripts,
     /// clippy, with warnings denied
     Lints,
-    /// links in comments lead somewhere (only by name)
+    /// links in comments lead somewhere (long)
     Rustdoc,
     /// Debian packages, Kubernetes and the relay are installed
     Tools,
@@ -58,7 +58,7 @@ pub(crate) enum Stage {
     ControlPlane,
     /// the chart: rendering, values and installation into a real API server
     Chart,
-    /// clusters on this machine: side by side, through a reboot and a crash
+    /// clusters on this machine: side by side, through a reboot and a crash (long)
     LocalClusters,
     /// real pods on a real kubelet
     Pods,

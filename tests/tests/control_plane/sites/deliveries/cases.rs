@@ -93,6 +93,7 @@ async fn site_switches_whole_releases_and_serves_the_last_one_through_outages() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn sites_fetch_only_what_they_need_and_keep_only_the_last_releases() -> Result<()> {
     const LAYER: u64 = 300_000;
     let mut hub = Hub::start(&[]).await?;
