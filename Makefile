@@ -50,6 +50,7 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	PEAT_FLEET_SEEDS=20 cargo xtask test --only unit --filter all_machines_end
 	cargo xtask sim --seeds $(SEEDS)
 	cargo xtask sim --seeds $(SEEDS) --files --nodes 8
+	cargo xtask sim --seeds 5 --calm --nodes 50
 	cargo xtask sim --seeds 1 --gossip --nodes $(NODES)
 	cargo xtask sim --seeds $(SEEDS) --thin --nodes 8
 	cargo xtask sim --seeds $(SEEDS) --mixed --nodes 8

@@ -94,7 +94,7 @@ fn neighbours_with_files_exchange_only_permitted_documents() {
     // Two nodes meet in every possible way. In a larger mesh, a document withheld by one arrives from another.
     let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 8], |nodes| vec![nodes as usize]);
     for nodes in nodes {
-        every_seed(50, |seed| Scenario::with_policies(seed, nodes));
+        every_seed(20, |seed| Scenario::with_policies(seed, nodes));
     }
 }
 
@@ -146,7 +146,7 @@ fn combined_features_lose_nothing_when_disks_go_on_the_verdict() {
 fn where_nothing_fails_each_change_is_pushed_about_once() {
     let nodes = size("PEAT_SIM_NODES").unwrap_or(50) as usize;
     let first = size("PEAT_SIM_FIRST_SEED").unwrap_or(0);
-    for seed in first..first + size("PEAT_SIM_SEEDS").unwrap_or(5) {
+    for seed in first..first + size("PEAT_SIM_SEEDS").unwrap_or(1) {
         let scenario = Scenario::calm(seed, nodes);
         let writes = size("PEAT_SIM_WRITES").map_or(scenario.writes, |writes| writes as usize);
         let report = run(&Scenario { writes, ..scenario }).unwrap_or_else(|failure| panic!("{failure}"));
@@ -194,7 +194,7 @@ fn every_seed_that_once_failed_converges() {
 fn a_hundred_nodes_converge_for_every_seed() {
     let nodes = size("PEAT_SIM_NODES").unwrap_or(100) as usize;
     // A quarter of the usual writes, so that a seed takes some seconds. `make test-long` runs more of them.
-    let reports = every_seed(10, |seed| Scenario { writes: nodes * 3 / 2, ..Scenario::faulty(seed, nodes) });
+    let reports = every_seed(4, |seed| Scenario { writes: nodes * 3 / 2, ..Scenario::faulty(seed, nodes) });
     let has_removed = reports.iter().any(|report| report.removed > 0);
     assert!(has_removed || reports.len() * nodes < 400, "no disk was removed, so the check is void");
 }

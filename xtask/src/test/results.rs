@@ -56,9 +56,7 @@ impl Results {
         // The harness counts a skipped test as passed, because it returned.
         results.passed = results.passed.saturating_sub(results.skipped.len());
         if ignored > 0 {
-            results
-                .skipped
-                .push(format!("{program}: {ignored} tests are marked `ignore`; `--long` runs the long ones"));
+            results.skipped.push(format!("{program}: {ignored} tests are long, or marked `ignore` for another reason"));
         }
         // A test that prints can separate its name from its result, so that only the total counts it.
         for index in results.failed.len()..failed {
@@ -113,7 +111,7 @@ mod tests {
     fn totals_of_several_programs_are_added() {
         let output = "test a ... ok\ntest result: ok. 5 passed; 0 failed; 1 ignored; 0 measured; finished in 0.00s\n\
                       test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured; finished in 1.25s\n";
-        let skipped = vec!["p: 1 tests are marked `ignore`; `--long` runs the long ones".to_owned()];
+        let skipped = vec!["p: 1 tests are long, or marked `ignore` for another reason".to_owned()];
         assert_eq!(results(output, true), Results { passed: 7, skipped, ..Results::default() });
     }
 
