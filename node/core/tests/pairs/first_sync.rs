@@ -76,6 +76,7 @@ fn peer_that_is_behind_confirms_its_first_sync_without_a_question_about_each_doc
     let (mut old, mut new) = (filled(1, 18_000), TestNode::empty(2));
     new.connect(&old);
     old.connect(&new);
+    assert_eq!(old.stats().unsent.documents, 18_000);
     // The buffers of the transport take everything at once. The peer needs four seconds from one receipt to the next.
     let mut buffered = VecDeque::new();
     for step in 0..30 {
