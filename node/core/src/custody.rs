@@ -81,8 +81,8 @@ pub(crate) struct Custody {
     pub(crate) doubtful: Ledger,
     replication: Replication,
     connected: BTreeMap<PeerId, Standing>,
-    /// Peers that have had their first sync.
-    with_store: BTreeSet<PeerId>,
+    /// Peers that have had their first sync, each with the time of the newest row here when it was last connected.
+    with_store: BTreeMap<PeerId, Duration>,
     /// Peers that announced their shutdown and have not reconnected since.
     leaving: BTreeSet<PeerId>,
     pub(crate) concerns: Concerns,
@@ -95,18 +95,29 @@ pub(crate) struct Custody {
 impl Custody {
     /// See the fields of [`Config`](crate::Config) with these names.
     pub(crate) fn new(has_content: bool, earlier_peers: Vec<PeerId>) -> Self {
-        Self { files: Files::new(has_content), with_store: BTreeSet::from_iter(earlier_peers), ..Self::default() }
+        let with_store = earlier_peers.into_iter().map(|peer| (peer, Duration::ZERO)).collect();
+        Self { files: Files::new(has_content), with_store, ..Self::default() }
+    }
+
+    /// Any peer of the previous process may have confirmed any stored row, of which the newest has this time.
+    pub(crate) fn restore(&mut self, newest: Duration) {
+        self.with_store.values_mut().for_each(|parted| *parted = newest);
+    }
+
+    /// The time of the newest row that `peer` may have confirmed on an earlier connection, if there is one.
+    pub(crate) fn confirmable_until(&self, peer: &PeerId) -> Option<Duration> {
+        self.with_store.get(peer).copied().filter(|parted| !parted.is_zero())
     }
 
     /// `peer` says whether its first sync is done. Returns whether it was before, so that the peer has lost its store.
     pub(crate) fn has_lost_store(&mut self, peer: PeerId, is_done: bool) -> bool {
         if !is_done {
-            return self.with_store.remove(&peer);
+            return self.with_store.remove(&peer).is_some();
         }
         if self.with_store.len() >= MAX_WITH_STORE {
             self.with_store.pop_first();
         }
-        self.with_store.insert(peer);
+        self.with_store.entry(peer).or_default();
         false
     }
 
@@ -215,8 +226,11 @@ impl Custody {
         self.connected.insert(peer, standing);
     }
 
-    pub(crate) fn disconnect(&mut self, peer: &PeerId) {
-        self.connected.remove(peer);
+    /// `newest`: the time of the newest row here.
+    pub(crate) fn disconnect(&mut self, peer: &PeerId, newest: Duration) {
+        if self.connected.remove(peer).is_some() {
+            self.with_store.entry(*peer).and_modify(|parted| *parted = newest);
+        }
     }
 
     /// How many files have no copy that lasts, if that is known, and whether a neighbour will fetch them.

@@ -83,12 +83,4 @@ impl Local {
             self.custody.record_for_hub(key, written().unwrap_or_default());
         }
     }
-
-    /// The hub has shown that it lacks the row of `key`, so an earlier receipt is void.
-    pub(crate) fn record_missing_at_hub(&mut self, key: &Key) {
-        let mark = self.custody.next_mark();
-        if let Some(ledger) = self.custody.not_at_hub.as_mut().filter(|ledger| !ledger.has(key)) {
-            ledger.add_undated([key.clone()], self.replica.wall_and_newest(), mark);
-        }
-    }
 }

@@ -9,7 +9,8 @@
 //! - The same time for receipts of the hub, if the node belongs to a site, and a hash of the state for which it holds.
 //!
 //! Format of the file `clock`: milliseconds since the Unix epoch, boot id, uptime in milliseconds, digest or `-`, those
-//! two times in seconds since the Unix epoch, and the hash. It is not synced to disk: an older checkpoint is as good.
+//! two times in seconds since the Unix epoch, and the hash. It is not synced to disk: an older checkpoint counts
+//! more writes as unsent, unless receipts have become void since.
 //!
 //! The file `first-sync-pending` is there from before the first write until after the first sync. It is empty until
 //! that has begun.
@@ -36,6 +37,9 @@ const BEGUN: &[u8] = b"begun\n";
 
 /// How soon that file follows the first sync.
 const MARK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How soon the checkpoint follows when receipts become void.
+const VOID_INTERVAL: Duration = Duration::from_secs(2);
 
 const WRITE_INTERVAL: Duration = Duration::from_secs(120);
 
@@ -135,20 +139,24 @@ fn clock(text: &str, now: &MachineUptime) -> Option<Duration> {
 pub async fn run(data_dir: PathBuf, node: NodeHandle, stop: CancellationToken) {
     let mut ticks = interval(WRITE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut marked = marked_first_sync(&data_dir);
+    let (mut marked, mut was_void) = (marked_first_sync(&data_dir), [false; 2]);
     loop {
-        let first_sync_changes = async {
-            while marked == FirstSync::Done || node.view().is_none_or(|view| view.stats.first_sync == marked) {
-                sleep(if marked == FirstSync::Done { WRITE_INTERVAL } else { MARK_INTERVAL }).await;
+        let is_outdated = |view: &NodeView| {
+            let is_newly_void = has_void_receipts(view).into_iter().zip(was_void).any(|(is, was)| is && !was);
+            view.stats.first_sync != marked || is_newly_void
+        };
+        let becomes_outdated = async {
+            while node.view().is_none_or(|view| !is_outdated(&view)) {
+                sleep(if marked == FirstSync::Done { VOID_INTERVAL } else { MARK_INTERVAL }).await;
             }
         };
         let is_last = tokio::select! {
             () = stop.cancelled() => true,
-            () = first_sync_changes => false,
+            () = becomes_outdated => false,
             _ = ticks.tick() => false,
         };
         if let Some(view) = node.view() {
-            marked = view.stats.first_sync;
+            (marked, was_void) = (view.stats.first_sync, has_void_receipts(&view));
             let (folder, contacts) = (data_dir.clone(), node.traffic().contacts());
             let write_all = move || {
                 mark_first_sync(&folder, &view)?;
@@ -163,6 +171,11 @@ pub async fn run(data_dir: PathBuf, node: NodeHandle, stop: CancellationToken) {
             return;
         }
     }
+}
+
+/// Whether a row of any age may need a receipt again: of any peer, and of the hub.
+fn has_void_receipts(view: &NodeView) -> [bool; 2] {
+    [view.stats.unsent_since, view.stats.not_at_hub_since].map(|since| since == Some(Duration::ZERO))
 }
 
 fn write(data_dir: &Path, view: &NodeView) -> io::Result<()> {

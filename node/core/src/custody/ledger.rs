@@ -51,7 +51,8 @@ impl Ledger {
     /// Counts the documents. `obstacle`: what keeps all of them from being stored, if anything does.
     pub(crate) fn count(&self, obstacle: Option<Obstacle>) -> UnsentWrites {
         let obstacle = obstacle.filter(|_| !self.is_empty()).or_else(|| Some(self.refused()?.1));
-        let oldest = self.oldest().map(|oldest| if oldest.is_zero() { self.undated_since } else { oldest });
+        let shown = |second: &u64| if *second == 0 { self.undated_since } else { Duration::from_secs(*second) };
+        let oldest = self.seconds.keys().take(2).map(shown).min();
         UnsentWrites { documents: self.documents.len(), oldest, obstacle: obstacle.unwrap_or_default() }
     }
 
@@ -99,6 +100,26 @@ impl Ledger {
             // Otherwise any report about the hub would confirm the row.
             self.add(&key, newest, mark);
         }
+    }
+
+    /// A peer lacks the `shown` rows. If it may have confirmed one of them, those that it may have confirmed and the
+    /// `suspected` ones need a new receipt. Returns whether any do. The times: see [`Ledger::add_undated`].
+    pub(crate) fn void(
+        &mut self,
+        (shown, suspected): (&[Key], &[Key]),
+        may_have_confirmed: impl Fn(&Key) -> bool,
+        times: (Duration, Duration),
+        mark: Mark,
+    ) -> bool {
+        let is_confirmed = |key: &&Key| key.collection() != ADDRESS_COLLECTION && !self.has(key);
+        let mut lost: Vec<Key> =
+            shown.iter().filter(is_confirmed).filter(|key| may_have_confirmed(key)).cloned().collect();
+        if lost.is_empty() {
+            return false;
+        }
+        lost.extend(suspected.iter().filter(is_confirmed).cloned());
+        self.add_undated(lost, times, mark);
+        true
     }
 
     /// Adds the documents of `other` that are missing here.

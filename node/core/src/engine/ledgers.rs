@@ -1,8 +1,10 @@
 //! Keeps the ledgers of [`Custody`](crate::custody) where several neighbours or processes are concerned.
 
 use super::MeshEngine;
+use crate::batch::PendingRows;
 use crate::custody::Ledger;
 use crate::ids::{Key, PeerId};
+use crate::local::Local;
 use crate::neighbour::Neighbour;
 use crate::replica::RowSummary;
 use crate::sync::digest::Digest;
@@ -47,6 +49,7 @@ impl MeshEngine {
 
     /// A peer may have had exactly the stored documents. Their digest says nothing about collected deletes.
     pub(super) fn restore_replication(&mut self) {
+        self.local.custody.restore(self.local.replica.wall_and_newest().1);
         let root = self.local.replica.index.root();
         let is_known = self.earlier.replicated_digest == Some(root);
         if is_known {
@@ -69,12 +72,33 @@ impl MeshEngine {
         if let Some(ledger) = self.local.custody.not_at_hub.as_mut().filter(|_| neighbour.is_hub()) {
             ledger.add_undated(held().filter(|key| self.local.border.sends(key.collection())), times, mark);
         }
-        let has_all = |(peer, it): (&PeerId, &Neighbour)| it.was_full_copy() && !self.local.custody.is_leaving(peer);
-        if has_lost_store && !self.local.replica.is_empty() && !self.neighbours.iter().any(has_all) {
+        if has_lost_store && !self.local.replica.is_empty() && !self.has_full_copy() {
             self.local.custody.unsent.add_undated(held(), times, mark);
             self.local.custody.void_complete_copy();
         }
         self.next_review = Duration::ZERO;
+    }
+
+    /// `peer` [lacks rows](crate::neighbour::Event::Lacks). Its store may be an older one, from a backup or a snapshot, so
+    /// the receipts that it may have given for them are void.
+    pub(super) fn void_receipts_of_rows(&mut self, peer: PeerId, rows: (&[Key], &[Key]), batch: &PendingRows<'_>) {
+        let is_hub = self.neighbours.get(&peer).is_some_and(Neighbour::is_hub);
+        let parted = self.local.custody.confirmable_until(&peer).filter(|_| !self.has_full_copy());
+        let Local { custody, replica, .. } = &mut self.local;
+        let (times, mark) = (replica.wall_and_newest(), custody.next_mark());
+        if let Some(ledger) = custody.not_at_hub.as_mut().filter(|_| is_hub) {
+            ledger.void(rows, |_| true, times, mark);
+        }
+        let written = |key: &Key| Some(replica.stored_revision(key, batch).ok()??.written());
+        let was_here = |key: &Key| written(key).is_some_and(|written| Some(written) <= parted);
+        if parted.is_some() && custody.unsent.void(rows, was_here, times, mark) {
+            custody.void_complete_copy();
+        }
+    }
+
+    /// Whether a neighbour that stays has had all rows on its present connection.
+    fn has_full_copy(&self) -> bool {
+        self.neighbours.iter().any(|(peer, it)| it.was_full_copy() && !self.local.custody.is_leaving(peer))
     }
 
     /// Looks for a write that every neighbour refuses, or that the hub does: only at `changed` if that is given.

@@ -24,7 +24,7 @@ impl MeshEngine {
 
     /// Every connection ends here.
     fn remove_neighbour(&mut self, peer: &PeerId) -> Option<Neighbour> {
-        self.local.custody.disconnect(peer);
+        self.local.custody.disconnect(peer, self.local.replica.wall_and_newest().1);
         self.next_review = Duration::ZERO;
         self.neighbours.remove(peer)
     }

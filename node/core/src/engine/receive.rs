@@ -23,6 +23,7 @@ impl MeshEngine {
                 Event::Delete { key, changed } => self.broadcast(&key, changed, Some(peer)),
                 Event::Bulk => self.first_sync.bulk = self.local.uptime,
                 Event::Refused(key) => self.review_refusals(Some(&key)),
+                Event::Lacks { shown, suspected } => self.void_receipts_of_rows(peer, (&shown, &suspected), batch),
                 Event::NewFlow => self.on_new_flows(),
                 Event::Stage { stage, is_first } => self.void_receipts_if_empty(peer, stage, is_first),
                 Event::HubReport => self.apply_hub_report(&peer),

@@ -1,6 +1,6 @@
 //! Compares shared rows with a neighbour, by the hash tree.
 
-use super::Neighbour;
+use super::{Event, Neighbour};
 use crate::batch::PendingRows;
 use crate::event::Outputs;
 use crate::ids::Key;
@@ -79,12 +79,12 @@ impl Neighbour {
     /// A neighbour lists its rows in a bucket, from behind `after` up to `upto`.
     pub(super) fn on_keys(
         &mut self,
-        local: &mut Local,
+        local: &Local,
         bucket: Bucket,
         after: Option<&Key>,
         upto: Option<&Key>,
         theirs: &[(Key, VersionPrefix)],
-    ) {
+    ) -> Option<Event> {
         let index = &local.replica.index;
         let listed: BTreeMap<&Key, VersionPrefix> = theirs.iter().map(|(key, version)| (key, *version)).collect();
         let last = upto.map(Index::order);
@@ -94,7 +94,7 @@ impl Neighbour {
         for key in ours.take_while(|key| last.is_none_or(|last| Index::order(key) <= last)) {
             if !listed.contains_key(key) && !self.is_on_its_way(key, index.version(key), None, local.uptime) {
                 self.enqueue(key, Since::Start);
-                missing.extend(self.is_hub().then(|| key.clone()));
+                missing.push(key.clone());
             }
         }
         let differs =
@@ -104,7 +104,7 @@ impl Neighbour {
         if let Some(catch_up) = &mut self.first_sync.catch_up {
             catch_up.on_keys(bucket, (after, upto), differing.into_iter(), local.uptime);
         }
-        missing.iter().for_each(|key| local.record_missing_at_hub(key));
+        Event::lacks(missing)
     }
 
     /// Removes the tombstones from a neighbour's list that are collected here. They are reported to the neighbour, and

@@ -14,14 +14,15 @@ use crate::sync::outbox::Since;
 use std::time::Duration;
 
 impl Neighbour {
-    /// A neighbour requests a document. `theirs`: the revision that it has, if any.
+    /// A neighbour requests a document. `theirs`: the revision that it has, if any. Returns whether it lacks
+    /// anything of it.
     pub(super) fn on_want(
         &mut self,
         local: &mut Local,
         key: &Key,
         theirs: Option<Revision>,
         batch: &PendingRows<'_>,
-    ) -> Result<(), ReplicaError> {
+    ) -> Result<bool, ReplicaError> {
         let ours = local.replica.revision(key, batch)?;
         let is_on_its_way = self.is_on_its_way(key, local.replica.index.version(key), theirs.as_ref(), local.uptime);
         let (has_asked, can_ask) = (self.recent.take_asked(key), self.flow.receives(key) && !local.is_leaving);
@@ -59,13 +60,7 @@ impl Neighbour {
         } else if request {
             self.request(key);
         }
-        if let Some(since) = send {
-            self.enqueue_exactly(key, since);
-            if self.is_hub() {
-                local.record_missing_at_hub(key);
-            }
-        }
-        Ok(())
+        Ok(send.map(|since| self.enqueue_exactly(key, since)).is_some())
     }
 
     /// A neighbour sent content of a document. `version`: that of its row.
@@ -106,6 +101,9 @@ impl Neighbour {
             }
             if let Some(since) = merged.sender_behind.then_some(Since::Start).or(merged.corrected) {
                 self.enqueue(key, since);
+            }
+            if merged.sender_behind && self.flow.sends(key) {
+                events.extend(Event::lacks(vec![key.clone()]));
             }
         }
         if local.replica.index.version(key) == Some(version) {

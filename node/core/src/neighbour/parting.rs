@@ -1,10 +1,10 @@
 //! Before the first comparison on a costly link, sends what was written since the two nodes [parted](crate::sync::newest).
 
-use super::Neighbour;
+use super::{Event, Neighbour};
 use crate::capability::Capability;
 use crate::local::Local;
 use crate::sync::frame::{Frame, Stage};
-use crate::sync::newest::{Position, Sampled};
+use crate::sync::newest::{Position, REMEMBERED, STEP, Sampled};
 use crate::sync::outbox::Since;
 use crate::timestamp::Timestamp;
 
@@ -62,9 +62,9 @@ impl Neighbour {
         })
     }
 
-    pub(super) fn on_sample(&mut self, local: &mut Local, sample: &[Sampled]) {
+    pub(super) fn on_sample(&mut self, local: &mut Local, sample: &[Sampled]) -> Option<Event> {
         if !self.can_compare() {
-            return;
+            return None;
         }
         let (parting, newest) = (&mut self.parting, sample.iter().map(|(_, written)| *written).max());
         parting.received = parting.received.saturating_add(1);
@@ -75,12 +75,13 @@ impl Neighbour {
             self.must_send_root |= parting.has_skipped_root;
             // Without a row in common, the peer still cannot have anything newer than its newest.
             let parted = newest.max(parting.common.map(|(_, written)| written)).or(parting.their_newest);
-            parted.into_iter().for_each(|parted| self.send_since(local, parted));
+            return parted.map(|parted| self.send_since(local, parted));
         }
+        None
     }
 
-    fn send_since(&mut self, local: &mut Local, parted: Timestamp) {
-        let keys = local.newest.after(parted, self.parting.connected, |key| self.flow.shares(key));
+    fn send_since(&mut self, local: &mut Local, parted: Timestamp) -> Event {
+        let mut keys = local.newest.after(parted, self.parting.connected, |key| self.flow.shares(key));
         for key in &keys {
             if local.replica.index.version(key).is_some() && !self.recent.has_sent(key) && !self.outbox.contains(key) {
                 self.enqueue(key, Since::Time(parted));
@@ -88,5 +89,12 @@ impl Neighbour {
             }
         }
         self.compare_after_documents();
+        // The peer may have the oldest of them. If they are all that this node remembers, it may lack older ones too.
+        let is_exhausted = keys.len() >= REMEMBERED;
+        let mut suspected = keys.split_off(keys.len() - keys.len() / STEP);
+        if is_exhausted {
+            suspected = local.replica.keys().filter(|key| self.flow.shares(key)).collect();
+        }
+        Event::Lacks { shown: keys, suspected }
     }
 }

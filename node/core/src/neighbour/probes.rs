@@ -1,8 +1,8 @@
 //! Probes: questions about buckets of documents that flow one way, or about all of them while a caller drains the node.
 
-use super::Neighbour;
 use super::compare::MAX_LISTED;
 use super::send::MAX_BUCKETS;
+use super::{Event, Neighbour};
 use crate::custody::{Extent, Receipt};
 use crate::event::Outputs;
 use crate::local::Local;
@@ -74,7 +74,7 @@ impl Neighbour {
         local: &mut Local,
         results: Vec<(Bucket, u64, ProbeOutcome)>,
         outputs: &mut Outputs,
-    ) {
+    ) -> Option<Event> {
         let is_leaving = local.custody.is_leaving(&self.peer);
         let scope = self.ack_scope().cloned();
         let (view, mut stored) = (local.replica.index.view(scope.as_ref()), Vec::new());
@@ -83,7 +83,7 @@ impl Neighbour {
             if !self.one_way.probe_answered(bucket, digest) {
                 continue;
             }
-            if outcome == ProbeOutcome::Empty && self.is_hub() {
+            if outcome == ProbeOutcome::Empty {
                 missing.extend(view.below(bucket, None).map(|(key, _)| key.clone()).filter(|key| self.flow.sends(key)));
             }
             match outcome {
@@ -110,8 +110,8 @@ impl Neighbour {
                 }
             }
         }
-        missing.iter().for_each(|key| local.record_missing_at_hub(key));
         self.accept_leftovers(local, stored, outputs);
         self.check_complete(local, outputs);
+        Event::lacks(missing)
     }
 }

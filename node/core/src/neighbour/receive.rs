@@ -31,6 +31,8 @@ pub(crate) enum Event {
     Bulk,
     /// The peer will not store this document.
     Refused(Key),
+    /// The peer has `shown` that it lacks the present state of some rows. It may lack the `suspected` ones too.
+    Lacks { shown: Vec<Key>, suspected: Vec<Key> },
     /// Other documents flow now.
     NewFlow,
     /// The peer named the stage of its first sync: for the first time on this connection, or again.
@@ -43,6 +45,13 @@ pub(crate) enum Event {
     Leave,
     /// The frame cannot be decoded.
     Malformed,
+}
+
+impl Event {
+    /// The peer lacks these rows, if there are any.
+    pub(super) fn lacks(shown: Vec<Key>) -> Option<Self> {
+        (!shown.is_empty()).then(|| Self::Lacks { shown, suspected: Vec::new() })
+    }
 }
 
 impl Neighbour {
@@ -122,7 +131,7 @@ impl Neighbour {
             }
             Probe(buckets) => self.on_probe(local, buckets, false, batch.outputs),
             ProbeAll(buckets) => self.on_probe(local, buckets, true, batch.outputs),
-            Frame::ProbeResult(results) => self.on_probe_result(local, results, batch.outputs),
+            Frame::ProbeResult(results) => events.extend(self.on_probe_result(local, results, batch.outputs)),
             ProbeDeletes(buckets) => self.on_probe_deletes(local, buckets),
             Frame::DeletesResult(results) => self.on_deletes_result(local, results, batch.outputs),
             Deletes { buckets, tombstones } => self.on_deletes(local, buckets, tombstones, batch, events),
@@ -134,17 +143,19 @@ impl Neighbour {
                 self.on_hub_report(report);
                 events.push(Event::HubReport);
             }
-            Frame::Newest(sample) => self.on_sample(local, &sample),
+            Frame::Newest(sample) => events.extend(self.on_sample(local, &sample)),
             Frame::Children(theirs) => self.on_children(local, &theirs),
             Frame::Keys { bucket, after, upto, rows } => {
                 let theirs = self.without_collected(local, rows, batch);
-                self.on_keys(local, bucket, after.as_ref(), upto.as_ref(), &theirs);
+                events.extend(self.on_keys(local, bucket, after.as_ref(), upto.as_ref(), &theirs));
             }
             Frame::Want(keys) => {
-                for (key, theirs) in keys {
+                let is_sent = |(key, theirs): (Key, _)| {
                     let result = self.on_want(local, &key, theirs, batch);
                     local.counters.merges_failed += u64::from(result.is_err());
-                }
+                    result.ok()?.then_some(key)
+                };
+                events.extend(Event::lacks(keys.into_iter().filter_map(is_sent).collect()));
             }
             // A node that shuts down accepts no documents.
             Frame::Docs(_) if local.is_leaving => {}

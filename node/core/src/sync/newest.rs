@@ -11,10 +11,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// Rows that are remembered at least; twice as many at most.
-const REMEMBERED: usize = 1 << 14;
+pub(crate) const REMEMBERED: usize = 1 << 14;
 
 /// A sample skips at most one in this many of the rows before each of its own. That bounds what is sent in vain.
-const STEP: usize = 8;
+pub(crate) const STEP: usize = 8;
 
 /// A row of a sample: the hash of its key, and its timestamp.
 pub type Sampled = (u32, Timestamp);

@@ -19,6 +19,7 @@ mod merge_rules;
 mod merges;
 mod node;
 mod parts;
+mod restored;
 mod shutdown;
 mod thin_links;
 mod timestamps;

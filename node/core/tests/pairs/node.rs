@@ -49,6 +49,8 @@ pub(crate) struct TestNode {
     pub(crate) is_ephemeral: bool,
     /// What its next process holds.
     hold: Hold,
+    /// The peers that it has exchanged frames with.
+    met: BTreeSet<PeerId>,
     /// Writes that changed what readers see.
     pub(crate) events: usize,
     /// Counter for the edits of a test.
@@ -123,6 +125,7 @@ impl TestNode {
             origin: Origin::OwnSite,
             is_ephemeral: false,
             hold: Hold::ALL,
+            met: BTreeSet::new(),
             events,
             edits,
             replies,
@@ -380,6 +383,7 @@ impl TestNode {
             not_at_hub_since,
             not_at_hub_basis,
             hold: self.hold.clone(),
+            earlier_peers: self.met.iter().copied().collect(),
             ..config(self.me, number)
         });
         self.core.restore(rows, self.now().wall);
@@ -543,6 +547,8 @@ pub(crate) fn sync_once(a: &mut TestNode, b: &mut TestNode) {
 
 /// Connects two nodes for at most `turns` rounds. Returns whether they became silent and equal.
 pub(crate) fn exchange(a: &mut TestNode, b: &mut TestNode, turns: usize) -> bool {
+    a.met.insert(b.me);
+    b.met.insert(a.me);
     let version = a.version.min(b.version);
     let mut to_a = Vec::from_iter((!a.is_connected()).then(|| a.connected(b, Direction::Out, version)));
     let mut to_b = Vec::from_iter((!b.is_connected()).then(|| b.connected(a, Direction::In, version)));

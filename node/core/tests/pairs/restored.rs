@@ -1,0 +1,144 @@
+//! A peer returns with an older store, as after a restore from a backup or a snapshot.
+
+use crate::node::{TOMBSTONE_TTL, TestNode, exchange, sync};
+use peat_node_core::access::{Border, Origin, Place, Rights};
+use peat_node_core::event::{Condition, Edit};
+use peat_node_core::link::Link;
+use peat_node_core::sync::frame::Frame;
+use peat_node_core::{Input, Replication};
+use std::ops::Range;
+use std::time::Duration;
+
+const SATELLITE: Link = Link { round_trip: Duration::from_millis(600), rate: 100_000, ..Link::FAST };
+
+fn write(node: &mut TestNode, ids: Range<usize>, value: usize) {
+    ids.for_each(|id| node.put(&id.to_string(), &format!(r#"{{"value":{value}}}"#)));
+}
+
+/// Connects two nodes until `a` has all receipts, and then disconnects them.
+fn confirm(a: &mut TestNode, b: &mut TestNode) {
+    for _ in 0..4 {
+        sync(a, b);
+        [&mut *a, &mut *b].into_iter().for_each(|node| node.advance(Duration::from_secs(75)));
+    }
+    sync(a, b);
+    assert_eq!((a.stats().unsent.documents, a.replication()), (0, Replication::Replicated));
+    a.disconnect();
+    b.disconnect();
+}
+
+fn pair(link: Link, documents: usize) -> (TestNode, TestNode) {
+    let [mut a, mut b] = [1, 2].map(TestNode::new);
+    (a.link, b.link) = (link, link);
+    write(&mut a, 0..documents, 0);
+    confirm(&mut a, &mut b);
+    (a, b)
+}
+
+/// Gives `b` the changes of `change`, and returns the node that `b` was before.
+fn restored_before(a: &mut TestNode, b: &mut TestNode, change: impl FnOnce(&mut TestNode)) -> TestNode {
+    let mut restored = b.backup(9);
+    (restored.link, restored.origin) = (b.link, b.origin.clone());
+    change(a);
+    confirm(a, b);
+    restored
+}
+
+/// Two nodes compare their rows, but the connection ends before any content has reached `b`.
+fn meet_briefly(a: &mut TestNode, b: &mut TestNode) {
+    a.connect(b);
+    b.connect(a);
+    for _ in 0..12 {
+        let frames = a.flight().into_iter().filter(|frame| !matches!(frame, Frame::Docs(_) | Frame::Deletes { .. }));
+        frames.for_each(|frame| b.receive(a, frame));
+        b.flight().into_iter().for_each(|frame| a.receive(b, frame));
+    }
+    a.disconnect();
+    b.disconnect();
+}
+
+fn unsent(node: &TestNode) -> usize {
+    node.stats().unsent.documents
+}
+
+#[test]
+fn what_a_restored_peer_lacks_is_unsent_again() {
+    for (link, ids, restarts) in [
+        (Link::FAST, 300..700, false),
+        (Link::FAST, 100..500, true),
+        (SATELLITE, 300..700, true),
+        (SATELLITE, 100..500, false),
+    ] {
+        let (mut a, mut b) = pair(link, 300);
+        let mut restored = restored_before(&mut a, &mut b, |a| write(a, ids.clone(), 1));
+        if restarts {
+            a.restart();
+        }
+        meet_briefly(&mut a, &mut restored);
+        // The estimate of a costly link is up to an eighth too high.
+        let most = if link == SATELLITE { 450 } else { 400 };
+        assert!((400..=most).contains(&unsent(&a)), "{} of {ids:?} on {link:?}", unsent(&a));
+        assert_eq!(a.replication(), Replication::Unreplicated);
+        a.restart();
+        assert!(unsent(&a) >= 400);
+        confirm(&mut a, &mut restored);
+    }
+}
+
+#[test]
+fn all_rows_are_unsent_if_a_restored_peer_lacks_more_than_the_estimate_reaches() {
+    let (mut a, mut b) = pair(Link::FAST, 1);
+    let mut restored = restored_before(&mut a, &mut b, |a| (1..17_000).for_each(|id| a.put(&id.to_string(), "{}")));
+    (a.link, restored.link) = (SATELLITE, SATELLITE);
+    a.connect(&restored);
+    restored.connect(&a);
+    for _ in 0..12 {
+        if unsent(&a) == 0 {
+            a.flight().into_iter().for_each(|frame| restored.receive(&a, frame));
+            restored.flight().into_iter().for_each(|frame| a.receive(&restored, frame));
+        }
+    }
+    assert_eq!(unsent(&a), 17_000);
+}
+
+#[test]
+fn collected_delete_that_a_restored_peer_lacks_is_unsent_again() {
+    let (mut a, mut b) = pair(Link::FAST, 10);
+    let mut restored = restored_before(&mut a, &mut b, |a| drop(a.write("3", Edit::Delete, Condition::Always)));
+    a.collect_after(TOMBSTONE_TTL * 2);
+    restored.advance(TOMBSTONE_TTL * 2);
+    meet_briefly(&mut a, &mut restored);
+    assert_eq!(unsent(&a), 1);
+    confirm(&mut a, &mut restored);
+    assert_eq!(restored.read("3"), None);
+}
+
+#[test]
+fn site_counts_what_a_restored_hub_lacks() {
+    for link in [Link::FAST, SATELLITE] {
+        let (mut ship, mut hub) = pair(link, 0);
+        hub.origin = Origin::Other { place: Place::Hub, rights: Rights::ORDERING.into() };
+        ship.tell(Input::Border(Border { place: Some(Place::Site("aurora".into())), ..Border::default() }));
+        write(&mut ship, 0..300, 0);
+        confirm(&mut ship, &mut hub);
+        let mut restored = restored_before(&mut ship, &mut hub, |ship| write(ship, 300..700, 0));
+        meet_briefly(&mut ship, &mut restored);
+        let count = ship.stats().not_at_hub.unwrap().documents;
+        assert!((400..=450).contains(&count), "{count} on {link:?}");
+    }
+}
+
+#[test]
+fn peer_that_was_only_away_voids_no_receipt() {
+    for link in [Link::FAST, SATELLITE] {
+        let (mut a, mut b) = pair(link, 300);
+        let mut third = TestNode::new(3);
+        third.advance(Duration::from_secs(600));
+        write(&mut third, 300..700, 0);
+        assert!(exchange(&mut a, &mut third, 1000));
+        a.disconnect();
+        write(&mut a, 700..1000, 0);
+        meet_briefly(&mut a, &mut b);
+        assert_eq!(unsent(&a), 300, "{link:?}");
+    }
+}
