@@ -118,7 +118,12 @@ fn survivors<'a>(side: Side<'a>, other: Side<'_>, counts: &Counts<'_>) -> Counts
     for (value, added) in dated(side) {
         let is_shared = matched.get(value) < counts.get(value);
         let is_default = added == Timestamp::DEFAULT && other.log.created != Timestamp::DEFAULT;
-        let is_removed = || is_default || Some(added) <= other.log.removed.get(&digest(value)).copied().max(forgotten);
+        // A correction undoes what a rebase only seemed to remove, with the same timestamp. Its side knows that removal.
+        let unknown_removal = || {
+            let digest = digest(value);
+            other.log.removed.get(&digest).filter(|at| side.log.removed.get(&digest) != Some(at)).copied()
+        };
+        let is_removed = || is_default || Some(added) <= unknown_removal().max(forgotten);
         *matched.at(value) += usize::from(is_shared);
         *survivors.at(value) += usize::from(is_shared || !is_removed());
     }
@@ -167,4 +172,30 @@ fn with_missing<'a>(
         (ours_at, theirs_at) = (ours_common + 1, theirs_common + 1);
     }
     merged
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn element_that_a_correction_put_back_outlasts_the_rebase_that_hid_it() {
+        let (early, late) = (Timestamp(1 << 20), Timestamp(2 << 20));
+        let log = |added: &[Timestamp], removed: &[u64]| ListLog {
+            created: late,
+            added: added.to_vec(),
+            removed: removed.iter().map(|value| (digest(&json!(value)), late)).collect(),
+            ..ListLog::default()
+        };
+        let (corrected, rebased) = ([1, 2, 3].map(Value::from), [1, 3].map(Value::from));
+        let of_rebase = log(&[early, late], &[2]);
+        for (known, merged) in [(&[2][..], &corrected[..]), (&[], &rebased)] {
+            let sides = [
+                Side { items: &corrected, log: &log(&[early, late, late], known), written: late },
+                Side { items: &rebased, log: &of_rebase, written: late },
+            ];
+            assert_eq!(merge(sides, None, true).unwrap(), merged, "it knows the removals {known:?}");
+        }
+    }
 }
