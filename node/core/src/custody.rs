@@ -220,6 +220,10 @@ impl Custody {
         self.connected.iter().any(|(peer, standing)| standing.conn == conn && self.is_lasting(peer))
     }
 
+    pub(crate) fn has_several_peers(&self) -> bool {
+        self.connected.len() > 1
+    }
+
     /// `peer` has a new connection.
     pub(crate) fn connect(&mut self, peer: PeerId, standing: Standing) {
         self.leaving.remove(&peer);

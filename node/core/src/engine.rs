@@ -412,7 +412,7 @@ impl MeshEngine {
     /// Dates what was written before this node knew the time, and sends it to neighbours.
     fn date_writes(&mut self, batch: &mut PendingRows<'_>) {
         for key in self.local.replica.date_writes(batch) {
-            self.broadcast(&key, Some(Since::Start), None);
+            self.broadcast(&key, Some(Since::Start), None, None);
         }
     }
 
@@ -516,7 +516,7 @@ impl MeshEngine {
                     self.written_alone.add(key, since.clone());
                 }
                 // A local write comes from no peer.
-                self.broadcast(key, changed, None);
+                self.broadcast(key, changed, None, None);
                 Ok(Reply::Written(self.local.replica.index.version(key)))
             }
             Err(ReplicaError::Immutable) => Err(RequestError::Immutable(key.collection().to_owned())),

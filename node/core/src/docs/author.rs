@@ -3,6 +3,7 @@
 //! An actor is a tag, the beginning of the node's id, and eight random bytes. Actors of rebased changes, of corrections
 //! and of earlier releases have no tag.
 
+use super::chunk;
 use crate::ids::PeerId;
 use automerge::ActorId;
 
@@ -21,5 +22,14 @@ pub(crate) fn actor(node: PeerId, random: [u8; 16]) -> [u8; 16] {
 
 /// The node that `actor` belongs to.
 pub(super) fn of(actor: &ActorId) -> Option<Author> {
-    actor.to_bytes().strip_prefix(TAG)?.first_chunk().copied()
+    in_actor(actor.to_bytes())
+}
+
+/// The node that wrote an encoded change.
+pub(crate) fn of_change(change: &[u8]) -> Option<Author> {
+    in_actor(&chunk::actor_start::<{ TAG.len() + size_of::<Author>() }>(change)?)
+}
+
+fn in_actor(actor: &[u8]) -> Option<Author> {
+    actor.strip_prefix(TAG)?.first_chunk().copied()
 }

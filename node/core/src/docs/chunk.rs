@@ -93,6 +93,21 @@ pub(crate) fn first_dependency(bytes: &[u8]) -> Option<Range<usize>> {
     Some(start..start + if count == 0 { 0 } else { 32 }).filter(|range| range.end <= bytes.len())
 }
 
+/// The start of the actor of a change, plain or compressed. None also if the change has many dependencies.
+pub(super) fn actor_start<const N: usize>(change: &[u8]) -> Option<[u8; N]> {
+    let mut inflated = Vec::new();
+    let start = if change.get(HEAD - 1) == Some(&COMPRESSED) {
+        DeflateDecoder::new(content(change)?).take(DEFLATE_OVER as u64).read_to_end(&mut inflated).ok()?;
+        &inflated
+    } else {
+        plain_content(change)?
+    };
+    let (dependencies, width) = leb128::read(start)?;
+    let actor = start.get(width..)?.get(usize::try_from(dependencies).ok()?.checked_mul(32)?..)?;
+    let (length, width) = leb128::read(actor)?;
+    actor[width..].first_chunk().copied().filter(|_| length >= N as u64)
+}
+
 /// The hash of a plain change.
 pub(crate) fn hash(change: &[u8]) -> [u8; 32] {
     Sha256::digest(change.get(HEAD - 1..).unwrap_or_default()).into()

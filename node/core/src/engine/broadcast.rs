@@ -1,14 +1,15 @@
 //! Pushes changes to neighbours, with their content or as announcements. See [`crate::sync::broadcast`].
 
 use super::MeshEngine;
+use crate::docs::author::Author;
 use crate::docs::row::Version;
 use crate::ids::{Key, PeerId};
 use crate::neighbour::Neighbour;
 use crate::replica::Changed;
 
 impl MeshEngine {
-    /// Queues a change for every neighbour but the one that sent it.
-    pub(super) fn broadcast(&mut self, key: &Key, changed: Changed, from: Option<PeerId>) {
+    /// Queues a change for every neighbour but the one that sent it, and its `author`.
+    pub(super) fn broadcast(&mut self, key: &Key, changed: Changed, from: Option<PeerId>, author: Option<Author>) {
         let Some(since) = changed.filter(|_| self.sync_active) else { return };
         let uptime = self.local.uptime;
         self.absent.add(key, &since, uptime);
@@ -29,6 +30,7 @@ impl MeshEngine {
             .iter_mut()
             .filter(|(peer, it)| Some(**peer) != from && gets(it))
             .map(|(_, it)| it)
+            .filter(|it| !author.is_some_and(|author| it.has_written(key, author)))
             .collect();
         if from.is_none()
             && !receivers.iter().any(|neighbour| neighbour.gets_content())

@@ -15,7 +15,7 @@ impl MeshEngine {
         self.local.uptime = now.uptime;
         self.local.replica.reset_expiry_limit();
         for key in self.local.replica.repair_damaged(batch) {
-            self.broadcast(&key, Some(Since::Start), None);
+            self.broadcast(&key, Some(Since::Start), None, None);
         }
         self.reconnect(batch.outputs);
         self.drop_leftovers(batch);

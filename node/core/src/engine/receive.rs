@@ -12,18 +12,18 @@ impl MeshEngine {
         let Some(neighbour) = self.neighbours.get_mut(&peer).filter(|it| it.conn() == conn) else { return };
         for event in neighbour.on_frame(&mut self.local, frame, self.sync_active, batch) {
             match event {
-                Event::Content { key, version, changed } => {
+                Event::Content { key, version, changed, author } => {
                     self.record_sender(&key, version, peer, changed.is_some());
-                    self.broadcast(&key, changed, Some(peer));
+                    self.broadcast(&key, changed, Some(peer), author);
                 }
                 Event::Delete { key, .. } if self.local.replica.is_collected(&key) => {
                     let others = self.neighbours.iter_mut().filter(|(other, _)| **other != peer);
                     others.for_each(|(_, other)| other.offer_delete(&key));
                 }
-                Event::Delete { key, changed } => self.broadcast(&key, changed, Some(peer)),
+                Event::Delete { key, changed } => self.broadcast(&key, changed, Some(peer), None),
                 Event::Bulk => self.first_sync.bulk = self.local.uptime,
                 Event::Refused(key) => self.review_refusals(Some(&key)),
-                Event::Lacks { shown, suspected } => self.void_receipts_of_rows(peer, (&shown, &suspected), batch),
+                Event::Lacks(keys) => self.void_receipts_of_rows(peer, &keys, batch),
                 Event::NewFlow => self.on_new_flows(),
                 Event::Stage { stage, is_first } => self.void_receipts_if_empty(peer, stage, is_first),
                 Event::HubReport => self.apply_hub_report(&peer),

@@ -3,6 +3,7 @@
 use super::Event;
 use super::Neighbour;
 use crate::batch::PendingRows;
+use crate::docs::author::Author;
 use crate::docs::row::{Revision, Version};
 use crate::event::Outputs;
 use crate::ids::Key;
@@ -76,16 +77,18 @@ impl Neighbour {
         local.counters.docs_received += 1;
         self.recent.take_asked(key);
         if local.replica.index.version(key) == Some(version) {
-            events.push(Event::Content { key: key.clone(), version, changed: None });
+            events.push(Event::Content { key: key.clone(), version, changed: None, author: None });
         } else if Self::lacks_content(local, key, version, &payload, batch)? {
             self.request(key);
         } else {
+            let author = local.custody.has_several_peers().then(|| payload.author()).flatten();
             let merged = local.replica.merge(key, payload, batch)?;
             let peer_has_more = self.record_merged(local, key, version, &merged);
             if merged.changed.is_some() {
                 self.record_change(local, key, version, batch);
             }
-            events.push(Event::Content { key: key.clone(), version, changed: merged.changed.clone() });
+            let author = author.filter(|_| local.replica.index.version(key) == Some(version));
+            events.push(Event::Content { key: key.clone(), version, changed: merged.changed.clone(), author });
             // The index has no collected tombstones, and the store has them.
             let is_collected = local
                 .replica
@@ -198,6 +201,11 @@ impl Neighbour {
         } else {
             self.announce_later(key, uptime);
         }
+    }
+
+    /// Whether a change of `key` by `author` need not be pushed: the peer wrote it, and nobody waits for its receipt.
+    pub(crate) fn has_written(&self, key: &Key, author: Author) -> bool {
+        self.peer.0.starts_with(&author) && !self.needs_ack(key) && !self.is_hub()
     }
 
     /// Whether changes are pushed to the peer with their content.

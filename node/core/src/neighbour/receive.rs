@@ -6,6 +6,7 @@
 use super::{Neighbour, full_disk};
 use crate::access::Permissions;
 use crate::batch::PendingRows;
+use crate::docs::author::Author;
 use crate::docs::row::Version;
 use crate::ids::Key;
 use crate::local::Local;
@@ -23,8 +24,8 @@ const THIN_BULK_BYTES: usize = 400;
 /// What a frame means for the other neighbours, or for the node as a whole.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// The peer sent content of this version.
-    Content { key: Key, version: Version, changed: Changed },
+    /// The peer sent content of this version. `author`: the node that wrote all that has changed here, if it is known.
+    Content { key: Key, version: Version, changed: Changed, author: Option<Author> },
     /// The peer sent a collected tombstone that was new here.
     Delete { key: Key, changed: Changed },
     /// New documents arrive in bulk.

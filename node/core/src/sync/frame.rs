@@ -16,6 +16,7 @@ use super::newest::Sampled;
 use super::terms::Terms;
 use crate::access::Permissions;
 use crate::docs::Kind;
+use crate::docs::author::{self, Author};
 use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{Revision, Version};
 use crate::event::{Priority, StorageFault};
@@ -237,6 +238,18 @@ impl Payload {
         match self {
             Self::Changes { lifecycle, .. } => lifecycle.is_live(),
             Self::Value { text, .. } => text.is_some(),
+        }
+    }
+
+    /// The node that wrote all of this, if that shows. It does not for a delete.
+    pub(crate) fn author(&self) -> Option<Author> {
+        match self {
+            _ if !self.is_live() => None,
+            Self::Value { writer, .. } => writer.0.first_chunk().copied(),
+            Self::Changes { changes, .. } => {
+                let mut authors = changes.iter().map(|change| author::of_change(change));
+                authors.next()?.filter(|first| authors.all(|author| author == Some(*first)))
+            }
         }
     }
 

@@ -213,3 +213,25 @@ fn policy_sets_the_priority_of_waiting_documents_also_after_a_restart() {
         }
     }
 }
+
+#[test]
+fn change_is_not_pushed_back_to_its_writer() {
+    // The second is long enough to be compressed.
+    for content in [text(1, 32), format!(r#"{{"text":"{}"}}"#, "long ".repeat(200))] {
+        for (neighbour, pushes) in [(1, 0), (4, 2)] {
+            let [mut writer, first, mut second] = [1, 2, 3].map(TestNode::new);
+            writer.connect(&first);
+            second.connect(&first);
+            second.connect(&TestNode::new(neighbour));
+            let is_content = |frame: &Frame| matches!(frame, Frame::Docs(_));
+            let mut pushed = 0;
+            for content in [&content, "{}"] {
+                writer.put("log", content);
+                writer.flight().into_iter().filter(is_content).for_each(|frame| second.receive(&first, frame));
+                pushed += second.flight().into_iter().filter(is_content).count();
+                assert_eq!(second.read("log"), writer.read("log"));
+            }
+            assert_eq!(pushed, pushes, "to node {neighbour}");
+        }
+    }
+}
