@@ -36,7 +36,8 @@ pub fn parse_relay_url(text: &str) -> Result<RelayUrl, &'static str> {
             && url.query().is_none()
             && url.fragment().is_none()
     };
-    url.filter(has_only_host_and_port).ok_or("is not https://HOST[:PORT] without name, password and path")
+    url.filter(has_only_host_and_port)
+        .ok_or("is not https://HOST[:PORT] or http://HOST[:PORT], without name, password and path")
 }
 
 /// Parses `HOST:PORT` or the URL of a relay, which is normalised so that equal addresses have equal texts.

@@ -102,7 +102,10 @@ impl Drain<'_> {
             last = DrainError::Pending(pending);
             let delays = view.peers.iter().filter_map(|peer| self.traffic.answer_delay(peer.connected?));
             let stall_timeout = self.stall_timeout + delays.max().unwrap_or_default() * 3;
-            let may_stall = matches!(pending, Pending::Unacknowledged | Pending::PeerDisk | Pending::Files(_));
+            let may_stall = matches!(
+                pending,
+                Pending::Unacknowledged | Pending::PeerDisk | Pending::PeerSyncOff | Pending::Files(_)
+            );
             if pending == Pending::FilesOff || may_stall && stall.is_stalled(now, stall_timeout) {
                 return Err(last);
             }

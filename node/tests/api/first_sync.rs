@@ -38,7 +38,7 @@ async fn caller_waits_until_a_new_node_has_all_documents() {
     }
     let early = command(&new.node, &["first-sync", "--timeout", "1"]);
     assert_eq!(early.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&early.stderr).contains("no peer is known"), "{early:?}");
+    assert!(String::from_utf8_lossy(&early.stderr).contains("no peer to dial"), "{early:?}");
     let request = json!({});
     let ((_, answer), ()) = tokio::join!(new.call("AwaitFirstSync", &request), connect(&new, &old));
     assert_eq!((answer["state"].as_str(), new.node.list("ships").await.len()), (Some("FIRST_SYNC_DONE"), 3000));

@@ -28,7 +28,7 @@ const UNSENT_REASONS = {
   UNSENT_REASON_OFFLINE: "offline",
   UNSENT_REASON_SYNC_OFF: "sync is off",
   UNSENT_REASON_REFUSED_BY_POLICY: "refused by an access policy, or by the rights of the site",
-  UNSENT_REASON_NOT_HELD: "no connected peer holds them",
+  UNSENT_REASON_NOT_HELD: "no connected peer holds some of them",
   UNSENT_REASON_PEER_DISK_FULL: "the peer's disk is full",
   UNSENT_REASON_PEER_DISK_FAILED: "the peer's disk fails",
   UNSENT_REASON_CLOCK: "expired by the peer's clock: check both clocks",

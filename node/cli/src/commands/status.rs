@@ -75,7 +75,10 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
     }
     fields.push(("firstSync", json!(sync_state::first_sync(peers.first_sync.as_known()))));
     let (oldest, reason) = (peers.oldest_unsent.as_option(), peers.unsent_reason.as_known());
-    fields.push(("unsent", json!(sync_state::unsent(peers.unsent_documents, oldest, reason))));
+    // Until its store is open, a node has counted nothing.
+    let is_counted = status.ready || peers.first_sync.as_known() != Some(node::FirstSync::FIRST_SYNC_UNSPECIFIED);
+    let unsent = if is_counted { sync_state::unsent(peers.unsent_documents, oldest, reason) } else { "unknown".into() };
+    fields.push(("unsent", json!(unsent)));
     fields.extend(sync_state::unsent_files(peers.unsent_files).map(|text| ("unsentFiles", json!(text))));
     if let Some(hub) = peers.not_at_hub.as_option() {
         fields.push((

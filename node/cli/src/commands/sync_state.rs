@@ -41,7 +41,7 @@ pub(super) async fn wait(args: &ClientArgs) -> Result<(), CommandError> {
 
 pub(super) const fn first_sync(state: Option<FirstSync>) -> &'static str {
     match state {
-        Some(FirstSync::FIRST_SYNC_ALONE) => "not begun, no peer is known",
+        Some(FirstSync::FIRST_SYNC_ALONE) => "not begun, this node has no peer to dial",
         Some(FirstSync::FIRST_SYNC_WAITING) => "waiting for a peer",
         Some(FirstSync::FIRST_SYNC_RUNNING) => "running",
         Some(FirstSync::FIRST_SYNC_DONE) => "done",
@@ -60,7 +60,7 @@ pub(super) fn unsent(documents: u64, oldest: Option<&Timestamp>, reason: Option<
         Some(UnsentReason::UNSENT_REASON_REFUSED_BY_POLICY) => {
             " (refused by an access policy, or by the rights of the site)"
         }
-        Some(UnsentReason::UNSENT_REASON_NOT_HELD) => " (no connected peer holds them)",
+        Some(UnsentReason::UNSENT_REASON_NOT_HELD) => " (no connected peer holds some of them)",
         Some(UnsentReason::UNSENT_REASON_PEER_DISK_FULL) => " (the peer's disk is full)",
         Some(UnsentReason::UNSENT_REASON_PEER_DISK_FAILED) => " (the peer's disk fails)",
         Some(UnsentReason::UNSENT_REASON_CLOCK) => " (expired by the peer's clock: check both clocks)",

@@ -35,6 +35,9 @@ pub enum Pending {
     /// The peers cannot commit.
     #[error("the peer's disk is full or fails, so it stores nothing: free space there, or connect another peer")]
     PeerDisk,
+    /// The peers ignore all questions.
+    #[error("the peer's sync is off: call StartSync there, or connect another peer")]
+    PeerSyncOff,
     /// The peers have all that they may have.
     #[error("no connected peer may have some documents of this node: see access policy, spec.exchange and mayOrder")]
     Withheld,

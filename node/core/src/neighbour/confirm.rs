@@ -147,7 +147,8 @@ impl Neighbour {
 impl Answers for (&Neighbour, Duration) {
     fn open(&self) -> Option<Pending> {
         let (neighbour, uptime) = *self;
-        (neighbour.unacknowledged() > 0).then(|| match neighbour.disk_fault() {
+        (neighbour.unacknowledged() > 0).then(|| match neighbour.obstacle() {
+            Some(Obstacle::SyncOff) => Pending::PeerSyncOff,
             Some(_) => Pending::PeerDisk,
             None if neighbour.backlog(uptime) > 0 => Pending::Unsent,
             None => Pending::Unacknowledged,

@@ -6,7 +6,7 @@ use peat_node_core::access::{AccessPolicy, Border, Origin, Place};
 use peat_node_core::docs::Document;
 use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_core::event::{Condition, Edit, FileCopy, FileReport, Reply, StorageFault, WriteConcern, WriteOptions};
-use peat_node_core::ids::ConnId;
+use peat_node_core::ids::{ConnId, RequestId};
 use peat_node_core::policy::{Deletion, Policy};
 use peat_node_core::sync::frame::Frame;
 use peat_node_core::sync::frame::VERSION_3;
@@ -385,4 +385,12 @@ fn comparison_of_deletes_does_not_confirm_a_write_that_expired_meanwhile() {
     assert!(answers.iter().any(|frame| matches!(frame, Frame::DeletesResult(_))));
     answers.into_iter().for_each(|frame| ship.receive(&hub, frame));
     assert_eq!(unsent(&ship).0, 1);
+}
+
+#[test]
+fn drain_says_that_the_sync_of_the_peer_is_off() {
+    let (mut a, mut b) = (TestNode::new(1), TestNode::new(2));
+    a.put("log", "{}");
+    b.tell(Input::Sync { request: RequestId(0), active: false });
+    assert_eq!(drain(&mut a, &mut b), Verdict::Wait(Pending::PeerSyncOff));
 }
