@@ -1,7 +1,7 @@
 //! Rotation of the shared key of a running mesh.
 
 use futures::future::join_all;
-use peat_proto::sidecar::peat::node::v1::{Peer, PeersRequest};
+use peat_proto::sidecar::peat::node::v1::Peer;
 use peat_test_kit::node::{KEY, Node, put, wait_for, wait_until};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -91,7 +91,7 @@ async fn peer_joins_once_its_key_is_corrected() {
     other.node.put("papers", "theirs", "{}").await;
     // Two failures: the node keeps dialling after a refusal.
     wait_until("two refusals", async || {
-        let peers = other.node.node_client().peers(PeersRequest::default()).await.unwrap().into_owned().peers;
+        let peers = other.node.mesh().await.peers;
         let refused = |peer: &Peer| peer.failures > 1 && peer.last_failure.contains("wrong shared key");
         peers.first().is_some_and(refused)
     })

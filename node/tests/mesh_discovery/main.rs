@@ -9,12 +9,12 @@ mod lan;
 mod mdns;
 mod parts;
 
-use peat_proto::sidecar::peat::node::v1::{Peer, PeersRequest};
+use peat_proto::sidecar::peat::node::v1::Peer;
 use peat_test_kit::node::{Node, wait_until};
 
 /// The entry of `other` in the peer list of `node`.
 async fn detail(node: &Node, other: &Node) -> Option<Peer> {
-    let peers = node.node_client().peers(PeersRequest::default()).await.unwrap().into_owned().peers;
+    let peers = node.mesh().await.peers;
     peers.into_iter().find(|peer| peer.endpoint_id == other.id)
 }
 

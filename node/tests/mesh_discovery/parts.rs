@@ -2,14 +2,13 @@
 
 use super::lan::Lan;
 use super::{detail, exchange};
-use peat_proto::sidecar::peat::node::v1::PeersRequest;
 use peat_test_kit::node::{KEY, Node, wait_until};
 
 /// More than a node dials.
 const TABLETS: usize = 18;
 
 async fn is_covered(node: &Node) -> bool {
-    node.node_client().peers(PeersRequest::default()).await.unwrap().view().covered
+    node.mesh().await.covered
 }
 
 /// Starts the tablets, and then the two hubs. `is_chain`: each node names the one beside it.

@@ -2,7 +2,6 @@
 
 use super::number;
 use super::pair::{Pair, node, report, write_all};
-use peat_proto::sidecar::peat::node::v1::PeersRequest;
 use peat_test_kit::link::Conditions;
 use peat_test_kit::node::{Node, put, wait_until};
 use std::net::UdpSocket;
@@ -51,7 +50,7 @@ async fn parted_nodes_exchange_their_changes_in_few_bytes_after_the_cut() {
 /// Measures a round trip. On a busy machine the handshake is slow, and nodes wait longer on a link that seems slow.
 async fn is_fast(node: &Node) -> bool {
     node.put("pings", &node.id, &report(rand::random::<u16>().into())).await;
-    let peers = node.node_client().peers(PeersRequest::default()).await.unwrap().into_owned().peers;
+    let peers = node.mesh().await.peers;
     let mut round_trips = peers.iter().filter_map(|peer| peer.connection.round_trip.as_option());
     round_trips.any(|round_trip| round_trip.seconds == 0 && round_trip.nanos < 20_000_000)
 }

@@ -4,7 +4,6 @@ use super::packet_filter::{A, B, drop_packets, install_nft, wait_until_disconnec
 use super::pair::{node, put_each, report, wait_until_equal};
 use peat_cluster::binaries::{Binary, BinaryCache};
 use peat_cluster::{or_skip, packages::RELAY, skip};
-use peat_proto::sidecar::peat::node::v1::PeersRequest;
 use peat_test_kit::node::network::Network;
 use peat_test_kit::node::{KEY, Node, never_for, wait_until, within};
 use peat_test_kit::pki::{Authority, Pair};
@@ -81,7 +80,7 @@ impl Drop for Relay {
 
 /// The remote address of the connection to the only peer.
 async fn remote(node: &Node) -> String {
-    let peers = node.node_client().peers(PeersRequest::default()).await.unwrap().into_owned().peers;
+    let peers = node.mesh().await.peers;
     let connection = peers.into_iter().find_map(|peer| peer.connection.into_option());
     connection.map(|connection| connection.remote_address).unwrap_or_default()
 }

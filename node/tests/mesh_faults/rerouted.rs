@@ -1,6 +1,5 @@
 //! Links that fail and come back with another address, as with Wi-Fi, cables and DHCP.
 
-use peat_proto::sidecar::peat::node::v1::PeersRequest;
 use peat_test_kit::node::network::Network;
 use peat_test_kit::node::{KEY, Node, wait_for, wait_until};
 use std::time::{Duration, Instant};
@@ -11,7 +10,7 @@ const MAX_REROUTING: Duration = Duration::from_secs(11);
 /// The link that `node` uses for its connection to the only peer.
 async fn used_link(node: &Node) -> usize {
     wait_for("a connection", || async {
-        let peers = node.node_client().peers(PeersRequest::default()).await.unwrap().into_owned().peers;
+        let peers = node.mesh().await.peers;
         let remote = peers.into_iter().find_map(|peer| peer.connection.into_option())?.remote_address;
         (1..=2).find(|link| remote.starts_with(&format!("10.9{link}.")))
     })

@@ -4,7 +4,7 @@
 
 use super::pair::{Pair, traffic};
 use peat_cluster::{Unsupported, apt, or_skip};
-use peat_proto::sidecar::peat::node::v1::{Peer, PeersRequest};
+use peat_proto::sidecar::peat::node::v1::Peer;
 use peat_test_kit::link::Conditions;
 use peat_test_kit::node::{Node, wait_for, wait_until};
 use rand::distr::{Alphanumeric, SampleString as _};
@@ -55,7 +55,7 @@ async fn documents_cross_satellite_and_radio_links_in_few_bytes() {
 }
 
 async fn only_peer(node: &Node) -> Peer {
-    node.node_client().peers(PeersRequest::default()).await.unwrap().into_owned().peers.remove(0)
+    node.mesh().await.peers.remove(0)
 }
 
 #[tokio::test(flavor = "multi_thread")]

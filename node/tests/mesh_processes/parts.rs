@@ -1,9 +1,7 @@
 //! Nodes with `--hold`: what they answer, and what they do not lose.
 
 use connectrpc::{ConnectError, ErrorCode};
-use peat_proto::sidecar::peat::node::v1::{
-    DigestRequest, ListRequest, PeersRequest, PeersResponse, WatchEvent, WatchRequest,
-};
+use peat_proto::sidecar::peat::node::v1::{DigestRequest, ListRequest, WatchEvent, WatchRequest};
 use peat_proto::sidecar::peat::sidecar::v1::{DeleteDocumentRequest, GetDocumentRequest, GetPlatformsRequest};
 use peat_test_kit::node::{KEY, Node, peat_node, put, wait_until};
 use peat_test_kit::program;
@@ -22,10 +20,6 @@ async fn holding(entries: &str, peer: &Node) -> Node {
 
 async fn wait_for_ids(node: &Node, collection: &str, ids: &[&str]) {
     wait_until(&format!("{ids:?} in {collection}"), async || node.list(collection).await == ids).await;
-}
-
-async fn state(node: &Node) -> PeersResponse {
-    node.node_client().peers(PeersRequest::default()).await.unwrap().into_owned()
 }
 
 /// The end of the snapshot of a watch, or its first event if it resumes.
@@ -108,14 +102,14 @@ async fn holding_less_keeps_unsent_writes_through_a_kill_and_more_fetches_them_a
         tablet.kill();
         tablet.start(&["--hold=*:aurora"]).await;
         assert_eq!(tablet.list("logs").await, ["aurora:1"]);
-        wait_until("the count", async || state(&tablet).await.leftover_documents == 2).await;
+        wait_until("the count", async || tablet.mesh().await.leftover_documents == 2).await;
     }
     assert_eq!(watch(&tablet, "logs", &token).await.unwrap_err().code, ErrorCode::FailedPrecondition);
     assert!(said(&tablet, &["status"]).contains("no connected peer holds all of that"));
 
     hub.start(&[]).await;
-    wait_until("the leftovers to go", async || state(&tablet).await.leftover_documents == 0).await;
-    assert!(state(&tablet).await.covered);
+    wait_until("the leftovers to go", async || tablet.mesh().await.leftover_documents == 0).await;
+    assert!(tablet.mesh().await.covered);
     wait_for_ids(&hub, "logs", &["aurora:1", "borealis:1", "borealis:2"]).await;
     tablet.kill();
     hub.delete("logs", "borealis:2").await;
@@ -172,9 +166,9 @@ async fn holding_less_hands_over_files_that_were_put_or_kept() {
     drop(phone);
     tablet.kill();
     tablet.start(&["--hold=*:aurora"]).await;
-    assert_eq!(state(&tablet).await.leftover_documents, 2);
+    assert_eq!(tablet.mesh().await.leftover_documents, 2);
     hub.start(&[]).await;
-    wait_until("the leftovers to go", async || state(&tablet).await.leftover_documents == 0).await;
+    wait_until("the leftovers to go", async || tablet.mesh().await.leftover_documents == 0).await;
     drop(tablet);
     for name in names {
         said(&hub, &["file", "get", name, "out"]);
@@ -197,13 +191,13 @@ async fn only_copy_of_a_file_outlasts_changes_of_the_files_flag() {
     for (files, refusal) in [("--files=none", "`--files wanted`"), ("--files=wanted", "no peer with `--files all`")] {
         archive.kill();
         archive.start(&[files, "--hold=*:borealis"]).await;
-        wait_until("the hub", async || state(&archive).await.covered).await;
+        wait_until("the hub", async || archive.mesh().await.covered).await;
         assert!(said(&archive, &["drain", "--timeout=4"]).contains(refusal), "{files}");
-        assert_eq!(state(&archive).await.leftover_documents, 1, "{files}");
+        assert_eq!(archive.mesh().await.leftover_documents, 1, "{files}");
     }
     hub.kill();
     hub.start(&["--files=all"]).await;
-    wait_until("the leftover to go", async || state(&archive).await.leftover_documents == 0).await;
+    wait_until("the leftover to go", async || archive.mesh().await.leftover_documents == 0).await;
     drop(archive);
     said(&hub, &["file", "get", "aurora:chart", "out"]);
     assert_eq!(std::fs::read_to_string(hub.dir().join("out")).unwrap(), "depths");
@@ -247,7 +241,7 @@ async fn messages_advise_what_helps() {
     let hub = Node::started(&[&SHARED[..], &["--files=all", "--hold=*:aurora,*:borealis"]].concat()).await;
     let mut tablet = Node::prepare(&[&SHARED[..], &["--files=wanted", "--node-id=tablet"]].concat());
     tablet.start(&["--peer", &hub.address(), "--hold=*:aurora,logs/x"]).await;
-    wait_until("the terms", async || state(&hub).await.peers.iter().any(|peer| peer.partial)).await;
+    wait_until("the terms", async || hub.mesh().await.peers.iter().any(|peer| peer.partial)).await;
     assert!(tablet.log().contains("for one collection"), "{}", tablet.log());
     for node in [&hub, &tablet] {
         std::fs::write(node.dir().join("in"), "id,depth\naurora:1,12\nborealis:1,40\nborealis:2,41\n").unwrap();

@@ -3,7 +3,7 @@
 use super::{Client, Node};
 use connectrpc::Protocol;
 use connectrpc::client::{ClientConfig, Http2Connection, SharedHttp2Connection};
-use peat_proto::sidecar::peat::node::v1::NodeClient;
+use peat_proto::sidecar::peat::node::v1::{NodeClient, PeersRequest, PeersResponse};
 use peat_proto::sidecar::peat::sidecar::v1::{
     ConnectPeerRequest, DeleteDocumentRequest, GetDocumentRequest, ListDocumentsRequest, ListPeersRequest,
     PeatSidecarClient, PutDocumentRequest,
@@ -53,6 +53,11 @@ impl Node {
 
     pub async fn peers(&self) -> usize {
         self.client().list_peers(ListPeersRequest::default()).await.unwrap().into_owned().peers.len()
+    }
+
+    /// The answer of `Peers`.
+    pub async fn mesh(&self) -> PeersResponse {
+        self.node_client().peers(PeersRequest::default()).await.unwrap().into_owned()
     }
 
     pub async fn connect(&self, other: &Self) -> Result<(), connectrpc::ConnectError> {
