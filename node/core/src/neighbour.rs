@@ -135,6 +135,8 @@ pub(crate) struct Neighbour {
     paused_comparisons: u32,
     /// Whether the roots were equal at some time on this connection.
     was_equal: bool,
+    /// Whether the peer has lacked rows that it may have confirmed earlier, and the roots were not equal since.
+    pub(crate) has_lost_rows: bool,
     /// Whether the local disk was full or has failed since the roots were last equal.
     may_lack_documents: bool,
     first_sync: first_sync::Progress,
@@ -197,6 +199,7 @@ impl Neighbour {
             parting: parting::Parting::default(),
             paused_comparisons: 0,
             was_equal: false,
+            has_lost_rows: false,
             may_lack_documents: false,
             first_sync: first_sync::Progress::default(),
             next_ack_repeat: Duration::ZERO,

@@ -92,7 +92,7 @@ impl Ledger {
         (now, newest): (Duration, Duration),
         mark: Mark,
     ) {
-        if self.oldest() != Some(Duration::ZERO) {
+        if !self.has_undated() {
             self.undated_since = now;
         }
         for key in keys {
@@ -102,24 +102,25 @@ impl Ledger {
         }
     }
 
-    /// A peer lacks the `shown` rows. If it may have confirmed one of them, those that it may have confirmed and the
-    /// `suspected` ones need a new receipt. Returns whether any do. The times: see [`Ledger::add_undated`].
-    pub(crate) fn void(
+    /// A peer lacks these rows, so those that it may have confirmed need a new receipt. Returns whether there are any.
+    /// The times: see [`Ledger::add_undated`].
+    pub(crate) fn void<'a>(
         &mut self,
-        (shown, suspected): (&[Key], &[Key]),
+        keys: impl IntoIterator<Item = &'a Key>,
         may_have_confirmed: impl Fn(&Key) -> bool,
         times: (Duration, Duration),
         mark: Mark,
     ) -> bool {
-        let is_confirmed = |key: &&Key| key.collection() != ADDRESS_COLLECTION && !self.has(key);
-        let mut lost: Vec<Key> =
-            shown.iter().filter(is_confirmed).filter(|key| may_have_confirmed(key)).cloned().collect();
-        if lost.is_empty() {
-            return false;
-        }
-        lost.extend(suspected.iter().filter(is_confirmed).cloned());
+        let is_lost = |key: &&Key| key.collection() != ADDRESS_COLLECTION && !self.has(key) && may_have_confirmed(key);
+        let lost: Vec<Key> = keys.into_iter().filter(is_lost).cloned().collect();
+        let is_any = !lost.is_empty();
         self.add_undated(lost, times, mark);
-        true
+        is_any
+    }
+
+    /// Whether a row still waits whose earlier receipt became void.
+    pub(crate) fn has_undated(&self) -> bool {
+        self.oldest() == Some(Duration::ZERO)
     }
 
     /// Adds the documents of `other` that are missing here.

@@ -67,32 +67,36 @@ impl MeshEngine {
         let has_lost_store = self.local.custody.has_lost_store(peer, stage == Stage::Done);
         let is_new = |it: &&Neighbour| stage != Stage::Done && (has_lost_store || it.is_hub() && is_first);
         let Some(neighbour) = self.neighbours.get(&peer).filter(is_new) else { return };
-        let (times, mark) = (self.local.replica.wall_and_newest(), self.local.custody.next_mark());
-        let held = || self.local.replica.keys().filter(|key| neighbour.flow().theirs().hold.has(key));
-        if let Some(ledger) = self.local.custody.not_at_hub.as_mut().filter(|_| neighbour.is_hub()) {
-            ledger.add_undated(held().filter(|key| self.local.border.sends(key.collection())), times, mark);
-        }
-        if has_lost_store && !self.local.replica.is_empty() && !self.has_full_copy() {
-            self.local.custody.unsent.add_undated(held(), times, mark);
-            self.local.custody.void_complete_copy();
-        }
+        let is_only_copy = has_lost_store && !self.local.replica.is_empty() && !self.has_full_copy();
+        void_all(&mut self.local, neighbour, is_only_copy, neighbour.is_hub());
         self.next_review = Duration::ZERO;
     }
 
-    /// `peer` [lacks rows](crate::neighbour::Event::Lacks). Its store may be an older one, from a backup or a snapshot, so
-    /// the receipts that it may have given for them are void.
-    pub(super) fn void_receipts_of_rows(&mut self, peer: PeerId, rows: (&[Key], &[Key]), batch: &PendingRows<'_>) {
-        let is_hub = self.neighbours.get(&peer).is_some_and(Neighbour::is_hub);
+    /// `peer` lacks these rows. Its store may be an older one, from a backup or a snapshot, so the receipts that it may
+    /// have given for them are void.
+    pub(super) fn void_receipts_of_rows(&mut self, peer: PeerId, keys: &[Key], batch: &PendingRows<'_>) {
         let parted = self.local.custody.confirmable_until(&peer).filter(|_| !self.has_full_copy());
+        let Some(neighbour) = self.neighbours.get_mut(&peer) else { return };
         let Local { custody, replica, .. } = &mut self.local;
         let (times, mark) = (replica.wall_and_newest(), custody.next_mark());
-        if let Some(ledger) = custody.not_at_hub.as_mut().filter(|_| is_hub) {
-            ledger.void(rows, |_| true, times, mark);
+        if let Some(ledger) = custody.not_at_hub.as_mut().filter(|_| neighbour.is_hub()) {
+            neighbour.has_lost_rows |= ledger.void(keys, |_| true, times, mark);
         }
         let written = |key: &Key| Some(replica.stored_revision(key, batch).ok()??.written());
         let was_here = |key: &Key| written(key).is_some_and(|written| Some(written) <= parted);
-        if parted.is_some() && custody.unsent.void(rows, was_here, times, mark) {
+        if parted.is_some() && custody.unsent.void(keys, was_here, times, mark) {
+            neighbour.has_lost_rows = true;
             custody.void_complete_copy();
+        }
+    }
+
+    /// The connection of `neighbour` has ended. If it was still catching up on lost rows, it may lack any other too.
+    pub(super) fn void_receipts_if_behind(&mut self, neighbour: &Neighbour) {
+        if neighbour.has_lost_rows {
+            let custody = &self.local.custody;
+            let is_only_copy = custody.unsent.has_undated() && !self.has_full_copy();
+            let of_hub = neighbour.is_hub() && custody.not_at_hub.as_ref().is_some_and(Ledger::has_undated);
+            void_all(&mut self.local, neighbour, is_only_copy, of_hub);
         }
     }
 
@@ -131,5 +135,18 @@ impl MeshEngine {
         } else {
             Some(Obstacle::SyncOff)
         }
+    }
+}
+
+/// All rows that `neighbour` holds need a new receipt: `of_any` peer, and `of_hub`.
+fn void_all(local: &mut Local, neighbour: &Neighbour, of_any: bool, of_hub: bool) {
+    let (times, mark) = (local.replica.wall_and_newest(), local.custody.next_mark());
+    let held = || local.replica.keys().filter(|key| neighbour.flow().theirs().hold.has(key));
+    if let Some(ledger) = local.custody.not_at_hub.as_mut().filter(|_| of_hub) {
+        ledger.add_undated(held().filter(|key| local.border.sends(key.collection())), times, mark);
+    }
+    if of_any {
+        local.custody.unsent.add_undated(held(), times, mark);
+        local.custody.void_complete_copy();
     }
 }

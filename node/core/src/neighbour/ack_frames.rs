@@ -125,7 +125,7 @@ impl Neighbour {
             }
             if local.replica.index.version(&key) == before {
                 self.one_way.refuse(&key, number, obstacle);
-                events.extend(self.count_refusal(local, &key));
+                self.count_refusal(local, &key);
                 events.push(Event::Refused(key));
             } else {
                 self.ask_about(&key);

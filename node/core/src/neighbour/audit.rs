@@ -4,7 +4,7 @@
 //! because only the hub asks about documents that flow from it. So if the hub's first question shows a difference, the
 //! site asks back once it has caught up. The hub refuses what it lacks, and the site counts that as not at the hub.
 
-use super::{Event, Neighbour};
+use super::Neighbour;
 use crate::ids::Key;
 use crate::local::Local;
 use crate::sync::digest::Bucket;
@@ -62,8 +62,11 @@ impl Neighbour {
     }
 
     /// If the hub has refused `key` by its policy, it lacks the state that this node has.
-    pub(super) fn count_refusal(&self, local: &Local, key: &Key) -> Option<Event> {
+    pub(super) fn count_refusal(&self, local: &mut Local, key: &Key) {
         let lacks = self.has_refused_by_policy(key) && self.is_hub() && local.border.sends(key.collection());
-        Event::lacks(Vec::from_iter(lacks.then(|| key.clone())))
+        let mark = local.custody.next_mark();
+        if let Some(ledger) = local.custody.not_at_hub.as_mut().filter(|_| lacks) {
+            ledger.void([key], |_| true, local.replica.wall_and_newest(), mark);
+        }
     }
 }

@@ -65,7 +65,7 @@ impl Neighbour {
 
     /// The peer has sent the root that this node has. It learns that only from an answer, so the first gets one.
     pub(super) fn record_equal_roots(&mut self) {
-        self.may_lack_documents = false;
+        (self.may_lack_documents, self.has_lost_rows) = (false, false);
         let is_first = !std::mem::replace(&mut self.was_equal, true);
         self.must_send_root |= is_first && self.capabilities.has(Capability::FirstSync);
         if is_first && self.link.is_costly() {

@@ -90,7 +90,9 @@ impl Neighbour {
     pub(super) fn must_tell(&self, stage: Stage) -> bool {
         let Progress { reported, theirs, must_ask, .. } = &self.first_sync;
         let is_news = *reported != Some((stage, self.has_sent_one_way())) && *theirs != Some(Stage::Done);
-        self.capabilities.has(Capability::FirstSync) && (is_news || reported.is_none() || *must_ask)
+        // Only a peer that knows of this store notices if it is lost or replaced by an older one.
+        let has_finished = stage == Stage::Done && reported.is_some_and(|(reported, _)| reported != stage);
+        self.capabilities.has(Capability::FirstSync) && (is_news || has_finished || reported.is_none() || *must_ask)
     }
 
     /// The frame that tells it.

@@ -4,7 +4,7 @@ use super::{Event, Neighbour};
 use crate::capability::Capability;
 use crate::local::Local;
 use crate::sync::frame::{Frame, Stage};
-use crate::sync::newest::{Position, REMEMBERED, STEP, Sampled};
+use crate::sync::newest::{Position, STEP, Sampled};
 use crate::sync::outbox::Since;
 use crate::timestamp::Timestamp;
 
@@ -75,12 +75,12 @@ impl Neighbour {
             self.must_send_root |= parting.has_skipped_root;
             // Without a row in common, the peer still cannot have anything newer than its newest.
             let parted = newest.max(parting.common.map(|(_, written)| written)).or(parting.their_newest);
-            return parted.map(|parted| self.send_since(local, parted));
+            return self.send_since(local, parted?);
         }
         None
     }
 
-    fn send_since(&mut self, local: &mut Local, parted: Timestamp) -> Event {
+    fn send_since(&mut self, local: &mut Local, parted: Timestamp) -> Option<Event> {
         let mut keys = local.newest.after(parted, self.parting.connected, |key| self.flow.shares(key));
         for key in &keys {
             if local.replica.index.version(key).is_some() && !self.recent.has_sent(key) && !self.outbox.contains(key) {
@@ -89,12 +89,8 @@ impl Neighbour {
             }
         }
         self.compare_after_documents();
-        // The peer may have the oldest of them. If they are all that this node remembers, it may lack older ones too.
-        let is_exhausted = keys.len() >= REMEMBERED;
-        let mut suspected = keys.split_off(keys.len() - keys.len() / STEP);
-        if is_exhausted {
-            suspected = local.replica.keys().filter(|key| self.flow.shares(key)).collect();
-        }
-        Event::Lacks { shown: keys, suspected }
+        // The peer may have the oldest of them.
+        keys.truncate(keys.len() - keys.len() / STEP);
+        Event::lacks(keys)
     }
 }

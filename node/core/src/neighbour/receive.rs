@@ -32,8 +32,8 @@ pub(crate) enum Event {
     Bulk,
     /// The peer will not store this document.
     Refused(Key),
-    /// The peer has `shown` that it lacks the present state of some rows. It may lack the `suspected` ones too.
-    Lacks { shown: Vec<Key>, suspected: Vec<Key> },
+    /// The peer has shown that it lacks the present state of these rows.
+    Lacks(Vec<Key>),
     /// Other documents flow now.
     NewFlow,
     /// The peer named the stage of its first sync: for the first time on this connection, or again.
@@ -50,8 +50,8 @@ pub(crate) enum Event {
 
 impl Event {
     /// The peer lacks these rows, if there are any.
-    pub(super) fn lacks(shown: Vec<Key>) -> Option<Self> {
-        (!shown.is_empty()).then(|| Self::Lacks { shown, suspected: Vec::new() })
+    pub(super) fn lacks(keys: Vec<Key>) -> Option<Self> {
+        (!keys.is_empty()).then_some(Self::Lacks(keys))
     }
 }
 

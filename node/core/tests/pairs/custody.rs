@@ -1,7 +1,7 @@
 //! Receipts: a delete is as safe as a write, and only a stored copy counts.
 
 use crate::expiry::set_time_to_live;
-use crate::node::{TOMBSTONE_TTL, TestNode, exchange, key, sync, sync_once};
+use crate::node::{TOMBSTONE_TTL, TestNode, exchange, key, part, sync, sync_once};
 use peat_node_core::access::{AccessPolicy, Border, Origin, Place};
 use peat_node_core::docs::Document;
 use peat_node_core::docs::lifecycle::Ttl;
@@ -20,11 +20,6 @@ fn talk(a: &mut TestNode, b: &mut TestNode) {
         [&mut *a, &mut *b].into_iter().for_each(|node| node.advance(Duration::from_secs(5)));
     }
     exchange(a, b, 40);
-}
-
-fn part(a: &mut TestNode, b: &mut TestNode) {
-    a.disconnect();
-    b.disconnect();
 }
 
 fn drain(node: &mut TestNode, peer: &mut TestNode) -> Verdict {

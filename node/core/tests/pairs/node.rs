@@ -541,6 +541,11 @@ pub(crate) fn sync(a: &mut TestNode, b: &mut TestNode) {
 /// Connects two nodes until they are equal, then disconnects them.
 pub(crate) fn sync_once(a: &mut TestNode, b: &mut TestNode) {
     sync(a, b);
+    part(a, b);
+}
+
+/// Ends the connection of two nodes.
+pub(crate) fn part(a: &mut TestNode, b: &mut TestNode) {
     a.disconnect();
     b.disconnect();
 }

@@ -1,6 +1,6 @@
 //! A peer returns with an older store, as after a restore from a backup or a snapshot.
 
-use crate::node::{TOMBSTONE_TTL, TestNode, exchange, sync};
+use crate::node::{TOMBSTONE_TTL, TestNode, exchange, part, sync};
 use peat_node_core::access::{Border, Origin, Place, Rights};
 use peat_node_core::event::{Condition, Edit};
 use peat_node_core::link::Link;
@@ -23,8 +23,7 @@ fn confirm(a: &mut TestNode, b: &mut TestNode) {
     }
     sync(a, b);
     assert_eq!((a.stats().unsent.documents, a.replication()), (0, Replication::Replicated));
-    a.disconnect();
-    b.disconnect();
+    part(a, b);
 }
 
 fn pair(link: Link, documents: usize) -> (TestNode, TestNode) {
@@ -44,7 +43,7 @@ fn restored_before(a: &mut TestNode, b: &mut TestNode, change: impl FnOnce(&mut 
     restored
 }
 
-/// Two nodes compare their rows, but the connection ends before any content has reached `b`.
+/// Two nodes compare their rows, and no content has reached `b` yet.
 fn meet_briefly(a: &mut TestNode, b: &mut TestNode) {
     a.connect(b);
     b.connect(a);
@@ -53,8 +52,6 @@ fn meet_briefly(a: &mut TestNode, b: &mut TestNode) {
         frames.for_each(|frame| b.receive(a, frame));
         b.flight().into_iter().for_each(|frame| a.receive(b, frame));
     }
-    a.disconnect();
-    b.disconnect();
 }
 
 fn unsent(node: &TestNode) -> usize {
@@ -75,30 +72,27 @@ fn what_a_restored_peer_lacks_is_unsent_again() {
             a.restart();
         }
         meet_briefly(&mut a, &mut restored);
-        // The estimate of a costly link is up to an eighth too high.
-        let most = if link == SATELLITE { 450 } else { 400 };
-        assert!((400..=most).contains(&unsent(&a)), "{} of {ids:?} on {link:?}", unsent(&a));
-        assert_eq!(a.replication(), Replication::Unreplicated);
+        // The estimate of a costly link leaves out an eighth.
+        let least = if link == SATELLITE { 350 } else { 400 };
+        assert!((least..=400).contains(&unsent(&a)), "{} of {ids:?} on {link:?}", unsent(&a));
+        part(&mut a, &mut restored);
+        assert_eq!((unsent(&a), a.replication()), (ids.end, Replication::Unreplicated), "it may lack any row");
         a.restart();
-        assert!(unsent(&a) >= 400);
+        assert_eq!(unsent(&a), ids.end);
         confirm(&mut a, &mut restored);
     }
 }
 
 #[test]
-fn all_rows_are_unsent_if_a_restored_peer_lacks_more_than_the_estimate_reaches() {
-    let (mut a, mut b) = pair(Link::FAST, 1);
-    let mut restored = restored_before(&mut a, &mut b, |a| (1..17_000).for_each(|id| a.put(&id.to_string(), "{}")));
-    (a.link, restored.link) = (SATELLITE, SATELLITE);
-    a.connect(&restored);
-    restored.connect(&a);
-    for _ in 0..12 {
-        if unsent(&a) == 0 {
-            a.flight().into_iter().for_each(|frame| restored.receive(&a, frame));
-            restored.flight().into_iter().for_each(|frame| a.receive(&restored, frame));
-        }
-    }
-    assert_eq!(unsent(&a), 17_000);
+fn peer_is_known_to_have_a_store_from_its_first_connection_on() {
+    let (mut a, mut b) = (TestNode::new(1), TestNode::empty(2));
+    write(&mut a, 0..10, 0);
+    let mut restored = b.backup(9);
+    restored.put("own", "{}");
+    restored.restart();
+    confirm(&mut a, &mut b);
+    meet_briefly(&mut a, &mut restored);
+    assert_eq!(unsent(&a), 10);
 }
 
 #[test]
@@ -109,6 +103,7 @@ fn collected_delete_that_a_restored_peer_lacks_is_unsent_again() {
     restored.advance(TOMBSTONE_TTL * 2);
     meet_briefly(&mut a, &mut restored);
     assert_eq!(unsent(&a), 1);
+    part(&mut a, &mut restored);
     confirm(&mut a, &mut restored);
     assert_eq!(restored.read("3"), None);
 }
@@ -123,8 +118,10 @@ fn site_counts_what_a_restored_hub_lacks() {
         confirm(&mut ship, &mut hub);
         let mut restored = restored_before(&mut ship, &mut hub, |ship| write(ship, 300..700, 0));
         meet_briefly(&mut ship, &mut restored);
-        let count = ship.stats().not_at_hub.unwrap().documents;
-        assert!((400..=450).contains(&count), "{count} on {link:?}");
+        let count = |ship: &TestNode| ship.stats().not_at_hub.unwrap().documents;
+        assert!((350..=400).contains(&count(&ship)), "{} on {link:?}", count(&ship));
+        part(&mut ship, &mut restored);
+        assert_eq!(count(&ship), 700);
     }
 }
 
@@ -139,6 +136,7 @@ fn peer_that_was_only_away_voids_no_receipt() {
         a.disconnect();
         write(&mut a, 700..1000, 0);
         meet_briefly(&mut a, &mut b);
+        part(&mut a, &mut b);
         assert_eq!(unsent(&a), 300, "{link:?}");
     }
 }
