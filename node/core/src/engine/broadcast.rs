@@ -8,7 +8,7 @@ use crate::neighbour::Neighbour;
 use crate::replica::Changed;
 
 impl MeshEngine {
-    /// Queues a change for every neighbour but the one that sent it, and its `author`.
+    /// Queues a change for every neighbour but the one that sent it. `author`: the node that wrote it, if that is known.
     pub(super) fn broadcast(&mut self, key: &Key, changed: Changed, from: Option<PeerId>, author: Option<Author>) {
         let Some(since) = changed.filter(|_| self.sync_active) else { return };
         let uptime = self.local.uptime;
@@ -30,7 +30,6 @@ impl MeshEngine {
             .iter_mut()
             .filter(|(peer, it)| Some(**peer) != from && gets(it))
             .map(|(_, it)| it)
-            .filter(|it| !author.is_some_and(|author| it.has_written(key, author)))
             .collect();
         if from.is_none()
             && !receivers.iter().any(|neighbour| neighbour.gets_content())
@@ -38,7 +37,7 @@ impl MeshEngine {
         {
             neighbour.enqueue(key, since.clone());
         }
-        receivers.into_iter().for_each(|neighbour| neighbour.push_change(key, &since, uptime));
+        receivers.into_iter().for_each(|neighbour| neighbour.push_change(key, &since, author, uptime));
     }
 
     /// `peer` sent content. If it was not new because another peer was faster, the link becomes lazy.

@@ -194,18 +194,14 @@ impl Neighbour {
         local.record_change(key, Some(Sender { peer: self.peer, covers: self.covers(), is_hub_with_row }), batch);
     }
 
-    /// Queues a change with its content or as an announcement.
-    pub(crate) fn push_change(&mut self, key: &Key, since: &Since, uptime: Duration) {
-        if self.push.is_eager() || self.outbox.contains(key) {
+    /// Queues a change with its content or as an announcement. Its `author` only learns that it need not send it.
+    pub(crate) fn push_change(&mut self, key: &Key, since: &Since, author: Option<Author>, uptime: Duration) {
+        let is_author = author.is_some_and(|author| self.peer.0.starts_with(&author));
+        if self.push.is_eager() && !is_author || self.outbox.contains(key) {
             self.enqueue(key, since.clone());
         } else {
             self.announce_later(key, uptime);
         }
-    }
-
-    /// Whether a change of `key` by `author` need not be pushed: the peer wrote it, and nobody waits for its receipt.
-    pub(crate) fn has_written(&self, key: &Key, author: Author) -> bool {
-        self.peer.0.starts_with(&author) && !self.needs_ack(key) && !self.is_hub()
     }
 
     /// Whether changes are pushed to the peer with their content.
