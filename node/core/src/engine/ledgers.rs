@@ -67,8 +67,12 @@ impl MeshEngine {
         let has_lost_store = self.local.custody.has_lost_store(peer, stage == Stage::Done);
         let is_new = |it: &&Neighbour| stage != Stage::Done && (has_lost_store || it.is_hub() && is_first);
         let Some(neighbour) = self.neighbours.get(&peer).filter(is_new) else { return };
-        let is_only_copy = has_lost_store && !self.local.replica.is_empty() && !self.has_full_copy();
-        void_all(&mut self.local, neighbour, is_only_copy, neighbour.is_hub());
+        if neighbour.is_hub() {
+            void_all_of_hub(&mut self.local, neighbour);
+        }
+        if has_lost_store && !self.local.replica.is_empty() && !self.has_full_copy() {
+            void_all(&mut self.local, neighbour);
+        }
         self.next_review = Duration::ZERO;
     }
 
@@ -92,11 +96,14 @@ impl MeshEngine {
 
     /// The connection of `neighbour` has ended. If it was still catching up on lost rows, it may lack any other too.
     pub(super) fn void_receipts_if_behind(&mut self, neighbour: &Neighbour) {
-        if neighbour.has_lost_rows {
-            let custody = &self.local.custody;
-            let is_only_copy = custody.unsent.has_undated() && !self.has_full_copy();
-            let of_hub = neighbour.is_hub() && custody.not_at_hub.as_ref().is_some_and(Ledger::has_undated);
-            void_all(&mut self.local, neighbour, is_only_copy, of_hub);
+        if !neighbour.has_lost_rows {
+            return;
+        }
+        if neighbour.is_hub() && self.local.custody.not_at_hub.as_ref().is_some_and(Ledger::has_undated) {
+            void_all_of_hub(&mut self.local, neighbour);
+        }
+        if self.local.custody.unsent.has_undated() && !self.has_full_copy() {
+            void_all(&mut self.local, neighbour);
         }
     }
 
@@ -138,15 +145,19 @@ impl MeshEngine {
     }
 }
 
-/// All rows that `neighbour` holds need a new receipt: `of_any` peer, and `of_hub`.
-fn void_all(local: &mut Local, neighbour: &Neighbour, of_any: bool, of_hub: bool) {
-    let (times, mark) = (local.replica.wall_and_newest(), local.custody.next_mark());
-    let held = || local.replica.keys().filter(|key| neighbour.flow().theirs().hold.has(key));
-    if let Some(ledger) = local.custody.not_at_hub.as_mut().filter(|_| of_hub) {
-        ledger.add_undated(held().filter(|key| local.border.sends(key.collection())), times, mark);
-    }
-    if of_any {
-        local.custody.unsent.add_undated(held(), times, mark);
-        local.custody.void_complete_copy();
+/// Counts all rows that `neighbour` holds as unsent.
+fn void_all(local: &mut Local, neighbour: &Neighbour) {
+    let mark = local.custody.next_mark();
+    let held = local.replica.keys().filter(|key| neighbour.flow().theirs().hold.has(key));
+    local.custody.unsent.add_undated(held, local.replica.wall_and_newest(), mark);
+    local.custody.void_complete_copy();
+}
+
+/// Counts all rows that `hub` should have as not at the hub.
+fn void_all_of_hub(local: &mut Local, hub: &Neighbour) {
+    let mark = local.custody.next_mark();
+    let is_sent = |key: &Key| hub.flow().theirs().hold.has(key) && local.border.sends(key.collection());
+    if let Some(ledger) = &mut local.custody.not_at_hub {
+        ledger.add_undated(local.replica.keys().filter(is_sent), local.replica.wall_and_newest(), mark);
     }
 }

@@ -15,8 +15,8 @@ use crate::sync::outbox::Since;
 use std::time::Duration;
 
 impl Neighbour {
-    /// A neighbour requests a document. `theirs`: the revision that it has, if any. Returns whether it lacks
-    /// anything of it.
+    /// A neighbour requests a document. `theirs`: the revision that it has, if any. Returns whether content was
+    /// queued for it.
     pub(super) fn on_want(
         &mut self,
         local: &mut Local,
@@ -61,7 +61,9 @@ impl Neighbour {
         } else if request {
             self.request(key);
         }
-        Ok(send.map(|since| self.enqueue_exactly(key, since)).is_some())
+        let Some(since) = send else { return Ok(false) };
+        self.enqueue_exactly(key, since);
+        Ok(true)
     }
 
     /// A neighbour sent content of a document. `version`: that of its row.
@@ -81,6 +83,7 @@ impl Neighbour {
         } else if Self::lacks_content(local, key, version, &payload, batch)? {
             self.request(key);
         } else {
+            // Reading the author may inflate the changes, and is of use only if they go on to another peer.
             let author = local.custody.has_several_peers().then(|| payload.author()).flatten();
             let merged = local.replica.merge(key, payload, batch)?;
             let peer_has_more = self.record_merged(local, key, version, &merged);
@@ -194,7 +197,7 @@ impl Neighbour {
         local.record_change(key, Some(Sender { peer: self.peer, covers: self.covers(), is_hub_with_row }), batch);
     }
 
-    /// Queues a change with its content or as an announcement. Its `author` only learns that it need not send it.
+    /// Queues a change with its content or as an announcement. A peer that wrote it gets the announcement.
     pub(crate) fn push_change(&mut self, key: &Key, since: &Since, author: Option<Author>, uptime: Duration) {
         let is_author = author.is_some_and(|author| self.peer.0.starts_with(&author));
         if self.push.is_eager() && !is_author || self.outbox.contains(key) {
