@@ -1,6 +1,6 @@
 //! Two nodes whose access policies restrict what they exchange.
 
-use crate::node::{TOMBSTONE_TTL, TestNode, exchange, key, noise};
+use crate::node::{TOMBSTONE_TTL, TestNode, exchange, key, noise, part};
 use peat_node_core::access::AccessPolicy;
 use peat_node_core::event::{Condition, Edit, Reply, WriteConcern};
 use peat_node_core::ids::{POLICY_COLLECTION, PeerId};
@@ -38,8 +38,7 @@ fn sync_permitted(a: &mut TestNode, b: &mut TestNode) {
 /// The same, then disconnects them.
 fn sync_permitted_once(a: &mut TestNode, b: &mut TestNode) {
     sync_permitted(a, b);
-    a.disconnect();
-    b.disconnect();
+    part(a, b);
     (a.sent, b.sent) = (0, 0);
 }
 

@@ -1,6 +1,6 @@
 //! The cost of catching up.
 
-use crate::node::{TestNode, sync};
+use crate::node::{TestNode, part, sync};
 use peat_node_core::event::{Condition, Edit};
 use peat_node_core::sync::frame::Frame;
 use std::time::Duration;
@@ -37,8 +37,7 @@ fn live_and_late(documents: usize, at_a: [usize; 3], at_b: [usize; 3]) -> (usize
         let mut reversed = shared.clone();
         reversed.reverse();
         if !live {
-            a.disconnect();
-            b.disconnect();
+            part(&mut a, &mut b);
         }
         work(&mut a, "a", &shared, at_a);
         work(&mut b, "b", &reversed, at_b);
@@ -66,8 +65,7 @@ fn small_difference_costs_in_proportion() {
 #[test]
 fn only_the_differing_document_is_sent() {
     let (mut a, mut b, shared) = pair(10_000);
-    a.disconnect();
-    b.disconnect();
+    part(&mut a, &mut b);
     a.put(&shared[4_321], r#"{"name":"after"}"#);
     // Unsent writes would be sent without a comparison. A new process does not know of them.
     a.restart();

@@ -1,6 +1,6 @@
 //! Nodes that hold a part of the mesh.
 
-use crate::node::{TOMBSTONE_TTL, TestNode, exchange};
+use crate::node::{TOMBSTONE_TTL, TestNode, exchange, part};
 use peat_node_core::access::AccessPolicy;
 use peat_node_core::event::{Condition, Edit, Reply, RequestError, WriteConcern};
 use peat_node_core::sync::frame::{Frame, VERSION_3};
@@ -37,8 +37,7 @@ fn connect(a: &mut TestNode, b: &mut TestNode) {
 fn meet(a: &mut TestNode, b: &mut TestNode) -> usize {
     (a.sent, b.sent) = (0, 0);
     connect(a, b);
-    a.disconnect();
-    b.disconnect();
+    part(a, b);
     a.sent + b.sent
 }
 

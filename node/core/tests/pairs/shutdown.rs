@@ -1,6 +1,6 @@
 //! What a node has replicated before it shuts down.
 
-use crate::node::{TOMBSTONE_TTL, TestNode, exchange, sync, sync_once};
+use crate::node::{TOMBSTONE_TTL, TestNode, exchange, part, sync, sync_once};
 use peat_node_core::event::{Condition, Edit};
 use peat_node_core::ids::RequestId;
 use peat_node_core::sync::frame::{Frame, PushMode, VERSION_2, VERSION_3};
@@ -60,8 +60,7 @@ fn documents_lost_with_an_earlier_connection_count_as_missing() {
     sync(&mut a, &mut b);
     a.put("lost", r#"{"n":1}"#);
     assert!(!a.take_frames().is_empty(), "the document was sent");
-    a.disconnect();
-    b.disconnect();
+    part(&mut a, &mut b);
     assert!(a.has_unreplicated_write());
     a.connect(&b);
     b.connect(&a);

@@ -1,6 +1,6 @@
 //! What travels on a link of 9.6 kbit/s, and in which order.
 
-use crate::node::{TestNode, exchange, noise, sync, sync_once};
+use crate::node::{TestNode, exchange, noise, part, sync, sync_once};
 use peat_node_core::access::AccessPolicy;
 use peat_node_core::event::{Condition, Edit};
 use peat_node_core::ids::POLICY_COLLECTION;
@@ -41,8 +41,7 @@ fn large_document_outlasts_connections_and_a_restart_of_its_sender() {
     a.put("tracks/large", &text(1, LARGE));
     for round in 0..4 {
         assert!(!exchange(&mut a, &mut b, 12));
-        a.disconnect();
-        b.disconnect();
+        part(&mut a, &mut b);
         if round == 2 {
             a.restart();
         }
@@ -60,8 +59,7 @@ fn large_documents_hold_up_no_small_one_and_later_changes_follow() {
     a.merge("large-0", r#"{"seen":true}"#);
     exchange(&mut a, &mut b, 4);
     assert_eq!((b.read("small").as_deref(), b.read("large-0")), (Some("{}"), None));
-    a.disconnect();
-    b.disconnect();
+    part(&mut a, &mut b);
     sync(&mut a, &mut b);
     assert_eq!((b.received(), a.received()), (5, 0));
 }
@@ -95,8 +93,7 @@ fn access_policy_applies_to_pieces_and_to_what_was_kept_for_an_absent_peer() {
     let only = |right| AccessPolicy::parse(&format!("ships {right} *\ncharts both *")).unwrap();
     let (mut a, mut b) = pair(0);
     a.put("large", &text(1, LARGE));
-    a.disconnect();
-    b.disconnect();
+    part(&mut a, &mut b);
     a.put("small", "{}");
     a.set_policy(only("write"));
     a.connect(&b);
@@ -125,8 +122,7 @@ fn newer_position_replaces_the_one_that_waits() {
 #[test]
 fn nodes_that_both_wrote_and_restarted_send_their_changes_without_listing_keys() {
     let (mut a, mut b) = pair(2000);
-    a.disconnect();
-    b.disconnect();
+    part(&mut a, &mut b);
     (0..200).for_each(|n| a.merge(&(n * 10).to_string(), r#"{"seen":true}"#));
     (0..200).for_each(|n| b.put(&format!("new-{n}"), "{}"));
     a.write("5", Edit::Delete, Condition::Always).unwrap();
@@ -143,8 +139,7 @@ fn nodes_that_both_wrote_and_restarted_send_their_changes_without_listing_keys()
 fn catching_up_sends_changes_and_nothing_back_also_after_a_restart() {
     for (restarts, most) in [(false, 25_000), (true, 25_000)] {
         let (mut a, mut b) = pair(100);
-        a.disconnect();
-        b.disconnect();
+        part(&mut a, &mut b);
         (0..100).for_each(|n| a.merge(&n.to_string(), r#"{"seen":true}"#));
         if restarts {
             a.restart();
