@@ -99,7 +99,7 @@ impl Custody {
         Self { files: Files::new(has_content), with_store, ..Self::default() }
     }
 
-    /// Any peer of the previous process may have confirmed any stored row, of which the newest has this time.
+    /// The peers of the previous process may have confirmed any stored row. `newest`: the time of the newest row.
     pub(crate) fn restore(&mut self, newest: Duration) {
         self.with_store.values_mut().for_each(|parted| *parted = newest);
     }

@@ -118,7 +118,7 @@ fn survivors<'a>(side: Side<'a>, other: Side<'_>, counts: &Counts<'_>) -> Counts
     for (value, added) in dated(side) {
         let is_shared = matched.get(value) < counts.get(value);
         let is_default = added == Timestamp::DEFAULT && other.log.created != Timestamp::DEFAULT;
-        // A correction undoes what a rebase only seemed to remove, with the same timestamp. Its side knows that removal.
+        // A removal that both logs have does not count: this side has seen it, and a correction put the element back.
         let unknown_removal = || {
             let digest = digest(value);
             other.log.removed.get(&digest).filter(|at| side.log.removed.get(&digest) != Some(at)).copied()
