@@ -2,6 +2,8 @@
 //!
 //! `tests/released` has a folder for each release; its README says what belongs there.
 
+mod deployment;
+
 use super::TIMEOUT;
 use super::program::program;
 use hyper::{Method, Request, Response, body::Incoming, server::conn::http1, service::service_fn};
@@ -31,7 +33,7 @@ fn read(release: &Path, file: &str) -> String {
 #[tokio::test]
 async fn state_of_earlier_releases_opens_whole_and_no_container_changes() {
     for release in releases() {
-        let agent = Upgraded::start(&release, &[]).await;
+        let agent = Upgraded::start(&release, &[], &[]).await;
         let project = fs::read_dir(agent.folder.path().join("data/compose/shop")).unwrap();
         assert_eq!(Vec::from_iter(project.map(|file| file.unwrap().file_name())), ["compose.yaml"]);
         // Every spec in a record has this text in JSON.
@@ -61,7 +63,7 @@ async fn state_of_earlier_releases_opens_whole_and_no_container_changes() {
 #[tokio::test]
 async fn containers_of_earlier_releases_are_adopted_without_the_state_file() {
     for release in releases() {
-        Upgraded::start(&release, &["--exclude=state.db"]).await.assert_no_change();
+        Upgraded::start(&release, &["--exclude=state.db"], &[]).await.assert_no_change();
     }
 }
 
@@ -90,7 +92,7 @@ struct Upgraded {
 
 impl Upgraded {
     /// Returns when the agent lists the workloads as the release did.
-    async fn start(release: &Path, tar_flags: &[&str]) -> Self {
+    async fn start(release: &Path, tar_flags: &[&str], agent_flags: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let (data, docker) = (folder.path().join("data"), folder.path().join("docker.sock"));
         fs::create_dir(&data).unwrap();
@@ -109,6 +111,7 @@ impl Upgraded {
         command
             .args(["--log-level=error", "--compose-binary=true"])
             .arg(format!("--docker-host=unix://{}", docker.display()));
+        command.args(agent_flags);
         let workloads = workloads(&serde_json::from_str(&read(release, "ps.json")).unwrap());
         let agent = Self { _process: command.spawn().unwrap(), folder, workloads, changes };
         let started = Instant::now();
@@ -186,6 +189,6 @@ fn docker_answer(containers: &[Value], uri: &http::Uri) -> Value {
     let inspected = containers.iter().find(|it| uri.path().split('/').any(|part| it["name"] == part));
     inspected.map_or_else(
         || json!({}),
-        |it| json!({ "State": { "Status": state(it) }, "Config": { "Labels": it["labels"] } }),
+        |it| json!({ "State": { "Status": state(it) }, "Config": { "Labels": it["labels"], "Env": it["env"] } }),
     )
 }

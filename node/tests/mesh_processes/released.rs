@@ -2,6 +2,9 @@
 //!
 //! `tests/released` has a folder for each release; its README says what belongs there.
 
+mod offline;
+mod outbox;
+
 use peat_cluster::{apt, or_skip};
 use peat_test_kit::node::{KEY, Node, peat_node, wait_until};
 use peat_test_kit::run;
@@ -126,23 +129,28 @@ async fn images_of_earlier_releases_are_served_whole() {
     for release in releases_with("image.digest") {
         let mut node = unpacked(&release, "files");
         node.start(&["--files=wanted", "--registry"]).await;
-        let pull = |path: &str, digest: &str| {
-            let mut command = Command::new(&curl);
-            command.current_dir(node.dir()).args(["-sSf", "-o", "body", "--unix-socket"]).arg(node.socket());
-            run(command.arg(format!("http://localhost/v2/app/{path}")));
-            let body = fs::read(node.dir().join("body")).unwrap();
-            let hash: Vec<_> = Sha256::digest(&body).iter().map(|byte| format!("{byte:02x}")).collect();
-            assert_eq!(format!("sha256:{}", hash.concat()), digest, "{path} of {}", release.display());
-            body
-        };
-        let digest = fs::read_to_string(release.join("image.digest")).unwrap();
-        let digest = digest.trim();
-        pull(&format!("manifests/{digest}"), digest);
-        let manifest: Value = serde_json::from_slice(&pull("manifests/1.2", digest)).unwrap();
-        for blob in manifest["layers"].as_array().unwrap().iter().chain([&manifest["config"]]) {
-            let digest = blob["digest"].as_str().unwrap();
-            pull(&format!("blobs/{digest}"), digest);
-        }
+        assert_image(&curl, &node, "1.2", &release.join("image.digest"));
+    }
+}
+
+/// Pulls a tag of the repository `app` with all its blobs. The manifest must have the digest in `digest_file`.
+fn assert_image(curl: &Path, node: &Node, tag: &str, digest_file: &Path) {
+    let pull = |path: &str, digest: &str| {
+        let mut command = Command::new(curl);
+        command.current_dir(node.dir()).args(["-sSf", "-o", "body", "--unix-socket"]).arg(node.socket());
+        run(command.arg(format!("http://localhost/v2/app/{path}")));
+        let body = fs::read(node.dir().join("body")).unwrap();
+        let hash: Vec<_> = Sha256::digest(&body).iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(format!("sha256:{}", hash.concat()), digest, "{path} of {}", digest_file.display());
+        body
+    };
+    let digest = fs::read_to_string(digest_file).unwrap();
+    let digest = digest.trim();
+    pull(&format!("manifests/{digest}"), digest);
+    let manifest: Value = serde_json::from_slice(&pull(&format!("manifests/{tag}"), digest)).unwrap();
+    for blob in manifest["layers"].as_array().unwrap().iter().chain([&manifest["config"]]) {
+        let digest = blob["digest"].as_str().unwrap();
+        pull(&format!("blobs/{digest}"), digest);
     }
 }
 
