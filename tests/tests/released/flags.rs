@@ -1,8 +1,11 @@
 //! The programs accept the subcommands, flags and variables of earlier releases.
+//!
+//! The tests ask the parsers, not `--help`, so a name may become hidden or an alias.
 
 use std::ffi::OsString;
 
-use clap::{Command, CommandFactory as _, Parser, error::ErrorKind};
+use clap::{Arg, Command, CommandFactory as _, Parser, error::ErrorKind};
+use peat_cli::config::UsageError;
 use peat_node_cli::Cli;
 use peat_operator::{check::CheckArgs, cleanup::CleanupArgs, config::Args};
 
@@ -24,11 +27,24 @@ fn flags_and_variables_are_accepted() {
         for section in text.split("## ").skip(1) {
             let (name, flags) = section.split_once('\n').unwrap();
             let command = command(name.trim()).unwrap_or_else(|| panic!("there is no command {name}"));
-            let flags = flags.lines().filter(|flag| !is_accepted(&command, flag));
+            let flags = flags.lines().filter(|flag| !is_accepted(name.trim(), &command, flag));
             refused.extend(flags.map(|flag| format!("{name} {flag}")));
         }
         assert!(refused.is_empty(), "no longer accepted since {}:\n{}", release.display(), refused.join("\n"));
     }
+}
+
+#[test]
+fn hidden_flags_and_aliases_count_and_removed_ones_do_not() {
+    let command = Command::new("tool").arg(Arg::new("new").long("new").alias("old").env("TOOL_OLD").hide(true));
+    for flag in ["--new <TEXT>", "--old <TEXT> TOOL_OLD"] {
+        assert!(is_accepted("tool", &command, flag), "{flag}");
+    }
+    for flag in ["--gone <TEXT>", "--new <TEXT> -n", "--new <TEXT> TOOL_GONE", "--new"] {
+        assert!(!is_accepted("tool", &command, flag), "{flag}");
+    }
+    assert!(is_parsed_by_node("peat-node doc get", "--config", Some("file")));
+    assert!(!is_parsed_by_node("peat-node doc get", "--gone", None));
 }
 
 /// The parser of a command such as `peat-node doc put`.
@@ -39,8 +55,9 @@ fn command(name: &str) -> Option<Command> {
         "peat-operator cleanup" => Some(CleanupArgs::command()),
         _ => {
             let mut names = name.split(' ');
-            let (first, programs) =
-                (names.next()?, [Cli::command(), Agent::command(), kubectl_peat::cli::Cli::command()]);
+            let first = names.next()?;
+            let agent = peat_agent::config::LAYERS.subcommands.add_flag(Agent::command());
+            let programs = [Cli::command(), agent, kubectl_peat::cli::Cli::command()];
             let mut program = programs.into_iter().find(|program| program.get_name() == first)?;
             // Hands global flags down to the subcommands.
             program.build();
@@ -50,15 +67,17 @@ fn command(name: &str) -> Option<Command> {
 }
 
 /// Whether `command` takes a flag with its value, other names and variables, as in `--output <FORMAT> -o PEAT_OUTPUT`.
-fn is_accepted(command: &Command, flag: &str) -> bool {
+/// `name` is the whole name of the command.
+fn is_accepted(name: &str, command: &Command, flag: &str) -> bool {
     let mut words = flag.split(' ');
-    let long = words.next().unwrap_or_default();
+    let long = words.clone().next().unwrap_or_default();
     let value = words.clone().find(|word| word.starts_with('<')).map(example);
     words.all(|word| match word.chars().next() {
         Some('<') => true,
+        Some('-') if word == "--config" && name.starts_with("peat-node ") => is_parsed_by_node(name, word, value),
         Some('-') => is_parsed(command, word, value),
         _ => is_read(command, long, word, value),
-    }) && is_parsed(command, long, value)
+    })
 }
 
 /// A value that the flag's type allows, by the placeholder in its help.
@@ -70,9 +89,12 @@ fn example(placeholder: &str) -> &'static str {
         "<FILTER>" => "info",
         "<KIND>" => "auto",
         "<LABEL>" => "site=quay",
-        "<LEVEL>" => "low",
+        "<LEVEL>" | "<PRIORITY>" => "low",
+        "<TIME>" => "1m",
+        "<PATH=RULE>" => "/crew=set",
         "<EVICT_PODS>" => "false",
         "<TYPE>" => "cluster",
+        "<GOAL>" => "staged",
         _ => "1",
     }
 }
@@ -95,9 +117,17 @@ fn is_parsed(command: &Command, flag: &str, value: Option<&str>) -> bool {
     )
 }
 
+/// The node adds `--config` to its subcommands while it parses, so `Cli::command` lacks that flag.
+fn is_parsed_by_node(name: &str, flag: &str, value: Option<&str>) -> bool {
+    // The parser reaches `--help` only if it has accepted the flag. It then needs no other argument and reads no file.
+    let args = name.split(' ').chain([flag]).chain(value).chain(["--help"]);
+    matches!(peat_node_cli::parse(args.map(OsString::from).collect(), |_| None), Err(UsageError::Help(_)))
+}
+
 /// Whether the flag takes its value from the environment variable.
 fn is_read(command: &Command, flag: &str, variable: &str, value: Option<&str>) -> bool {
-    let flag = flag.trim_start_matches('-');
+    let Some(arg) = find_flag(command, flag.trim_start_matches('-')) else { return false };
+    let flag = arg.get_long().unwrap_or_default();
     let env = |name: &str| (name == variable).then(|| OsString::from(value.unwrap_or("true")));
     let args = vec![command.get_name().into()];
     // The node and the agent read the variables of their own flags themselves.
@@ -108,11 +138,15 @@ fn is_read(command: &Command, flag: &str, variable: &str, value: Option<&str>) -
         "peat-agent" => peat_cli::config::load::<Agent>(&peat_agent::config::LAYERS, Agent::command(), args, env)
             .ok()
             .map(|parsed| parsed.settings.origin(flag).map(ToString::to_string)),
-        _ => {
-            let arg = command.get_arguments().find(|arg| arg.get_long() == Some(flag));
-            Some(arg.and_then(|arg| arg.get_env()).map(|name| name.display().to_string()))
-        }
+        _ => Some(arg.get_env().map(|name| name.display().to_string())),
     };
     // The file that the variable of `--config` names does not exist, so reading that variable is an error.
     origin.map_or(flag == "config", |origin| origin.as_deref() == Some(variable))
+}
+
+/// The flag that has `name` as its long name or as an alias.
+fn find_flag<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+    command
+        .get_arguments()
+        .find(|arg| arg.get_long() == Some(name) || arg.get_all_aliases().unwrap_or_default().contains(&name))
 }
