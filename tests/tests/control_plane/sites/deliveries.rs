@@ -172,7 +172,7 @@ fn definition(group: &str, kind: &str, plural: &str) -> Value {
 }
 
 /// Starts a store with the settings for images that the operator has given its pod.
-async fn run_store(place: &Place<'_>, index: usize, store: &mut Node) -> Result<()> {
+pub(super) async fn run_store(place: &Place<'_>, index: usize, store: &mut Node) -> Result<()> {
     let name = format!("peat-store-{MESH}-{index}");
     let pod = wait_for_object(TIMEOUT, "the store", &place.api::<Pod>(), &name, |_| true).await?;
     for variable in pod.spec.and_then(|mut spec| spec.containers.pop()?.env).context("no variables")? {
@@ -187,7 +187,7 @@ async fn run_store(place: &Place<'_>, index: usize, store: &mut Node) -> Result<
 }
 
 /// The address of the registry of a store's last process.
-fn registry(store: &Node) -> SocketAddr {
+pub(super) fn registry(store: &Node) -> SocketAddr {
     let log = store.log();
     let address = log.rsplit_once("serves a registry listen=[Tcp(").and_then(|(_, rest)| rest.split(')').next());
     address.and_then(|address| address.parse().ok()).expect("the store logs its registry")

@@ -1,5 +1,7 @@
 //! A hub and its sites work with the state that an earlier release wrote. The README beside the state describes it.
 
+mod archive;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -33,7 +35,7 @@ async fn hub_and_sites_of_an_earlier_release_connect_after_a_restore() -> Result
     // As long as the recorded address, so that it fits into encoded messages.
     let address = format!("127.0.0.1:{:05}", gateway.port);
 
-    let hub = restore(&cluster, &operator, "hub", &address).await?;
+    let hub = restore(&cluster, &operator, &saved("hub"), &address).await?;
     hub.run_store(0, &mut gateway, LOOPBACK).await?;
     hub.wait_for_reason("Exposed", "Announced").await?;
     hub.wait_for_site("late", "Invited").await?;
@@ -45,7 +47,7 @@ async fn hub_and_sites_of_an_earlier_release_connect_after_a_restore() -> Result
     wait_for_document(&gateway, "commands", "order").await?;
     let buoy = machine("buoy", &address).await?;
     crosses(&buoy, &gateway, "renewed").await?;
-    let ship = restore(&cluster, &operator, "aurora", &address).await?;
+    let ship = restore(&cluster, &operator, &saved("aurora"), &address).await?;
     crosses(&ship.pod("bridge").await?, &tablet, "aboard").await?;
 
     let lost = machine("lost", &address).await?;
@@ -83,10 +85,15 @@ fn redirect(state: &mut [u8], address: &str) -> Result<()> {
 }
 
 /// Restores a mesh into a new namespace. The PeatMesh comes last, so that it finds its CA and revokes no site.
-async fn restore<'a>(cluster: &'a Cluster, operator: &RunningOperator, name: &str, address: &str) -> Result<Place<'a>> {
+async fn restore<'a>(
+    cluster: &'a Cluster,
+    operator: &RunningOperator,
+    folder: &Path,
+    address: &str,
+) -> Result<Place<'a>> {
     let (client, namespace) = (cluster.client().await?, cluster.namespace("sites").await?);
     let place = Place { cluster, client, namespace, membership_url: operator.membership_url.clone() };
-    let read = |kind: &str| fs::read_to_string(saved(name).join(format!("{kind}.yaml")));
+    let read = |kind: &str| fs::read_to_string(folder.join(format!("{kind}.yaml")));
     let mesh: PeatMesh = items(&read("peatmeshes")?)?.pop().context("no PeatMesh")?;
     let recorded = mesh.namespace().context("no namespace")?;
     let read = |kind: &str| read(kind).map(|text| text.replace(&recorded, place.namespace.name()));
@@ -111,7 +118,7 @@ async fn restore<'a>(cluster: &'a Cluster, operator: &RunningOperator, name: &st
     }
     let restored = wait_for_ready_mesh(&place.api(), MESH).await?;
     let [before, after] = [mesh, restored].map(|mesh| json!(mesh.status)["meshID"].clone());
-    assert_eq!(before, after, "{name} continues its mesh");
+    assert_eq!(before, after, "{} continues its mesh", folder.display());
     Ok(place)
 }
 
