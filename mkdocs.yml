@@ -113,6 +113,7 @@ nav:
       - docs/reference/deliveries.md
       - docs/reference/orders.md
       - docs/reference/compatibility.md
+      - docs/reference/other-ways.md
       - Migration: docs/reference/migration.md
       - docs/reference/attachments.md
       - docs/reference/uds-remote-agent.md

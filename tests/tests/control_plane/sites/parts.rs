@@ -11,7 +11,8 @@ use super::place::{MESH, Place, crosses, invited, refusal, wait_for_document};
 #[tokio::test(flavor = "multi_thread")]
 async fn site_that_holds_everything_reads_and_writes_only_its_partition() -> Result<()> {
     let policy = tempfile::NamedTempFile::new()?;
-    std::fs::write(&policy, shell::block(&shell::read("docs/operate/parts.md"), "## Enforce it", "text"))?;
+    let page = shell::read("docs/reference/other-ways.md");
+    std::fs::write(&policy, shell::block(&page, "### A policy for sites", "text"))?;
     let flag = format!("--access-policy-file={}", policy.path().display());
     let (hub, [gateway]) = Place::hub_with(json!({}), &[&flag]).await?;
     let (aurora, named_all) = tokio::try_join!(hub.machine("aurora", &[]), hub.machine("all", &[]))?;
