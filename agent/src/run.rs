@@ -16,6 +16,7 @@ use peat_agent::runtime::mesh::MeshSource;
 use peat_agent::runtime::vm::{self, Vm};
 use peat_agent::store::Store;
 use peat_agent_core::spec::Kind;
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE, Mode};
 use peat_serve::admin;
 use peat_serve::shutdown::{self, AbortOn};
 use std::fs;
@@ -56,7 +57,9 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     let metrics_listener = metrics_listener(&config.agent).await?;
     // Absolute, because Docker and libvirt have another working folder.
     let folder = std::path::absolute(config.agent.data_dir()).context("--state-path")?;
-    fs::create_dir_all(&folder).with_context(|| format!("--state-path: create {}", folder.display()))?;
+    durable::create_folder(&folder, DEFAULT_FOLDER_MODE)
+        .map_err(|error| error.source)
+        .with_context(|| format!("--state-path: create {}", folder.display()))?;
     let node_id = node_id(&config.agent)?;
     info!(node_id, version = env!("CARGO_PKG_VERSION"), "peat-agent starts");
 
@@ -193,7 +196,7 @@ fn node_id(config: &AgentConfig) -> anyhow::Result<String> {
         Some(machine) => format!("{}-{machine}", host.trim()),
         None => host.trim().to_owned(),
     };
-    fs::write(&path, &node_id).with_context(|| format!("write {}", path.display()))?;
+    durable::replace(&path, Mode::DEFAULT, node_id.as_bytes())?;
     Ok(node_id)
 }
 

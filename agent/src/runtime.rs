@@ -4,9 +4,9 @@ mod client;
 pub mod collector;
 pub mod compose;
 pub mod docker;
-mod durable;
 mod endpoints;
 pub mod mesh;
+mod storage;
 mod trial;
 pub mod vm;
 

@@ -16,8 +16,9 @@ use crate::metrics::Metrics;
 use crate::shutdown::{calls_timeout, drain_timeout};
 use mesh::Mesh;
 use peat_files::FileError;
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
 use peat_node_api::{Api, Listen};
-use peat_node_identity::{Identity, NODE_ID_FILE, write_private_file};
+use peat_node_identity::{Identity, NODE_ID_FILE};
 use peat_node_service::attachments::{self, Sender};
 use peat_node_service::command_policy;
 use peat_node_service::handle::NodeHandle;
@@ -255,9 +256,9 @@ fn load_or_generate_node_id(data_dir: &Path) -> Result<String, RunError> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
         Ok(_) | Err(_) => {
             let node_id = uuid::Uuid::new_v4().to_string();
-            std::fs::create_dir_all(data_dir)
-                .and_then(|()| write_private_file(&path, node_id.as_bytes()))
-                .map_err(failed)?;
+            durable::create_folder(data_dir, DEFAULT_FOLDER_MODE)
+                .and_then(|()| durable::replace(&path, durable::Mode::PRIVATE, node_id.as_bytes()))
+                .map_err(|error| failed(error.source))?;
             Ok(node_id)
         }
     }

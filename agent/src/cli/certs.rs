@@ -1,6 +1,7 @@
 //! `peat-agent certs`: an authority with certificates for an agent and its callers, for tries and tests.
 
 use super::{CommandError, files};
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
@@ -20,7 +21,8 @@ const LIFETIME: Duration = DAY.saturating_mul(365);
 /// `hosts`: names and addresses of the agent, besides those of this machine.
 pub(super) fn create(folder: &Path, hosts: Vec<String>) -> Result<(), CommandError> {
     let files = issue(hosts).map_err(|error| CommandError::Usage(format!("--host: {error}")))?;
-    fs::create_dir_all(folder).map_err(|source| CommandError::Write { path: folder.to_owned(), source })?;
+    durable::create_folder(folder, DEFAULT_FOLDER_MODE)
+        .map_err(|error| CommandError::Write { path: error.path, source: error.source })?;
     // All or none.
     if let Some((name, ..)) = files.iter().find(|(name, ..)| folder.join(name).exists()) {
         return Err(CommandError::Failed(format!("{} exists: name another directory", folder.join(name).display())));

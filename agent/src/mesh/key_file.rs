@@ -4,8 +4,10 @@ use super::seal::AgentKeys;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use peat_agent_core::fleet::reconcile::Trust;
+use peat_files::durable::{self, Mode};
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 /// A file with lines of the form `NAME KEY`.
@@ -37,8 +39,14 @@ impl KeyFile {
     /// Adds the keys of agents. They are durable when it returns.
     pub(crate) fn add(&self, keys: &AgentKeys) -> io::Result<()> {
         let lines: String = keys.0.iter().map(|(agent, key)| format!("\n{agent} {}", BASE64.encode(key))).collect();
-        let append = |mut file: File| file.write_all(format!("{lines}\n").as_bytes()).and_then(|()| file.sync_all());
-        OpenOptions::new().create(true).append(true).open(&self.path).and_then(append).map_err(|it| self.error(it))
+        let append = || {
+            let mut file = OpenOptions::new().create(true).append(true).open(&self.path)?;
+            file.write_all(format!("{lines}\n").as_bytes())?;
+            file.sync_all()?;
+            // The file may be new.
+            Ok(durable::sync_parent(&self.path.canonicalize()?)?)
+        };
+        append().map_err(|error| self.error(error))
     }
 
     /// Removes the key of an agent. Returns whether the file had one.
@@ -48,11 +56,9 @@ impl KeyFile {
             text.lines().partition(|line| AgentKeys::parse(line).is_ok_and(|keys| keys.0.contains_key(agent)));
         let replace = || {
             let path = self.path.canonicalize()?;
-            let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path))?;
-            file.as_file().set_permissions(path.metadata()?.permissions())?;
-            kept.iter().try_for_each(|line| writeln!(file, "{line}"))?;
-            file.as_file().sync_all()?;
-            file.persist(&path)?;
+            let mode = Mode::Exact(path.metadata()?.permissions().mode());
+            let text: String = kept.iter().map(|line| format!("{line}\n")).collect();
+            durable::replace(&path, mode, text.as_bytes()).map_err(|error| error.source)?;
             Ok(true)
         };
         if removed.is_empty() { Ok(false) } else { replace().map_err(|error| self.error(error)) }

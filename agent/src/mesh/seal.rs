@@ -11,11 +11,14 @@ use orion::hazardous::hpke::{DHKEM_X25519_SHA256_CHACHA20, ModeBase};
 use orion::hazardous::kem::x25519_hkdf_sha256::{DhKem, PrivateKey, PublicKey};
 use peat_agent_core::command::{Command, STRICT_SPEC};
 use peat_agent_core::fleet::report;
+use peat_files::durable::{self, Mode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Write as _};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::Path;
+use tracing::warn;
 
 type Hpke = ModeBase<DHKEM_X25519_SHA256_CHACHA20>;
 
@@ -33,6 +36,8 @@ const TAG_BYTES: usize = 16;
 /// The files of an agent's key, beside its state file.
 const PRIVATE_FILE: &str = "seal.key";
 const PUBLIC_FILE: &str = "seal.pub";
+/// The name under which an empty [`PRIVATE_FILE`] is kept.
+const EMPTY_FILE: &str = "seal.key.empty";
 
 /// A spec cannot be sealed or opened.
 #[derive(Debug, thiserror::Error)]
@@ -171,24 +176,12 @@ pub(crate) struct SealKey {
 impl SealKey {
     /// Reads the key in a folder, or creates it. Writes the line for senders beside it.
     pub(super) fn open(folder: &Path, agent: &str) -> io::Result<Self> {
-        let path = folder.join(PRIVATE_FILE);
-        let seed = match std::fs::read_to_string(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                let mut seed = [0; KEY_BYTES];
-                orion::util::secure_rand_bytes(&mut seed).map_err(io::Error::other)?;
-                // Temporary files have mode 0600.
-                let mut file = tempfile::NamedTempFile::new_in(folder)?;
-                writeln!(file, "{}", BASE64.encode(seed))?;
-                file.persist_noclobber(&path)?.sync_all()?;
-                seed
-            }
-            text => peat_files::key_file::key(text?.trim())
-                .ok_or_else(|| io::Error::other(format!("{PRIVATE_FILE} has no key")))?,
-        };
+        let seed = read_or_create_seed(folder)?;
         let key = Self::derive(&seed).map_err(io::Error::other)?;
-        let (path, line) = (folder.join(PUBLIC_FILE), format!("{agent} {}\n", key.public));
-        if std::fs::read_to_string(&path).ok().as_ref() != Some(&line) {
-            std::fs::write(path, line)?;
+        let path = folder.join(PUBLIC_FILE);
+        let line = format!("{agent} {}\n", key.public);
+        if fs::read_to_string(&path).ok().as_ref() != Some(&line) {
+            durable::replace(&path, Mode::DEFAULT, line.as_bytes())?;
         }
         Ok(key)
     }
@@ -209,6 +202,46 @@ impl SealKey {
         orion::util::secure_rand_bytes(&mut random).ok()?;
         Some(report::sign(self.private.unprotected_as_bytes().try_into().ok()?, text, random))
     }
+}
+
+/// The bytes from which the agent's key is derived.
+fn read_or_create_seed(folder: &Path) -> io::Result<[u8; KEY_BYTES]> {
+    let path = folder.join(PRIVATE_FILE);
+    let text = match fs::read_to_string(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return create_seed(&path),
+        text => text?,
+    };
+    if let Some(seed) = peat_files::key_file::key(text.trim()) {
+        return Ok(seed);
+    }
+    if !is_left_by_power_cut(&path, &text)? {
+        // A person may be able to repair it, and to open the orders that are sealed to it.
+        return Err(io::Error::other(format!("{PRIVATE_FILE} has no key")));
+    }
+    // Without a key the machine could never follow a deployment, and nobody may be there to help it. A new key takes
+    // nothing away: the file is kept, and headquarters still notices if it has recorded another key.
+    let earlier = fs::read_to_string(folder.join(PUBLIC_FILE)).unwrap_or_default();
+    durable::rename(&path, &folder.join(EMPTY_FILE))?;
+    warn!(
+        earlier_public_key = earlier.trim(),
+        "{PRIVATE_FILE} is empty: it is kept as {EMPTY_FILE}, and a new key is created"
+    );
+    create_seed(&path)
+}
+
+/// Whether the file has its name but never got its content, which earlier releases allowed. Some file systems then
+/// show zeros.
+fn is_left_by_power_cut(path: &Path, text: &str) -> io::Result<bool> {
+    // The size must confirm what was read. The agent writes no links: one may lead to a secret that is not there yet.
+    let file = fs::symlink_metadata(path)?;
+    Ok(text.bytes().all(|byte| byte == 0) && file.is_file() && file.len() == text.len() as u64)
+}
+
+fn create_seed(path: &Path) -> io::Result<[u8; KEY_BYTES]> {
+    let mut seed = [0; KEY_BYTES];
+    orion::util::secure_rand_bytes(&mut seed).map_err(io::Error::other)?;
+    durable::create(path, Mode::PRIVATE, format!("{}\n", BASE64.encode(seed)).as_bytes())?;
+    Ok(seed)
 }
 
 /// The command with its sealed spec opened. None if it has no such spec.
@@ -240,6 +273,34 @@ fn open_bytes(sealed: Value, command: &str, agent: &str, key: Option<&SealKey>) 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn empty_key_file_is_kept_and_a_new_key_is_created() {
+        for content in [&[][..], &[0; 45]] {
+            let folder = tempfile::tempdir().unwrap();
+            fs::write(folder.path().join(PRIVATE_FILE), content).unwrap();
+            let key = SealKey::open(folder.path(), "edge").unwrap();
+            assert_eq!(fs::read(folder.path().join(EMPTY_FILE)).unwrap(), content);
+            assert_eq!(fs::read_to_string(folder.path().join(PUBLIC_FILE)).unwrap(), format!("edge {}\n", key.public));
+            assert_eq!(SealKey::open(folder.path(), "edge").unwrap().public, key.public);
+        }
+    }
+
+    #[test]
+    fn damaged_or_linked_key_file_is_left_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(PRIVATE_FILE);
+        fs::write(&path, "half of a key").unwrap();
+        SealKey::open(folder.path(), "edge").unwrap_err();
+        assert_eq!(fs::read(&path).unwrap(), b"half of a key");
+
+        fs::remove_file(&path).unwrap();
+        fs::write(folder.path().join("secret"), "").unwrap();
+        std::os::unix::fs::symlink("secret", &path).unwrap();
+        SealKey::open(folder.path(), "edge").unwrap_err();
+        assert!(path.is_symlink());
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
+    }
 
     #[test]
     fn only_the_pinned_agents_open_a_spec_and_only_in_its_command() {

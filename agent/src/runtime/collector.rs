@@ -104,7 +104,7 @@ impl Collector {
         if *ledger == before {
             return;
         }
-        if let Err(error) = super::durable::replace(self.path.clone(), serde_json::to_vec(&*ledger)).await {
+        if let Err(error) = super::storage::replace(self.path.clone(), serde_json::to_vec(&*ledger)).await {
             warn!(path = %self.path.display(), %error, "cannot store the list of images");
         }
     }

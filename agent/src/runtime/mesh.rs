@@ -7,7 +7,7 @@ mod images;
 pub(crate) mod packing;
 mod uploads;
 
-use super::{OnProgress, durable};
+use super::{OnProgress, storage};
 use connectrpc::ErrorCode;
 use packing::Verified;
 use peat_agent_core::failure::{Cause, Failure};
@@ -17,6 +17,7 @@ use peat_agent_core::spec::MeshFile;
 use peat_cli::output::size;
 use peat_client::files::{Download, Fetched};
 use peat_client::{CallError, Client, Options};
+use peat_files::durable::{self, Mode, NewFile};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -64,7 +65,7 @@ impl MeshSource {
     pub(super) async fn fetch_files(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure> {
         let files = record.intent.spec.mesh_files();
         for (label, file) in &files {
-            self.take_upload(&record.id, file).await.map_err(|error| durable::failure(label, &error))?;
+            self.take_upload(&record.id, file).await.map_err(|error| storage::failure(label, &error))?;
         }
         let wanted = files.into_iter().map(|(label, content)| Wanted { id: content.id(), label, content });
         self.fetch(FILES, wanted.collect(), &self.folder(&record.id), &|text| {
@@ -112,8 +113,7 @@ impl MeshSource {
             .ok_or_else(|| unavailable("it comes through the mesh, and the agent has no --node-api"))?;
         let client = Client::new(node).map_err(|error| unavailable(error.to_string()))?;
         // QEMU's user must be able to pass.
-        let created = fs::DirBuilder::new().recursive(true).mode(0o711).create(folder).await;
-        created.map_err(|error| durable::failure(folder.display(), &error))?;
+        storage::create_folder(folder, 0o711).await.map_err(|error| storage::failure(folder.display(), &error))?;
         let (mut done, mut reported) = (0, None);
         loop {
             let listed = client.list_held_files(prefix).await.map_err(refused)?;
@@ -190,7 +190,8 @@ async fn save(mut download: Download, file: Wanted, folder: &Path) -> Result<(),
         let plain: Box<dyn io::Read> =
             if is_packed { Box::new(packing::unpack(received, &file.content)?) } else { Box::new(received) };
         let mut plain = io::BufReader::with_capacity(1 << 16, Verified::new(plain, file.content.clone()));
-        let mut temporary = tempfile::NamedTempFile::new_in(&folder)?;
+        let mut new = NewFile::begin(&folder.join(&file.id), Mode::PRIVATE)?;
+        let temporary = new.file();
         while let block @ [_, ..] = plain.fill_buf()? {
             let count = block.len();
             if block.iter().all(|byte| *byte == 0) {
@@ -201,14 +202,14 @@ async fn save(mut download: Download, file: Wanted, folder: &Path) -> Result<(),
             plain.consume(count);
         }
         let size = temporary.stream_position()?;
-        temporary.as_file().set_len(size)?;
-        temporary.as_file().sync_all()?;
+        temporary.set_len(size)?;
         // Another fetch may have been faster, and a guest may already use that file.
-        match temporary.persist_noclobber(folder.join(file.id)) {
-            Err(failed) if failed.error.kind() != io::ErrorKind::AlreadyExists => Err(failed.error),
-            _ => std::fs::File::open(folder)?.sync_all(),
+        match new.create() {
+            Err(error) if error.source.kind() == io::ErrorKind::AlreadyExists => durable::sync_folder(&folder)?,
+            created => created?,
         }
+        io::Result::Ok(())
     };
     let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
-    written.map_err(|error| durable::failure(format!("fetch {label} from the mesh"), &error))
+    written.map_err(|error| storage::failure(format!("fetch {label} from the mesh"), &error))
 }

@@ -3,6 +3,7 @@
 use super::StoreError;
 use super::key::Key;
 use super::tables::{self, FORMAT, State};
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
 use redb::backends::{FileBackend, InMemoryBackend};
 use redb::{Builder, Database, Error, StorageBackend};
 use std::fs::{self, File, OpenOptions};
@@ -20,7 +21,7 @@ const BBOLT_MAGIC: u32 = 0xED0C_DAED;
 pub(super) fn open(path: &Path) -> Result<(Option<Database>, State), StoreError> {
     let failed = |error: &dyn std::fmt::Display| StoreError(format!("{}: {error}", path.display()));
     let folder = folder(path);
-    fs::create_dir_all(folder).map_err(|error| failed(&error))?;
+    durable::create_folder(folder, DEFAULT_FOLDER_MODE).map_err(|error| failed(&error.source))?;
     if is_bbolt(path).map_err(|error| failed(&error))? {
         return Err(failed(
             &"the Persys compute agent wrote this file: stop that agent, set --state-path to another file of this \
@@ -51,7 +52,7 @@ pub(super) fn open(path: &Path) -> Result<(Option<Database>, State), StoreError>
         return Err(failed(&"a newer agent wrote this file: install that version again, or move the file elsewhere"));
     }
     // Sync the folder, or a crash of the machine could lose a new file.
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(|error| failed(&error))?;
+    durable::sync_folder(folder).map_err(|error| failed(&error.source))?;
     Ok((database, state))
 }
 
@@ -80,8 +81,7 @@ pub(super) fn load(path: &Path) -> Result<(Database, State), Error> {
         let _ = fs::remove_file(&new);
         let migrated = create(&new)?;
         tables::migrate(&database, &migrated, &keys)?;
-        fs::rename(new, path)?;
-        File::open(folder(path))?.sync_all()?;
+        durable::rename(&new, path).map_err(|error| error.source)?;
         database = migrated;
     }
     // A crash after a delete leaves a key, and so does a lost file.

@@ -5,11 +5,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use peat_agent_core::record::Record;
+use peat_files::durable::{self, Mode};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 /// Begins a record of format 2. Format 1 is JSON or its base64, and neither begins so.
@@ -50,16 +50,9 @@ impl Key {
         if let Some(key) = Self::read(path)? {
             return Ok(key);
         }
-        let (key, folder) = (Self::generate()?, path.parent().unwrap_or(path));
-        if !folder.exists() {
-            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-            File::open(folder.join(".."))?.sync_all()?;
-        }
-        let mut file = tempfile::NamedTempFile::new_in(folder)?;
-        file.write_all(&key.0)?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        File::open(folder)?.sync_all()?;
+        let key = Self::generate()?;
+        durable::create_folder(path.parent().unwrap_or(path), 0o700)?;
+        durable::replace(path, Mode::PRIVATE, &key.0)?;
         Ok(key)
     }
 

@@ -3,8 +3,10 @@
 use super::TIMEOUT;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use peat_cluster::{Unsupported, apt, or_skip};
 use peat_proto::agent::persys::agent::v1::HealthCheckRequest;
 use peat_test_kit::agent::Client;
+use peat_test_kit::wait_for;
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
@@ -57,6 +59,48 @@ async fn agent_answers_until_sigterm() {
     kill(Pid::from_raw(agent.id().unwrap().cast_signed()), Signal::SIGTERM).unwrap();
     let status = timeout(TIMEOUT, agent.wait()).await.unwrap().unwrap();
     assert!(status.success() && stopped.elapsed() < Duration::from_secs(5), "{status} after {:?}", stopped.elapsed());
+}
+
+/// A power cut keeps only what was synced, so the order of these calls decides whether a key can be found empty.
+#[tokio::test]
+async fn key_is_on_the_disk_before_it_is_named_and_published() {
+    let Some(strace) = or_skip(apt::tool("strace").await) else { return };
+    let probe = output(Command::new(&strace).args(["-e", "trace=none", "true"])).await;
+    if !probe.status.success() {
+        or_skip::<()>(Err(Unsupported(text(&probe.stderr).to_owned()).into()));
+        return;
+    }
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path().canonicalize().unwrap();
+    let log = folder.join("calls");
+    let agent = program(&folder);
+    let mut command = Command::new(strace);
+    command.env_clear().kill_on_drop(true);
+    command.envs(agent.as_std().get_envs().map(|(name, value)| (name, value.unwrap())));
+    // With -D the child is the agent, and strace ends with it. With -y each descriptor has its path.
+    command.args(["-D", "-f", "-y", "-e", "trace=/^(mkdir|write|fsync|rename|link)", "-o"]).arg(&log);
+    command.arg(agent.as_std().get_program()).args(["--tls-enabled=false", "--node-id=edge", "--node-api"]);
+    let _agent = command.arg(format!("unix://{}", folder.join("no-node.sock").display())).spawn().unwrap();
+    let calls = wait_for("the public key", async || {
+        let calls = fs::read_to_string(&log).unwrap_or_default();
+        if calls.contains("seal.pub") { Ok(calls) } else { Err(calls) }
+    })
+    .await;
+
+    let calls = calls.replace(folder.to_str().unwrap(), "");
+    let mut rest = calls.lines();
+    for (call, argument) in [
+        ("mkdir", "\"/data\""),
+        ("fsync(", "<>"),
+        ("write(", "</data/.peat-new.0>"),
+        ("fsync(", "</data/.peat-new.0>"),
+        ("rename", "\"seal.key\", RENAME_NOREPLACE"),
+        ("fsync(", "</data>"),
+        // Only now is the public key written.
+        ("write(", "\"edge "),
+    ] {
+        assert!(rest.any(|line| line.contains(call) && line.contains(argument)), "{call} {argument} in:\n{calls}");
+    }
 }
 
 #[tokio::test]

@@ -12,6 +12,7 @@ use jiff::civil::DateTime;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use peat_archive::{Key, Reader, Summary, Writer, part};
+use peat_files::durable;
 use serde_json::json;
 
 use crate::backup::objects::MeshObjects;
@@ -168,12 +169,10 @@ impl Destination {
         if path.exists() {
             note(&format!("{} exists, and is replaced", path.display()));
         }
-        let rename = |unfinished: &PathBuf| {
-            File::open(unfinished)?.sync_all()?;
-            fs::rename(unfinished, &path)?;
-            std::path::absolute(&path)?.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
-        };
-        self.unfinished.iter().try_for_each(rename).map_err(|source| Error::Write { path: path.clone(), source })?;
+        if let Some(unfinished) = &self.unfinished {
+            durable::publish(unfinished, &path)
+                .map_err(|error| Error::Write { path: path.clone(), source: error.source })?;
+        }
         Ok(path)
     }
 }

@@ -2,9 +2,10 @@
 //! how its service starts.
 
 use crate::config::FILE;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use peat_files::durable::{self, Mode};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -78,17 +79,10 @@ impl Folders {
     /// # Errors
     /// Of the file system, with the path.
     pub fn write(&self, name: &str, mode: u32, text: &str) -> io::Result<PathBuf> {
-        let (path, new) = (self.config.join(name), self.config.join(format!("{name}.new")));
-        let write = || {
-            fs::DirBuilder::new().recursive(true).mode(0o755).create(&self.config)?;
-            let _ = fs::remove_file(&new);
-            let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&new)?;
-            // A service with a user of its own must be able to read the configuration, whatever the umask is.
-            file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(mode))?;
-            file.write_all(text.as_bytes()).and_then(|()| file.sync_all())?;
-            fs::rename(&new, &path).and_then(|()| File::open(&self.config)?.sync_all())
-        };
-        write().map_err(|error| io::Error::new(error.kind(), format!("write {}: {error}", path.display())))?;
+        let path = self.config.join(name);
+        durable::create_folder(&self.config, 0o755)?;
+        // A service with a user of its own must be able to read the configuration, whatever the umask is.
+        durable::replace(&path, Mode::Exact(mode), text.as_bytes())?;
         Ok(path)
     }
 

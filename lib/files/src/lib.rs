@@ -1,4 +1,5 @@
-//! Configuration files that are reloaded while a process runs: certificates, keys, tokens, policies.
+//! Configuration files that are reloaded while a process runs: certificates, keys, tokens, policies. Also
+//! [`durable`], which writes files so that they survive a power cut.
 //!
 //! ```no_run
 //! # use peat_files::{FileError, FileSource, WatchedFiles};
@@ -10,6 +11,7 @@
 //! # }
 //! ```
 
+pub mod durable;
 pub mod hkdf;
 pub mod key_file;
 pub mod pem;

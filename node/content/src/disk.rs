@@ -11,8 +11,8 @@ mod versions;
 
 use crate::encryption::{aead, failed};
 use crate::spec::{CHUNK_BYTES, Hash, Hasher, Id, Spec};
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE, Mode};
 use peat_store::encryption::at_rest::{self, StoreKeyError, StoreKeys};
-use peat_store::sync;
 use ring::aead::{Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce};
 use ring::digest::{Context, SHA256};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -121,17 +121,18 @@ pub(crate) struct Disk {
 impl Disk {
     /// Opens or creates `folder`. If there are keys, plain content is encrypted now.
     pub(crate) fn open(folder: PathBuf, keys: &StoreKeys) -> Result<(Self, Vec<Found>), OpenError> {
-        fs::create_dir_all(&folder)?;
-        sync::parent(&std::path::absolute(&folder)?)?;
+        durable::create_folder(&folder, DEFAULT_FOLDER_MODE).map_err(io::Error::from)?;
+        // An earlier process may have been killed between creating the folder and syncing its name.
+        durable::sync_parent(&folder).map_err(io::Error::from)?;
         let seal = fs::read(folder.join(SEAL)).map(Some).or_else(|error| absent(error).map(|()| None))?;
         let (key, wrapped) = at_rest::data_key(keys, seal.as_deref())?.unzip();
         if let Some(wrapped) = wrapped.filter(|wrapped| Some(wrapped) != seal.as_ref()) {
-            sync::replace_file(&folder, SEAL, &wrapped)?;
+            durable::replace(&folder.join(SEAL), Mode::DEFAULT, &wrapped).map_err(io::Error::from)?;
         }
         let (disk, mut all) = (Self { folder, key, open: Mutex::default(), verified: Mutex::default() }, Vec::new());
         for entry in fs::read_dir(&disk.folder)?.collect::<Result<Vec<_>, _>>()? {
             let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
-            if name.starts_with(TEMPORARY) {
+            if name.starts_with(TEMPORARY) || durable::is_temporary(&name) {
                 fs::remove_file(path)?;
             } else if is_content(&name) {
                 match disk.read_header(&path) {
@@ -151,7 +152,7 @@ impl Disk {
         if keeps_all == mark.try_exists()? {
             return Ok(());
         } else if keeps_all {
-            return sync::replace_file(&self.folder, KEEPS_ALL, &[]);
+            return Ok(durable::replace(&mark, Mode::DEFAULT, &[])?);
         }
         for found in found.iter_mut().filter(|found| found.is_whole) {
             found.origin = Origin::Put;
@@ -232,7 +233,7 @@ impl Disk {
         path.persist(self.path(id))?;
         open.retain(|(other, _)| *other != id);
         drop((open, replaced));
-        sync::folder(&self.folder)
+        Ok(durable::sync_folder(&self.folder)?)
     }
 
     /// Removes the name. The space is free when the result is dropped, which may take long.
@@ -278,7 +279,7 @@ impl Disk {
         let is_whole = blob.has_hash();
         if is_whole {
             blob.file.sync_all()?;
-            sync::folder(&self.folder)?;
+            durable::sync_folder(&self.folder)?;
         }
         // If this is lost, the next start checks again.
         blob.file.write_all_at(&[is_whole.into()], WHOLE_AT as u64)?;
@@ -429,7 +430,7 @@ pub fn has_content(folder: &Path) -> bool {
 }
 
 fn is_content(name: &str) -> bool {
-    ![SEAL, KEEPS_ALL, VERSIONS, TEMPORARY].iter().any(|other| name.starts_with(other))
+    !durable::is_temporary(name) && ![SEAL, KEEPS_ALL, VERSIONS, TEMPORARY].iter().any(|other| name.starts_with(other))
 }
 
 fn nonce(place: u64) -> Nonce {

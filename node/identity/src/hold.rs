@@ -3,7 +3,7 @@
 //! Its first line is a random epoch, and each further line an entry. Those of an invitation follow after an empty line.
 //! Earlier builds wrote ` invitation` behind the epoch instead, if the entries came from one.
 
-use crate::write_private_file;
+use peat_files::durable::{self, Mode};
 use peat_node_core::hold::Hold;
 use std::io;
 use std::path::Path;
@@ -47,7 +47,9 @@ pub fn record(data_dir: &Path, part: &Part, on_more: impl FnOnce() -> io::Result
         Some((before, _)) if before.hold.covers(&part.hold) => rand::random(),
         Some(_) | None => on_more().map(|()| rand::random())?,
     };
-    write_private_file(&data_dir.join(FILE), text(part, epoch).as_bytes()).map(|()| epoch)
+    durable::replace(&data_dir.join(FILE), Mode::PRIVATE, text(part, epoch).as_bytes())
+        .map_err(|error| error.source)?;
+    Ok(epoch)
 }
 
 /// The content of the file. A backup has it too.

@@ -12,12 +12,13 @@ pub use shared_key::{INVALID_KEY, parse_keys};
 pub use shared_key::{SharedKey, SharedKeys};
 
 use iroh::{EndpointId, SecretKey, Signature};
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE, Mode, WriteError};
 use peat_files::hkdf;
 use peat_files::text;
 use peat_node_core::ids::PeerId;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use tracing::warn;
 
@@ -119,9 +120,15 @@ impl Identity {
         let identity = Self(SecretKey::generate());
         let mut text = hex::encode(identity.0.to_bytes());
         text.push('\n');
-        let written = fs::create_dir_all(folder).and_then(|()| write_private_file(&path, text.as_bytes()));
-        written.map_err(|source| IdentityError::Write { path, source })?;
-        Ok(identity)
+        if let Err(WriteError { source, .. }) = durable::create_folder(folder, DEFAULT_FOLDER_MODE) {
+            return Err(IdentityError::Write { path, source });
+        }
+        match durable::create(&path, Mode::PRIVATE, text.as_bytes()) {
+            Ok(()) => Ok(identity),
+            // Another process was faster.
+            Err(error) if error.source.kind() == io::ErrorKind::AlreadyExists => Err(IdentityError::Exists { path }),
+            Err(WriteError { path, source }) => Err(IdentityError::Write { path, source }),
+        }
     }
 
     /// Loads the key in `folder`, or generates it if there is none.
@@ -177,16 +184,6 @@ pub fn is_public_key(id: &PeerId) -> bool {
 pub fn is_signed_by(id: &PeerId, message: &[u8], signature: &[u8]) -> bool {
     let (Ok(key), Ok(signature)) = (EndpointId::from_bytes(&id.0), signature.try_into()) else { return false };
     key.verify(message, &Signature::from_bytes(signature)).is_ok()
-}
-
-/// Replaces a file atomically and durably. Only its owner can read it.
-pub fn write_private_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let temporary = path.with_extension("new");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
 }
 
 #[cfg(test)]

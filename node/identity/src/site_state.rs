@@ -1,7 +1,8 @@
 //! What a node knows of its hub or its sites, and the file beside its key that keeps it.
 
-use crate::{Identity, write_private_file};
+use crate::Identity;
 use peat_federation::{Certificate, Grants, Message as _, Signer, Standing};
+use peat_files::durable::{self, Mode};
 use peat_node_core::access::{Border, Place, Rights, SiteRules};
 use peat_proto::membership::{Collections, Federation};
 use std::io;
@@ -72,9 +73,9 @@ impl SiteState {
     /// Replaces or removes the file in `folder`.
     pub fn save(state: Option<&Self>, folder: &Path) -> io::Result<()> {
         let path = folder.join(FILE);
-        let Some(Self { standing, send, receive, local }) = state.cloned() else { return std::fs::remove_file(path) };
+        let Some(Self { standing, send, receive, local }) = state.cloned() else { return Ok(durable::remove(&path)?) };
         let wire = Federation { standing: standing.encode_to_vec(), send, receive, local };
-        write_private_file(&path, &[MAGIC, &wire.encode_to_vec()].concat())
+        Ok(durable::replace(&path, Mode::PRIVATE, &[MAGIC, &wire.encode_to_vec()].concat())?)
     }
 }
 

@@ -18,9 +18,9 @@
 pub mod last_seen;
 
 use crate::handle::NodeHandle;
+use peat_files::durable::{self, Mode};
 use peat_node_core::{FirstSync, Replication};
 use peat_node_identity::FIRST_SYNC_FILE;
-use peat_node_identity::write_private_file;
 use peat_node_messages::NodeView;
 use std::fs;
 use std::io;
@@ -89,7 +89,7 @@ fn marked_first_sync(data_dir: &Path) -> FirstSync {
 /// without their results.
 pub fn repeat_first_sync(data_dir: &Path) -> io::Result<()> {
     if marked_first_sync(data_dir) == FirstSync::Done {
-        write_private_file(&data_dir.join(FIRST_SYNC_FILE), BEGUN)?;
+        durable::replace(&data_dir.join(FIRST_SYNC_FILE), Mode::PRIVATE, BEGUN)?;
     }
     Ok(())
 }
@@ -97,15 +97,16 @@ pub fn repeat_first_sync(data_dir: &Path) -> io::Result<()> {
 /// Creates, changes or removes the mark of a node that has not had its first sync.
 pub fn mark_first_sync(data_dir: &Path, view: &NodeView) -> io::Result<()> {
     let path = data_dir.join(FIRST_SYNC_FILE);
-    match (view.stats.first_sync, marked_first_sync(data_dir)) {
+    let changed = match (view.stats.first_sync, marked_first_sync(data_dir)) {
         (now, marked) if now == marked => Ok(()),
-        (FirstSync::Done, _) => fs::remove_file(path).and_then(|()| fs::File::open(data_dir)?.sync_all()),
-        (FirstSync::Running, _) => write_private_file(&path, BEGUN),
-        (_, FirstSync::Done) => write_private_file(&path, &[]),
+        (FirstSync::Done, _) => durable::remove(&path),
+        (FirstSync::Running, _) => durable::replace(&path, Mode::PRIVATE, BEGUN),
+        (_, FirstSync::Done) => durable::replace(&path, Mode::PRIVATE, &[]),
         // While sync is off, a first sync that has begun counts as waiting.
-        (_, FirstSync::Running) if view.stats.sync_active => write_private_file(&path, &[]),
+        (_, FirstSync::Running) if view.stats.sync_active => durable::replace(&path, Mode::PRIVATE, &[]),
         (FirstSync::Alone | FirstSync::Waiting, _) => Ok(()),
-    }
+    };
+    Ok(changed?)
 }
 
 /// Uptime of the machine. Setting the clock does not change it, and it includes sleep.

@@ -6,8 +6,8 @@
 use super::PeerAddresses;
 use super::revocations::Revocations;
 use super::session::Update;
+use peat_files::durable::{self, Mode};
 use peat_node_core::ids::PeerId;
-use peat_node_identity::write_private_file;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
@@ -101,7 +101,7 @@ impl MeshState {
                 .collect(),
             revoked: revocations.to_strings(),
         };
-        write_private_file(&folder.join(FILE), &serde_json::to_vec(&file)?)
+        Ok(durable::replace(&folder.join(FILE), Mode::PRIVATE, &serde_json::to_vec(&file)?)?)
     }
 }
 

@@ -28,6 +28,7 @@ use fjall::{
     CompressionType, Database, Guard, Keyspace, KeyspaceCreateOptions, KvPair, OwnedWriteBatch, PersistMode,
     Readable as _, Slice,
 };
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
 use peat_node_core::event::Write;
 use peat_node_core::ids::Key;
 use std::collections::BTreeMap;
@@ -115,7 +116,7 @@ impl FjallStore {
         if !folder.exists() {
             create::create(folder, |new| Self::open_unchecked(new, &StoreKeys::default()).is_ok());
         }
-        std::fs::create_dir_all(folder).map_err(fatal)?;
+        durable::create_folder(folder, DEFAULT_FOLDER_MODE).map_err(|error| fatal(error.source))?;
         format::check_and_repair(folder).map_err(OpenError::Fatal)?;
         journal::resync(folder).map_err(fatal)?;
         fjall_files::verify(folder).map_err(|error| OpenError::new(folder, error.into()))?;

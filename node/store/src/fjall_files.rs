@@ -15,7 +15,7 @@ mod manifest;
 pub(crate) use copy::copy_readable;
 pub(crate) use journal_scan::Journals;
 
-use crate::sync;
+use peat_files::durable::{self, Mode};
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -52,7 +52,7 @@ pub(crate) fn version(folder: &Path) -> io::Result<Version> {
 
 /// Writes the known version to a store that has it and whose file is damaged.
 pub(crate) fn repair_version(folder: &Path) -> io::Result<()> {
-    sync::replace_file(folder, VERSION_FILE, &VERSION)
+    Ok(durable::replace(&folder.join(VERSION_FILE), Mode::DEFAULT, &VERSION)?)
 }
 
 /// Takes fjall's own lock for as long as the file lives; `None` while another process has it.

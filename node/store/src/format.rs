@@ -13,8 +13,9 @@
 //! A release with a new format must raise the number and [`record`] it before it changes anything else, so that older
 //! releases refuse the store.
 
+use crate::StoreError;
 use crate::fjall_files::{self, Version, lock, read_if_exists};
-use crate::{StoreError, sync};
+use peat_files::durable::{self, Mode};
 use std::path::Path;
 use tracing::warn;
 use xxhash_rust::xxh3::xxh3_64;
@@ -78,7 +79,7 @@ pub(crate) fn check_and_repair(folder: &Path) -> Result<(), StoreError> {
 pub(crate) fn record(folder: &Path, format: u32) {
     let line = line(format);
     let is_there = read_if_exists(&folder.join(FILE)).is_ok_and(|found| found.as_deref() == Some(line.as_bytes()));
-    if !is_there && let Err(error) = sync::replace_file(folder, FILE, line.as_bytes()) {
+    if !is_there && let Err(error) = durable::replace(&folder.join(FILE), Mode::DEFAULT, line.as_bytes()) {
         let error: &dyn std::error::Error = &error;
         warn!(error, "the file `format` of the store could not be written");
     }

@@ -21,7 +21,6 @@ mod memory;
 mod position;
 mod rebuild;
 pub mod salvage;
-pub mod sync;
 mod usage;
 
 pub use codec::BackupEntry;

@@ -10,8 +10,9 @@ pub(crate) use readable_copy::{JOURNALS, ReadableCopy};
 use crate::db::{BatchSize, FjallStore};
 use crate::encryption::at_rest::StoreKeys;
 use crate::fail_point::{FailPoint, reach};
-use crate::{StoreError, StoreId, fjall_files, sync};
+use crate::{StoreError, StoreId, fjall_files};
 use fjall::PersistMode;
+use peat_files::durable;
 use std::borrow::Borrow;
 use std::fs::{self, File};
 use std::io;
@@ -37,7 +38,7 @@ pub(crate) fn finish_interrupted(folder: &Path) -> Result<(), StoreError> {
     let (complete, plain) = (folder.with_extension(COMPLETE), folder.with_extension(PLAIN));
     let failed = |source: io::Error| StoreError::open(folder, source);
     if !folder.exists() && complete.exists() {
-        fs::rename(&complete, folder).map_err(failed)?;
+        rename(&complete, folder)?;
     }
     if folder.exists() && plain.exists() {
         fs::remove_dir_all(&plain).map_err(failed)?;
@@ -179,7 +180,7 @@ fn open_complete_copy(folder: &Path, keys: &StoreKeys) -> Result<FjallStore, Sto
 }
 
 fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
-    fs::rename(from, to).and_then(|()| sync::parent(to)).map_err(|source| StoreError::open(from, source))
+    durable::rename(from, to).map_err(|error| StoreError::open(from, error.source))
 }
 
 fn open(folder: &Path, keys: &StoreKeys) -> Result<FjallStore, StoreError> {

@@ -5,10 +5,11 @@
 //! Containers can put links into the folder, so no link is ever followed.
 
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, openat, renameat};
+use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::{Mode, fchmod, mkdirat};
 use nix::unistd::{UnlinkatFlags, geteuid, unlinkat};
 use peat_agent_core::spec::{MAX_PROJECT_BYTES, Owner, ProjectFile};
+use peat_files::durable::{self, NewFile};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +19,6 @@ use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 pub(super) const LEDGER: &str = ".peat-files.json";
-const TEMPORARY: &str = ".peat-new";
 
 /// The versions of each path that the agent may have written.
 type Ledger = BTreeMap<String, BTreeSet<Version>>;
@@ -251,14 +251,12 @@ fn create_folder(parent: &File, name: &str, mode: u32) -> io::Result<File> {
 
 /// Replaces a file durably. After a crash it has the old or the new content.
 fn write(folder: &File, name: &str, mut content: impl Read, mode: u32, owner: Owner) -> io::Result<()> {
-    _ = unlinkat(folder, TEMPORARY, UnlinkatFlags::NoRemoveDir);
-    let mut file = open(folder, TEMPORARY, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL)?;
-    io::copy(&mut content, &mut file)?;
-    set_owner(&file, owner)?;
-    fchmod(&file, Mode::from_bits_truncate(mode))?;
-    file.sync_all()?;
-    renameat(folder, TEMPORARY, folder, name)?;
-    folder.sync_all()
+    // It is private until it has its owner, since `mode` is meant for that user and group.
+    let mut new = NewFile::begin_in(folder.try_clone()?, Path::new(name), durable::Mode::PRIVATE)?;
+    io::copy(&mut content, new.file())?;
+    set_owner(new.file(), owner)?;
+    fchmod(new.file(), Mode::from_bits_truncate(mode))?;
+    Ok(new.replace()?)
 }
 
 #[cfg(test)]
@@ -317,7 +315,7 @@ mod tests {
         fs::remove_dir_all(root.join("a")).unwrap();
         fs::remove_file(root.join("b")).unwrap();
         symlink(outside.path(), root.join("a")).unwrap();
-        for name in ["b", TEMPORARY] {
+        for name in ["b", ".peat-new.0"] {
             symlink(&victim, root.join(name)).unwrap();
         }
         assert_eq!(

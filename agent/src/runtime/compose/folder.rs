@@ -6,20 +6,19 @@
 use super::container::{Container, FOLDER};
 use super::files;
 use super::model::KeptVolumes;
-use crate::runtime::durable;
+use crate::runtime::storage;
 use crate::store::Key;
 use bollard::models::RestartPolicy;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::record::{Desired, Record};
 use peat_agent_core::spec::{Compose, ProjectFile};
+use peat_files::durable::{self, Mode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::DirBuilder;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 /// The compose file as the caller sent it.
@@ -144,7 +143,7 @@ impl Folder {
         let path = self.state.join(RECORD_FILE);
         let saved: Option<Value> = std::fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
         match saved.filter(|saved| SEALED.iter().any(|field| saved[field].is_object())) {
-            Some(saved) => durable::replace_now(&path, &self.seal(saved)?),
+            Some(saved) => Ok(durable::replace(&path, Mode::PRIVATE, &self.seal(saved)?)?),
             None => Ok(()),
         }
     }
@@ -167,11 +166,12 @@ impl Folder {
         }
         // An interrupted upgrade goes on with the same folder.
         let new = self.state.with_added_extension("~");
-        DirBuilder::new().recursive(true).mode(0o700).create(&new)?;
+        durable::create_folder(&new, 0o700)?;
         for file in [files::LEDGER, ADDITIONS_FILE, ENDED_FILE, RECORD_FILE] {
             unless_missing(std::fs::rename(self.path.join(file), new.join(file)))?;
         }
-        std::fs::rename(new, &self.state)
+        durable::sync_folder(&new)?;
+        Ok(durable::rename(&new, &self.state)?)
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -292,14 +292,13 @@ impl Folder {
     /// Replaces a file in one of the two folders, and creates both.
     async fn write(&self, folder: &Path, file: &str, content: serde_json::Result<Vec<u8>>) -> Result<(), Failure> {
         for folder in [&self.state, &self.path] {
-            let created = tokio::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).await;
-            created.map_err(|error| self.failure(&error))?;
+            storage::create_folder(folder, 0o700).await.map_err(|error| self.failure(&error))?;
         }
-        durable::replace(folder.join(file), content).await.map_err(|error| self.failure(&error))
+        storage::replace(folder.join(file), content).await.map_err(|error| self.failure(&error))
     }
 
     fn failure(&self, error: &io::Error) -> Failure {
-        durable::failure(self.path.display(), error)
+        storage::failure(self.path.display(), error)
     }
 }
 

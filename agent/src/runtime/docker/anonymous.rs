@@ -1,7 +1,7 @@
 //! Remembers the anonymous volumes of each workload. Docker forgets whose they are when the container is removed.
 
 use crate::runtime::client::Client;
-use crate::runtime::{anonymous_volumes, durable};
+use crate::runtime::{anonymous_volumes, storage};
 use bollard::models::ContainerInspectResponse;
 use peat_agent_core::failure::Failure;
 use peat_agent_core::id::WorkloadId;
@@ -28,8 +28,8 @@ impl AnonymousVolumes {
         if all == known {
             return Ok(());
         }
-        let written = durable::replace(self.0.join(id.as_str()), serde_json::to_vec(&all)).await;
-        written.map_err(|error| durable::failure(self.0.display(), &error))
+        let written = storage::replace(self.0.join(id.as_str()), serde_json::to_vec(&all)).await;
+        written.map_err(|error| storage::failure(self.0.display(), &error))
     }
 
     /// Removes those that no container uses.

@@ -18,7 +18,7 @@ use super::networks::Networks;
 use super::{Nfs, instance, labels, settings, takeover, volumes};
 use crate::runtime::client::{Client, Volumes};
 use crate::runtime::trial::{self, Missed, Subject};
-use crate::runtime::{anonymous_volumes, durable, endpoints};
+use crate::runtime::{anonymous_volumes, endpoints, storage};
 use bollard::models::{ContainerCreateBody, ContainerSummaryStateEnum as State};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::instance::InstanceState;
@@ -147,7 +147,7 @@ impl Deployment<'_> {
         body.labels
             .get_or_insert_default()
             .extend(foreign.and_then(|old| Some((labels::REPLACES.to_owned(), old.id.clone()?))));
-        labels::add_record(&mut body, self.record).map_err(|error| durable::failure("encrypt the record", &error))?;
+        labels::add_record(&mut body, self.record).map_err(|error| storage::failure("encrypt the record", &error))?;
         self.files.add(&self.record.id, &self.spec.options, &mut body).await?;
         if self.client.is_podman().await? {
             body.labels.get_or_insert_default().insert(labels::FIXED_RESTART.to_owned(), true.to_string());

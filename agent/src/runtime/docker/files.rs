@@ -1,16 +1,17 @@
 //! Reads the secrets of a container, and writes the files that are mounted into it.
 
 use super::labels;
-use crate::runtime::durable;
+use crate::runtime::storage;
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::spec::{MAX_PROJECT_BYTES, Options};
+use peat_files::durable::{self, Mode, NewFile};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, fchown};
+use std::os::unix::fs::fchown;
 use std::path::{Path, PathBuf};
 
 /// The values of secrets by name.
@@ -57,18 +58,17 @@ impl Files {
         let binds = files.iter().enumerate().map(|(index, file)| format!("{shown}/{index}:{}:ro,z", file.path));
         body.host_config.get_or_insert_default().binds.get_or_insert_default().extend(binds);
         let write = move || {
-            DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+            durable::create_folder(&folder, 0o700)?;
             for (index, file) in files.iter().enumerate() {
-                let mut written = File::create_new(folder.join(index.to_string()))?;
-                written.write_all(&file.content.bytes(&secrets))?;
-                written.set_permissions(Permissions::from_mode(file.mode))?;
-                fchown(&written, Some(file.uid).filter(|id| *id > 0), Some(file.gid).filter(|id| *id > 0))?;
-                written.sync_all()?;
+                let mut new = NewFile::begin(&folder.join(index.to_string()), Mode::Exact(file.mode))?;
+                new.file().write_all(&file.content.bytes(&secrets))?;
+                fchown(new.file(), Some(file.uid).filter(|id| *id > 0), Some(file.gid).filter(|id| *id > 0))?;
+                new.create()?;
             }
-            folder.ancestors().take(3).try_for_each(|folder| File::open(folder)?.sync_all())
+            io::Result::Ok(())
         };
         let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
-        written.map_err(|error| durable::failure(format!("write the files of the container into {shown}"), &error))
+        written.map_err(|error| storage::failure(format!("write the files of the container into {shown}"), &error))
     }
 
     /// Why a container must be created again before its next start. A secret that cannot be read is no reason.

@@ -2,7 +2,7 @@
 
 use super::{MeshSource, Wanted, packing};
 use crate::runtime::client::{Client, Filters};
-use crate::runtime::{OnProgress, durable};
+use crate::runtime::{OnProgress, storage};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::spec::{MeshFile, MeshImage};
@@ -62,7 +62,7 @@ impl MeshSource {
         let layers: Vec<_> = layers.iter().map(|layer| &layer.id).collect();
         let list = json!([{ "Config": config.id, "RepoTags": [image.to_string()], "Layers": layers }]);
         let tar = archive(&list.to_string(), &fetch.folder, &blobs)
-            .map_err(|error| durable::failure(&fetch.title, &error))?;
+            .map_err(|error| storage::failure(&fetch.title, &error))?;
         docker.load(&fetch.title, packing::stream(tar)).await?;
         for blob in blobs {
             let _ = tokio::fs::remove_file(fetch.folder.join(blob.id)).await;
@@ -109,7 +109,7 @@ impl Fetch<'_> {
 
     async fn json(&self, blob: &Wanted) -> Result<Value, Failure> {
         self.blobs(vec![blob.clone()]).await?;
-        let file = File::open(self.folder.join(&blob.id)).map_err(|error| durable::failure(&self.title, &error))?;
+        let file = File::open(self.folder.join(&blob.id)).map_err(|error| storage::failure(&self.title, &error))?;
         let json = serde_json::from_reader(io::BufReader::new(file.take(MAX_JSON_BYTES)));
         json.map_err(|_| invalid(&self.title, &format!("its {} is no JSON", blob.label)))
     }

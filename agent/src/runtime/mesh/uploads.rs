@@ -1,13 +1,14 @@
 //! Receives the large files that `apply` sends ahead of its order. They then stand in for files of the mesh.
 
 use super::{MeshSource, packing};
-use crate::runtime::durable;
+use crate::runtime::storage;
 use peat_agent_core::failure::Failure;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::spec::MeshFile;
-use std::fs::{self, DirBuilder, File};
+use peat_files::durable;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -47,7 +48,7 @@ impl MeshSource {
             Ok(part.metadata()?.len())
         };
         let written: io::Result<_> = spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
-        written.map_err(|error| durable::failure(self.uploads(id).display(), &error))
+        written.map_err(|error| storage::failure(self.uploads(id).display(), &error))
     }
 
     /// Checks the upload of a file, if there is one, and moves it to the files of its workload.
@@ -62,9 +63,7 @@ impl MeshSource {
                 return Err(io::Error::new(ErrorKind::InvalidData, "it changed while it was sent: apply it again"));
             }
             create_folder(&folder)?;
-            File::open(&upload)?.sync_all()?;
-            fs::rename(upload, folder.join(file.id()))?;
-            File::open(folder)?.sync_all()
+            Ok(durable::publish(&upload, &folder.join(file.id()))?)
         };
         spawn_blocking(take).await?
     }
@@ -72,7 +71,7 @@ impl MeshSource {
 
 /// QEMU's user must be able to pass the folders above.
 fn create_folder(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o711).create(path)
+    Ok(durable::create_folder(path, 0o711)?)
 }
 
 fn remove_expired(uploads: &Path) {

@@ -1,16 +1,15 @@
 //! Files of virtual machines, with failures that name them.
 
-use crate::runtime::durable;
+use crate::runtime::storage;
 use peat_agent_core::failure::Failure;
+use peat_files::durable::{self, Mode};
 use std::io;
 use std::path::{Path, PathBuf};
 use tokio::fs;
-use tokio::io::AsyncWriteExt as _;
 
 /// Creates a folder that QEMU's user can pass but not read.
 pub(super) async fn create_folder(path: &Path) -> Result<(), Failure> {
-    let created = fs::DirBuilder::new().recursive(true).mode(0o711).create(path).await;
-    created.map_err(|error| failed("create", path, &error))
+    storage::create_folder(path, 0o711).await.map_err(|error| failed("create", path, &error))
 }
 
 /// The files in a folder, none if it does not exist.
@@ -35,17 +34,17 @@ pub(super) async fn exists(path: &Path) -> Result<bool, Failure> {
 
 /// Writes a file that only root can read.
 pub(super) async fn write(path: &Path, text: &str) -> Result<(), Failure> {
-    let write = async {
-        let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path).await?;
-        file.write_all(text.as_bytes()).await?;
-        file.flush().await
-    };
-    write.await.map_err(|error| failed("write", path, &error))
+    let target = path.to_owned();
+    let text = text.to_owned();
+    let written = storage::change(move || durable::replace(&target, Mode::PRIVATE, text.as_bytes())).await;
+    written.map_err(|error| failed("write", path, &error))
 }
 
-/// Gives a complete file its name.
+/// Gives a complete file its name. A power cut cannot leave a part of it under that name, which would never be repaired.
 pub(super) async fn rename(partial: &Path, path: &Path) -> Result<(), Failure> {
-    fs::rename(partial, path).await.map_err(|error| failed("create", path, &error))
+    let partial = partial.to_owned();
+    let target = path.to_owned();
+    storage::change(move || durable::publish(&partial, &target)).await.map_err(|error| failed("create", path, &error))
 }
 
 /// Removes a file, if there is one.
@@ -65,5 +64,5 @@ pub(super) async fn remove_if(folder: &Path, is_to_go: impl Fn(&Path) -> bool) -
 }
 
 pub(super) fn failed(action: &str, path: &Path, error: &io::Error) -> Failure {
-    durable::failure(format!("{action} {}", path.display()), error)
+    storage::failure(format!("{action} {}", path.display()), error)
 }

@@ -12,16 +12,15 @@ use crate::value::{ConfigError, store_keys};
 use crate::{BackupArgs, ClientArgs, DataArgs, Format, RestoreArgs};
 use peat_archive::{Key, MAGIC, Reader, Summary};
 use peat_cli::output::{ErrorChain, printable};
+use peat_files::durable::{Mode, NewFile};
 use peat_files::text::given;
 use peat_node_core::ids::FILE_COLLECTION;
 use peat_store::backup::{self, BackupError, Counts};
 use peat_store::encryption::at_rest::StoreKeys;
-use peat_store::sync;
 use serde_json::json;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, BufWriter, Read, Write as _};
+use std::fs::{self, File};
+use std::io::{self, BufReader, BufWriter, Read, Seek as _, Write as _};
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// Suffix of a backup without the damaged documents, if an earlier backup exists.
@@ -41,16 +40,13 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), CommandError> {
         return check_left_out(file, summary.left_out);
     }
     let target = resolve(&file).map_err(failed)?;
-    let temporary = TemporaryFile::beside(&target).map_err(failed)?;
-    let keep = |left_out: u64| {
-        // An earlier backup stays, since it may have the documents that this one lacks.
-        let path = if left_out > 0 && target.exists() { with_suffix(&target, PARTIAL) } else { target.clone() };
-        fs::rename(&temporary.0, &path).and_then(|()| sync::parent(&std::path::absolute(&target)?)).map(|()| path)
-    };
+    // Private, because it has all documents.
+    let mut new = NewFile::begin(&target, Mode::PRIVATE).map_err(|error| failed(error.source))?;
     let Some(source) = source else {
-        download(&temporary, &api, failed).await?;
-        let counts = backup::verify(&temporary.0)?;
-        let path = keep(counts.left_out).map_err(failed)?;
+        download(new.file(), &api, failed).await?;
+        new.file().rewind().map_err(failed)?;
+        let counts = backup::check_stream(BufReader::new(new.file()))?;
+        let path = keep(new, target, counts.left_out).map_err(failed)?;
         print(api.output, counts)?;
         if counts.is_partial {
             note_partial();
@@ -58,14 +54,15 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), CommandError> {
         note_files(&api).await?;
         return check_left_out(path, counts.left_out);
     };
-    let (out, written) = (temporary.create().map_err(failed)?, temporary.0.clone());
+    let mut out = new.file().try_clone().map_err(failed)?;
+    let written = file.clone();
     let write = move || {
         source.write(&out, keys.first())?;
-        let verified = out.sync_all().and_then(|()| Reader::new(File::open(&written)?, &keys)?.finish());
+        let verified = out.rewind().and_then(|()| Reader::new(&out, &keys)?.finish());
         verified.map_err(|source| CommandError::Write { path: written, source })
     };
     let summary = blocking(write).await?;
-    let path = keep(summary.left_out).map_err(failed)?;
+    let path = keep(new, target, summary.left_out).map_err(failed)?;
     print_summary(api.output, summary)?;
     if summary.partial {
         note_partial();
@@ -180,20 +177,30 @@ fn print(output: Format, Counts { rows, history, left_out, .. }: Counts) -> Resu
     Printer::new(output).fields(&fields)
 }
 
-/// Writes the backup of the node to `file`, and flushes it to the disk.
+/// Gives a verified backup its name, and returns its path.
+fn keep(mut new: NewFile, mut path: PathBuf, left_out: u64) -> io::Result<PathBuf> {
+    // An earlier backup stays, since it may have the documents that this one lacks.
+    if left_out > 0 && path.exists() {
+        path = with_suffix(&path, PARTIAL);
+        new.set_name(path.file_name().unwrap_or_default());
+    }
+    new.replace().map_err(|error| error.source)?;
+    Ok(path)
+}
+
+/// Writes the backup of the node to `file`.
 async fn download(
-    file: &TemporaryFile,
+    file: &File,
     api: &ClientArgs,
     failed: impl Fn(io::Error) -> CommandError,
 ) -> Result<(), CommandError> {
     let client = super::connect(api)?;
     let mut backup = client.backup().await?;
-    let mut out = BufWriter::new(file.create().map_err(&failed)?);
+    let mut out = BufWriter::new(file);
     while let Some(bytes) = backup.next().await? {
         out.write_all(&bytes).map_err(&failed)?;
     }
-    let out = out.into_inner().map_err(|error| failed(error.into_error()))?;
-    out.sync_all().map_err(failed)
+    out.flush().map_err(failed)
 }
 
 /// The file to write or replace, behind a symbolic link if `file` is one. Only regular files are replaced.
@@ -214,26 +221,4 @@ fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
     let mut name = file.file_name().unwrap_or_default().to_owned();
     name.push(suffix);
     file.with_file_name(name)
-}
-
-/// A file that is removed on drop, unless it was renamed.
-struct TemporaryFile(PathBuf);
-
-impl TemporaryFile {
-    /// In the folder of `file`, so that it can be renamed to it.
-    fn beside(file: &Path) -> io::Result<Self> {
-        file.file_name().ok_or(io::ErrorKind::IsADirectory)?;
-        Ok(Self(with_suffix(file, &format!(".unfinished-{}", std::process::id()))))
-    }
-
-    /// Only the owner can read the file, because it has all documents.
-    fn create(&self) -> io::Result<File> {
-        OpenOptions::new().write(true).create_new(true).mode(0o600).open(&self.0)
-    }
-}
-
-impl Drop for TemporaryFile {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.0);
-    }
 }

@@ -66,7 +66,7 @@ pub(super) fn run(
     for path in paths {
         let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
         removed
-            .and_then(|()| peat_store::sync::parent(&path))
+            .and_then(|()| peat_files::durable::sync_parent(&path).map_err(|error| error.source))
             .map_err(|source| CommandError::Write { path, source })?;
     }
     Ok(writeln!(io::stdout(), "{done}")?)

@@ -2,6 +2,7 @@
 
 use super::{Disk, KEEPS_ALL, OpenError, SEAL, VERSIONS, absent};
 use crate::spec::Spec;
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE, Mode};
 use peat_store::encryption::at_rest::{self, StoreKeys};
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -74,14 +75,15 @@ pub fn restore_content(folder: &Path, name: &str, mut data: impl Read) -> io::Re
         return Err(io::Error::new(io::ErrorKind::InvalidData, "a file has an invalid name"));
     }
     if !folder.exists() {
-        fs::create_dir_all(folder)?;
+        durable::create_folder(folder, DEFAULT_FOLDER_MODE)?;
         // These may be the last copies, so none may give way before another node has confirmed it.
         File::create(folder.join(KEEPS_ALL))?;
     }
     if let Some(name) = name.strip_prefix(VERSIONS) {
         let mut bytes = Vec::new();
-        data.read_to_end(&mut bytes).and_then(|_| fs::create_dir_all(folder.join(VERSIONS)))?;
-        return peat_store::sync::replace_file(&folder.join(VERSIONS), name, &bytes);
+        data.read_to_end(&mut bytes)?;
+        durable::create_folder(&folder.join(VERSIONS), DEFAULT_FOLDER_MODE)?;
+        return Ok(durable::replace(&folder.join(VERSIONS).join(name), Mode::DEFAULT, &bytes)?);
     }
     let mut file = io::BufWriter::with_capacity(crate::spec::CHUNK_BYTES, File::create_new(folder.join(name))?);
     io::copy(&mut data, &mut file)?;

@@ -6,7 +6,7 @@ use super::{Disk, VERSIONS, absent, damaged, nonce};
 use crate::description::Record;
 use crate::encryption::{aead, failed};
 use crate::spec::Hash;
-use peat_store::sync;
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE, Mode};
 use ring::aead::Aad;
 use std::fs;
 use std::io;
@@ -47,10 +47,9 @@ impl Disk {
         if let Some(key) = &self.key {
             aead(key, &salt)?.seal_in_place_append_tag(nonce(0), Aad::empty(), &mut json).map_err(failed)?;
         }
-        if !folder.exists() {
-            fs::create_dir(&folder).and_then(|()| sync::folder(&self.folder))?;
-        }
-        sync::replace_file(&folder, &file, &[MAGIC, &[self.key.is_some().into()], &salt, &json].concat())
+        let bytes = [MAGIC, &[self.key.is_some().into()], &salt, &json].concat();
+        durable::create_folder(&folder, DEFAULT_FOLDER_MODE)?;
+        Ok(durable::replace(&folder.join(file), Mode::DEFAULT, &bytes)?)
     }
 
     pub(super) fn version_files(&self) -> io::Result<Vec<fs::DirEntry>> {

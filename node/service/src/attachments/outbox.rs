@@ -7,7 +7,7 @@ use super::sender::Sender;
 use crate::handle::{FileError, HandleError};
 use peat_cli::output::ErrorChain;
 use peat_content::{Hash, PutError};
-use peat_node_identity::write_private_file;
+use peat_files::durable::{self, Mode};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
@@ -130,7 +130,9 @@ impl Outbox {
         let Some(update) = self.record.take_update() else { return Ok(()) };
         let path = self.path.clone();
         let save = move || match update {
-            Update::Replace(text) => write_private_file(&path, text.as_bytes()),
+            Update::Replace(text) => {
+                durable::replace(&path, Mode::PRIVATE, text.as_bytes()).map_err(|error| error.source)
+            }
             Update::Append(text) => {
                 let mut file = File::options().append(true).open(path)?;
                 file.write_all(text.as_bytes()).and_then(|()| file.sync_data())

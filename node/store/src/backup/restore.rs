@@ -8,7 +8,8 @@ use super::{Counts, PART_FILE};
 use crate::db::{BatchSize, FjallStore};
 use crate::encryption::at_rest::StoreKeys;
 use crate::fjall_files::journal;
-use crate::{FOLDER, StoreError, sync};
+use crate::{FOLDER, StoreError};
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE, Mode};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -69,17 +70,15 @@ pub fn restore_stream(source: impl io::Read, data_dir: &Path) -> Result<Counts, 
     }
     let part_file = data_dir.join(PART_FILE);
     let restored = Decoder::new(source).map_err(RestoreError::from).and_then(|mut decoder| {
-        fs::create_dir_all(data_dir).map_err(|source| failed(data_dir, source))?;
+        durable::create_folder(data_dir, DEFAULT_FOLDER_MODE)?;
         fill(&mut decoder, &unfinished)?;
         // Before the store exists. A killed process may have left the file of another backup.
-        let recorded = match &decoder.part {
-            Some(part) => sync::replace_file(data_dir, PART_FILE, part),
-            None if part_file.exists() => fs::remove_file(&part_file),
-            None => Ok(()),
-        };
-        recorded.map_err(|source| failed(&part_file, source))?;
-        fs::rename(&unfinished, data_dir.join(FOLDER)).map_err(|source| failed(&unfinished, source))?;
-        sync::folder(data_dir).map_err(|source| failed(data_dir, source))?;
+        match &decoder.part {
+            Some(part) => durable::replace(&part_file, Mode::DEFAULT, part)?,
+            None if part_file.exists() => durable::remove(&part_file)?,
+            None => {}
+        }
+        durable::rename(&unfinished, &data_dir.join(FOLDER))?;
         Ok(decoder.counts())
     });
     if restored.is_err() {
@@ -93,6 +92,12 @@ pub fn restore_stream(source: impl io::Read, data_dir: &Path) -> Result<Counts, 
         }
     }
     restored
+}
+
+impl From<durable::WriteError> for RestoreError {
+    fn from(durable::WriteError { path, source }: durable::WriteError) -> Self {
+        Self::DataDir { path, source }
+    }
 }
 
 fn failed(path: &Path, source: io::Error) -> RestoreError {
@@ -109,7 +114,8 @@ fn exists_and_is_empty(folder: &Path, unfinished: &Path) -> Result<bool, Restore
     for entry in entries {
         let entry = entry.map_err(|source| failed(folder, source))?;
         let is_part_file = entry.path().with_extension("") == folder.join(PART_FILE) && unfinished.exists();
-        if entry.file_name() != LOST_AND_FOUND && entry.path() != unfinished && !is_part_file {
+        let is_leftover = entry.path() == unfinished || is_part_file || durable::is_temporary(entry.file_name());
+        if entry.file_name() != LOST_AND_FOUND && !is_leftover {
             return Err(RestoreError::NotEmpty { path: folder.to_owned() });
         }
     }

@@ -5,7 +5,7 @@
 //! creates the store itself and reports what is wrong.
 
 use crate::fjall_files::journal;
-use crate::sync;
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -79,11 +79,12 @@ fn move_to_disk(from: &Path, unfinished: &Path, folder: &Path) -> io::Result<()>
     if unfinished.exists() {
         fs::remove_dir_all(unfinished)?;
     }
+    // This may create the data folder too.
+    durable::create_folder(unfinished, DEFAULT_FOLDER_MODE)?;
     let mut created = Vec::new();
     copy_folder(from, unfinished, &mut created)?;
     sync_all(&created)?;
-    fs::rename(unfinished, folder)?;
-    sync::parent(folder)
+    Ok(durable::rename(unfinished, folder)?)
 }
 
 /// Copies a folder and adds every file and folder to `created`.

@@ -4,10 +4,11 @@
 //! restored from the other.
 
 use super::{FjallStore, META_FORMAT, OpenError};
+use crate::StoreError;
 use crate::codec::Codec;
 use crate::encryption::at_rest::{Cipher, StoreKeyError, StoreKeys, WrappedKey};
 use crate::format::Format;
-use crate::{StoreError, sync};
+use peat_files::durable::{self, Mode};
 use std::fs;
 use std::path::Path;
 use tracing::{info, warn};
@@ -52,7 +53,7 @@ impl FjallStore {
             self.set_meta([(META_DATA_KEY, bytes), (META_FORMAT, &format.to_be_bytes())])?;
         }
         if read_file(&self.folder).as_ref() != Some(wrapped) {
-            sync::replace_file(&self.folder, FILE, bytes)?;
+            durable::replace(&self.folder.join(FILE), Mode::DEFAULT, bytes).map_err(std::io::Error::from)?;
         }
         Ok(())
     }
@@ -77,7 +78,7 @@ fn read_file(folder: &Path) -> Option<WrappedKey> {
 pub(crate) fn copy_data_key_file(from: &Path, to: &Path) {
     // On failure there is still the copy in `meta`.
     if let Some(wrapped) = read_file(from)
-        && let Err(error) = sync::replace_file(to, FILE, wrapped.bytes())
+        && let Err(error) = durable::replace(&to.join(FILE), Mode::DEFAULT, wrapped.bytes())
     {
         warn!(error = &error as &dyn std::error::Error, "the file with the data key of a store was not copied");
     }

@@ -16,7 +16,7 @@
 
 use super::lock;
 use crate::fail_point::{FailPoint, reach};
-use crate::sync;
+use peat_files::durable;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -79,7 +79,7 @@ pub(crate) fn replace_with_empty(folder: &Path) -> io::Result<()> {
     empty.set_len(PREALLOCATED)?;
     empty.sync_all()?;
     // fjall replays all journals and skips what tables have, so a crash from here on costs nothing.
-    sync::folder(folder)?;
+    durable::sync_folder(folder)?;
     reach(FailPoint::InRenewal);
     old.into_iter().try_for_each(fs::remove_file)
 }

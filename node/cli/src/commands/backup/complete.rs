@@ -10,12 +10,12 @@ use bytes::{Buf as _, Bytes};
 use peat_archive::{Key, Reader, Summary, Writer, part};
 use peat_client::{Backup, Client};
 use peat_content::{ContentFolder, Description, Spec, restore_content};
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE, Mode};
 use peat_node_core::ids::{FILE_COLLECTION, is_reserved};
-use peat_node_identity::{Identity, IdentityError, KEY_FILE, NODE_ID_FILE, site_state, write_private_file};
+use peat_node_identity::{Identity, IdentityError, KEY_FILE, NODE_ID_FILE, site_state};
 use peat_proto::sidecar::peat::sidecar::v1::GetStatusRequest;
 use peat_store::backup::{self, BackupError, RestoreError};
 use peat_store::encryption::at_rest::StoreKeys;
-use peat_store::sync;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -157,7 +157,7 @@ impl<W: Write> Read for Tee<'_, W> {
 pub(super) fn restore(archive: Reader<impl Read>, data_dir: &Path, key_dir: &Path) -> Result<Summary, RestoreError> {
     let failed = |source| RestoreError::DataDir { path: data_dir.to_owned(), source };
     let (is_new, staging) = (!data_dir.exists(), data_dir.join(STAGING));
-    fs::create_dir_all(data_dir).map_err(failed)?;
+    durable::create_folder(data_dir, DEFAULT_FOLDER_MODE)?;
     let mut entries = fs::read_dir(data_dir).map_err(failed)?.flatten();
     if entries.any(|entry| entry.file_name() != "lost+found" && entry.path() != staging) {
         return Err(RestoreError::NotEmpty { path: data_dir.to_owned() });
@@ -187,10 +187,12 @@ fn unpack(mut archive: Reader<impl Read>, staging: &Path) -> Result<Summary, Res
             } else if let Some(name) = name.strip_prefix(part::IDENTITY).filter(|name| known.contains(name)) {
                 let mut bytes = Vec::new();
                 archive.read_to_end(&mut bytes)?;
-                write_private_file(&staging.join(name), &bytes)?;
+                durable::replace(&staging.join(name), Mode::PRIVATE, &bytes)?;
             }
         }
-        files.exists().then(|| sync::folder(&files)).transpose()?;
+        if files.exists() {
+            durable::sync_folder(&files)?;
+        }
         archive.finish()
     };
     rest().map_err(|source| match source.kind() {
@@ -204,14 +206,14 @@ fn publish(staging: &Path, data_dir: &Path, key_dir: &Path) -> io::Result<()> {
     for (name, folder) in identity_files(data_dir, key_dir) {
         if staging.join(name).exists() {
             // The folder of the key may be on another file system.
-            fs::create_dir_all(folder)?;
-            write_private_file(&folder.join(name), &fs::read(staging.join(name))?)?;
+            durable::create_folder(folder, DEFAULT_FOLDER_MODE)?;
+            durable::replace(&folder.join(name), Mode::PRIVATE, &fs::read(staging.join(name))?)?;
         }
     }
     for name in [peat_content::FOLDER, backup::PART_FILE, peat_store::FOLDER] {
         if staging.join(name).exists() {
-            fs::rename(staging.join(name), data_dir.join(name))?;
+            durable::rename(&staging.join(name), &data_dir.join(name))?;
         }
     }
-    sync::folder(data_dir)
+    Ok(())
 }

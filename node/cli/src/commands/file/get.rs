@@ -8,14 +8,14 @@ use crate::{ClientArgs, Format};
 use peat_cli::output::size;
 use peat_client::Client;
 use peat_client::files::{Download, Fetched, Missing};
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE, Mode, NewFile};
 use serde_json::json;
 use std::collections::VecDeque;
-use std::fs::{self, File, Permissions};
+use std::fs::{File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use tempfile::NamedTempFile;
 
 /// How long one request waits, before the progress is shown.
 const POLL: Duration = Duration::from_millis(500);
@@ -115,9 +115,8 @@ impl Getter {
             found => {
                 let path = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(failed)?;
                 let mut temporary = create_beside(&path, found.map(|found| found.permissions())).map_err(failed)?;
-                let bytes = self.copy(name, download, temporary.as_file_mut(), failed).await?;
-                temporary.as_file().sync_all().map_err(failed)?;
-                temporary.persist(path).map_err(|error| failed(error.error))?;
+                let bytes = self.copy(name, download, temporary.file(), failed).await?;
+                temporary.replace().map_err(|error| failed(error.source))?;
                 bytes
             }
         };
@@ -189,14 +188,12 @@ fn late(name: &str, message: &str) -> CommandError {
 }
 
 /// A temporary file in the folder of `path`, which is created if need be.
-fn create_beside(path: &Path, mode: Option<Permissions>) -> io::Result<NamedTempFile> {
+fn create_beside(path: &Path, present: Option<Permissions>) -> io::Result<NewFile> {
     let folder = path.parent().unwrap_or(path);
     if let Some(file) = folder.ancestors().find(|part| part.is_file()) {
         return Err(io::Error::other(format!("{} is a file, and would have to be a directory", file.display())));
     }
-    fs::create_dir_all(folder)?;
-    let temporary =
-        tempfile::Builder::new().prefix(".peat-").permissions(Permissions::from_mode(0o666)).tempfile_in(folder)?;
-    mode.map_or(Ok(()), |mode| temporary.as_file().set_permissions(mode))?;
-    Ok(temporary)
+    let mode = present.map_or(Mode::DEFAULT, |present| Mode::Exact(present.mode()));
+    let begun = durable::create_folder(folder, DEFAULT_FOLDER_MODE).and_then(|()| NewFile::begin(path, mode));
+    begun.map_err(|error| error.source)
 }
