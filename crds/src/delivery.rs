@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, Time};
 use kube::{CustomResource, KubeSchema};
+use peat_waves::History;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -236,7 +237,18 @@ impl PeatDelivery {
 impl PeatDeliveryStatus {
     /// The release that a rollback returns to: the last other one that has passed all waves.
     pub fn rollback_target(&self) -> Option<&ReleaseStatus> {
-        self.history.iter().rfind(|old| self.release.as_ref().is_none_or(|present| present.id != old.id))
+        let present = self.release.as_ref().map(|release| &release.id);
+        self.completed_release(self.completed_ids().rollback_targets(present).next()?)
+    }
+
+    /// The ids of [`Self::history`].
+    pub fn completed_ids(&self) -> History<String> {
+        History::new(self.history.iter().map(|release| release.id.clone()))
+    }
+
+    /// The release of [`Self::history`] with this id.
+    pub fn completed_release(&self, id: &str) -> Option<&ReleaseStatus> {
+        self.history.iter().rfind(|release| release.id == id)
     }
 }
 

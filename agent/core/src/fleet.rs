@@ -7,8 +7,8 @@
 pub mod assignment;
 pub mod deployment;
 pub mod health;
+pub mod machine_state;
 pub mod phase;
 pub mod reconcile;
 pub mod report;
-pub mod standing;
 pub mod view;

@@ -7,9 +7,9 @@ use connectrpc::ErrorCode;
 use peat_agent_core::command::is_target;
 use peat_agent_core::fleet::assignment::Assignment;
 use peat_agent_core::fleet::deployment::{Deployment, Revision, Wave};
+use peat_agent_core::fleet::machine_state::MachineState;
 use peat_agent_core::fleet::phase::Phase;
 use peat_agent_core::fleet::reconcile::{Plan, Progress, Row};
-use peat_agent_core::fleet::standing::Standing;
 use peat_agent_core::fleet::view::View;
 use serde::Serialize;
 use serde_json::json;
@@ -56,7 +56,7 @@ impl<'a> Status<'a> {
         let explain = |row: &Row| format!("{}: {}", row.agent_id, row.message);
         let message = match phase {
             Phase::Halted => Some(rollout.reason.clone()),
-            Phase::Degraded => rows.iter().find(|row| row.standing == Standing::Failed).map(explain),
+            Phase::Degraded => rows.iter().find(|row| row.state == MachineState::Failed).map(explain),
             _ => None,
         };
         // A person may have to help such a machine.
@@ -96,7 +96,7 @@ impl<'a> Status<'a> {
 
 /// The last report of a machine that is offline says nothing about the present, unless it is a failure.
 fn state(row: &Row) -> String {
-    if row.is_away && row.standing != Standing::Failed { "away".to_owned() } else { word(row.standing) }
+    if row.is_away && row.state != MachineState::Failed { "away".to_owned() } else { word(row.state) }
 }
 
 fn word(value: impl Serialize) -> String {

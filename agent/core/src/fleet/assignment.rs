@@ -48,6 +48,13 @@ pub struct Terms {
     pub removals: u64,
 }
 
+impl Terms {
+    /// Whether its selector has the agent with this name and these labels.
+    pub fn selects(&self, agent: &str, labels: &BTreeMap<String, String>) -> bool {
+        self.selector.iter().any(|target| is_target(target, agent, labels))
+    }
+}
+
 impl Assignment {
     /// Reads the payload of a command. None unless it is a document of `desired`.
     pub fn of(command: &Command) -> Option<Self> {
@@ -69,7 +76,7 @@ pub fn follow(
     else {
         return parse();
     };
-    let operation = match (terms.selector.iter().any(|target| is_target(target, agent, labels)), deleted) {
+    let operation = match (terms.selects(agent, labels), deleted) {
         (true, false) => parse()?,
         (true, true) => {
             return Err(CommandProgress(CommandState::Cancelled, "the deployment has no revision for it yet".into()));

@@ -4,7 +4,7 @@
 
 use crate::command::{is_group, is_target};
 use crate::record::Time;
-use peat_waves::{Size, State};
+use peat_waves::{History, Size, State};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -181,7 +181,10 @@ impl Deployment {
             at.ok_or_else(|| ChangeError::UnknownRevision(name.to_owned()))?
         } else {
             let earlier = self.history.split_last().map_or(&[][..], |(_, earlier)| earlier);
-            let at = rollout.completed.iter().rev().find_map(|id| earlier.iter().position(|it| it.id == *id));
+            let completed = History::new(rollout.completed.iter().copied());
+            let mut targets = completed.rollback_targets(self.revision().map(|present| &present.id));
+            // A change at a restored node may have dropped a target from the deployment.
+            let at = targets.find_map(|id| earlier.iter().position(|revision| revision.id == *id));
             at.ok_or(ChangeError::NoEarlierRevision)?
         };
         self.history[at..].rotate_left(1);
@@ -192,12 +195,38 @@ impl Deployment {
 
     /// Makes all machines remove the workload.
     pub fn delete(&mut self) {
-        (self.deleted, self.removals, self.history) = (true, self.generation, Vec::new());
+        self.deleted = true;
+        self.removals = self.generation;
+        self.history.clear();
     }
 
     /// Ends a pause and a halt. Machines that have failed, or have followed another order, get their revision again.
     pub const fn resume(&mut self) {
-        (self.attempt, self.is_paused) = (self.generation, false);
+        self.attempt = self.generation;
+        self.is_paused = false;
+    }
+}
+
+impl Rollout {
+    /// Translates it for the rules of `peat_waves`.
+    pub(super) fn load(&self) -> peat_waves::Rollout<u64> {
+        peat_waves::Rollout {
+            release: self.revision,
+            state: self.state,
+            halt_reason: self.reason.clone(),
+            attempt: self.attempt,
+            history: History::new(self.completed.iter().copied()),
+        }
+    }
+
+    /// Translates the result of those rules back.
+    pub(super) fn save(&mut self, rollout: peat_waves::Rollout<u64>) {
+        let peat_waves::Rollout { release, state, halt_reason, attempt, history } = rollout;
+        self.revision = release;
+        self.state = state;
+        self.reason = halt_reason;
+        self.attempt = attempt;
+        self.completed = history.ids().to_vec();
     }
 }
 

@@ -1,8 +1,8 @@
 //! The status of a whole rollout, in one word.
 
 use super::deployment::Deployment;
+use super::machine_state::MachineState;
 use super::reconcile::{Progress, Row};
-use super::standing::Standing;
 use serde::Serialize;
 
 /// How far a rollout is.
@@ -30,9 +30,9 @@ pub enum Phase {
 impl Phase {
     /// `is_behind`: whether the controller has yet to write something.
     pub fn of(deployment: &Deployment, Progress { rollout, lacks_members, rows }: &Progress, is_behind: bool) -> Self {
-        let failures = rows.iter().filter(|row| row.standing == Standing::Failed).count();
-        let is_open = |row: &Row| row.counts && !matches!(row.standing, Standing::Healthy | Standing::Failed);
-        let has_success = rows.iter().any(|row| row.counts && row.standing == Standing::Healthy);
+        let failures = rows.iter().filter(|row| row.state == MachineState::Failed).count();
+        let is_open = |row: &Row| row.counts && !matches!(row.state, MachineState::Healthy | MachineState::Failed);
+        let has_success = rows.iter().any(|row| row.counts && row.state == MachineState::Healthy);
         match rollout.state {
             _ if deployment.deleted && (!rows.is_empty() || is_behind) => Self::Removing,
             _ if deployment.deleted => Self::Deleted,
@@ -54,20 +54,20 @@ mod tests {
 
     #[test]
     fn complete_needs_a_healthy_machine_and_no_other_that_can_answer() {
-        let phase = |machines: &[(Standing, bool)], is_behind| {
-            let row = |&(standing, counts): &(Standing, bool)| {
+        let phase = |machines: &[(MachineState, bool)], is_behind| {
+            let row = |&(state, counts): &(MachineState, bool)| {
                 let (agent_id, message) = Default::default();
-                Row { agent_id, wave: None, standing, is_away: !counts, counts, message }
+                Row { agent_id, wave: None, state, is_away: !counts, counts, message }
             };
             let mut progress = Progress { rows: machines.iter().map(row).collect(), ..Progress::default() };
             progress.rollout.state.is_complete = true;
             Phase::of(&Deployment::default(), &progress, is_behind)
         };
-        let healthy = (Standing::Healthy, true);
-        assert_eq!(phase(&[healthy, (Standing::Sent, false)], false), Phase::Complete);
+        let healthy = (MachineState::Healthy, true);
+        assert_eq!(phase(&[healthy, (MachineState::Sent, false)], false), Phase::Complete);
         assert_eq!(phase(&[healthy], true), Phase::Rolling);
-        assert_eq!(phase(&[healthy, (Standing::Soaking, true)], false), Phase::Rolling);
-        assert_eq!(phase(&[healthy, (Standing::Failed, false)], false), Phase::Degraded);
-        assert_eq!(phase(&[(Standing::Healthy, false)], false), Phase::Waiting);
+        assert_eq!(phase(&[healthy, (MachineState::Soaking, true)], false), Phase::Rolling);
+        assert_eq!(phase(&[healthy, (MachineState::Failed, false)], false), Phase::Degraded);
+        assert_eq!(phase(&[(MachineState::Healthy, false)], false), Phase::Waiting);
     }
 }

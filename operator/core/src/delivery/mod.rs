@@ -10,5 +10,6 @@ pub mod report;
 pub mod rollout;
 pub mod spec;
 pub mod status;
+mod stored;
 #[cfg(test)]
 mod tests;

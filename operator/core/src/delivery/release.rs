@@ -1,10 +1,11 @@
 //! Turns the names of a spec into a release, once, and adds later signatures to its lock.
 
-use peat_crds::delivery::{PeatDeliveryStatus, ReleaseStatus, RolloutStatus};
+use peat_crds::delivery::{PeatDeliveryStatus, ReleaseStatus};
 use peat_delivery::link::{Resolve, Resolved};
 use peat_delivery::{Name, Release};
 
 use super::spec::{Delivery, hash};
+use super::stored;
 
 impl Delivery {
     /// What to ask a store for, and a key that changes with it.
@@ -29,19 +30,33 @@ impl Delivery {
             names = pinned.iter().map(Name::to_string).collect();
         }
         let tag = self.names[0].tag.as_ref().map(|tag| format!("{tag}-")).unwrap_or_default();
-        let (id, size) = (tag + &hash(names.clone()), size.try_into().unwrap_or(i64::MAX));
-        let new = ReleaseStatus { id, names, lock, size, source: self.source.clone() };
-        let earlier = status.history.iter_mut().find(|old| old.id == new.id);
-        match (&status.release, &mut status.rollout) {
-            // The signature that it lacked may have come.
-            (Some(old), Some(rollout)) if old.id == new.id => drop(rollout.halted.take_if(|_| old.lock != new.lock)),
-            (_, rollout) => {
-                *rollout =
-                    Some(RolloutStatus { wave: 1, complete: earlier.is_some(), halted: None, retry: self.retry });
+        let id = tag + &hash(names.clone());
+        let size = size.try_into().unwrap_or(i64::MAX);
+        self.set_release(status, ReleaseStatus { id, names, lock, size, source: self.source.clone() });
+    }
+
+    fn set_release(&self, status: &mut PeatDeliveryStatus, new: ReleaseStatus) {
+        let mut rollout = stored::load(status);
+        match &status.release {
+            Some(old) if old.id == new.id && status.rollout.is_some() => {
+                // The signature that it lacked may have come.
+                if old.lock != new.lock {
+                    rollout.end_halt();
+                }
+            }
+            _ => {
+                // A spec cannot say that it is a rollback, so every return to a completed release counts as one.
+                let is_rollback = rollout.history.contains(&new.id);
+                rollout.set_release(new.id.clone(), is_rollback);
+                rollout.set_attempt(self.retry.cast_unsigned());
             }
         }
-        earlier.into_iter().for_each(|earlier| earlier.clone_from(&new));
+        // A later rollback needs the newest lock, which has all signatures.
+        if let Some(earlier) = status.history.iter_mut().find(|old| old.id == new.id) {
+            earlier.clone_from(&new);
+        }
         status.release = Some(new);
+        stored::save(&rollout, status);
     }
 
     /// Whether the release of the status is that of this spec.

@@ -1,18 +1,23 @@
 //! Derives the order of each site from the reports of all.
 //!
-//! Every selected site fetches a release at once. Its wave decides only when it switches.
+//! Every selected site fetches a release at once. Its wave decides only when it switches. `peat_waves` has the rules
+//! for waves, halts, retries and the history.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use peat_crds::delivery::{Goal, PeatDeliveryStatus, RolloutStatus, SiteDelivery};
+use peat_crds::delivery::{Goal, PeatDeliveryStatus, SiteDelivery};
 use peat_delivery::{Order, Phase, Release, Report};
-use peat_waves::{Member, Outcome, Policy, State};
+use peat_waves::{History, Member, Outcome, Policy, Switch};
 
 use super::release::for_sites;
 use super::spec::{Delivery, Labels};
+use super::stored;
 
 /// Seconds for which a site may take to report on an order, before its wave goes on without it.
 const ANSWER_TIME: u64 = 300;
+
+/// The message for a site that is in contact, and has let that time pass.
+const SILENT: &str = "it does not report: its PeatMesh needs spec.registry, and its operator must run";
 
 /// A cluster that the hub has admitted.
 #[derive(Debug, Clone, Copy)]
@@ -52,7 +57,7 @@ pub struct Row {
 }
 
 /// A site, and the release that is rolled out.
-struct Standing<'a> {
+struct Candidate<'a> {
     delivery: &'a Delivery,
     target: &'a Release,
     site: Site<'a>,
@@ -68,55 +73,56 @@ impl Delivery {
 
     /// Advances the rollout in `status`. `now` is in milliseconds.
     pub fn advance(&self, status: &mut PeatDeliveryStatus, sites: &[Site<'_>], now: u64) -> Step {
-        let Some(release) = status.release.clone() else { return Step::default() };
-        let target = &for_sites(&release);
-        let standings = sites.iter().map(|site| Standing { delivery: self, target, site: *site, now });
-        let (mut selected, others): (Vec<_>, Vec<_>) = standings
-            .partition(|it| if self.is_withdrawn { it.site.order.is_some() } else { self.selects(it.site.labels) });
-        // A site that is no longer selected keeps what it has, and gets nothing more.
-        let idle = Order { withdrawn: self.is_withdrawn, ..Order::default() };
-        let has_left = others.iter().filter(|it| it.site.order.is_some_and(|order| !order.withdrawn));
-        let mut step = Step { orders: has_left.filter_map(|it| it.change(idle.clone())).collect(), ..Step::default() };
+        let Some(target) = status.release.as_ref().map(for_sites) else { return Step::default() };
+        let candidates = sites.iter().map(|site| Candidate { delivery: self, target: &target, site: *site, now });
         if self.is_withdrawn {
-            step.orders.extend(selected.iter().filter_map(|it| it.change(idle.clone())));
-            step.rows = selected.iter().map(|it| it.row(None)).collect();
-            return step;
+            return withdraw(candidates);
         }
+        let mut step = Step::default();
+        let mut selected = Vec::new();
+        for candidate in candidates {
+            if self.selects(candidate.site.labels) {
+                selected.push(candidate);
+            } else if candidate.site.order.is_some_and(|order| !order.withdrawn) {
+                // A site that is no longer selected keeps what it has, and gets nothing more.
+                step.orders.extend(candidate.change(Order::default()));
+            }
+        }
+
+        let mut rollout = stored::load(status);
+        rollout.set_attempt(self.retry.cast_unsigned());
         // First the sites that an unfinished rollout has left behind, and then those with the least to fetch.
-        let rank = |it: &Standing<'_>| (it.unfinished(status).is_none(), it.report().map_or(u64::MAX, |it| it.missing));
-        selected.sort_by_key(rank);
-        let mut rollout = status.rollout.take().unwrap_or_default();
-        rollout.halted.take_if(|_| std::mem::replace(&mut rollout.retry, self.retry) != self.retry);
-        let wave = usize::try_from(rollout.wave - 1).unwrap_or_default();
-        let state = State { wave, is_halted: rollout.halted.is_some(), is_complete: rollout.complete };
-        let sizes: Vec<_> = self.waves.iter().map(|(size, ..)| *size).collect();
+        selected.sort_by_key(|candidate| (!candidate.is_left_behind(&rollout.history), candidate.bytes_to_fetch()));
+        let sizes: Vec<_> = self.waves.iter().map(|wave| wave.size).collect();
+        // A pause also holds after the last wave: a new site then fetches the release, and does not switch.
         let policy = Policy { waves: &sizes, max_failures: self.max_failures, is_paused: self.is_held(status) };
-        let members: Vec<_> = selected.iter().map(Standing::member).collect();
-        let plan = peat_waves::plan(&policy, state, &members);
-        let failed = selected.iter().find(|it| it.wave().is_some() && it.outcome() == Outcome::Failed);
-        let reason = failed.and_then(|it| Some(format!("{}: {}", it.site.name, it.report()?.message)));
-        status.rollout = Some(RolloutStatus {
-            wave: i32::try_from(plan.state.wave + 1).unwrap_or_default(),
-            complete: plan.state.is_complete,
-            halted: plan.state.is_halted.then(|| rollout.halted.or(reason).unwrap_or_default()),
-            retry: self.retry,
-        });
-        if plan.state.is_complete && status.history.last().is_none_or(|last| last.id != release.id) {
-            status.history = status.history.pop().into_iter().chain([release]).collect();
-        }
-        let mut waves: Vec<_> = selected.iter().map(Standing::wave).collect();
-        plan.send.iter().for_each(|(index, wave)| waves[*index] = Some(*wave));
-        plan.recall.iter().for_each(|index| waves[*index] = None);
-        for (standing, wave) in selected.iter().zip(waves) {
-            step.orders.extend(standing.change(standing.order(wave, status)));
-            step.rows.push(standing.row(wave));
+        let members: Vec<_> = selected.iter().map(Candidate::member).collect();
+        let placement = rollout.advance(&policy, &members, |failed| selected[failed].failure());
+        stored::save(&rollout, status);
+
+        for (candidate, wave) in selected.iter().zip(placement.waves) {
+            step.orders.extend(candidate.change(candidate.order(wave, status)));
+            step.rows.push(candidate.row(wave));
         }
         step.rows.sort_by(|a, b| a.site.cmp(&b.site));
-        Step { lacks_members: plan.lacks_members, ..step }
+        step.lacks_members = placement.lacks_members;
+        step
     }
 }
 
-impl Standing<'_> {
+/// Withdraws the delivery from every site that has an order, selected or not. There are no waves.
+fn withdraw<'a>(candidates: impl Iterator<Item = Candidate<'a>>) -> Step {
+    let mut step = Step::default();
+    for candidate in candidates {
+        if candidate.site.order.is_some() {
+            step.orders.extend(candidate.change(Order { withdrawn: true, ..Order::default() }));
+            step.rows.push(candidate.row(None));
+        }
+    }
+    step
+}
+
+impl Candidate<'_> {
     /// The report, if it is about the target.
     fn report(&self) -> Option<&Report> {
         self.site.report.filter(|report| report.release == self.target.id)
@@ -126,30 +132,66 @@ impl Standing<'_> {
         self.site.report?.serving.as_ref()
     }
 
-    /// The wave in which the hub ordered it to switch. If that order is lost, its report shows the switch.
-    fn wave(&self) -> Option<usize> {
-        let (live, wave) =
-            self.site.order.map_or_else(|| (self.serving(), 0), |order| (order.live.as_ref(), order.wave));
-        live.filter(|live| live.id == self.target.id).map(|_| wave)
+    fn serves(&self, release: &Release) -> bool {
+        self.serving().is_some_and(|serving| serving.id == release.id)
     }
 
-    /// The release that it serves, if that has never passed all waves.
-    fn unfinished(&self, status: &PeatDeliveryStatus) -> Option<&Release> {
-        let live = self.site.order?.live.as_ref().filter(|live| live.id != self.target.id)?;
-        let is_served = self.serving().is_some_and(|serving| serving.id == live.id);
-        (is_served && status.history.iter().all(|old| old.id != live.id)).then_some(live)
+    /// The most for a site that has not reported on the target.
+    fn bytes_to_fetch(&self) -> u64 {
+        self.report().map_or(u64::MAX, |report| report.missing)
+    }
+
+    /// The wave in which the hub ordered it to switch to the target.
+    fn wave(&self) -> Option<usize> {
+        match self.site.order {
+            Some(order) if order.live.as_ref().is_some_and(|live| live.id == self.target.id) => Some(order.wave),
+            // The hub has lost the order, and the report shows the switch.
+            None if self.serves(self.target) => Some(0),
+            _ => None,
+        }
+    }
+
+    /// The release of its order, if that is not the target and the site has switched to it.
+    fn earlier_release(&self) -> Option<&Release> {
+        let live = self.site.order?.live.as_ref()?;
+        (live.id != self.target.id && self.serves(live)).then_some(live)
+    }
+
+    /// Whether it serves an earlier release that has not passed all waves.
+    fn is_left_behind(&self, history: &History<String>) -> bool {
+        self.earlier_release().is_some_and(|release| !history.contains(&release.id))
+    }
+
+    /// The release that it is to serve until its wave.
+    fn fallback(&self, status: &PeatDeliveryStatus) -> Option<Release> {
+        let earlier = self.earlier_release();
+        let history = status.completed_ids();
+        let id = history.fallback(earlier.map(|release| &release.id))?;
+        match status.completed_release(id) {
+            Some(completed) => Some(for_sites(completed)),
+            None => earlier.cloned(),
+        }
     }
 
     fn is_away(&self) -> bool {
         let now = self.now / 1000;
+        let mut last_contact = self.site.last_seen;
         // A store-and-forward node may bring reports. One from a clock that is ahead says nothing.
-        let reported = self.site.report.map(|report| report.at).filter(|at| *at <= now + ANSWER_TIME);
-        now >= self.site.last_seen.max(reported.unwrap_or_default()) + self.delivery.away_after
+        if let Some(report) = self.site.report
+            && report.at <= now + ANSWER_TIME
+        {
+            last_contact = last_contact.max(report.at);
+        }
+        now >= last_contact + self.delivery.away_after
     }
 
     fn outcome(&self) -> Outcome {
-        let report = self.report().filter(|_| self.serving().is_some_and(|serving| serving.id == self.target.id));
-        let Some(report) = report else { return Outcome::Sent };
+        let Some(report) = self.report() else { return Outcome::Sent };
+        // Until it has switched, its order can be recalled.
+        if !self.serves(self.target) {
+            return Outcome::Sent;
+        }
+        // A failure from before a retry, or with a lock that lacked a signature, must not halt the rollout again.
         let is_last_try = report.retry == self.delivery.retry && self.serving() == Some(self.target);
         match report.phase {
             Phase::Failed if is_last_try => Outcome::Failed,
@@ -165,81 +207,125 @@ impl Standing<'_> {
         }
     }
 
+    /// The reason of a halt that it has caused.
+    fn failure(&self) -> String {
+        let message = self.report().map_or("", |report| &report.message);
+        format!("{}: {message}", self.site.name)
+    }
+
+    /// Whether its order for the target, or for the withdrawal, is older than [`ANSWER_TIME`].
     fn is_late(&self) -> bool {
-        let awaited = (!self.delivery.is_withdrawn).then_some(&self.target.id);
-        let order = self.site.order.filter(|order| order.newest().map(|release| &release.id) == awaited);
-        order.is_some_and(|order| self.now >= order.generation.saturating_add(ANSWER_TIME * 1000))
+        let Some(order) = self.site.order else { return false };
+        let is_current = match order.newest() {
+            Some(release) => !self.delivery.is_withdrawn && release.id == self.target.id,
+            None => self.delivery.is_withdrawn,
+        };
+        // The generation is the time of the order.
+        is_current && self.now >= order.generation.saturating_add(ANSWER_TIME * 1000)
+    }
+
+    /// Whether its wave should wait for it.
+    fn may_answer(&self) -> bool {
+        if self.is_away() {
+            return false;
+        }
+        let Some(report) = self.report() else {
+            // It gets no place in a wave before it has reported, and keeps one only for a while.
+            return self.wave().is_some() && !self.is_late();
+        };
+        // A person must help a site that lacks space, or at which nothing applies the release.
+        let is_not_applied = report.phase == Phase::Staged && self.outcome() == Outcome::Pending;
+        report.phase != Phase::NoSpace && !is_not_applied
     }
 
     fn member(&self) -> Member {
-        let (wave, outcome) = (self.wave(), self.outcome());
-        // A person must help a site that lacks space, or at which nothing applies the release.
-        let is_held =
-            |it: &Report| it.phase == Phase::NoSpace || it.phase == Phase::Staged && outcome == Outcome::Pending;
-        let may_answer = self.report().map_or_else(|| wave.is_some() && !self.is_late(), |report| !is_held(report));
         Member {
-            is_online: may_answer && !self.is_away(),
+            is_online: self.may_answer(),
             selected_for: self.delivery.wave_for(self.site.labels),
-            release: wave.map(|wave| (wave, outcome)),
+            switch: self.wave().map(|wave| Switch { wave, outcome: self.outcome() }),
         }
     }
 
     /// Its order, without the names and the generation.
     fn order(&self, wave: Option<usize>, status: &PeatDeliveryStatus) -> Order {
-        let target = Some(self.target.clone());
-        let (live, next) = match wave {
-            Some(_) => (target, None),
-            // It keeps what it serves, also if its report of a switch is still on the way.
-            None if self.delivery.is_held(status) => (None, target),
-            None => (self.unfinished(status).cloned().or_else(|| status.history.last().map(for_sites)), target),
+        let mut order = Order {
+            keep: status.rollback_target().map(|release| release.id.clone()),
+            wave: wave.unwrap_or_default(),
+            retry: self.delivery.retry,
+            ..Order::default()
         };
-        let soak = if status.rollout.as_ref().is_some_and(|rollout| rollout.complete) {
-            // Nothing waits for a soak time any more, and the end of the waves is no reason for a new order.
-            self.site.order.filter(|old| old.live == live).map_or(0, |old| old.soak)
+        if wave.is_some() {
+            order.live = Some(self.target.clone());
         } else {
-            wave.and_then(|wave| self.delivery.waves.get(wave)).map_or(0, |(.., soak)| *soak)
-        };
-        let keep = status.rollback_target().map(|release| release.id.clone());
-        Order { live, next, keep, wave: wave.unwrap_or_default(), soak, retry: self.delivery.retry, ..Order::default() }
+            order.next = Some(self.target.clone());
+            // Without `live` it keeps what it serves, also if its report of a switch is still on the way.
+            if !self.delivery.is_held(status) {
+                order.live = self.fallback(status);
+            }
+        }
+        if status.rollout.as_ref().is_some_and(|rollout| rollout.complete) {
+            // Nothing waits for a soak time any more, and the end of the waves is no reason for a new order.
+            if let Some(old) = self.site.order
+                && old.live == order.live
+            {
+                order.soak = old.soak;
+            }
+        } else if let Some(wave) = wave.and_then(|wave| self.delivery.waves.get(wave)) {
+            order.soak = wave.soak;
+        }
+        order
     }
 
     /// The order to write, unless the site has it.
     fn change(&self, new: Order) -> Option<Order> {
         let generation = self.site.order.map_or(0, |old| old.generation);
         let new = Order { site: self.site.name.to_owned(), delivery: self.delivery.name.clone(), generation, ..new };
-        // After a restore of the hub, the site may know a later order.
-        let highest = generation.max(self.site.report.map_or(0, |report| report.generation));
-        (self.site.order != Some(&new) || highest > generation)
-            .then(|| Order { generation: self.now.max(highest.saturating_add(1)), ..new })
+        // After a restore of the hub, the site may know a later order, and would refuse this one.
+        let known = self.site.report.map_or(0, |report| report.generation);
+        if self.site.order == Some(&new) && known <= generation {
+            return None;
+        }
+        Some(Order { generation: self.now.max(generation.max(known).saturating_add(1)), ..new })
+    }
+
+    /// The report, if it answers the order that withdraws the delivery.
+    fn report_on_withdrawal(&self) -> Option<&Report> {
+        let order = self.site.order?;
+        self.site.report.filter(|report| order.withdrawn && order.generation == report.generation)
     }
 
     fn row(&self, wave: Option<usize>) -> Row {
-        let has_order =
-            |it: &&Report| self.site.order.is_some_and(|old| old.withdrawn && old.generation == it.generation);
-        let report = if self.delivery.is_withdrawn { self.site.report.filter(has_order) } else { self.report() };
-        let (is_away, outcome) = (self.is_away(), self.outcome());
+        let report = if self.delivery.is_withdrawn { self.report_on_withdrawal() } else { self.report() };
+        let is_away = self.is_away();
+        let outcome = self.outcome();
         let state = match report.map(|report| report.phase) {
             Some(Phase::Failed) if outcome == Outcome::Failed => "Failed".to_owned(),
             Some(Phase::Withdrawn) => "Withdrawn".to_owned(),
             _ if is_away => "Away".to_owned(),
             None => "Sent".to_owned(),
+            // The failure is from an earlier try.
             Some(Phase::Failed) => "Applying".to_owned(),
             Some(Phase::Ready) if outcome != Outcome::Passed => "Soaking".to_owned(),
             Some(phase) => format!("{phase:?}"),
         };
-        let silence = "it does not report: its PeatMesh needs spec.registry, and its operator must run";
-        let message =
-            report.map(|it| it.message.clone()).or_else(|| (!is_away && self.is_late()).then(|| silence.into()));
-        let time = |report: &Report| Timestamp::from_second(report.at.try_into().ok()?).ok().map(Time);
+        let message = match report {
+            Some(report) if !report.message.is_empty() => Some(report.message.clone()),
+            None if !is_away && self.is_late() => Some(SILENT.to_owned()),
+            _ => None,
+        };
         let status = SiteDelivery {
             name: self.delivery.name.clone(),
             state,
             serving: self.serving().map(|serving| serving.id.clone()),
             wave: wave.and_then(|wave| (wave + 1).try_into().ok()),
             bytes_to_go: report.and_then(|report| report.missing.try_into().ok()).filter(|bytes| *bytes > 0),
-            message: message.filter(|message| !message.is_empty()),
-            reported_at: self.site.report.and_then(time),
+            message,
+            reported_at: self.site.report.and_then(time_of),
         };
-        Row { site: self.site.name.to_owned(), status, is_away, outcome: wave.map(|_| outcome) }
+        Row { site: self.site.name.to_owned(), status, is_away, outcome: wave.is_some().then_some(outcome) }
     }
+}
+
+fn time_of(report: &Report) -> Option<Time> {
+    Timestamp::from_second(report.at.try_into().ok()?).ok().map(Time)
 }

@@ -23,8 +23,7 @@ pub struct Delivery {
     /// Changes when the names must be resolved again.
     pub(super) source: String,
     sites: Selector,
-    /// Each with its labels, and its soak time in seconds.
-    pub(super) waves: Vec<(Size, Option<Labels>, u64)>,
+    pub(super) waves: Vec<ValidWave>,
     pub(super) goal: Goal,
     pub(super) max_failures: usize,
     /// In seconds.
@@ -32,6 +31,16 @@ pub struct Delivery {
     pub(super) is_paused: bool,
     pub(super) retry: i64,
     pub(super) is_withdrawn: bool,
+}
+
+/// One wave of a valid spec.
+#[derive(Debug)]
+pub(super) struct ValidWave {
+    pub(super) size: Size,
+    /// It selects the sites that have all of these.
+    labels: Option<Labels>,
+    /// In seconds.
+    pub(super) soak: u64,
 }
 
 impl Delivery {
@@ -47,7 +56,8 @@ impl Delivery {
         let wave = |wave: &Wave| {
             let share = wave.share.as_ref().and_then(|share| share.strip_suffix('%')?.parse().ok()).map(Size::Percent);
             let size = share.or_else(|| wave.count?.try_into().ok().map(Size::Count)).unwrap_or(Size::Selected);
-            Ok((size, wave.match_labels.clone(), seconds("waves.soak", wave.soak.as_deref().unwrap_or("1m"))?))
+            let soak = seconds("waves.soak", wave.soak.as_deref().unwrap_or("1m"))?;
+            Ok(ValidWave { size, labels: wave.match_labels.clone(), soak })
         };
         Ok(Self {
             name: name.to_owned(),
@@ -72,7 +82,7 @@ impl Delivery {
     /// The first wave that names these labels.
     pub(super) fn wave_for(&self, labels: &Labels) -> Option<usize> {
         let matches = |wanted: &Labels| wanted.iter().all(|(key, value)| labels.get(key) == Some(value));
-        self.waves.iter().position(|(_, wanted, _)| wanted.as_ref().is_some_and(matches))
+        self.waves.iter().position(|wave| wave.labels.as_ref().is_some_and(matches))
     }
 }
 

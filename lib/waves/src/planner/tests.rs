@@ -1,16 +1,18 @@
+//! Tables of members, and the step that follows from each.
+
 use super::*;
 use Size::{Count, Percent, Selected};
 
 /// Each word is a member: `-` without the release, or its wave and the first letter of `sent`, `waiting` (pending),
 /// `passed` or `failed`. A `z` follows if it is offline, and `@N` if wave N selects it.
-fn members(text: &str) -> Vec<Member> {
+pub(crate) fn members(text: &str) -> Vec<Member> {
     let member = |word: &str| {
         let outcomes = [('s', Outcome::Sent), ('w', Outcome::Pending), ('p', Outcome::Passed), ('f', Outcome::Failed)];
         let outcome = outcomes.into_iter().find(|(letter, _)| word.contains(*letter)).map(|(_, outcome)| outcome);
         Member {
             is_online: !word.contains('z'),
             selected_for: word.split_once('@').map(|(_, wave)| wave.parse().unwrap()),
-            release: outcome.map(|outcome| (word[..1].parse().unwrap(), outcome)),
+            switch: outcome.map(|outcome| Switch { wave: word[..1].parse().unwrap(), outcome }),
         }
     };
     text.split_whitespace().map(member).collect()
@@ -18,7 +20,7 @@ fn members(text: &str) -> Vec<Member> {
 
 fn step(policy: &Policy<'_>, wave: usize, text: &str) -> String {
     let Plan { state, send, recall, lacks_members } = plan(policy, State { wave, ..State::default() }, &members(text));
-    let send: Vec<_> = send.into_iter().map(|(index, _)| index).collect();
+    let send: Vec<_> = send.into_iter().map(|admission| admission.member).collect();
     match state {
         State { is_halted: true, .. } => format!("halted, recall {recall:?}"),
         State { is_complete: true, .. } => format!("complete, send {send:?}"),
@@ -85,7 +87,7 @@ fn a_pause_recalls_what_has_not_arrived_and_a_complete_release_goes_to_all() {
     for state in [State::default(), complete] {
         assert_eq!(plan(&paused, state, &members("0p 0sz 0w -")), Plan { state, recall: vec![1], ..Plan::default() });
     }
-    assert_eq!(plan(&POLICY, complete, &members("0f -z -")).send, [(1, 2), (2, 2)]);
+    assert_eq!(plan(&POLICY, complete, &members("0f -z -")).send, [1, 2].map(|member| Admission { member, wave: 2 }));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Where one machine stands with the revision that it was assigned.
+//! The state of one machine with the revision that it was assigned.
 
 use super::assignment::Assignment;
 use super::health::Health;
@@ -10,7 +10,7 @@ use serde::Serialize;
 /// The state of a machine in a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Standing {
+pub enum MachineState {
     /// It has been healthy for the soak time.
     Healthy,
     /// It is healthy, and its soak time is not over.
@@ -35,8 +35,8 @@ pub enum Standing {
     Removing,
 }
 
-impl Standing {
-    /// The standing of a machine with an assignment, and the machine's own explanation.
+impl MachineState {
+    /// The state of a machine with an assignment, and the machine's own explanation.
     pub fn of<'a>(machine: &'a Machine, workload: &str, assignment: &Assignment, is_stopped: bool) -> (Self, &'a str) {
         let key = machine.heartbeat.as_ref().map(|heartbeat| &heartbeat.seal_key);
         if assignment.deployment.as_ref().map(|terms| &terms.key) != key {

@@ -1,0 +1,153 @@
+//! Finds the machines that a deployment selects, and what is known of each.
+
+use super::Planner;
+use crate::command::{is_group, is_target};
+use crate::fleet::assignment::Terms;
+use crate::fleet::deployment::Revision;
+use crate::fleet::machine_state::MachineState;
+use crate::fleet::report::Heartbeat;
+use crate::fleet::view::{Identity, Machine};
+use peat_waves::History;
+
+/// A machine that the deployment selects.
+pub(super) struct Candidate<'a> {
+    pub(super) agent: &'a String,
+    pub(super) machine: &'a Machine,
+    pub(super) heartbeat: &'a Heartbeat,
+    pub(super) identity: Identity,
+    pub(super) is_away: bool,
+    /// Whether it is assigned a revision, by this deployment or by another one of the same signer and workload.
+    pub(super) has_revision: bool,
+    /// The terms of that assignment, if it is from this deployment.
+    pub(super) terms: Option<&'a Terms>,
+    /// Its wave, if that assignment has the desired revision.
+    pub(super) wave: Option<usize>,
+    /// Its state with the assigned revision, which may not be the desired one.
+    pub(super) state: MachineState,
+    /// Its own explanation of that state.
+    pub(super) message: &'a str,
+    /// Whether a person has just asked for a retry, and it has failed or has followed another order.
+    pub(super) needs_retry: bool,
+    /// Why it gets nothing.
+    pub(super) exclusion: Option<String>,
+}
+
+impl Candidate<'_> {
+    /// A retry gives it a new assignment, so its earlier failure must not halt the rollout again.
+    pub(super) const fn state_in_this_attempt(&self) -> MachineState {
+        if self.needs_retry { MachineState::Sent } else { self.state }
+    }
+
+    /// Whether it is assigned a revision that has not passed all waves.
+    pub(super) fn is_left_behind(&self, history: &History<u64>) -> bool {
+        self.terms.is_some_and(|terms| !history.contains(&terms.revision))
+    }
+
+    /// Whether its wave should wait for it, and may pass by its report.
+    pub(super) fn may_answer(&self) -> bool {
+        if self.is_away || self.heartbeat.drained || self.exclusion.is_some() {
+            return false;
+        }
+        // Another machine may pose as it.
+        if self.identity == Identity::Changed {
+            return false;
+        }
+        // It will not run the desired revision until somebody acts.
+        let is_stuck = matches!(self.state_in_this_attempt(), MachineState::Blocked | MachineState::Overridden);
+        !(self.wave.is_some() && is_stuck)
+    }
+
+    /// The reason of a halt that it has caused.
+    pub(super) fn failure(&self) -> String {
+        format!("{}: {}", self.agent, self.message)
+    }
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn candidates(&self, target: &Revision, is_retry: bool) -> Vec<Candidate<'a>> {
+        let mut candidates = Vec::new();
+        for (agent, machine, heartbeat) in self.view.reporting() {
+            // The labels of a forged report say nothing, so they cannot take a machine out of its rollout.
+            let stays = is_forged(machine) && self.assigned(machine).is_some_and(|assignment| !assignment.deleted);
+            if !self.deployment.selects(agent, &heartbeat.labels) && !stays {
+                continue;
+            }
+            let assignment = self.signed_assignment(machine).filter(|assignment| !assignment.deleted);
+            let any_terms = assignment.and_then(|assignment| assignment.deployment.as_ref());
+            // A deleted deployment may have had the same name.
+            let terms = any_terms.filter(|terms| terms.name == *self.name && terms.created == self.deployment.created);
+            let revision = any_terms.and_then(|terms| self.revision(terms.revision));
+            let is_stopped = revision.is_some_and(|revision| revision.is_stopped);
+            let (state, message) = match assignment {
+                Some(assignment) => MachineState::of(machine, &self.deployment.workload, assignment, is_stopped),
+                None => (MachineState::Waiting, ""),
+            };
+            let identity = machine.identity(self.trust.keys.get(agent));
+            candidates.push(Candidate {
+                agent,
+                machine,
+                heartbeat,
+                identity,
+                is_away: heartbeat.is_away(self.now.seconds()),
+                has_revision: any_terms.is_some(),
+                terms,
+                wave: terms.filter(|terms| terms.revision == target.id).map(|terms| terms.wave),
+                state,
+                message,
+                needs_retry: is_retry && matches!(state, MachineState::Failed | MachineState::Overridden),
+                exclusion: self.exclusion(agent, machine, heartbeat, identity),
+            });
+        }
+        candidates
+    }
+
+    /// Why a selected machine gets nothing.
+    fn exclusion(&self, agent: &str, machine: &Machine, heartbeat: &Heartbeat, identity: Identity) -> Option<String> {
+        if let Some(other) = self.later_deployment_of_other_signer(machine).or_else(|| self.owner(agent, heartbeat))
+            && other != self.name
+        {
+            return Some(format!("it follows the later deployment {other}"));
+        }
+        let is_in_group = self
+            .deployment
+            .selector
+            .iter()
+            .any(|target| is_group(target) && is_target(target, agent, &heartbeat.labels));
+        match identity {
+            Identity::Unsigned => Some("its agent does not sign reports: upgrade it".to_owned()),
+            Identity::Forged => Some("its report has no valid signature".to_owned()),
+            Identity::New | Identity::Changed if self.trust.is_strict => Some("--agent-keys lacks its key".to_owned()),
+            // A label gives the spec to any new machine that claims it, so refusing a changed key would protect nothing.
+            Identity::Changed if is_in_group => None,
+            Identity::Changed => Some(new_key(agent)),
+            Identity::New | Identity::Known => None,
+        }
+    }
+
+    /// The name of that deployment, if it has assigned the workload. Two controllers would otherwise overwrite each other.
+    fn later_deployment_of_other_signer<'m>(&self, machine: &'m Machine) -> Option<&'m String> {
+        let (assignment, is_own) = machine.assignments.get(&self.deployment.workload)?;
+        if *is_own || assignment.deleted {
+            return None;
+        }
+        let terms = assignment.deployment.as_ref()?;
+        (terms.created > self.deployment.created).then_some(&terms.name)
+    }
+
+    /// The deployment of this workload that a machine follows: the latest that selects it.
+    pub(super) fn owner(&self, agent: &str, heartbeat: &Heartbeat) -> Option<&'a String> {
+        let rivals = self.view.deployments.iter().filter(|(_, rival)| rival.workload == self.deployment.workload);
+        let selecting = rivals.filter(|(_, rival)| rival.selects(agent, &heartbeat.labels));
+        selecting.max_by_key(|(_, rival)| rival.created).map(|(name, _)| name)
+    }
+}
+
+/// Whether its labels say nothing.
+pub(super) fn is_forged(machine: &Machine) -> bool {
+    machine.identity(None) == Identity::Forged
+}
+
+/// What to do about a machine whose key has changed.
+pub fn new_key(agent: &str) -> String {
+    format!("its key has changed; if it has a new disk, run `peat-agent forget {agent}`")
+}
