@@ -129,7 +129,7 @@ pub fn create_folder(path: &Path, mode: u32) -> Result<(), WriteError> {
 /// # Errors
 /// Those of the file system.
 pub fn sync_folder(path: &Path) -> Result<(), WriteError> {
-    File::open(path).and_then(|folder| sync_names(&folder)).map_err(failed(path))
+    open_folder(path).and_then(|folder| sync_names(&folder)).map_err(failed(path))
 }
 
 /// The same for the folder that contains `path`.
@@ -165,7 +165,7 @@ impl NewFile {
     /// # Errors
     /// Those of the file system.
     pub fn begin(path: &Path, mode: Mode) -> Result<Self, WriteError> {
-        let folder = File::open(parent(path)).map_err(failed(path))?;
+        let folder = open_folder(parent(path)).map_err(failed(path))?;
         Self::begin_in(folder, path, mode)
     }
 
@@ -246,10 +246,26 @@ fn parent(path: &Path) -> &Path {
     }
 }
 
+fn open_folder(path: &Path) -> io::Result<File> {
+    match File::open(path) {
+        // A drop folder lets a user add files, but not list them.
+        #[cfg(target_os = "linux")]
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => open_unreadable_folder(path),
+        opened => opened,
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn open_unreadable_folder(path: &Path) -> io::Result<File> {
+    Ok(at::open(path, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, at::Mode::empty())?.into())
+}
+
 fn sync_names(folder: &File) -> io::Result<()> {
     match folder.sync_all() {
         // Some network file systems cannot sync a folder, and offer no other way.
         Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
+        // Nor can a folder be synced that may not be read. A power cut may then lose the new name, but leaves no part of a file.
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::BADF) => Ok(()),
         synced => synced,
     }
 }

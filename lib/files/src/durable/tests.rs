@@ -146,3 +146,15 @@ fn bare_name_is_in_the_working_folder() {
     assert_eq!(parent(Path::new("key")), Path::new("."));
     assert_eq!(parent(Path::new("/key")), Path::new("/"));
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn file_is_written_to_a_folder_that_may_not_be_read() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("report");
+    // Root may read any folder, so the test opens it as others must.
+    let mut new = NewFile::begin_in(open_unreadable_folder(folder.path()).unwrap(), &path, Mode::DEFAULT).unwrap();
+    new.file().write_all(b"whole").unwrap();
+    new.replace().unwrap();
+    assert_eq!(fs::read(path).unwrap(), b"whole");
+}
