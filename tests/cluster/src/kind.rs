@@ -55,7 +55,11 @@ pub(crate) async fn up(state: &StateDir) -> Result<String> {
     create.input(config).output().await?;
     let gateway = ["inspect", "--format={{.NetworkSettings.Networks.kind.Gateway}}", &control_plane(state)];
     let address = match link {
-        Some(link) => link.machine,
+        Some(link) => {
+            let node = ["inspect", "--format={{.NetworkSettings.Networks.kind.IPAddress}}", &control_plane(state)];
+            docker::check_route(&link, run_docker(state, node).await?.trim()).await?;
+            link.machine
+        }
         None => run_docker(state, gateway).await?,
     };
     files::write(&state.path().join(MACHINE_ADDRESS), address.trim())?;

@@ -65,7 +65,8 @@ async fn check_nothing_is_left(release: &Release) -> Result<()> {
             "app.kubernetes.io/part-of=peat",
             "-o=name",
         ],
-        &["get", "peatpeers", "-A", "-o=name"],
+        // The PeatPeers of sites belong to the user, and stay. Another test may have left some.
+        &["get", "peatpeers", "-A", "-l", "app.kubernetes.io/managed-by=peat-operator", "-o=name"],
         &["get", "configmaps", "-A", "-l", "app.kubernetes.io/part-of=peat", "-o=name"],
         &["get", "pods", "-n", NAMESPACE, "-o=name"],
     ];

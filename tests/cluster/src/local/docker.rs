@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use super::sandbox::{Mount, Sandbox};
 use super::slot::Slot;
@@ -25,7 +25,7 @@ fi
 ip route delete default
 echo {} > daemon.json
 PATH=$1 exec dockerd --config-file=daemon.json --data-root="$PWD/docker" --host="$2" --cgroup-parent="/$3" \
-  --exec-opt=native.cgroupdriver=cgroupfs
+  --exec-opt=native.cgroupdriver=cgroupfs --default-address-pool="base=$4,size=25"
 "#;
 
 /// The addresses of both ends of the link between this machine and the daemon.
@@ -45,14 +45,28 @@ pub(crate) async fn start(state: &StateDir) -> Result<Link> {
     network::create(slot).await?;
     cgroup::create(&slot.cgroup())?;
     let sandbox = Sandbox::start(state, node::SANDBOX, &slot.netns_path(), &[Mount::Memory("/run")]).await?;
-    let line = ["sh", "-ec", DOCKERD, "sh", &path.to_string_lossy(), &host(state), &slot.cgroup()].map(str::to_owned);
+    let line =
+        ["sh", "-ec", DOCKERD, "sh", &path.to_string_lossy(), &host(state), &slot.cgroup(), &slot.container_range()];
+    let line = line.map(str::to_owned);
     let dockerd =
         Program { name: "dockerd", line: line.into(), dir: state.path().to_owned(), log: state.log("dockerd") };
     sandbox.launcher(state).start(dockerd)?;
     let version = client(state, "docker").await?.args(["version"]);
     let answers = wait_for(START_TIMEOUT, "dockerd", async || version.clone().output().await);
     answers.await.with_context(|| files::read(&state.log("dockerd")).unwrap_or_default())?;
+    network::route_to_containers(slot).await?;
     Ok(Link { machine: slot.host_address(), daemon: slot.node_address() })
+}
+
+/// Fails if packets from this machine to the container at `address` would take another way than the link: they would
+/// leave the machine.
+pub(crate) async fn check_route(link: &Link, address: &str) -> Result<()> {
+    let route = Run::new("ip").args(["route", "get", address]).output().await?;
+    ensure!(
+        route.contains(&format!(" via {} ", link.daemon)),
+        "the route to the node {address} is not its link: {route}"
+    );
+    Ok(())
 }
 
 /// A run of a Docker client. It uses the daemon of this cluster if there is one, and otherwise the user's.

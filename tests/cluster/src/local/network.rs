@@ -29,6 +29,14 @@ pub(crate) async fn create(slot: Slot) -> Result<()> {
     accept_rule("--insert", &link).await
 }
 
+/// Lets this machine reach the containers of a running Docker daemon in the namespace, as it reaches those of its own.
+pub(crate) async fn route_to_containers(slot: Slot) -> Result<()> {
+    ip(&["route", "add", &slot.container_range(), "via", &slot.node_address()]).await?;
+    // Docker drops forwarded packets to ports that it has not published.
+    let accept = "iptables --wait --insert DOCKER-USER --in-interface eth0 --jump ACCEPT";
+    ip(&["netns", "exec", &slot.netns(), "sh", "-c", accept]).await
+}
+
 /// Gives the cluster the link of a site: its pods leave under the node's address, nothing reaches them from outside, and
 /// they reach no pod of another cluster. Unless `is_up`, no UDP passes at all.
 pub(crate) async fn set_site_link(slot: Slot, is_up: bool) -> Result<()> {

@@ -68,6 +68,11 @@ impl Slot {
         format!("10.244.{}.0/24", self.0)
     }
 
+    /// The networks of a Docker daemon in this slot, and so of the nodes of kind.
+    pub(crate) fn container_range(self) -> String {
+        format!("10.212.{}.0/24", self.0)
+    }
+
     /// The slot of the cluster in `state`, if it has one.
     pub(crate) fn find(state: &Path) -> Result<Option<Self>> {
         let claimed = claimed()?;
@@ -136,7 +141,7 @@ impl Slot {
         if Path::new("/sys/class/net").join(self.link()).exists() || self.netns_path().exists() {
             return Ok(false);
         }
-        for range in [self.link_range(), self.pod_range()] {
+        for range in [self.link_range(), self.pod_range(), self.container_range()] {
             let routes =
                 Run::new("ip").args(["-4", "route", "show", "table", "all", "to", "root", &range]).output().await?;
             if !routes.trim().is_empty() {
