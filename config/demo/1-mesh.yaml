@@ -22,9 +22,6 @@ metadata:
   namespace: harbour
 spec:
   profile: Production
-  # All sites may read and write this collection. In other collections, each site has only its own documents.
-  sites:
-    shared: [logbook]
   # One store keeps the documents when all pods are deleted. The default is two.
   persistence:
     replicas: 1

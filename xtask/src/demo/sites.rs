@@ -28,14 +28,14 @@ pub(super) async fn run(harbour: &Cluster, ship: &Cluster) -> Result<()> {
 
     headline("the harbour invites the ship and a tablet; no pod restarts")?;
     let start = Instant::now();
-    let file = invite(harbour, &folder, &["aurora", "--type=cluster"]).await?;
+    let file = invite(harbour, &folder, &["aurora", "--type=cluster", "--write", COLLECTION]).await?;
     print("ship$    kubectl peat join aurora.invite")?;
     print(&format!("   {}", plugin(ship, "ship", &["join", &file.to_string_lossy()]).await?.trim()))?;
     let id = format!("departure-{run}");
     ashore.put(&id).await?;
     aboard.wait_for(&id).await?;
     print(&format!("   that was {:.1} s after the invitation", start.elapsed().as_secs_f64()))?;
-    let file = invite(harbour, &folder, &["tablet"]).await?;
+    let file = invite(harbour, &folder, &["tablet", "--write", COLLECTION]).await?;
     print("tablet$  peat-node init tablet.invite")?;
     // Not in the target folder, whose path may be too long for a socket.
     let home = tempfile::tempdir().context("create a folder for the tablet")?;
