@@ -1,5 +1,5 @@
 # The few commands a newcomer needs. Every other job is a subcommand of `cargo xtask` (see `cargo xtask help`).
-.PHONY: demo demo-down test test-kind test-long test-deliveries test-disks test-cgroup2 test-release image lint docs check
+.PHONY: demo demo-down test test-long image lint docs check
 
 demo: ## two real clusters and a machine that share documents through an outage
 	@sh xtask/src/prerequisites.sh demo
@@ -20,7 +20,12 @@ check: ## for contributors: format, lints, and the tests that need neither root 
 test-kind: ## the suites that need Kubernetes, on three nodes of kind; PEAT_KIND_VERSION chooses its version
 	PEAT_CLUSTER=kind cargo xtask test --long --only pods --only chart --only control-plane
 
-# The sizes of `test-long`, as in `make test-long SOAK=10m`.
+# The parts of `test-long`. Each is a job of .github/workflows/nightly.yml.
+LONG = test-all test-node-faults test-pod-faults test-many-sites test-simulator test-newest-kubernetes \
+  test-kind test-oldest-kind test-cgroup2 test-release
+.PHONY: $(LONG)
+
+# Their sizes, as in `make test-long SOAK=10m`.
 SOAK = 1h
 KILLS = 1000
 CHAOS_SECONDS = 600
@@ -28,25 +33,27 @@ STORE_STEPS = 100
 NODES = 1000
 SITES = 200
 SEEDS = 200
-LINKS = --seed 1 --seed 2 --seed 3
 
-test-long: ## the same faults for hours, and new seeds of the simulator; CI runs it each night
+test-long: ## hours of tests; a part that fails does not stop the others
+	$(MAKE) --keep-going --jobs=1 $(LONG)
+
+test-all: ## `make test` with the long tests
 	cargo xtask test --long
+
+test-node-faults: ## many kills of nodes, and a soak
 	PEAT_KILLS=$(KILLS) cargo xtask test --only nodes --filter killed::
-	$(MAKE) test-disks
-	PEAT_EARLIER_NODE=$(CURDIR)/target/f2beaf90/target/debug/peat-node cargo xtask test --only nodes --only control-plane --filter last_release
 	PEAT_FAULT_RUNS=$(KILLS) cargo xtask test --only nodes --filter go_client
+	cargo xtask soak --for $(SOAK)
+
+test-pod-faults: ## chaos in a cluster, and random edits of stores
 	PEAT_CHAOS_SECS=$(CHAOS_SECONDS) cargo xtask test --only pods --filter chaos::
 	PEAT_STORE_STEPS=$(STORE_STEPS) cargo xtask test --only pods --filter store_faults::
-	PEAT_SITE_FAULTS=1 cargo xtask test --only pods --filter site_faults::
-	$(MAKE) test-deliveries
+
+test-many-sites: ## a hub with hundreds of sites
 	PEAT_DELIVERY_SITES=$(NODES) cargo xtask test --only control-plane --filter many_sites
 	PEAT_SITES=$(SITES) cargo xtask test --only control-plane --filter all_sites_are_back
-	PEAT_KUBERNETES=compiled cargo xtask test --long --only pods --only chart --only control-plane
-	$(MAKE) test-cgroup2
-	$(MAKE) test-kind
-	$(MAKE) test-kind PEAT_KIND_VERSION=1.33.4
-	$(MAKE) test-release
+
+test-simulator: ## new seeds and large meshes
 	PEAT_FLEET_SEEDS=20 cargo xtask test --only unit --filter all_machines_end
 	cargo xtask sim --seeds $(SEEDS)
 	cargo xtask sim --seeds $(SEEDS) --files --nodes 8
@@ -56,20 +63,12 @@ test-long: ## the same faults for hours, and new seeds of the simulator; CI runs
 	cargo xtask sim --seeds $(SEEDS) --mixed --nodes 8
 	cargo xtask sim --seeds $(SEEDS) --parts --nodes 8
 	cargo xtask sim --seeds $(SEEDS) --combined --nodes 4
-	cargo xtask soak --for $(SOAK)
-	# Last, because it fails while a goal is missed.
-	python3 -B bench/links --node target/debug/peat-node $(LINKS)
 
-test-deliveries: ## a release from a hub to a second cluster with Flux, over a thin link with outages; compiles Flux once
-	PEAT_DELIVERIES=1 cargo xtask test --only pods --filter fleet::deliveries
+test-newest-kubernetes: ## the suites that need Kubernetes, on the version that Go compiles
+	PEAT_KUBERNETES=compiled cargo xtask test --long --only pods --only chart --only control-plane
 
-test-disks: export PEAT_EARLIER_NODE ?= $(CURDIR)/target/f2beaf90/target/debug/peat-node
-test-disks: ## random faults of four nodes, whose disks are removed whenever `drain` succeeds; PEAT_SEED repeats the steps
-	cargo xtask test --only build
-	test -e "$$PEAT_EARLIER_NODE" || { mkdir -p target/f2beaf90 && git archive f2beaf90 | tar -xC target/f2beaf90 && \
-	  cd target/f2beaf90 && cargo build --locked --package peat-node --target-dir target --config profile.dev.debug=false; }
-	# Not by xtask, which would run a failed test again and report lost data as flaky.
-	cargo test --locked --workspace --features peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods --test mesh_faults removed_disks:: -- --show-output
+test-oldest-kind: ## `make test-kind` on the oldest Kubernetes that the operator supports
+	$(MAKE) test-kind PEAT_KIND_VERSION=1.33.4
 
 test-cgroup2: ## sidecar injection and the agent on cgroup v2, in an emulated virtual machine
 	cargo xtask cgroup2
@@ -83,7 +82,7 @@ test-release: ## makes a release of this build, installs it as the manual says, 
 	  --package peat-node --package peat-operator --target-dir target --config profile.dev.debug=false; }
 	rm -rf "$$PEAT_RELEASE"
 	# Without an engine to talk to, kind gets one of its own, whose network has no way out.
-	DOCKER_HOST=unix:///none cargo test --locked --workspace --features peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods --test release manual_
+	DOCKER_HOST=unix:///none cargo test --locked --workspace --features peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods,peat-store/fail-points --test release manual_
 	cargo xtask test --long --only pods
 	cargo xtask test --only workloads --filter of_the_compose_file
 

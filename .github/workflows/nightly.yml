@@ -1,4 +1,4 @@
-# The long tests, on the cgroup v2 of hosted runners, and the Dockerfile.
+# Each part of `make test-long`, on the cgroup v2 of hosted runners, and the Dockerfile.
 name: nightly
 on:
   schedule:
@@ -12,19 +12,32 @@ jobs:
   long:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        part:
+          - test-all
+          - test-node-faults
+          - test-pod-faults
+          - test-many-sites
+          - test-simulator
+          - test-newest-kubernetes
+          - test-kind
+          - test-oldest-kind
+          - test-cgroup2
+          - test-release
     steps:
       - uses: actions/checkout@v4
         with:
-          # The upgrade begins with an earlier commit.
+          # Some tests compile an earlier release.
           fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: test "$(stat --file-system --format=%T /sys/fs/cgroup)" = cgroup2fs
-      # A hosted job may take six hours.
-      - run: as-root make test-long SOAK=20m
+      - run: as-root make ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: test-logs
+          name: logs-${{ matrix.part }}
           path: target/test-logs
 
   dockerfile:

@@ -7,9 +7,9 @@ use anyhow::{Context as _, Result, ensure};
 /// Where build scripts look for protoc. There is none, so that a build that needs it fails on every machine.
 const NO_PROTOC: &str = "/there/is/no/protoc";
 
-/// Features that enable the suites with pods, which a plain `cargo test` leaves out. All builds for tests have the same
-/// features, so that no crate is compiled twice.
-const TEST_FEATURES: &str = "peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods";
+/// All builds for tests and for the demo have these features, so that no crate is compiled twice. `real-pods` enables the
+/// suites with pods, which a plain `cargo test` leaves out.
+const TEST_FEATURES: &str = "peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods,peat-store/fail-points";
 
 /// The cargo that runs this program.
 pub(crate) fn command() -> Command {
@@ -34,6 +34,12 @@ pub(crate) fn test(args: &[&str]) -> Result<tokio::process::Command> {
     }
     command.args(args);
     Ok(command)
+}
+
+/// Compiles operator, node and plugin as the tests have them.
+pub(crate) async fn build_for_images() -> Result<()> {
+    let binaries = ["--bin", "peat-operator", "--bin", "peat-node", "--bin", "kubectl-peat"];
+    build(&[&["--workspace", "--features", TEST_FEATURES], &binaries[..]].concat()).await
 }
 
 /// Runs `cargo build` in the root of the workspace.

@@ -59,7 +59,7 @@ async fn show() -> Result<()> {
     )?;
     // Together, because each has long steps that use one core only.
     let build = async {
-        crate::cargo::build(&["--bin", "peat-operator", "--bin", "peat-node", "--bin", "kubectl-peat"]).await?;
+        crate::cargo::build_for_images().await?;
         image::write().await
     };
     let prepare = async { if flavor == Flavor::Local { local::prepare().await } else { Ok(()) } };

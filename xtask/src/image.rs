@@ -43,8 +43,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
 /// Compiles both binaries and writes an archive with an image of each.
 pub(crate) async fn build() -> Result<Vec<PathBuf>> {
     if image::of_release("peat-node").is_none() {
-        // Without `--package`, so that dependencies have the features of the whole workspace and are compiled once.
-        crate::cargo::build(&["--bin", "peat-operator", "--bin", "peat-node", "--bin", "kubectl-peat"]).await?;
+        crate::cargo::build_for_images().await?;
     }
     write().await
 }

@@ -1,6 +1,6 @@
 //! `cargo xtask soak`: real nodes under mixed load, which must not grow in memory, disk or open files.
 //!
-//! The test program `mesh_faults` has the scenario, and runs it for 15 seconds by default.
+//! The test program `mesh_processes` has the scenario, and runs it for 15 seconds by default.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub(crate) struct Args {
 
 /// Runs the scenario.
 pub(crate) async fn run(Args { duration }: Args) -> Result<()> {
-    let mut test = crate::cargo::test(&["--test", "mesh_faults", "--", "under_mixed_load", "--nocapture"])?;
+    let mut test = crate::cargo::test(&["--test", "mesh_processes", "--", "under_mixed_load", "--nocapture"])?;
     let mut child = test.env("PEAT_SOAK_SECONDS", duration.as_secs().to_string()).spawn().context("start cargo")?;
     loop {
         tokio::select! {

@@ -3,32 +3,40 @@
 //! Each stage has a log in `target/test-logs`. What this machine cannot run is listed as skipped and never counted as
 //! passed; with `CI=true` it fails.
 
+mod clusters;
 mod logs;
-mod pods;
+mod outcome;
+mod process;
 mod programs;
 mod results;
+mod schedule;
 mod stage;
 mod summary;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use futures::future::join_all;
 use peat_cluster::{
     apt,
     binaries::{Binary, BinaryCache},
     docker,
-    packages::RELAY,
+    packages::{self, RELAY},
 };
 use tokio::{process::Command, sync::OnceCell};
 
-pub(crate) use self::pods::{is_kind, require_local_cluster};
+pub(crate) use self::clusters::{is_kind, require_local_cluster};
 use self::{
     logs::Logs,
-    programs::{Env, Programs},
+    programs::Programs,
     results::Results,
-    stage::{LONG, PREPARATION, SUITES, Stage},
+    schedule::{Scheduler, Suite},
+    stage::{PHASES, Stage},
     summary::{Report, Summary},
 };
+
+/// How long a test of `make test` may run: many times the slowest, and short enough that CI can still name it.
+const TEST_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
 /// Which tests to run.
 #[derive(Debug, clap::Args)]
@@ -44,22 +52,32 @@ pub(crate) struct Args {
     long: bool,
 }
 
+impl Args {
+    fn selects(&self, stage: Stage) -> bool {
+        if !self.only.is_empty() {
+            return self.only.contains(&stage);
+        }
+        if self.filter.is_some() {
+            return stage.has_tests();
+        }
+        self.long || !stage.is_long()
+    }
+
+    fn has_long_tests(&self) -> bool {
+        self.long || self.filter.is_some()
+    }
+}
+
 /// Runs the stages, prints the summary, and exits with code 1 if a stage failed.
 pub(crate) async fn run(args: Args) -> Result<()> {
     let logs = Logs::new(crate::root()?.join("target/test-logs")).context("create the folder of the logs")?;
-    let runner = Runner { args, logs, built: OnceCell::new(), start: Instant::now() };
-    let [a, b, c] = PREPARATION.map(|lane| runner.lane(lane));
-    let preparation = <[_; 3]>::from(tokio::join!(a, b, c));
-    let [a, b, c, d] = SUITES.map(|lane| runner.lane(lane));
-    let suites = <[_; 4]>::from(tokio::join!(a, b, c, d));
-    let mut reports: Vec<Report> = preparation.into_iter().chain(suites).flatten().collect();
-    reports.sort_by_key(|report| report.stage);
-    if let Some((_, programs)) = runner.built.get() {
-        // Only now does a test have the machine to itself.
-        for report in reports.iter_mut().filter(|report| !pods::has_cluster(report.stage)) {
-            programs.retry(report.stage, &mut report.results, &[], &runner.logs).await?;
-        }
+    let scheduler = Scheduler::new(if args.has_long_tests() { logs::TIMEOUT } else { TEST_TIMEOUT });
+    let runner = Runner { args, logs, scheduler, built: OnceCell::new(), start: Instant::now() };
+    let mut reports: Vec<Report> = Vec::new();
+    for lanes in PHASES {
+        reports.extend(join_all(lanes.iter().map(|lane| runner.lane(lane))).await.into_iter().flatten());
     }
+    reports.sort_by_key(|report| report.stage);
     let summary = Summary(reports);
     summary.print().context("print the summary")?;
     if summary.has_failed() {
@@ -73,6 +91,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
 struct Runner {
     args: Args,
     logs: Logs,
+    scheduler: Scheduler,
     /// The result of the build, and the test programs.
     built: OnceCell<(Results, Programs)>,
     start: Instant,
@@ -82,9 +101,7 @@ impl Runner {
     /// Runs the selected ones of `stages`, one after the other.
     async fn lane(&self, stages: &[Stage]) -> Vec<Report> {
         let mut reports = Vec::new();
-        let Args { only, long, .. } = &self.args;
-        let is_default = |stage: &Stage| only.is_empty() && (*long || !LONG.contains(stage));
-        for &stage in stages.iter().filter(|stage| only.contains(stage) || is_default(stage)) {
+        for &stage in stages.iter().filter(|stage| self.args.selects(**stage)) {
             self.progress(&format!("{stage:<14} {}", stage.purpose()));
             let start = Instant::now();
             let results = Results::of_stage(stage, self.run(stage).await);
@@ -125,34 +142,25 @@ impl Runner {
                 doc.env("RUSTDOCFLAGS", "-D warnings -A rustdoc::private_intra_doc_links");
                 self.check(stage, doc).await
             }
-            Stage::Tools => install_tools().await.map(|()| Results { passed: 1, ..Results::default() }),
+            Stage::Documentation => self.check(stage, crate::cargo::test(&["--doc", "--no-fail-fast"])?).await,
+            Stage::Tools => install_tools(self.args.long).await.map(|()| Results { passed: 1, ..Results::default() }),
             Stage::Build => Ok(self.build().await?.0.clone()),
-            Stage::Documentation => {
-                let output = self.logs.run(stage, crate::cargo::test(&["--doc", "--no-fail-fast"])?).await?;
-                Ok(Results::of_tests("doc", &output))
-            }
-            Stage::Generated | Stage::Unit | Stage::Simulator | Stage::Nodes | Stage::Workloads => {
-                self.run_programs(stage, &[]).await
-            }
-            Stage::ControlPlane | Stage::Chart => {
-                BinaryCache::from_env()?.ensure(&[Binary::CONTROL_PLANE, &[Binary::Helm]].concat()).await?;
-                if pods::is_kind() {
-                    return pods::run_without_pods(self, stage).await;
-                }
-                self.run_programs(stage, &[]).await
-            }
-            Stage::LocalClusters => {
-                require_local_cluster()?;
-                self.run_programs(stage, &[]).await
-            }
-            Stage::Pods => pods::run(self).await,
+            Stage::Generated
+            | Stage::Unit
+            | Stage::Simulator
+            | Stage::Nodes
+            | Stage::Workloads
+            | Stage::ControlPlane
+            | Stage::Chart
+            | Stage::LocalClusters
+            | Stage::Pods => self.test(stage).await,
         }
     }
 
     /// Runs a check that passes or fails as a whole.
     async fn check(&self, stage: Stage, mut command: Command) -> Result<Results> {
         command.current_dir(crate::root()?);
-        Ok(Results::of_check(stage, &self.logs.run(stage, command).await?))
+        Ok(Results::of_check(stage, &self.logs.run_check(stage, &command).await?))
     }
 
     /// Builds the test programs and the binaries that they start, unless that was done.
@@ -160,26 +168,49 @@ impl Runner {
         self.built.get_or_try_init(|| Programs::build(&self.logs)).await
     }
 
-    async fn programs(&self) -> Result<&Programs> {
-        Ok(&self.build().await?.1)
-    }
+    /// Runs the selected tests of `stage`, with the cluster that they need.
+    async fn test(&self, stage: Stage) -> Result<Results> {
+        let (_, programs) = self.build().await?;
+        let mut tests = programs.tests(stage, &self.logs).await?;
+        if let Some(text) = &self.args.filter {
+            tests.retain(|test| test.name().contains(text));
+        }
+        let all = tests.len();
+        tests.retain(|test| !test.is_long || self.args.has_long_tests());
+        let long = all - tests.len();
 
-    async fn run_programs(&self, stage: Stage, env: Env<'_>) -> Result<Results> {
-        let filter = self.args.filter.as_deref().or_else(|| self.args.long.then_some(""));
-        self.programs().await?.run(stage, filter, env, &self.logs).await
+        let suite = Suite { stage, tests, scheduler: &self.scheduler, logs: &self.logs };
+        let mut results = if suite.tests.is_empty() { Results::default() } else { clusters::run(&suite).await? };
+        if long > 0 {
+            results.skipped.push(format!("{long} of its tests are long: `--long` runs them"));
+        }
+        Ok(results)
     }
 }
 
 /// Installs, during the build, the tools that take minutes. Tests would install them too, and wait meanwhile.
-async fn install_tools() -> Result<()> {
+async fn install_tools(has_long_tests: bool) -> Result<()> {
     let kubernetes = async { BinaryCache::from_env()?.ensure(Binary::NODE).await.map(drop) };
-    let packages = async { apt::install_missing(|_| true).await.and(docker::path().await) };
-    let (packages, kubernetes, relay) = tokio::join!(packages, kubernetes, RELAY.ensure());
-    packages.and(relay).and(kubernetes)
+    let debian = async { apt::install_missing(|_| true).await.and(docker::path().await) };
+    let (debian, kubernetes, relay) = tokio::join!(debian, kubernetes, RELAY.ensure());
+    if has_long_tests {
+        packages::earlier_node().await?;
+    }
+    debian.and(relay).and(kubernetes)
 }
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn nightly_runs_each_part_of_the_long_tests() {
+        let (_, parts) = include_str!("../../Makefile").split_once("\nLONG = ").unwrap();
+        let (parts, _) = parts.split_once("\n.PHONY").unwrap();
+        let parts: Vec<&str> = parts.split_whitespace().filter(|word| *word != "\\").collect();
+        let nightly = include_str!("../../.github/workflows/nightly.yml");
+        let jobs = nightly.lines().filter_map(|line| line.trim().strip_prefix("- "));
+        assert_eq!(jobs.filter(|job| job.starts_with("test-")).collect::<Vec<_>>(), parts);
+    }
+
     #[test]
     fn all_missing_prerequisites_are_named_at_once() {
         for job in ["demo", "test"] {

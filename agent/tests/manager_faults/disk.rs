@@ -10,13 +10,21 @@ const FOLDER: &str = "PEAT_SMALL_DISK";
 /// Mounts a small disk at `$0` in a namespace of its own, then runs the other arguments.
 const ON_SMALL_DISK: &str = r#"mount -t tmpfs -o size=8m tmpfs "$0" && exec "$@""#;
 
-#[test]
-fn a_disk_that_cannot_be_written_refuses_orders_and_stops_no_workload() {
+#[tokio::test]
+async fn a_disk_that_cannot_be_written_refuses_orders_and_stops_no_workload() {
+    match std::env::var_os(FOLDER) {
+        Some(folder) => on_a_small_disk(Path::new(&folder)).await,
+        None => run_again_with_a_small_disk("disk::a_disk_that_cannot_be_written_refuses_orders_and_stops_no_workload"),
+    }
+}
+
+/// Only a new process can enter the namespaces in which it may mount a disk.
+fn run_again_with_a_small_disk(test: &str) {
     let folder = folder();
     let program = std::env::current_exe().unwrap();
     let mut command = Command::new("unshare");
     command.args(["--map-root-user", "--mount", "sh", "-c", ON_SMALL_DISK]).arg(folder.path()).arg(program);
-    command.args(["--exact", "disk::on_a_small_disk", "--ignored", "--nocapture"]).env(FOLDER, folder.path());
+    command.args(["--exact", test, "--nocapture"]).env(FOLDER, folder.path());
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && text.contains("1 passed"), "{text}{}", String::from_utf8_lossy(&output.stderr));
@@ -30,10 +38,7 @@ fn fill(path: &Path) {
     }
 }
 
-#[tokio::test]
-#[ignore = "the test above runs it"]
-async fn on_a_small_disk() {
-    let folder = PathBuf::from(std::env::var_os(FOLDER).unwrap());
+async fn on_a_small_disk(folder: &Path) {
     let (path, filler) = (folder.join("state.db"), folder.join("filler"));
     let (containers, vms) = (Fake::new(), Fake::new());
     let manager = start(&path, &containers, &vms);
@@ -74,7 +79,7 @@ async fn on_a_small_disk() {
 
     // A disk that became read-only after an error.
     machine.manager.stop().await;
-    let remount = |option| Command::new("mount").args(["-o", option]).arg(&folder).status().unwrap().success();
+    let remount = |option| Command::new("mount").args(["-o", option]).arg(folder).status().unwrap().success();
     assert!(remount("remount,ro"));
     machine.manager = start(&path, &machine.containers, &machine.vms);
     machine.wait_for_revision("web", "r2").await;

@@ -2,7 +2,7 @@
 //!
 //! fjall refuses a whole store for one damaged file, and drops or truncates a journal with one wrong checksum, so
 //! documents that no peer has would be lost. Quarantining the store and starting with an empty one is therefore not
-//! enough: the tests `mesh_faults -- damaged` and `api -- salvage` compare what a node without peers still has.
+//! enough: the tests `faults::damaged` and `salvage` compare what a node without peers still has.
 //!
 //! All functions need a store that no process has open; they take its [`lock`] or leave the store alone.
 //! A new version of fjall's format needs [`VERSION`], `journal_scan` and `manifest` to be revised together.

@@ -202,7 +202,7 @@ async fn random_requests_never_cause_internal_errors() {
         " ",
         "/",
     ];
-    let seed: u64 = rand::random();
+    let seed = peat_cluster::seed();
     let mut random = StdRng::seed_from_u64(seed);
     let mut text = |longest: usize| {
         let count = random.random_range(0..=longest);

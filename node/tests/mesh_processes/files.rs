@@ -11,13 +11,13 @@ mod space;
 
 use peat_cluster::apt;
 use peat_test_kit::node::{KEY, Node, peat_node, wait_for, wait_until};
+use peat_test_kit::port::free_address;
 use peat_test_kit::shell::{self, Shell};
 use peat_test_kit::{program, run};
 use rand::rngs::StdRng;
 use rand::{RngCore as _, SeedableRng as _};
 use serde_json::Value;
 use std::fs;
-use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
@@ -115,7 +115,7 @@ async fn files_of_all_sizes_cross_three_hops_when_they_are_read() {
 #[tokio::test]
 async fn commands_of_the_manual_print_what_it_shows() {
     apt::tool("curl").await.unwrap();
-    let ports = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()).map(|port| port.local_addr().unwrap());
+    let ports = [(); 2].map(|()| free_address());
     let a = node("wanted", &[], &["--listen", &format!("tcp://{}", ports[0])]).await;
     let b = node("wanted", &[&a], &["--listen", &format!("tcp://{}", ports[1])]).await;
     fs::write(a.dir().join("LICENSE"), shell::read("LICENSE")).unwrap();

@@ -2,8 +2,9 @@
 
 use connectrpc::{ConnectError, ErrorCode};
 use peat_test_kit::node::{KEY, Node, admin_get, put, wait_every};
+use peat_test_kit::port::free_address;
 use std::io::{ErrorKind, Write as _};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -14,7 +15,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A node without documents on a small disk, and the address of its health endpoints. Its budget is too large, so that
 /// writes reach the disk, as when another program fills that faster than the node measures.
 async fn empty_node() -> (Node, SocketAddr) {
-    let admin = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let admin = free_address();
     let mut node = Node::prepare_on_disk(&["--shared-key", KEY, "--admin-listen", &admin.to_string()], "48m");
     node.start(&["--disk-limit-bytes", "1GiB"]).await;
     (node, admin)

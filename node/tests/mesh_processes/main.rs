@@ -1,8 +1,18 @@
-//! Complete nodes: documents, files, backups, stores of earlier releases, full disks.
-#![allow(clippy::unwrap_used, missing_docs, unreachable_pub, reason = "a test suite")]
+//! Complete nodes: documents, files, backups, stores of earlier releases, discovery, faults, and the clients of others.
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::print_stdout,
+    missing_docs,
+    unreachable_pub,
+    reason = "a test suite"
+)]
 
 mod backup;
+mod clients;
+mod discovery;
 mod disk_budget;
+mod faults;
 mod files;
 mod full_disk;
 mod in_process;

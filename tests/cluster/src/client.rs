@@ -11,6 +11,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde::de::DeserializeOwned;
 
 use crate::cluster::Cluster;
+use crate::retry::Retryable;
 use crate::wait::wait_for;
 
 impl Cluster {
@@ -43,6 +44,7 @@ where
         if condition(&object) { Ok(object) } else { Err(format!("{object:?}")) }
     })
     .await
+    .context(Retryable::Timeout)
 }
 
 /// Whether the pod's condition `Ready` is `True`.
@@ -62,4 +64,5 @@ where
         Err(error) => Err(error.to_string()),
     })
     .await
+    .context(Retryable::Timeout)
 }

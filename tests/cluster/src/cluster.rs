@@ -9,6 +9,7 @@ use tokio::sync::OnceCell;
 use crate::binaries::{Binary, BinaryCache};
 use crate::command::{self, Run};
 use crate::envtest::{self, EnvtestOptions, EphemeralControlPlane};
+use crate::retry::Retryable;
 use crate::state::{Flavor, StateDir, default_root};
 use crate::{files, kind, local};
 
@@ -45,18 +46,19 @@ impl Cluster {
     }
 
     async fn envtest_of(cache: BinaryCache, options: EnvtestOptions) -> Result<Self> {
-        let control_plane = envtest::start_ephemeral(&cache, &options).await?;
+        let control_plane = envtest::start_ephemeral(&cache, &options).await.context(Retryable::SetUp)?;
         let kubeconfig = control_plane.dir.state.kubeconfig();
         let server = control_plane.server.clone();
         Ok(Self { kubeconfig, server, cache, origin: Origin::Ephemeral(control_plane) })
     }
 
-    /// The control plane that all tests of this process share. Each test creates its own namespace.
+    /// The control plane that tests share. Each test creates its own namespace.
     ///
-    /// It stops with the process. Cluster-wide objects (CRDs, webhook configurations) are shared too: use server-side
-    /// apply, and give each webhook configuration a unique name and selector.
+    /// Cluster-wide objects (CRDs, webhook configurations) are shared too: use server-side apply, and give each webhook
+    /// configuration a unique name and selector.
     ///
-    /// `PEAT_CONTROL_PLANE` names a running cluster to use instead. It must be new, and schedule no pods.
+    /// `cargo xtask test` names it in `PEAT_CONTROL_PLANE`. It must be new, and schedule no pods. Without that variable,
+    /// one is started that stops with this process.
     pub async fn shared_envtest() -> Result<&'static Self> {
         static SHARED: OnceCell<Cluster> = OnceCell::const_new();
         let start = async || {
@@ -89,6 +91,21 @@ impl Cluster {
     /// The administrator's kubeconfig.
     pub fn kubeconfig(&self) -> &Path {
         &self.kubeconfig
+    }
+
+    /// The value of `PEAT_CONTROL_PLANE` with which another process uses this cluster. None for the user's own.
+    pub fn name(&self) -> Option<&str> {
+        let state = match &self.origin {
+            Origin::Ephemeral(control_plane) => &control_plane.dir.state,
+            Origin::Named(_, state) => state,
+            Origin::External => return None,
+        };
+        state.path().file_name()?.to_str()
+    }
+
+    /// Whether kind runs it.
+    pub fn is_kind(&self) -> bool {
+        matches!(self.origin, Origin::Named(Flavor::Kind, _))
     }
 
     /// The API server's URL; empty for the user's own cluster.

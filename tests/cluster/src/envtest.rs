@@ -11,7 +11,7 @@ use crate::binaries::{Binaries, Binary, BinaryCache};
 use crate::control_plane::{self, Endpoint, Settings};
 use crate::files;
 use crate::launcher::Launcher;
-use crate::state::{StateDir, TempStateDir, default_root};
+use crate::state::{ClusterRecord, Flavor, StateDir, TempStateDir, default_root};
 
 /// Another process may take the chosen port before the API server binds it.
 const PORT_ATTEMPTS: usize = 5;
@@ -45,6 +45,7 @@ pub(crate) async fn start_ephemeral(cache: &BinaryCache, options: &EnvtestOption
     let dir = TempStateDir::create(&options.root).await?;
     let mut launcher = Launcher::attached();
     let server = start(&dir.state, &binaries, options, &mut launcher).await?;
+    dir.state.write_record(&ClusterRecord { flavor: Flavor::Envtest, server: server.clone() })?;
     Ok(EphemeralControlPlane { _launcher: launcher, dir, server })
 }
 

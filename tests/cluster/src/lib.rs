@@ -7,7 +7,7 @@
 //! | `kind` | three nodes in containers | a Docker engine that can pull, or root on Debian |
 //! | `kubeconfig` | the user's own cluster, only when `PEAT_CLUSTER` names it | a kubeconfig |
 //!
-//! Tests without pods share one control plane per process. Each creates its own namespace; `Cluster::namespace` has an
+//! Tests without pods share one control plane. Each creates its own namespace; `Cluster::namespace` has an
 //! example.
 //!
 //! Tests with real pods use [`cluster_for_pods`], and [`image::Image`] with [`Cluster::load_image`]. [`ClusterId`]
@@ -30,6 +30,7 @@ mod kubeconfig;
 mod launcher;
 mod lifecycle;
 pub mod local;
+mod lock;
 #[cfg(feature = "client")]
 mod namespace;
 pub mod packages;
@@ -37,6 +38,7 @@ mod pki;
 mod prebuilt;
 mod process;
 mod progress;
+mod retry;
 mod skip;
 mod state;
 mod wait;
@@ -46,8 +48,10 @@ pub use client::{is_ready, wait_for_deletion, wait_for_object};
 pub use cluster::Cluster;
 pub use envtest::EnvtestOptions;
 pub use lifecycle::{ClusterId, DEFAULT_NAME, Status, cluster_for_pods, publish_kubeconfig};
+pub use lock::TestLock;
 #[cfg(feature = "client")]
 pub use namespace::{RESTRICTED, TestNamespace};
+pub use retry::{Retryable, SEED_LINE, seed};
 pub use skip::{SKIPPED, Unsupported, or_skip, skip, unless_unsupported};
 pub use state::{Flavor, default_root};
 pub use wait::wait_for;

@@ -32,6 +32,21 @@ pub const RELAY: Packages = Packages {
     ]],
 };
 
+/// The node of the release `f2beaf90`, which is compiled once from the history of this repository. `PEAT_EARLIER_NODE`
+/// names another binary.
+pub async fn earlier_node() -> Result<PathBuf> {
+    const BUILD: &str = r#"
+        git -C "$0/../.." archive --output="$PWD/source.tar" f2beaf90
+        mkdir source && tar -xf source.tar -C source && cd source
+        cargo build --quiet --locked --package peat-node --target-dir target --config profile.dev.debug=false
+        mv target/debug/peat-node .. && cd .. && rm -rf source source.tar"#;
+    if let Some(path) = files::folder_in_env("PEAT_EARLIER_NODE") {
+        return Ok(path);
+    }
+    let folder = install("peat-f2beaf90", &[], &[&["sh", "-ec", BUILD, env!("CARGO_MANIFEST_DIR")]]).await?;
+    Ok(folder.join("peat-node"))
+}
+
 /// The folder of cosign and syft, from conda-forge: compiling them would take longer than a release.
 pub async fn cosign_and_syft() -> Result<PathBuf> {
     conda("conda-release", &["cosign=3.0.4", "syft=1.44.0"]).await

@@ -4,6 +4,8 @@ use std::io::Write as _;
 
 use anyhow::Result;
 
+use crate::retry::Retryable;
+
 /// Begins the line that reports a skipped test, which `cargo xtask test` counts.
 pub const SKIPPED: &str = "skipped: ";
 
@@ -45,7 +47,7 @@ fn reason_to_skip(error: anyhow::Error, is_ci: bool) -> Result<String> {
     match (error.is::<Unsupported>(), is_ci) {
         (true, false) => Ok(format!("{error:#}").replace('\n', " ")),
         (true, true) => Err(error.context("nothing is skipped with CI=true")),
-        (false, _) => Err(error),
+        (false, _) => Err(error.context(Retryable::SetUp)),
     }
 }
 

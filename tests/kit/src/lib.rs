@@ -17,6 +17,7 @@ pub mod headquarters;
 pub mod link;
 pub mod node;
 pub mod pki;
+pub mod port;
 pub mod postgres;
 pub mod shell;
 

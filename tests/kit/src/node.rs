@@ -2,14 +2,16 @@
 
 mod calls;
 pub mod network;
+mod strace;
 
 pub use calls::put;
 
+use crate::port::Port;
 use crate::{program, run};
 use connectrpc::client::SharedHttp2Connection;
 use peat_proto::sidecar::peat::sidecar::v1::{GetStatusRequest, NodePhase, PeatSidecarClient};
 use std::future::Future;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -50,6 +52,7 @@ pub struct Node {
     pub slow_at: Option<&'static str>,
     pub id: String,
     pub port: u16,
+    _reserved: Port,
 }
 
 /// Mounts a tmpfs of the size `$0` at `$1` in its own namespace, then runs the other arguments.
@@ -63,7 +66,7 @@ impl Node {
     pub fn prepare(args: &[&str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let id = run(peat_node(&["id", "--data-dir"]).arg(dir.path().join("data"))).trim().to_owned();
-        let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = Port::reserve();
         Self {
             dir,
             program: program("peat-node"),
@@ -77,7 +80,8 @@ impl Node {
             fail_at: None,
             slow_at: None,
             id,
-            port,
+            port: port.number,
+            _reserved: port,
         }
     }
 

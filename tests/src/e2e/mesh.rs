@@ -6,7 +6,7 @@ use kube::{
     ResourceExt as _,
     api::{Api, ListParams},
 };
-use peat_cluster::{RESTRICTED, TestNamespace, is_ready, wait_for, wait_for_object};
+use peat_cluster::{RESTRICTED, Retryable, TestNamespace, is_ready, wait_for, wait_for_object};
 use peat_crds::{PeatMesh, PeatPeer, mesh::status::MeshSummary, names::annotation};
 use serde_json::{Value, json};
 
@@ -108,6 +108,7 @@ impl Mesh {
             if members.len() == count { Ok(members) } else { Err(members.len().to_string()) }
         })
         .await
+        .context(Retryable::Timeout)
     }
 
     /// The pods of a Deployment that are ready and registered, sorted by name.

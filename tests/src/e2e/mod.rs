@@ -5,6 +5,7 @@
 pub mod mesh;
 pub mod pod;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -13,8 +14,8 @@ use kube::{
     Client, ResourceExt as _,
     api::{Api, ListParams},
 };
-use peat_cluster::{Cluster, cluster_for_pods, wait_for, wait_for_object};
-use tokio::sync::{OnceCell, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use peat_cluster::{Cluster, Retryable, TestLock, cluster_for_pods, default_root, wait_for, wait_for_object};
+use tokio::sync::OnceCell;
 
 use crate::{CHART, metrics};
 
@@ -32,31 +33,38 @@ pub struct Release {
     pub cluster: Cluster,
 }
 
-/// Held exclusively by tests that stop the operator, and shared by the others.
-static OPERATOR: RwLock<()> = RwLock::const_new(());
+/// The lock that tests hold exclusively while they stop the operator, and that the others share.
+const OPERATOR_LOCK: &str = "operator";
 
 impl Release {
-    /// The release of this process, installed on first use. While the guard is held, no test stops the operator.
-    pub async fn shared() -> Result<(&'static Self, RwLockReadGuard<'static, ()>)> {
-        let guard = OPERATOR.read().await;
-        Ok((Self::get_or_install().await?, guard))
+    /// The release that tests share, installed on first use. While the lock is held, no test stops the operator.
+    pub async fn shared() -> Result<(&'static Self, TestLock)> {
+        let lock = TestLock::shared(OPERATOR_LOCK).await?;
+        Ok((Self::get_or_install().await.context(Retryable::SetUp)?, lock))
     }
 
-    /// Like [`Release::shared`], for a test that stops the operator. While the guard is held, no other test runs.
-    pub async fn exclusive() -> Result<(&'static Self, RwLockWriteGuard<'static, ()>)> {
-        let guard = OPERATOR.write().await;
-        Ok((Self::get_or_install().await?, guard))
+    /// Like [`Release::shared`], for a test that stops the operator. While the lock is held, no other test runs.
+    pub async fn exclusive() -> Result<(&'static Self, TestLock)> {
+        let lock = TestLock::exclusive(OPERATOR_LOCK).await?;
+        let release = Self::get_or_install().await.context(Retryable::SetUp)?;
+        // If this test fails, it may leave no operator. So the next one installs again.
+        std::fs::remove_file(record_of_installation())?;
+        Ok((release, lock))
     }
 
+    /// Installs the chart, unless a test of this run has done that.
     async fn get_or_install() -> Result<&'static Self> {
-        static INSTALLED: OnceCell<Release> = OnceCell::const_new();
-        INSTALLED
-            .get_or_try_init(|| async {
-                let release = Self { cluster: cluster_for_pods().await? };
-                release.install().await?;
-                Ok(release)
-            })
-            .await
+        static RELEASE: OnceCell<Release> = OnceCell::const_new();
+        let release =
+            RELEASE.get_or_try_init(async || cluster_for_pods().await.map(|cluster| Self { cluster })).await?;
+        // Without `cargo xtask test`, all tests of a run are in one process.
+        let run = std::env::var("PEAT_TEST_RUN").unwrap_or_else(|_| std::process::id().to_string());
+        let _installing = TestLock::exclusive("installation").await?;
+        if !std::fs::read_to_string(record_of_installation()).is_ok_and(|last_run| last_run == run) {
+            release.install().await?;
+            std::fs::write(record_of_installation(), run)?;
+        }
+        Ok(release)
     }
 
     /// Installs or upgrades the release and waits for the operator.
@@ -138,6 +146,11 @@ impl Release {
     async fn operator_pods(&self) -> Result<Api<Pod>> {
         Ok(Api::namespaced(self.client().await?, NAMESPACE))
     }
+}
+
+/// The file that names the run for which the release is installed.
+fn record_of_installation() -> PathBuf {
+    default_root().join(".installed")
 }
 
 /// Selects the pods of the operator.

@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::events::v1::Event;
 use kube::api::{Api, ListParams, PostParams};
 use kube::{Client, Resource};
-use peat_cluster::{Cluster, TestNamespace, wait_for, wait_for_object};
+use peat_cluster::{Cluster, Retryable, TestNamespace, wait_for, wait_for_object};
 use peat_crds::{PeatMesh, PeatPeer};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -104,6 +104,7 @@ impl Harness {
             if notes.iter().any(|note| note.contains(text)) { Ok(()) } else { Err(format!("{notes:?}")) }
         })
         .await
+        .context(Retryable::Timeout)
     }
 
     /// Waits until the pod has exactly `count` PeatPeers, and returns them sorted by name.
@@ -115,7 +116,7 @@ impl Harness {
             let found = peers.list(&selector).await.map_err(|error| error.to_string())?.items;
             if found.len() == count { Ok(found) } else { Err(format!("{} PeatPeers", found.len())) }
         });
-        found.await
+        found.await.context(Retryable::Timeout)
     }
 }
 
@@ -135,6 +136,7 @@ pub async fn wait_for_reason(meshes: &Api<PeatMesh>, mesh: &str, kind: &str, rea
         }
     })
     .await
+    .context(Retryable::Timeout)
 }
 
 /// The status of a condition of a mesh.

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Mutex;
 use std::thread::JoinHandle;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
@@ -28,10 +28,12 @@ pub const NAMESPACE: &str = "peat-system";
 pub const WEBHOOK_CONFIGURATION: &str = "peat-operator";
 /// The default image of the sidecar.
 pub const SIDECAR_IMAGE: &str = "peat.example/peat-node:test";
+/// Has the addresses of the shared operator, if another process runs it.
+const VARIABLE: &str = "PEAT_TEST_OPERATOR";
 /// Field manager of the tests.
 const MANAGER: &str = "peat-tests";
 
-/// An operator in this process.
+/// An operator for tests.
 #[derive(Debug)]
 pub struct RunningOperator {
     /// `https://127.0.0.1:port` of the membership server.
@@ -45,10 +47,34 @@ pub struct RunningOperator {
 }
 
 impl RunningOperator {
-    /// The operator that all tests of this process share, on the shared control plane.
+    /// The operator that tests share, on the shared control plane. It runs in the process that printed
+    /// [`Self::variable`], or else in this one.
     pub async fn shared() -> Result<&'static Self> {
         static SHARED: OnceCell<RunningOperator> = OnceCell::const_new();
-        SHARED.get_or_try_init(async || Self::start(Cluster::shared_envtest().await?).await).await
+        let start = async || match std::env::var(VARIABLE) {
+            Ok(addresses) => Self::in_other_process(&addresses),
+            Err(_) => Self::start(Cluster::shared_envtest().await?).await,
+        };
+        SHARED.get_or_try_init(start).await
+    }
+
+    /// The variable, with its value, that lets other processes share this operator.
+    pub fn variable(&self) -> String {
+        format!("{VARIABLE}={},{},{}", self.membership_url, self.admin, self.webhook)
+    }
+
+    fn in_other_process(addresses: &str) -> Result<Self> {
+        let [membership_url, admin, webhook] = addresses.split(',').collect::<Vec<_>>()[..] else {
+            bail!("{VARIABLE} must have three addresses");
+        };
+        Ok(Self {
+            membership_url: membership_url.to_owned(),
+            admin: admin.parse()?,
+            webhook: webhook.parse()?,
+            stop: CancellationToken::new(),
+            kill: CancellationToken::new(),
+            thread: Mutex::new(None),
+        })
     }
 
     /// Installs the CRDs, the namespace and the webhook configuration, then starts an operator and waits until it is

@@ -2,14 +2,13 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use kube::ResourceExt;
 use kube::api::{Api, PostParams};
-use peat_cluster::Unsupported;
 use peat_crds::names::{TOKEN_AUDIENCE, sidecar::TOKEN_SECONDS};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
@@ -29,7 +28,7 @@ impl Harness {
     }
 
     /// A token like [`Self::token`] that expired an hour ago. It is signed with the API server's key, because the API
-    /// server issues no token for less than ten minutes.
+    /// server issues no token for less than ten minutes. kind does not give that key away.
     pub async fn expired_token(&self, pod: &Pod) -> Result<String> {
         let account = self.api::<ServiceAccount>().get("default").await?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
@@ -55,8 +54,6 @@ impl Harness {
     /// Signs a JSON web token with the API server's key.
     fn sign(&self, header: &serde_json::Value, claims: &serde_json::Value) -> Result<String> {
         let path = self.cluster.kubeconfig().with_file_name("pki").join("sa.key");
-        let is_own = std::env::var_os("PEAT_CONTROL_PLANE").is_none();
-        ensure!(is_own, Unsupported("the API server of kind keeps its key".to_owned()));
         let pem = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         let der = rcgen::KeyPair::from_pem(&pem)?.serialize_der();
         let random = SystemRandom::new();

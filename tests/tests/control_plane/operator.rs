@@ -21,28 +21,21 @@ use peat_tests::envtest::operator::{NAMESPACE, RunningOperator, WEBHOOK_CONFIGUR
 use peat_tests::envtest::pods::{annotated_pod, annotated_replica_set, is_injected, pod};
 use peat_tests::envtest::{TIMEOUT, condition, uid, wait_for_ready_mesh, wait_for_reason};
 use serde_json::json;
-use tokio::sync::{Mutex, MutexGuard};
-
-/// Allows one control plane at a time: several that start together may exceed their timeouts.
-static SEQUENTIAL: Mutex<()> = Mutex::const_new(());
 
 struct Fixture {
     cluster: Cluster,
     operator: RunningOperator,
     client: kube::Client,
     namespace: TestNamespace,
-    /// Dropped last, after the processes of the control plane have exited.
-    _guard: MutexGuard<'static, ()>,
 }
 
 impl Fixture {
     async fn new() -> Result<Self> {
-        let guard = SEQUENTIAL.lock().await;
         let cluster = Cluster::envtest(EnvtestOptions::default()).await?;
         let operator = RunningOperator::start(&cluster).await?;
         let client = cluster.client().await?;
         let namespace = cluster.namespace("operator").await?;
-        Ok(Self { _guard: guard, cluster, operator, client, namespace })
+        Ok(Self { cluster, operator, client, namespace })
     }
 
     fn api<K>(&self) -> Api<K>

@@ -1,7 +1,7 @@
 //! `Membership.Join` rejects invalid tokens, proofs, addresses, meshes, keys and messages.
 
 use anyhow::{Result, ensure};
-use peat_cluster::unless_unsupported;
+use peat_cluster::skip;
 use peat_proto::membership::join_request::Message as Request;
 use peat_proto::membership::{Hello, LinkState, Proof};
 use peat_tests::envtest::join::{JoinFixture, expect_status, final_rejection};
@@ -38,8 +38,10 @@ async fn token_without_bound_pod_is_rejected() -> Result<()> {
 #[tokio::test]
 async fn expired_and_forged_tokens_are_rejected() -> Result<()> {
     let mut fixture = JoinFixture::new().await?;
-    if let Some(expired) = unless_unsupported("an expired token", fixture.harness.expired_token(&fixture.pod).await)? {
-        fixture.node.token = expired;
+    if fixture.harness.cluster.is_kind() {
+        skip("an expired token: the API server of kind keeps its key")?;
+    } else {
+        fixture.node.token = fixture.harness.expired_token(&fixture.pod).await?;
         fixture.expect_rejection(Code::Unauthenticated, "token").await?;
     }
     let mut forged = fixture.harness.token(&fixture.pod).await?;

@@ -32,10 +32,7 @@ const STALE_LIMIT: Duration = Duration::from_secs(3);
 #[tokio::test]
 #[ignore = "long"]
 async fn mesh_survives_kills_of_everything_around_it() -> Result<()> {
-    let seed = variable("PEAT_SEED")?.unwrap_or_else(|| rand::rng().random());
-    run(seed, Duration::from_secs(variable("PEAT_CHAOS_SECS")?.unwrap_or(30)))
-        .await
-        .with_context(|| format!("PEAT_SEED={seed}"))
+    run(peat_cluster::seed(), Duration::from_secs(variable("PEAT_CHAOS_SECS")?.unwrap_or(30))).await
 }
 
 pub(crate) fn variable(name: &str) -> Result<Option<u64>> {

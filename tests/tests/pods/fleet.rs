@@ -8,7 +8,7 @@ pub(crate) mod sites;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use peat_cluster::{Cluster, ClusterId, Flavor, cluster_for_pods, image::Image, wait_for};
+use peat_cluster::{Cluster, ClusterId, Flavor, Retryable, TestLock, cluster_for_pods, image::Image, wait_for};
 use peat_tests::NODE_CHART;
 use peat_tests::e2e::{TIMEOUT, node_image, split_tag};
 use serde_json::{Value, json};
@@ -22,17 +22,23 @@ const HARBOUR_POD: &str = "harbour-peat-node-0";
 #[tokio::test]
 #[ignore = "long"]
 async fn agents_of_two_clusters_see_each_other() -> Result<()> {
+    with_ship(async |ship| {
+        exchange(&cluster_for_pods().await?, &ship).await?;
+        sites::join(ship).await
+    })
+    .await
+}
+
+/// Runs `test` with a second cluster, which one test has at a time.
+async fn with_ship(test: impl AsyncFnOnce(Cluster) -> Result<()>) -> Result<()> {
     if !matches!(std::env::var("PEAT_CLUSTER").unwrap_or_default().as_str(), "" | "local") {
         return peat_cluster::skip("two clusters: only local ones reach each other");
     }
+    let _lock = TestLock::exclusive("ship").await?;
     let ship = ClusterId::new("ship")?;
     // A crashed run may have left it.
     ship.down().await?;
-    let result = async {
-        let aboard = ship.up(Flavor::Local).await?;
-        exchange(&cluster_for_pods().await?, &aboard).await?;
-        sites::join(aboard).await
-    };
+    let result = async { test(ship.up(Flavor::Local).await.context(Retryable::SetUp)?).await };
     result.await.and(ship.down().await)
 }
 

@@ -5,8 +5,8 @@
 
 use std::io::Write as _;
 
-use anyhow::{Context as _, Result, ensure};
-use peat_cluster::{skip, wait_for};
+use anyhow::{Result, ensure};
+use peat_cluster::wait_for;
 use peat_tests::e2e::{
     Release, TIMEOUT,
     mesh::{Mesh, NAME},
@@ -31,12 +31,9 @@ struct Write {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn edits_and_faults_lose_no_write_silently() -> Result<()> {
-    let Some(steps) = variable("PEAT_STORE_STEPS")? else {
-        return skip("random edits of stores: in make test-long");
-    };
-    let seed = variable("PEAT_SEED")?.unwrap_or_else(|| rand::rng().random());
-    run(seed, steps).await.with_context(|| format!("PEAT_SEED={seed}"))
+    run(peat_cluster::seed(), variable("PEAT_STORE_STEPS")?.unwrap_or(10)).await
 }
 
 async fn run(seed: u64, steps: u64) -> Result<()> {

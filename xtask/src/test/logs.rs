@@ -1,45 +1,36 @@
-//! Runs commands with their output in the log of a stage, and stops those that hang.
+//! The logs of a run: one for each stage, and `times.tsv` with the time of each test and check.
 
 use std::{
-    fs, io,
+    fs,
+    io::{self, Write as _},
     path::{Path, PathBuf},
-    process::Stdio,
-    sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
-use nix::{
-    sys::signal::{Signal, killpg},
-    unistd::Pid,
-};
-use tokio::{
-    process::{Child, Command},
-    signal::unix::{SignalKind, signal},
-    time::{interval_at, sleep_until, timeout},
+use anyhow::{Context as _, Result};
+use tokio::{process::Command, time::sleep};
+
+use super::{
+    process::{self, Cost, Exit, Limits},
+    stage::Stage,
 };
 
-use super::stage::{BACKGROUND, Stage};
-
-/// How long one command may run. Generous, because it ends those that hang, not slow ones.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(3600);
-/// How often the terminal shows the last line of a running command.
+/// How long a check, or a long test, may run. Generous, because it ends those that hang, not slow ones.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(2 * 3600);
+/// How often the terminal shows how far a stage is.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
-/// Time between SIGTERM and SIGKILL.
-const GRACE_PERIOD: Duration = Duration::from_secs(20);
+const TIMES: &str = "times.tsv";
 
-/// After SIGINT or SIGTERM no further command starts.
-static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
-
-/// The folder with a log for each stage.
+/// The folder of the logs.
 #[derive(Debug)]
 pub(crate) struct Logs(PathBuf);
 
-/// What a command printed to both streams, and whether it exited with code 0.
+/// What a command printed to both streams, how it ended, and what it took.
 #[derive(Debug)]
 pub(crate) struct Output {
     pub(crate) text: String,
-    pub(crate) is_success: bool,
+    pub(crate) exit: Exit,
+    pub(crate) cost: Cost,
 }
 
 impl Logs {
@@ -49,6 +40,7 @@ impl Logs {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => fs::create_dir_all(&folder)?,
         }
+        fs::write(folder.join(TIMES), "seconds\tcpu seconds\tstage\tname\n")?;
         Ok(Self(folder))
     }
 
@@ -56,69 +48,69 @@ impl Logs {
         self.0.join(format!("{stage}.log"))
     }
 
+    /// Opens the log of `stage` for appending.
+    pub(crate) fn open(&self, stage: Stage) -> Result<fs::File> {
+        append_to(&self.path(stage))
+    }
+
     /// Writes an additional log that explains a failure. Errors are ignored, so that they do not hide it.
     pub(crate) fn write(&self, name: &str, text: &str) {
         let _ = fs::write(self.0.join(format!("{name}.log")), text);
     }
 
-    /// Runs `command` until it exits or times out, and appends its output to the log of `stage`.
-    pub(crate) async fn run(&self, stage: Stage, command: Command) -> Result<Output> {
-        self.run_for(TIMEOUT, stage, command).await
+    /// Runs the one command of `stage`. Its output goes to the log at once, and its last line to the terminal.
+    pub(crate) async fn run_check(&self, stage: Stage, command: &Command) -> Result<Output> {
+        let path = self.path(stage);
+        let limits = Limits { timeout: TIMEOUT, is_background: stage.is_background() };
+        let running = process::run(command, self.open(stage)?, limits);
+        let (exit, cost) = with_progress(stage, running, || last_line(&path)).await?;
+        self.record(stage, &stage.to_string(), cost)?;
+        Ok(Output { text: read_text(&path)?, exit, cost })
     }
 
-    /// Like [`Self::run`], with another time limit.
-    pub(crate) async fn run_for(&self, timeout: Duration, stage: Stage, mut command: Command) -> Result<Output> {
-        ensure!(!IS_INTERRUPTED.load(Ordering::Relaxed), "interrupted");
-        let path = self.path(stage);
-        let log = fs::File::options().create(true).append(true).open(&path).context("open the log")?;
-        let start = usize::try_from(log.metadata().context("read the length of the log")?.len())?;
-        // The process group has the children of the command too, so that none is left behind.
-        command.stdin(Stdio::null()).stderr(log.try_clone().context("share the log")?).stdout(log).process_group(0);
-        let program = command.as_std().get_program().to_owned();
-        let mut child = command.spawn().with_context(|| format!("start {}", program.display()))?;
-        if let Some(group) = child.id().filter(|_| BACKGROUND.contains(&stage)) {
-            Command::new("renice").args(["19", "-g", &group.to_string()]).output().await.context("start renice")?;
-        }
-        let is_success = wait(&mut child, stage, &path, timeout).await?;
-        let log = fs::read(&path).context("read the log")?;
-        Ok(Output { text: String::from_utf8_lossy(log.get(start..).unwrap_or_default()).into_owned(), is_success })
+    /// Runs one test. Its output goes to the log when it has ended, so that it does not mix with that of others.
+    pub(crate) async fn run_test(
+        &self,
+        stage: Stage,
+        name: &str,
+        command: &Command,
+        limit: Duration,
+    ) -> Result<Output> {
+        let file = tempfile::NamedTempFile::new().context("create a file for the output")?;
+        let limits = Limits { timeout: limit, is_background: stage.is_background() };
+        let (exit, cost) = process::run(command, append_to(file.path())?, limits).await?;
+        let text = read_text(file.path())?;
+        let entry = format!("===== {name}\n{}\n", text.trim());
+        self.open(stage)?.write_all(entry.as_bytes()).context("write the log")?;
+        self.record(stage, name, cost)?;
+        Ok(Output { text, exit, cost })
+    }
+
+    fn record(&self, stage: Stage, name: &str, cost: Cost) -> Result<()> {
+        let row = format!("{:.2}\t{:.2}\t{stage}\t{name}\n", cost.elapsed.as_secs_f64(), cost.cpu.as_secs_f64());
+        append_to(&self.0.join(TIMES))?.write_all(row.as_bytes()).context("record the time")
     }
 }
 
-/// Waits for the exit of `child`; false if it failed or was stopped after `timeout`.
-async fn wait(child: &mut Child, stage: Stage, log: &Path, timeout: Duration) -> Result<bool> {
+/// Waits for `work`, and meanwhile shows its `state` from time to time.
+pub(crate) async fn with_progress<T>(stage: Stage, work: impl Future<Output = T>, state: impl Fn() -> String) -> T {
     let start = Instant::now();
-    let mut progress = interval_at((start + PROGRESS_INTERVAL).into(), PROGRESS_INTERVAL);
-    let mut interrupt = signal(SignalKind::interrupt()).context("listen for SIGINT")?;
-    let mut terminate = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
+    let mut work = std::pin::pin!(work);
     loop {
         tokio::select! {
-            status = child.wait() => return Ok(status.context("wait for the command")?.success()),
-            _ = progress.tick() => eprintln!("      {stage}, {} s: {}", start.elapsed().as_secs(), last_line(log)),
-            () = sleep_until((start + timeout).into()) => {
-                eprintln!("      {stage}: stopped after {} s", start.elapsed().as_secs());
-                stop(child).await?;
-                return Ok(false);
-            }
-            _ = interrupt.recv() => break,
-            _ = terminate.recv() => break,
+            result = &mut work => return result,
+            () = sleep(PROGRESS_INTERVAL) => eprintln!("      {stage}, {} s: {}", start.elapsed().as_secs(), state()),
         }
     }
-    IS_INTERRUPTED.store(true, Ordering::Relaxed);
-    stop(child).await?;
-    bail!("interrupted")
 }
 
-/// Ends the process group of `child`.
-async fn stop(child: &mut Child) -> Result<()> {
-    let Some(id) = child.id().and_then(|id| i32::try_from(id).ok()) else { return Ok(()) };
-    // Signals fail when the group has already exited.
-    let _ = killpg(Pid::from_raw(id), Signal::SIGTERM);
-    if timeout(GRACE_PERIOD, child.wait()).await.is_err() {
-        let _ = killpg(Pid::from_raw(id), Signal::SIGKILL);
-        child.wait().await.context("wait for the killed command")?;
-    }
-    Ok(())
+fn append_to(path: &Path) -> Result<fs::File> {
+    fs::File::options().create(true).append(true).open(path).with_context(|| format!("open {}", path.display()))
+}
+
+fn read_text(path: &Path) -> Result<String> {
+    let bytes = fs::read(path).with_context(|| format!("read {}", path.display()))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// The lines of a log without the JSON messages of cargo.
@@ -128,40 +120,7 @@ pub(crate) fn readable_lines(log: &str) -> impl DoubleEndedIterator<Item = &str>
 
 /// The last line of a log that is not empty, cut to the width of a terminal.
 fn last_line(log: &Path) -> String {
-    let log = fs::read(log).unwrap_or_default();
-    let log = String::from_utf8_lossy(&log);
+    let log = read_text(log).unwrap_or_default();
     let line = readable_lines(&log).rev().map(str::trim).find(|line| !line.is_empty());
     line.unwrap_or("no output yet").chars().take(100).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    async fn run(script: &str, timeout: Duration) -> Output {
-        let folder = tempfile::tempdir().unwrap();
-        let mut command = Command::new("sh");
-        command.args(["-c", script]);
-        Logs(folder.path().to_owned()).run_for(timeout, Stage::Unit, command).await.unwrap()
-    }
-
-    #[tokio::test]
-    async fn output_has_both_streams() {
-        let output = run("echo one; echo two >&2; exit 3", Duration::from_secs(60)).await;
-        assert_eq!((output.text.as_str(), output.is_success), ("one\ntwo\n", false));
-    }
-
-    #[tokio::test]
-    async fn hanging_command_is_stopped_with_its_children() {
-        let output = run("sleep 600 & echo $!; wait", Duration::from_millis(300)).await;
-        assert!(!output.is_success);
-        let stat = format!("/proc/{}/stat", output.text.trim());
-        // Until its new parent collects it, an exited child is a zombie.
-        let is_running = || fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z"));
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while is_running() {
-            assert!(Instant::now() < deadline, "{stat} is still there");
-            tokio::task::yield_now().await;
-        }
-    }
 }

@@ -4,24 +4,26 @@ use std::fmt;
 
 use clap::ValueEnum;
 
-/// What runs first. The stages of a lane run one after the other, and the lanes side by side.
-pub(crate) const PREPARATION: [&[Stage]; 3] =
-    [&[Stage::Format, Stage::Imports, Stage::Policy, Stage::Scripts], &[Stage::Tools], &[Stage::Build]];
+/// Stages that run one after the other.
+type Lane = &'static [Stage];
 
-/// What runs then. The suites mostly wait, and the last lane takes the processor time that they leave.
-pub(crate) const SUITES: [&[Stage]; 4] = [
-    // One lane, because `LocalClusters` checks that clusters leave nothing behind on this machine.
-    &[Stage::Pods, Stage::LocalClusters, Stage::ControlPlane],
-    &[Stage::Nodes, Stage::Chart],
-    &[Stage::Generated, Stage::Unit, Stage::Workloads],
-    BACKGROUND,
+/// The phases of a run. The lanes of a phase run side by side.
+pub(crate) const PHASES: [&[Lane]; 3] = [
+    // Tests do not run beside the compiler, which would make them miss their deadlines.
+    &[&[Stage::Format, Stage::Imports, Stage::Policy, Stage::Scripts], &[Stage::Tools], &[Stage::Build]],
+    &[
+        &[Stage::Pods],
+        &[Stage::ControlPlane],
+        &[Stage::Nodes],
+        &[Stage::Workloads],
+        &[Stage::Generated, Stage::Unit, Stage::Chart],
+        // One lane, because cargo would wait for its own lock.
+        &[Stage::Lints, Stage::Rustdoc, Stage::Documentation],
+        &[Stage::Simulator],
+    ],
+    // Alone, because it checks that clusters leave nothing behind on this machine.
+    &[&[Stage::LocalClusters]],
 ];
-
-/// Stages that only compute and measure no time. They run at the lowest priority.
-pub(crate) const BACKGROUND: &[Stage] = &[Stage::Lints, Stage::Rustdoc, Stage::Documentation, Stage::Simulator];
-
-/// Stages that run only with `--long`, or if `--only` names them.
-pub(crate) const LONG: &[Stage] = &[Stage::Rustdoc, Stage::LocalClusters];
 
 /// One stage, in the order of the summary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -77,6 +79,42 @@ impl Stage {
         self.to_possible_value().and_then(|value| value.get_help().map(ToString::to_string)).unwrap_or_default()
     }
 
+    /// Whether it runs only with `--long`, or if `--only` names it.
+    pub(crate) fn is_long(self) -> bool {
+        matches!(self, Self::Rustdoc | Self::LocalClusters)
+    }
+
+    /// Whether it only computes, and measures no time. It then runs at the lowest priority.
+    pub(crate) fn is_background(self) -> bool {
+        matches!(self, Self::Lints | Self::Rustdoc | Self::Documentation | Self::Simulator)
+    }
+
+    /// Whether it runs test programs, and not one command.
+    pub(crate) fn has_tests(self) -> bool {
+        self.parallel_tests(1) > 0
+    }
+
+    /// How many of its tests may run at a time.
+    pub(crate) fn parallel_tests(self, cores: usize) -> usize {
+        match self {
+            // These mostly wait for timers of the nodes.
+            Self::Nodes => 3 * cores,
+            // These wait too, but start daemons, virtual machines or pods.
+            Self::Workloads | Self::ControlPlane | Self::Pods => cores + 1,
+            Self::Generated | Self::Unit | Self::Simulator | Self::Chart => cores,
+            Self::LocalClusters => 1,
+            Self::Format
+            | Self::Imports
+            | Self::Policy
+            | Self::Scripts
+            | Self::Lints
+            | Self::Rustdoc
+            | Self::Tools
+            | Self::Build
+            | Self::Documentation => 0,
+        }
+    }
+
     /// The stage of the test program `target`, by the prefix of its name.
     pub(crate) fn of(target: &str) -> Self {
         match target.split('_').next().unwrap_or_default() {
@@ -107,7 +145,7 @@ mod tests {
 
     #[test]
     fn every_stage_is_in_one_lane() {
-        let mut stages = [PREPARATION.concat(), SUITES.concat()].concat();
+        let mut stages = PHASES.concat().concat();
         stages.sort();
         assert_eq!(stages, Stage::value_variants());
     }

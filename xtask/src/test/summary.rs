@@ -1,16 +1,17 @@
 //! The summary of a test run. Its last line is `N passed, N failed`.
 
 use std::{
+    cmp::Reverse,
     fmt,
     io::{self, Write as _},
     path::PathBuf,
     time::Duration,
 };
 
-use super::{logs::readable_lines, results::Results, stage::Stage};
+use super::{results::Results, stage::Stage};
 
-/// How many lines of the log of a failed stage are shown.
-const LOG_LINES: usize = 60;
+/// How many of the slowest tests are named.
+const SLOWEST: usize = 10;
 
 /// The results of one stage.
 #[derive(Debug)]
@@ -31,14 +32,6 @@ impl Report {
             _ => "FAILED",
         };
         format!("{:<14} {result:<7} {passed:>5}  {:>7.1} s", self.stage, self.duration.as_secs_f64())
-    }
-
-    /// The last lines of the log.
-    fn end_of_log(&self) -> String {
-        let log = std::fs::read(&self.log).unwrap_or_default();
-        let log = String::from_utf8_lossy(&log);
-        let lines: Vec<&str> = readable_lines(&log).collect();
-        lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
     }
 }
 
@@ -63,58 +56,94 @@ impl Summary {
         out.flush()
     }
 
-    /// Writes a titled list of `names` over all stages, or nothing if there are none.
-    fn list(&self, f: &mut fmt::Formatter<'_>, title: &str, names: impl Fn(&Results) -> &[String]) -> fmt::Result {
-        let lines = self.0.iter().flat_map(|report| names(&report.results).iter().map(move |name| (report, name)));
-        let mut lines = lines.peekable();
-        if lines.peek().is_some() {
-            writeln!(f, "\n{title}:")?;
+    fn write_failures(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for report in &self.0 {
+            for failure in report.results.failed.iter().filter(|failure| !failure.output.is_empty()) {
+                writeln!(f, "\n----- {}, from {} -----\n{}", failure.name, report.log.display(), failure.output)?;
+            }
         }
-        lines.try_for_each(|(report, name)| writeln!(f, "  {}: {name}", report.stage))
+        Ok(())
+    }
+
+    fn write_slowest(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut costs: Vec<_> = self.0.iter().flat_map(|report| &report.results.costs).collect();
+        costs.sort_by_key(|(_, cost)| Reverse(cost.elapsed));
+        if !costs.is_empty() {
+            writeln!(f, "\n   time      cpu  slowest tests (times.tsv beside the logs has all)")?;
+        }
+        for (name, cost) in costs.iter().take(SLOWEST) {
+            writeln!(f, "{:>5.0} s {:>6.0} s  {name}", cost.elapsed.as_secs_f64(), cost.cpu.as_secs_f64())?;
+        }
+        Ok(())
+    }
+
+    /// Writes a titled list of `names` over all stages, or nothing if there are none.
+    fn write_list(&self, f: &mut fmt::Formatter<'_>, title: &str, names: fn(&Results) -> Vec<String>) -> fmt::Result {
+        let mut lines = String::new();
+        for report in &self.0 {
+            for name in names(&report.results) {
+                lines.push_str(&format!("  {}: {name}\n", report.stage));
+            }
+        }
+        if lines.is_empty() { Ok(()) } else { write!(f, "\n{title}:\n{lines}") }
     }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for report in self.0.iter().filter(|report| !report.results.failed.is_empty()) {
-            writeln!(f, "\n----- end of {} -----\n{}", report.log.display(), report.end_of_log())?;
-        }
+        self.write_failures(f)?;
+        self.write_slowest(f)?;
         writeln!(f, "\nstage          result  tests       time")?;
-        self.0.iter().try_for_each(|report| writeln!(f, "{}", report.line()))?;
-        self.list(f, "skipped", |results| &results.skipped)?;
-        self.list(f, "flaky (failed, then passed alone; to be fixed)", |results| &results.flaky)?;
-        self.list(f, "failed", |results| &results.failed)?;
-        let count = |count: fn(&Results) -> usize| self.0.iter().map(|report| count(&report.results)).sum::<usize>();
-        writeln!(f, "\n{} passed, {} failed", count(|results| results.passed), count(|results| results.failed.len()))
+        for report in &self.0 {
+            writeln!(f, "{}", report.line())?;
+        }
+        self.write_list(f, "skipped", |results| results.skipped.clone())?;
+        self.write_list(f, "run a second time, with the same seed (to be fixed)", |results| results.retried.clone())?;
+        self.write_list(f, "failed", |results| results.failed.iter().map(|failure| failure.name.clone()).collect())?;
+        let passed: usize = self.0.iter().map(|report| report.results.passed).sum();
+        let failed: usize = self.0.iter().map(|report| report.results.failed.len()).sum();
+        writeln!(f, "\n{passed} passed, {failed} failed")
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{
+        super::{process::Cost, results::Failure},
+        *,
+    };
 
     fn summary(results: Vec<Results>) -> String {
-        let log = PathBuf::from("no-such-log");
+        let log = PathBuf::from("nodes.log");
         let report = |results| Report { stage: Stage::Nodes, duration: Duration::ZERO, results, log: log.clone() };
         Summary(results.into_iter().map(report).collect()).to_string()
     }
 
     #[test]
-    fn last_line_is_the_total() {
-        let failed = Results { passed: 2, failed: vec!["a: b".to_owned()], ..Results::default() };
+    fn failure_is_shown_with_its_output_and_the_last_line_is_the_total() {
+        let failure = Failure { name: "a: b".to_owned(), output: "it is lost".to_owned() };
+        let failed = Results { passed: 2, failed: vec![failure], ..Results::default() };
         let summary = summary(vec![failed, Results { passed: 1, ..Results::default() }]);
+        assert!(summary.starts_with("\n----- a: b, from nodes.log -----\nit is lost\n"), "{summary}");
         assert!(summary.ends_with("\nfailed:\n  nodes: a: b\n\n3 passed, 1 failed\n"), "{summary}");
         assert_eq!(summary.matches(" passed, ").count(), 1);
     }
 
     #[test]
-    fn skipped_and_flaky_tests_are_listed() {
-        let flaky = Results { passed: 2, flaky: vec!["a: b".to_owned()], ..Results::default() };
-        let summary = summary(vec![Results { skipped: vec!["needs root".to_owned()], ..Results::default() }, flaky]);
+    fn skipped_and_retried_tests_are_listed() {
+        let retried = Results { passed: 2, retried: vec!["a: b".to_owned()], ..Results::default() };
+        let summary = summary(vec![Results { skipped: vec!["needs root".to_owned()], ..Results::default() }, retried]);
         assert!(summary.contains("\nnodes          skipped\n"), "{summary}");
-        assert!(summary.contains(
-            "\nskipped:\n  nodes: needs root\n\nflaky (failed, then passed alone; to be fixed):\n  nodes: a: b\n"
-        ));
-        assert!(summary.ends_with("\n2 passed, 0 failed\n"));
+        assert!(summary.contains("\nskipped:\n  nodes: needs root\n"), "{summary}");
+        assert!(summary.ends_with("with the same seed (to be fixed):\n  nodes: a: b\n\n2 passed, 0 failed\n"));
+    }
+
+    #[test]
+    fn ten_slowest_tests_are_named_with_their_processor_time() {
+        let cost = |seconds| Cost { elapsed: Duration::from_secs(seconds), cpu: Duration::from_secs(1) };
+        let costs = (1..=11).map(|seconds| (format!("t{seconds}"), cost(seconds))).collect();
+        let summary = summary(vec![Results { costs, ..Results::default() }]);
+        assert!(summary.contains("has all)\n   11 s      1 s  t11\n"), "{summary}");
+        assert!(summary.contains("  t2\n\nstage"), "{summary}");
     }
 }

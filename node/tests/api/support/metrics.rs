@@ -1,11 +1,12 @@
 //! Metrics of a node, read from its admin port.
 
 use peat_test_kit::node::{admin_get, wait_for};
+use peat_test_kit::port::free_address;
 use std::net::SocketAddr;
 
 /// Flags for an admin port that is free now, and its address.
 pub(crate) fn free_admin_port() -> (Vec<String>, SocketAddr) {
-    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let address = free_address();
     (vec!["--admin-listen".to_owned(), address.to_string()], address)
 }
 

@@ -5,12 +5,12 @@ use connectrpc::{ConnectError, ErrorCode};
 use peat_cluster::apt;
 use peat_proto::sidecar::peat::sidecar::v1::SubscribeAttachmentBundleRequest;
 use peat_test_kit::node::{KEY, Node, wait_for, wait_until};
+use peat_test_kit::port::free_address;
 use peat_test_kit::run;
 use peat_test_kit::shell::{self, Shell};
 use serde_json::{Value, from_value, json};
 use sha2::{Digest as _, Sha256};
 use std::fs;
-use std::net::TcpListener;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 use std::process::Command;
@@ -415,7 +415,7 @@ async fn commands_of_the_manual_send_a_file() {
     for tool in ["curl", "jq", "openssl"] {
         apt::tool(tool).await.unwrap();
     }
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let address = free_address().to_string();
     let sender = site(&[], &["--listen", &format!("tcp://{address}")]).await;
     let receiver = site(&[&sender], &[]).await;
     offer(&sender, "report.csv", b"1,2\n");

@@ -2,9 +2,10 @@
 
 use super::{CHUNK, content, file, get, info, node, peat_node, put, refusal, stored, wait_for_state};
 use peat_test_kit::node::{Node, admin_get, wait_until};
+use peat_test_kit::port::free_address;
 use peat_test_kit::run;
 use std::fs::{self, File};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
 
 async fn sent(admin: SocketAddr) -> usize {
@@ -18,7 +19,7 @@ fn bytes_here(node: &Node) -> usize {
 
 #[tokio::test]
 async fn transfer_continues_after_each_node_was_killed() {
-    let (size, admin) = (40 * CHUNK, TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap());
+    let (size, admin) = (40 * CHUNK, free_address());
     let mut sender = node("wanted", &[], &["--admin-listen", &admin.to_string()]).await;
     let mut between = node("wanted", &[&sender], &["--files-rate", "1MB"]).await;
     let mut receiver = node("wanted", &[&between], &["--node-id", "receiver"]).await;
@@ -43,7 +44,7 @@ async fn transfer_continues_after_each_node_was_killed() {
 
 #[tokio::test]
 async fn damaged_chunk_is_fetched_again_while_it_is_read() {
-    let admin = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let admin = free_address();
     let source = node("all", &[], &["--admin-listen", &admin.to_string()]).await;
     let copy = node("all", &[&source], &[]).await;
     put(&source, "large", &content(8 * CHUNK, 1), &[]);

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
-use peat_cluster::{skip, wait_for};
+use peat_cluster::{or_skip, packages::earlier_node, wait_for};
 use peat_test_kit::node::{Node, never_for, peat_node, put, wait_until};
 use peat_test_kit::{program, run};
 use serde_json::{Value, json};
@@ -106,12 +106,10 @@ async fn agent_learns_the_signers_of_its_hub_from_the_invitation() -> Result<()>
     hub.namespace.delete().await
 }
 
-/// `make test-long` builds the node of `f2beaf90`, and names it in `PEAT_EARLIER_NODE`.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn profile_loses_no_document_of_the_last_release_and_restricts_its_sites() -> Result<()> {
-    let Some(earlier) = std::env::var_os("PEAT_EARLIER_NODE") else {
-        return skip("the profile with nodes of the last release: in make test-long");
-    };
+    let Some(earlier) = or_skip(earlier_node().await) else { return Ok(()) };
     let [mut gateway, ship, ferry] = [(); 3].map(|()| {
         let mut node = Node::prepare(&[]);
         node.with_program(earlier.as_ref());

@@ -1,14 +1,14 @@
 //! The tutorial of PeatDeliveries, in two real clusters with Flux's own controllers. The ship's link has 256 kbit/s, and
 //! is down for 15 s of each minute.
 //!
-//! It compiles Flux once, so only `make test-deliveries` and `make test-long` run it.
+//! Its first run compiles Flux.
 
 use std::io::Write as _;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use peat_cluster::{Cluster, ClusterId, Flavor, flux, packages, skip, wait_for};
+use peat_cluster::{Cluster, ClusterId, Flavor, flux, packages, wait_for};
 use peat_test_kit::pki::Authority;
 use peat_test_kit::program;
 use peat_test_kit::shell::Shell;
@@ -18,6 +18,7 @@ use tokio::task::block_in_place;
 
 use super::super::volumes;
 use super::sites::site_release;
+use super::with_ship;
 
 const TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -40,18 +41,13 @@ const FUNCTIONS: &str = r#"
     runs() { test "$(ship exec -n default deploy/web -- cat /version)" = $1; }"#;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn flux_runs_what_the_hub_delivers_over_a_thin_link() -> Result<()> {
-    if std::env::var_os("PEAT_DELIVERIES").is_none() {
-        return skip("deliveries with Flux in two clusters: in make test-long");
-    }
-    let id = ClusterId::new("ship")?;
-    id.down().await?;
-    let result = async {
-        let (ship, (hub, _guard)) =
-            tokio::try_join!(async { site_release(id.up(Flavor::Local).await?).await }, Release::exclusive())?;
+    with_ship(async |ship| {
+        let (ship, (hub, _guard)) = tokio::try_join!(site_release(ship), Release::exclusive())?;
         run(&hub.cluster, &ship.cluster).await
-    };
-    result.await.and(id.down().await)
+    })
+    .await
 }
 
 async fn run(harbour: &Cluster, ship: &Cluster) -> Result<()> {

@@ -1,12 +1,12 @@
 //! What happens to a hub and its sites, in two real clusters and on two machines. The ship is behind address
 //! translation, and no pods reach each other.
 //!
-//! It takes six minutes, so only `make test-long` runs it. `control_plane/sites` has the same faults with processes.
+//! `control_plane/sites` has the same faults with processes.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use peat_cluster::{ClusterId, Flavor, skip, wait_for};
+use peat_cluster::wait_for;
 use peat_test_kit::node::Node;
 use peat_tests::NODE_CHART;
 use peat_tests::e2e::mesh::{Mesh, NAME};
@@ -15,25 +15,20 @@ use peat_tests::e2e::{NAMESPACE, RELEASE_NAME, Release, TIMEOUT, node_image, spl
 use serde_json::{Value, json};
 
 use super::super::{node_chart::KEY, volumes};
-use super::peat_node;
 use super::sites::{plugin, site_release};
+use super::{peat_node, with_ship};
 
 const MANUAL: &str = include_str!("../../../../docs/kubernetes/sites.md");
 const STORE: &str = "peat-store-coast-0";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn hub_and_ship_outlast_their_faults() -> Result<()> {
-    if std::env::var_os("PEAT_SITE_FAULTS").is_none() {
-        return skip("faults of sites in two clusters: in make test-long");
-    }
-    let id = ClusterId::new("ship")?;
-    id.down().await?;
-    let result = async {
-        let (ship, (hub, _guard)) =
-            tokio::try_join!(async { site_release(id.up(Flavor::Local).await?).await }, Release::exclusive())?;
+    with_ship(async |ship| {
+        let (ship, (hub, _guard)) = tokio::try_join!(site_release(ship), Release::exclusive())?;
         Fleet::join_from_git(hub, Box::leak(Box::new(ship))).await?.run().await
-    };
-    result.await.and(id.down().await)
+    })
+    .await
 }
 
 /// A mesh with the Deployment `app`.

@@ -1,12 +1,13 @@
 //! One node of the mesh, with the commands that its administrator runs.
 
-use crate::pair::node;
+use crate::faults::pair::node;
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
 use peat_proto::sidecar::peat::node::v1::{Delete, Edit, WriteRequest};
 use peat_test_kit::node::{Node, admin_get};
+use peat_test_kit::port::free_address;
 use peat_test_kit::run;
 use std::fs;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -40,7 +41,7 @@ impl Member {
 
     /// `peers`: values of `--peer`.
     pub async fn start(&mut self, peers: &[String]) {
-        let admin = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let admin = free_address();
         self.node.start(&["--admin-listen", &admin.to_string(), "--peer", &peers.join(",")]).await;
         self.admin = Some(admin);
     }

@@ -8,14 +8,14 @@ use std::process::Command;
 
 const PYTHON: Packages = Packages {
     name: "python-client",
-    files: &[("requirements.txt", include_str!("../../../clients/python/tests/requirements.txt"))],
+    files: &[("requirements.txt", include_str!("../../../../clients/python/tests/requirements.txt"))],
     install: Packages::PIP,
 };
 const TYPESCRIPT: Packages = Packages {
     name: "npm-client",
     files: &[
-        ("package.json", include_str!("../../../clients/typescript/package.json")),
-        ("package-lock.json", include_str!("../../../clients/typescript/package-lock.json")),
+        ("package.json", include_str!("../../../../clients/typescript/package.json")),
+        ("package-lock.json", include_str!("../../../../clients/typescript/package-lock.json")),
     ],
     install: Packages::NPM,
 };

@@ -3,7 +3,7 @@
 //! Steps run one after the other on one clock, so the last acknowledged write or delete of a document wins.
 
 use super::member::Member;
-use crate::pair::documents;
+use crate::faults::pair::documents;
 use peat_test_kit::run;
 use std::collections::{BTreeMap, BTreeSet};
 

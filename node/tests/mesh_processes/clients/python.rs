@@ -22,7 +22,7 @@ async fn python_grpc_client_works_over_tcp_and_unix() {
     protoc.args(["-m", "grpc_tools.protoc", "-I"]).arg(&proto).args([out("python_out"), out("grpc_python_out")]);
     run(protoc.arg("sidecar.proto"));
     let api = Api::start().await;
-    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mesh_third_party_clients/python/client.py");
+    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mesh_processes/clients/python/client.py");
     for target in [api.authority.clone(), format!("unix:{}", api.socket())] {
         let mut client = Command::new(&python);
         // Without a proxy from the environment: the node listens on loopback.

@@ -3,7 +3,6 @@
 //!
 //! Each language has a folder with a client program and its pinned packages, which are cached between runs. Client code
 //! is generated from the protos during the test. Without the language, its test is skipped.
-#![allow(clippy::unwrap_used, clippy::panic, missing_docs, unreachable_pub, reason = "a test suite")]
 
 mod browser;
 mod curl;

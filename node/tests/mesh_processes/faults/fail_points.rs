@@ -1,17 +1,12 @@
 //! Processes that die at critical points of the store, and disks that are slow or fail to sync.
 
 use connectrpc::ErrorCode;
-use peat_cluster::{Unsupported, apt, or_skip};
 use peat_proto::sidecar::peat::sidecar::v1::GetStatusRequest;
 use peat_test_kit::node::{Node, TIMEOUT, peat_node, put, wait_for};
 use std::collections::BTreeMap;
 use std::fs;
-use std::process::Stdio;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::process::Child;
-use tokio::time::timeout;
 
 /// The expected documents of a node.
 #[derive(Default)]
@@ -172,24 +167,13 @@ async fn status_calls_do_not_wait_for_slow_commits() {
     assert!(median < COMMIT / 10 && p99 < COMMIT, "{median:?}, {p99:?} of {} answers", took.len());
 }
 
-/// Makes every `fdatasync` of the node fail until the returned process ends: strace answers instead of the kernel. None
-/// if strace cannot be installed or may not attach.
-async fn fail_syncs(node: &Node) -> Option<Child> {
-    let strace = or_skip(apt::tool("strace").await)?;
-    let mut command = tokio::process::Command::new(strace);
-    command.args(["-f", "-e", "trace=fdatasync", "-e", "inject=fdatasync:error=EIO", "-o", "/dev/null", "-p"]);
-    command.arg(node.pid().to_string()).stdin(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut strace = command.spawn().unwrap();
-    let mut message = String::new();
-    timeout(TIMEOUT, BufReader::new(strace.stderr.as_mut().unwrap()).read_line(&mut message)).await.unwrap().unwrap();
-    or_skip(if message.contains("attached") { Ok(strace) } else { Err(Unsupported(message).into()) })
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn put_fails_while_the_disk_fails_to_sync() {
     let node = Node::started(&[]).await;
     node.put("synced", "before", "{}").await;
-    let Some(mut failing) = fail_syncs(&node).await else { return };
+    // strace answers instead of the kernel.
+    let fail_syncs = ["--trace=fdatasync", "--inject=fdatasync:error=EIO", "--output=/dev/null"];
+    let Some(mut failing) = node.strace(&fail_syncs).await else { return };
     let refused = put(&node.client(), "synced", "meanwhile", "{}").await.unwrap_err();
     assert_eq!(refused.code, ErrorCode::Unavailable, "{refused}");
     failing.kill().await.unwrap();

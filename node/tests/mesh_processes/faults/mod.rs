@@ -1,7 +1,6 @@
 //! Node processes with failures of the network, of neighbours, of the disk and of the processes themselves.
 //!
 //! Environment variables make the tests run longer; CONTRIBUTING.md lists them.
-#![allow(clippy::unwrap_used, clippy::panic, clippy::print_stdout, unreachable_pub, reason = "a test suite")]
 
 mod bounded;
 mod clocks;

@@ -6,23 +6,22 @@
 mod member;
 mod model;
 
-use super::number;
 use super::pair::{policy, set_policy};
 use member::{Member, OPEN};
 use model::{COLLECTIONS, Model};
-use peat_cluster::skip;
+use peat_cluster::{or_skip, packages::earlier_node};
 use peat_test_kit::node::{TIMEOUT, wait_for};
 use peat_test_kit::run;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _, SliceRandom as _};
-use rand::{Rng as _, RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 use std::collections::BTreeMap;
 use std::path::Path;
 
 /// `--files` of each node.
 const FILES: [&str; 4] = ["all", "all", "wanted", "all"];
 
-/// The last node runs `PEAT_EARLIER_NODE`, an earlier release. Its `drain` can succeed without a copy, so it keeps its disk.
+/// The last node runs an earlier release. Its `drain` can succeed without a copy, so it keeps its disk.
 const EARLIER: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -218,18 +217,15 @@ impl Mesh {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn nothing_is_lost_when_the_disks_of_drained_nodes_are_removed() -> anyhow::Result<()> {
-    let Some(earlier) = std::env::var_os("PEAT_EARLIER_NODE") else {
-        return skip("removed disks: in make test-long");
-    };
-    let seed = number("PEAT_SEED", rand::rng().next_u64());
-    // The test harness shows these lines after any failure.
-    println!("PEAT_SEED={seed}");
+    let Some(earlier) = or_skip(earlier_node().await) else { return Ok(()) };
+    let seed = peat_cluster::seed();
     let mut rng = StdRng::seed_from_u64(seed);
     let round: Vec<Step> = ROUND.iter().flat_map(|(step, count)| [*step].repeat(*count)).collect();
     let mut steps = round.repeat(ROUNDS);
     steps.chunks_mut(round.len()).for_each(|round| round.shuffle(&mut rng));
-    let mut mesh = Mesh::new(Path::new(&earlier)).await;
+    let mut mesh = Mesh::new(&earlier).await;
     for (index, step) in steps.into_iter().enumerate() {
         // Each step has its own generator, so that its outcome does not change the draws of later steps.
         let mut rng = StdRng::from_rng(&mut rng);

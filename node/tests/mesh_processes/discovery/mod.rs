@@ -1,7 +1,6 @@
 //! Discovery of peers by mDNS, DNS and gossip, with node processes in separate network namespaces.
 //!
 //! Needs `unshare`, `nsenter` and `ip`, and for DNS a Go toolchain, which builds CoreDNS once.
-#![allow(clippy::unwrap_used, clippy::panic, missing_docs, unreachable_pub, reason = "a test suite")]
 
 mod dns;
 mod gossip;

@@ -185,7 +185,7 @@ fn empty() -> State {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_or_stopped_node_keeps_every_acknowledged_write() {
-    let seed = number("PEAT_SEED", rand::rng().next_u64());
+    let seed = peat_cluster::seed();
     let mut rng = StdRng::seed_from_u64(seed);
     let (mut a, mut b) = (node("127.0.0.1"), node("127.0.0.1"));
     b.start(&[]).await;

@@ -9,7 +9,7 @@ use std::io::{BufReader, Read as _, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-const PAGE: &str = include_str!("../../../docs/apps/first-application.md");
+const PAGE: &str = include_str!("../../../../docs/apps/first-application.md");
 
 const TYPESCRIPT: Packages = Packages {
     name: "npm-typescript",
