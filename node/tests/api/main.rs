@@ -14,6 +14,7 @@ mod contract;
 mod deletes;
 mod doc_list;
 mod document_encryption;
+mod durability;
 mod export_import;
 mod first_sync;
 mod grpc_web_text;
