@@ -4,7 +4,8 @@ use anyhow::{Context as _, Result, ensure};
 use tokio::process::Command;
 
 /// These are compiled without optimisation for tests. Here they must not slow down the measurements.
-const OPTIMISED: [&str; 4] = ["peat-bench", "peat-proto", "peat-operator", "peat-operator-core"];
+const OPTIMISED: [&str; 6] =
+    ["peat-bench", "peat-proto", "peat-operator", "peat-operator-core", "iroh", "tikv-jemalloc-sys"];
 
 /// What to measure.
 #[derive(Debug, clap::Args)]
