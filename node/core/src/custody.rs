@@ -1,6 +1,6 @@
 //! Custody: which rows of this node are stored on another disk.
 //!
-//! Only a [`Receipt`] proves a copy. Sending, silence and an empty outbox prove nothing. The unsent count, write
+//! Only a [`Receipt`] proves a copy. Sending, silence and an empty send queue prove nothing. The unsent count, write
 //! concerns, handoff and the verdict of a drain all follow from receipts, and no other module judges a copy. This module
 //! knows no frames: `neighbour/confirm.rs` turns the answers of neighbours into receipts.
 //!
@@ -10,14 +10,14 @@ mod concerns;
 mod cover;
 mod files;
 mod handoff;
-mod ledger;
+mod unconfirmed;
 mod verdict;
 
 pub(crate) use concerns::Concerns;
 pub(crate) use cover::Answers;
 pub(crate) use files::Files;
 pub(crate) use handoff::Handoff;
-pub(crate) use ledger::Ledger;
+pub(crate) use unconfirmed::Unconfirmed;
 pub use verdict::{Copies, DrainFor, Pending, Verdict};
 
 use crate::event::Outputs;
@@ -48,7 +48,7 @@ pub(crate) enum Extent<'a> {
 
 /// What the receipts of a connected peer are worth.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Standing {
+pub(crate) struct ConnectedPeer {
     pub(crate) conn: ConnId,
     /// Whether the peer is the hub of this site.
     pub(crate) is_hub: bool,
@@ -74,13 +74,13 @@ pub enum Replication {
 pub(crate) struct Custody {
     mark: Mark,
     /// Writes that no peer has confirmed.
-    pub(crate) unsent: Ledger,
+    pub(crate) unsent: Unconfirmed,
     /// Writes of this site that its hub has not confirmed. None unless this node belongs to a site.
-    pub(crate) not_at_hub: Option<Ledger>,
+    pub(crate) not_at_hub: Option<Unconfirmed>,
     /// Rows that the hub has according to a stale checkpoint. Some may have come from the site after it was written.
-    pub(crate) doubtful: Ledger,
+    pub(crate) doubtful: Unconfirmed,
     replication: Replication,
-    connected: BTreeMap<PeerId, Standing>,
+    connected: BTreeMap<PeerId, ConnectedPeer>,
     /// Peers that have had their first sync, each with the time of the newest row here when it was last connected.
     with_store: BTreeMap<PeerId, Duration>,
     /// Peers that announced their shutdown and have not reconnected since.
@@ -145,13 +145,13 @@ impl Custody {
     /// `key` has changed, and the hub may lack the change.
     pub(crate) fn record_for_hub(&mut self, key: &Key, written: Duration) {
         let mark = self.next_mark();
-        self.not_at_hub.iter_mut().for_each(|ledger| ledger.add(key, written, mark));
+        self.not_at_hub.iter_mut().for_each(|unconfirmed| unconfirmed.add(key, written, mark));
     }
 
     /// The tombstone of `key` was collected. If it is an expiry, a comparison of deletes that began earlier may lack it.
     pub(crate) fn record_collection(&mut self, key: &Key) {
         let mark = self.next_mark();
-        self.not_at_hub.iter_mut().chain([&mut self.unsent]).for_each(|ledger| ledger.renew(key, mark));
+        self.not_at_hub.iter_mut().chain([&mut self.unsent]).for_each(|unconfirmed| unconfirmed.renew(key, mark));
     }
 
     /// There is nothing left to deliver of `key`.
@@ -159,18 +159,18 @@ impl Custody {
         self.unsent.remove(key);
         self.doubtful.remove(key);
         self.files.remove(key);
-        self.not_at_hub.iter_mut().for_each(|ledger| ledger.remove(key));
+        self.not_at_hub.iter_mut().for_each(|unconfirmed| unconfirmed.remove(key));
     }
 
     /// Applies a receipt. That of a peer that shuts down counts for nothing, because its disk may go with it.
     pub(crate) fn accept(&mut self, receipt: &Receipt<'_>, outputs: &mut Outputs) {
         let Receipt { peer, extent, as_of } = *receipt;
-        let Some(&Standing { is_hub, .. }) = self.connected.get(&peer).filter(|_| !self.is_leaving(&peer)) else {
+        let Some(&ConnectedPeer { is_hub, .. }) = self.connected.get(&peer).filter(|_| !self.is_leaving(&peer)) else {
             return;
         };
         self.unsent.confirm(extent, as_of);
-        if let Some(ledger) = self.not_at_hub.as_mut().filter(|_| is_hub) {
-            ledger.confirm(extent, as_of);
+        if let Some(unconfirmed) = self.not_at_hub.as_mut().filter(|_| is_hub) {
+            unconfirmed.confirm(extent, as_of);
             self.doubtful.confirm(extent, as_of);
         }
         if let Extent::Key(key, is_leftover) = extent {
@@ -213,11 +213,11 @@ impl Custody {
     /// Whether this node may give up a copy because `peer` has one: the peer is connected and stays, and its disk lasts
     /// as long as that of this node.
     pub(crate) fn is_lasting(&self, peer: &PeerId) -> bool {
-        self.connected.get(peer).is_some_and(|standing| !standing.is_weaker) && !self.is_leaving(peer)
+        self.connected.get(peer).is_some_and(|connected| !connected.is_weaker) && !self.is_leaving(peer)
     }
 
     fn lasts(&self, conn: ConnId) -> bool {
-        self.connected.iter().any(|(peer, standing)| standing.conn == conn && self.is_lasting(peer))
+        self.connected.iter().any(|(peer, connected)| connected.conn == conn && self.is_lasting(peer))
     }
 
     pub(crate) fn has_several_peers(&self) -> bool {
@@ -225,9 +225,9 @@ impl Custody {
     }
 
     /// `peer` has a new connection.
-    pub(crate) fn connect(&mut self, peer: PeerId, standing: Standing) {
+    pub(crate) fn connect(&mut self, peer: PeerId, connected: ConnectedPeer) {
         self.leaving.remove(&peer);
-        self.connected.insert(peer, standing);
+        self.connected.insert(peer, connected);
     }
 
     /// `newest`: the time of the newest row here.

@@ -11,11 +11,11 @@ mod flush;
 mod hub;
 #[cfg(feature = "sim")]
 mod inspect;
-mod ledgers;
 mod leftovers;
 mod neighbours;
 mod receive;
 mod stats;
+mod unconfirmed;
 
 use crate::access::{AccessPolicy, Border};
 use crate::batch::PendingRows;
@@ -41,7 +41,7 @@ use crate::sync::broadcast::FirstSenders;
 use crate::sync::digest::Digest;
 use crate::sync::frame::Stage;
 use crate::sync::newest::Newest;
-use crate::sync::outbox::{Classes, Outbox, Since};
+use crate::sync::send_queue::{Classes, SendQueue, Since};
 use crate::timestamp::{Now, is_unset};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
@@ -150,12 +150,12 @@ pub struct MeshEngine {
     /// Neighbours whose connections the next flush closes: see [`CloseReason::RowsLost`].
     to_reconnect: BTreeSet<PeerId>,
     /// What the previous process knew about receipts. Only [`MeshEngine::restore`] reads it.
-    earlier: ledgers::Earlier,
+    earlier: unconfirmed::Earlier,
     /// Uptime before which the unsent writes are not searched again for a refused one.
     next_review: Duration,
     hub: hub::State,
     /// Documents written while there was no neighbour. The next peer that connects gets them without asking.
-    written_alone: Outbox,
+    written_alone: SendQueue,
     first_sync: first_sync::State,
     absent: Absent,
     classes: Classes,
@@ -216,10 +216,10 @@ impl MeshEngine {
             is_ephemeral,
             has_operator,
             to_reconnect: BTreeSet::new(),
-            earlier: ledgers::Earlier { replicated_digest, unsent_since, not_at_hub_since, not_at_hub_basis },
+            earlier: unconfirmed::Earlier { replicated_digest, unsent_since, not_at_hub_since, not_at_hub_basis },
             next_review: Duration::ZERO,
             hub: hub::State::new(not_at_hub_basis as u64),
-            written_alone: Outbox::default(),
+            written_alone: SendQueue::default(),
             first_sync,
             absent: Absent::default(),
             classes: Classes::default(),
@@ -233,7 +233,7 @@ impl MeshEngine {
             self.first_sync = first_sync::State::new(FirstSync::Waiting);
             self.local.stage = Stage::New;
         }
-        let at_hub = self.restore_ledgers(&rows);
+        let at_hub = self.restore_unconfirmed(&rows);
         self.local.newest = Newest::of(rows.iter().filter_map(RowSummary::newest));
         self.local.replica.restore(rows, wall);
         self.restore_replication();
@@ -430,7 +430,7 @@ impl MeshEngine {
         keys.retain(|key| {
             let is_reverted = self.local.replica.revert(key, rows);
             self.neighbours.values_mut().for_each(|neighbour| neighbour.on_row_reverted(key));
-            self.absent.outboxes().for_each(|outbox| outbox.restart_transfer(key));
+            self.absent.queues().for_each(|queue| queue.restart_transfer(key));
             !is_reverted
         });
         self.local.stage = self.first_sync.committed;
@@ -481,9 +481,8 @@ impl MeshEngine {
         let views = self.peers.views().map(|view| {
             let is_leaving = self.local.custody.is_leaving(&view.peer);
             let Some(neighbour) = self.neighbours.get(&view.peer) else {
-                let outbox = self.absent.outbox(&view.peer);
-                let (backlog, backlog_bytes) =
-                    outbox.map_or((0, 0), |outbox| (outbox.len(), outbox.unsent_piece_bytes()));
+                let queue = self.absent.queue(&view.peer);
+                let (backlog, backlog_bytes) = queue.map_or((0, 0), |queue| (queue.len(), queue.unsent_piece_bytes()));
                 return PeerView { backlog, backlog_bytes, is_leaving, ..view };
             };
             neighbour.describe(&self.local, PeerView { is_leaving, ..view })

@@ -212,7 +212,7 @@ pub enum Input {
         /// Whether the caller starts or stops waiting.
         begins: bool,
     },
-    /// The process shuts down soon. The node accepts no more documents from peers, so that its outbox can drain.
+    /// The process shuts down soon. The node accepts no more documents from peers, so that its send queue can drain.
     Shutdown,
     /// The access policy changed.
     AccessPolicy(AccessPolicy),

@@ -17,9 +17,9 @@ use crate::sync::digest::Bucket;
 use crate::sync::flow::Flow;
 use crate::sync::frame::{VERSION_2, VERSION_3};
 use crate::sync::one_way::OneWay;
-use crate::sync::outbox::{Outbox, Since};
 use crate::sync::pieces::Assembly;
 use crate::sync::recent::Recent;
+use crate::sync::send_queue::{SendQueue, Since};
 use audit::Audit;
 use comparison::Comparisons;
 use delete_probes::DeleteProbes;
@@ -79,7 +79,7 @@ pub(crate) struct Neighbour {
     /// Bytes in flight, by priority.
     in_flight: [usize; 2],
     /// Documents to send.
-    outbox: Outbox,
+    queue: SendQueue,
     /// By priority: whether the next frame with content is a piece. Pieces and small documents take turns.
     is_turn_of_piece: [bool; 2],
     /// By priority: the pieces that the peer has sent.
@@ -153,12 +153,12 @@ impl Neighbour {
         link: Link,
         unfinished: Unfinished,
     ) -> Self {
-        let Unfinished { mut outbox, mut assemblies, .. } = unfinished;
+        let Unfinished { mut queue, mut assemblies, .. } = unfinished;
         if capabilities.has(Capability::Pieces) {
             assemblies.iter_mut().for_each(Assembly::reconnected);
         } else {
             // The peer runs an earlier release now.
-            (outbox, assemblies) = Default::default();
+            (queue, assemblies) = Default::default();
         }
         Self {
             peer,
@@ -167,7 +167,7 @@ impl Neighbour {
             link,
             capabilities,
             in_flight: [0; 2],
-            outbox,
+            queue,
             is_turn_of_piece: [false; 2],
             assemblies,
             recent: Recent::default(),
@@ -234,9 +234,9 @@ impl Neighbour {
         self.capabilities.has(Capability::Pieces) && bytes > self.link.documents_per_second()
     }
 
-    /// Takes the next document of this priority from the outbox.
+    /// Takes the next document of this priority from the send queue.
     fn next_document(&mut self, priority: Priority) -> Option<(Key, Since)> {
-        let next = self.outbox.next(priority)?;
+        let next = self.queue.next(priority)?;
         self.count_for_comparison();
         self.release_ack_request(&next.0);
         Some(next)
@@ -244,11 +244,11 @@ impl Neighbour {
 
     /// Whether a peer that has `theirs` of `key` gets `ours` from what is sent or queued already.
     fn is_on_its_way(&mut self, key: &Key, ours: Option<Version>, theirs: Option<&Revision>, uptime: Duration) -> bool {
-        self.outbox.is_in_transfer(key)
+        self.queue.is_in_transfer(key)
             || self
                 .recent
                 .take_sent(key, theirs, uptime)
-                .is_some_and(|sent| Some(sent) == ours || self.outbox.contains(key))
+                .is_some_and(|sent| Some(sent) == ours || self.queue.contains(key))
     }
 
     /// Whether another frame may be handed to the transport.
@@ -266,20 +266,20 @@ impl Neighbour {
 
     /// Documents that were not sent to the peer, and that it does not have as far as is known.
     pub(crate) fn backlog(&self, uptime: Duration) -> usize {
-        self.outbox.len() + self.push.unannounced(uptime)
+        self.queue.len() + self.push.unannounced(uptime)
     }
 
     /// Queues the changes of `key` after `since`. An earlier entry stays, unless the whole document is queued now.
     pub(crate) fn enqueue(&mut self, key: &Key, since: Since) {
         if self.prepare_to_send(key) {
-            self.outbox.add(key, since);
+            self.queue.add(key, since);
         }
     }
 
     /// Queues exactly these changes, whatever was queued before.
     fn enqueue_exactly(&mut self, key: &Key, since: Since) {
         if self.prepare_to_send(key) {
-            self.outbox.set(key, since);
+            self.queue.set(key, since);
         }
     }
 
@@ -324,7 +324,7 @@ impl Neighbour {
 
     /// Whether no documents, requests for documents, key lists or digests wait to be sent.
     fn is_settled(&self) -> bool {
-        self.outbox.is_empty() && !self.is_comparing()
+        self.queue.is_empty() && !self.is_comparing()
     }
 
     /// Whether both had the same documents on this connection, and nothing waits to be sent or requested since.
@@ -377,7 +377,7 @@ impl Neighbour {
 
     /// Both nodes have the same version of `key`, so nothing of it is pending.
     fn mark_equal(&mut self, key: &Key) {
-        self.outbox.remove(key);
+        self.queue.remove(key);
         self.release_ack_request(key);
         self.requests_after_content.remove(key);
         self.push.forget(key);

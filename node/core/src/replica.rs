@@ -35,7 +35,7 @@ use crate::policy::PriorityClass;
 use crate::rows::{ReadError, Rows};
 use crate::sync::digest::{Bucket, Index};
 use crate::sync::frame::MAX_FRAME_BYTES;
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 use crate::timestamp::{Clock, Now, Timestamp};
 use cache::Cache;
 pub(crate) use contains::{Containment, rank};

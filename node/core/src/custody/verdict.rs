@@ -26,7 +26,7 @@ pub enum Pending {
     /// The operator has not named this node's peers, or expects more.
     #[error("the operator has not named a peer that stays yet")]
     PeersUnknown,
-    /// Documents are in an outbox.
+    /// Documents are in a send queue.
     #[error("documents wait to be sent")]
     Unsent,
     /// Everything was sent.

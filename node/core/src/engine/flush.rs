@@ -4,7 +4,7 @@ use super::MeshEngine;
 use crate::batch::PendingRows;
 use crate::event::Outputs;
 use crate::rows::Rows;
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 use crate::timestamp::Now;
 
 impl MeshEngine {

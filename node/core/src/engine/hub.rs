@@ -7,7 +7,7 @@
 
 use super::MeshEngine;
 use crate::access::{Border, Place};
-use crate::custody::Ledger;
+use crate::custody::Unconfirmed;
 use crate::ids::{Key, PeerId};
 use crate::local::Local;
 use crate::neighbour::Neighbour;
@@ -53,14 +53,14 @@ impl MeshEngine {
         let before = std::mem::replace(&mut self.local.border, border);
         if !matches!(self.local.border.place, Some(Place::Site(_))) {
             (self.local.custody.not_at_hub, self.hub) = (None, State::default());
-            self.local.custody.doubtful = Ledger::default();
+            self.local.custody.doubtful = Unconfirmed::default();
             return;
         }
         let (has_counted, mark): (bool, Mark) =
             (self.local.custody.not_at_hub.is_some(), self.local.custody.next_mark());
-        let ledger = self.local.custody.not_at_hub.get_or_insert_with(Ledger::default);
-        for ledger in [&mut *ledger, &mut self.local.custody.doubtful] {
-            ledger.retain(|key| self.local.border.sends(key.collection()));
+        let unconfirmed = self.local.custody.not_at_hub.get_or_insert_with(Unconfirmed::default);
+        for unconfirmed in [&mut *unconfirmed, &mut self.local.custody.doubtful] {
+            unconfirmed.retain(|key| self.local.border.sends(key.collection()));
         }
         let counted = std::mem::replace(&mut self.hub.counted, self.local.border.sent_hash());
         if has_counted && [0, self.hub.counted].contains(&counted) {
@@ -69,7 +69,7 @@ impl MeshEngine {
         // Of the list of the previous process, only the hash is known.
         let was_counted = |key: &Key| has_counted && !before.sends_all() && before.sends(key.collection());
         let is_new = |key: &Key| self.local.border.sends(key.collection()) && !was_counted(key);
-        ledger.add_undated(self.local.replica.keys().filter(is_new), self.local.replica.wall_and_newest(), mark);
+        unconfirmed.add_undated(self.local.replica.keys().filter(is_new), self.local.replica.wall_and_newest(), mark);
     }
 
     /// A hash of the rows and deletes, unless some are in doubt, and in the lower half one of the counted collections.
@@ -82,29 +82,33 @@ impl MeshEngine {
 
     /// The writes of the site that the hub has not confirmed, and the number of nodes between this one and the hub.
     pub(super) fn not_at_hub(&self) -> Option<(UnsentWrites, Option<u8>)> {
-        let ledger = self.local.custody.not_at_hub.as_ref().filter(|_| self.local.border.place.is_some())?;
+        let unconfirmed = self.local.custody.not_at_hub.as_ref().filter(|_| self.local.border.place.is_some())?;
         let obstacle = self.common_obstacle(self.neighbours.values().filter(|neighbour| neighbour.is_hub()));
         if obstacle != Some(Obstacle::Offline) {
-            return Some((ledger.count(obstacle), self.sync_active.then_some(0)));
+            return Some((unconfirmed.count(obstacle), self.sync_active.then_some(0)));
         }
         let reports = self.neighbours.values().filter(|it| it.obstacle().is_none()).filter_map(|it| it.hub_report());
         let connected = reports.filter_map(|report| Some((report.hops.filter(|hops| *hops < MAX_HOPS)?, report)));
         Some(match connected.min_by_key(|(hops, _)| *hops) {
             Some((hops, report)) if report.unsent.documents > 0 => (report.unsent, Some(hops + 1)),
-            Some((hops, _)) => (ledger.count(None), Some(hops + 1)),
-            None => (ledger.count(obstacle), None),
+            Some((hops, _)) => (unconfirmed.count(None), Some(hops + 1)),
+            None => (unconfirmed.count(obstacle), None),
         })
     }
 
     pub(super) fn apply_hub_report(&mut self, peer: &PeerId) {
-        let is_counting = self.local.custody.not_at_hub.as_ref().is_some_and(|ledger| !ledger.is_empty());
+        let is_counting = self.local.custody.not_at_hub.as_ref().is_some_and(|unconfirmed| !unconfirmed.is_empty());
         let Some(neighbour) = self.neighbours.get(peer).filter(|_| is_counting) else { return };
         let report = neighbour.hub_report().filter(|report| report.root == subject(&self.local, neighbour));
-        if let Some((report, ledger)) = report.zip(self.local.custody.not_at_hub.as_mut()) {
+        if let Some((report, unconfirmed)) = report.zip(self.local.custody.not_at_hub.as_mut()) {
             // The report rests on earlier receipts, which a restored hub may have disproved.
             let hubs: Vec<&Neighbour> = self.neighbours.values().filter(|it| it.is_hub()).collect();
             let refused = |key: &Key| hubs.iter().any(|hub| hub.has_refused_by_policy(key));
-            ledger.confirm_before(report.stored_before.unwrap_or(Duration::MAX), neighbour.flow().shared(), refused);
+            unconfirmed.confirm_before(
+                report.stored_before.unwrap_or(Duration::MAX),
+                neighbour.flow().shared(),
+                refused,
+            );
         }
     }
 
@@ -119,8 +123,8 @@ impl MeshEngine {
         }
         // Siblings rely on the report, so a row in doubt counts until the hub or one of them confirms it.
         let doubtful = std::mem::take(&mut self.local.custody.doubtful);
-        if let Some(ledger) = &mut self.local.custody.not_at_hub {
-            ledger.append(doubtful);
+        if let Some(unconfirmed) = &mut self.local.custody.not_at_hub {
+            unconfirmed.append(doubtful);
         }
         let siblings = self.neighbours.iter().filter(|(_, neighbour)| neighbour.is_sibling());
         let siblings: Vec<PeerId> = siblings.map(|(peer, _)| *peer).collect();

@@ -1,7 +1,7 @@
 //! Neighbours come and go, and their links change.
 
 use super::MeshEngine;
-use crate::custody::Standing;
+use crate::custody::ConnectedPeer;
 use crate::event::{CloseReason, NetworkAction, Outputs};
 use crate::ids::{ConnId, PeerId};
 use crate::link::Link;
@@ -13,7 +13,9 @@ impl MeshEngine {
     /// Adds a neighbour.
     pub(super) fn attach(&mut self, peer: PeerId, mut neighbour: Neighbour) {
         let is_weaker = !self.is_ephemeral && neighbour.may_be_ephemeral(self.has_operator);
-        self.local.custody.connect(peer, Standing { conn: neighbour.conn(), is_hub: neighbour.is_hub(), is_weaker });
+        self.local
+            .custody
+            .connect(peer, ConnectedPeer { conn: neighbour.conn(), is_hub: neighbour.is_hub(), is_weaker });
         let terms = self.terms_for(&peer, &neighbour);
         let written_alone = self.sync_active.then_some(&mut self.written_alone);
         neighbour.set_classes(&self.classes);

@@ -85,7 +85,7 @@ impl MeshEngine {
             unsent_files: self.local.custody.files_without_copy().0.unwrap_or_default(),
             unsent_since: self.local.custody.unsent.oldest(),
             not_at_hub: self.not_at_hub().map(|(unsent, _)| unsent),
-            not_at_hub_since: self.local.custody.not_at_hub.as_ref().and_then(|ledger| ledger.oldest()),
+            not_at_hub_since: self.local.custody.not_at_hub.as_ref().and_then(|unconfirmed| unconfirmed.oldest()),
             not_at_hub_basis: self.not_at_hub_basis(),
             is_covered: self.neighbours.values().any(Neighbour::covers),
             leftovers: self.local.custody.handoff.count,

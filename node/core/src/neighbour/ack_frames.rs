@@ -37,7 +37,7 @@ impl Neighbour {
             if size >= self.frame_bytes() {
                 break;
             }
-            let Some(key) = self.ack_requests.next(priority, |key| self.outbox.contains(key)) else { break };
+            let Some(key) = self.ack_requests.next(priority, |key| self.queue.contains(key)) else { break };
             let is_awaited = local.custody.concerns.has(&key) || self.one_way.awaits_ack(&key);
             if !is_awaited && self.flow.sends(&key) {
                 continue;
@@ -90,7 +90,7 @@ impl Neighbour {
                 }
             }
             Containment::Contains | Containment::Lacks => {
-                let priority = if local.is_leaving { Priority::Normal } else { self.outbox.priority(&key) };
+                let priority = if local.is_leaving { Priority::Normal } else { self.queue.priority(&key) };
                 let acks = &mut self.acks[priority as usize];
                 if acks.len() < MAX_ACKS {
                     acks.insert(key, number);

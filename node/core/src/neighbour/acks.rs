@@ -97,14 +97,14 @@ impl Neighbour {
         // A peer whose disk fails would request every document again.
         let most = if self.disk_fault().is_some() { 1 } else { usize::MAX };
         for key in self.one_way.handle_timers(uptime, is_busy, self.is_awaited).take(most) {
-            self.ack_requests.add(key.clone(), self.outbox.priority(key));
+            self.ack_requests.add(key.clone(), self.queue.priority(key));
         }
     }
 
     /// Asks the peer to acknowledge `key` once its present state has been sent, if the peer supports that.
     pub(crate) fn request_ack(&mut self, key: &Key) {
         if self.supports_version_2 && self.flow.may_ask(key) {
-            self.ack_requests.add(key.clone(), self.outbox.priority(key));
+            self.ack_requests.add(key.clone(), self.queue.priority(key));
         }
     }
 
@@ -133,9 +133,9 @@ impl Neighbour {
         keys.iter().for_each(|key| self.request_ack(key));
     }
 
-    /// `key` may have left the outbox, so its acknowledgement can be requested.
+    /// `key` may have left the send queue, so its acknowledgement can be requested.
     pub(super) fn release_ack_request(&mut self, key: &Key) {
-        self.ack_requests.release(key, || self.outbox.priority(key));
+        self.ack_requests.release(key, || self.queue.priority(key));
     }
 
     /// Asks about the documents for which a write concern lacks the peer's receipt.

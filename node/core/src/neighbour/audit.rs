@@ -65,8 +65,8 @@ impl Neighbour {
     pub(super) fn count_refusal(&self, local: &mut Local, key: &Key) {
         let lacks = self.has_refused_by_policy(key) && self.is_hub() && local.border.sends(key.collection());
         let mark = local.custody.next_mark();
-        if let Some(ledger) = local.custody.not_at_hub.as_mut().filter(|_| lacks) {
-            ledger.void([key], |_| true, local.replica.wall_and_newest(), mark);
+        if let Some(unconfirmed) = local.custody.not_at_hub.as_mut().filter(|_| lacks) {
+            unconfirmed.void([key], |_| true, local.replica.wall_and_newest(), mark);
         }
     }
 }

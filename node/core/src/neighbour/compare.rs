@@ -7,7 +7,7 @@ use crate::ids::Key;
 use crate::local::Local;
 use crate::sync::digest::{Bucket, Digest, FAN_OUT, Index, VersionPrefix, version_prefix};
 use crate::sync::frame::{Frame, fingerprint};
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 use std::collections::BTreeMap;
 
 /// Buckets with at most this many rows are listed instead of compared further: another level of digests costs as much.

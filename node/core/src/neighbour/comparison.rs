@@ -54,7 +54,7 @@ impl Neighbour {
             return false;
         }
         let skipped = self.comparisons.skipped;
-        let is_worth = self.can_compare() && !self.is_comparing() && (self.outbox.is_empty() || skipped >= MAX_SKIPPED);
+        let is_worth = self.can_compare() && !self.is_comparing() && (self.queue.is_empty() || skipped >= MAX_SKIPPED);
         self.comparisons.skipped = if is_worth { 0 } else { skipped.saturating_add(1) };
         is_worth
     }
@@ -98,7 +98,7 @@ impl Neighbour {
         let root = &Bucket::ROOT;
         let begins = self.must_send_root || self.digests.contains(root) || self.key_lists.contains_key(root);
         let first = &mut self.comparisons.documents_first;
-        let pending = self.outbox.small_len();
+        let pending = self.queue.small_len();
         *first = (begins && self.link.is_costly()).then(|| first.unwrap_or(pending).min(pending));
         first.is_some_and(|documents| documents > 0)
     }
@@ -109,7 +109,7 @@ impl Neighbour {
         self.compare_again();
     }
 
-    /// A document was taken from the outbox.
+    /// A document was taken from the send queue.
     pub(super) fn count_for_comparison(&mut self) {
         self.comparisons.documents_first.iter_mut().for_each(|first| *first = first.saturating_sub(1));
     }

@@ -1,13 +1,13 @@
 //! Turns the answers of a neighbour into receipts for [`Custody`](crate::custody), and asks for those that are overdue.
 
 use super::Neighbour;
-use crate::custody::{Answers, Extent, Ledger, Pending, Receipt};
+use crate::custody::{Answers, Extent, Pending, Receipt, Unconfirmed};
 use crate::event::Outputs;
 use crate::ids::Key;
 use crate::local::Local;
 use crate::replica::Replica;
 use crate::sync::frame::Stage;
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 use crate::unsent::{Mark, Obstacle};
 use std::time::Duration;
 
@@ -122,22 +122,22 @@ impl Neighbour {
     /// Some documents that were changed by the mark `as_of`, need a receipt of the peer, and are not asked about.
     fn unconfirmed_at(&self, local: &Local, as_of: Mark, includes: impl Fn(&Key) -> bool) -> Vec<Key> {
         let most = if self.link.is_thin() { MAX_OVERDUE_THIN } else { MAX_OVERDUE };
-        let keys = self.ledger(local).within(self.flow.confirmable_there(), as_of);
+        let keys = self.unconfirmed(local).within(self.flow.confirmable_there(), as_of);
         let keys = keys.filter(|key| !self.one_way.awaits_ack(key) && includes(key));
         keys.take(most.saturating_sub(self.one_way.pending_count())).cloned().collect()
     }
 
     /// The writes that wait for a receipt of the peer.
-    fn ledger<'a>(&self, local: &'a Local) -> &'a Ledger {
+    fn unconfirmed<'a>(&self, local: &'a Local) -> &'a Unconfirmed {
         local.custody.not_at_hub.as_ref().filter(|_| self.is_hub()).unwrap_or(&local.custody.unsent)
     }
 
     /// Whether a neighbour has confirmed all that it should have. It should not have what this node keeps from it.
     /// False also while this node may lack documents because of its own disk.
     pub(super) fn is_up_to_date(&self, local: &Local) -> bool {
-        let ledger = self.ledger(local);
-        let is_refused = ledger.refused().is_some_and(|(key, _)| self.flow.may_read(key));
-        let lacks_writes = !ledger.is_empty() && (self.flow.is_all() || self.is_hub());
+        let unconfirmed = self.unconfirmed(local);
+        let is_refused = unconfirmed.refused().is_some_and(|(key, _)| self.flow.may_read(key));
+        let lacks_writes = !unconfirmed.is_empty() && (self.flow.is_all() || self.is_hub());
         let may_be_behind = self.may_lack_documents || local.disk_state().is_some();
         self.has_confirmed_all(local.uptime) && !is_refused && !lacks_writes && !may_be_behind
     }

@@ -29,7 +29,7 @@ impl Neighbour {
         Some(frame)
     }
 
-    /// Small documents from the outbox. The first large one begins its transfer.
+    /// Small documents from the send queue. The first large one begins its transfer.
     fn docs_frame(&mut self, local: &mut Local, priority: Priority, batch: &PendingRows<'_>) -> Option<Frame> {
         let (mut docs, mut size, mut postponed) = (Vec::new(), 0, 0);
         let frame_bytes = self.frame_bytes();
@@ -50,11 +50,11 @@ impl Neighbour {
             if !self.needs_pieces(bytes) {
                 size += key.as_bytes().len() + bytes;
                 docs.push((key.clone(), version, payload));
-            } else if let slot @ None = self.outbox.transfer(priority) {
+            } else if let slot @ None = self.queue.transfer(priority) {
                 *slot = Some(Transfer::new(key.clone(), version, payload));
             } else {
                 postponed += bytes;
-                self.outbox.add_large(key, since);
+                self.queue.add_large(key, since);
                 continue;
             }
             if self.link.is_costly() {
@@ -75,13 +75,13 @@ impl Neighbour {
 
     fn piece_frame(&mut self, local: &mut Local, priority: Priority) -> Option<Frame> {
         let most = self.piece_bytes();
-        let slot = self.outbox.transfer(priority);
+        let slot = self.queue.transfer(priority);
         let piece = slot.as_mut()?.next_piece(priority, most);
         if let Some(Transfer { key, version, .. }) = slot.take_if(|transfer| transfer.remaining() == 0) {
             self.recent.refresh_sent(&key, local.uptime);
             self.release_ack_request(&key);
             // A receipt is for the present state, and the document may have changed during the transfer.
-            if local.replica.index.version(&key) == Some(version) && !self.outbox.contains(&key) {
+            if local.replica.index.version(&key) == Some(version) && !self.queue.contains(&key) {
                 self.record_sent(priority, &key, &version, local.custody.next_mark(), local.uptime);
             }
             self.request_after_content(&key);
@@ -92,13 +92,13 @@ impl Neighbour {
     /// A neighbour has `bytes` of the frame `id`.
     pub(super) fn on_pieces_received(&mut self, id: PiecesId, bytes: usize) {
         for priority in Priority::ALL {
-            self.outbox.transfer(priority).iter_mut().for_each(|transfer| transfer.continue_at(id, bytes));
+            self.queue.transfer(priority).iter_mut().for_each(|transfer| transfer.continue_at(id, bytes));
         }
     }
 
     /// Requests `key` if that waited for its content, and all of it is sent.
     fn request_after_content(&mut self, key: &Key) {
-        if self.requests_after_content.contains(key) && !self.outbox.contains(key) {
+        if self.requests_after_content.contains(key) && !self.queue.contains(key) {
             self.requests_after_content.remove(key);
             self.request(key);
         }

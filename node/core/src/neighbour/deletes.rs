@@ -16,7 +16,7 @@ use crate::local::Local;
 use crate::replica::{Containment, ReplicaError};
 use crate::sync::digest::{Bucket, DEPTH};
 use crate::sync::frame::{Frame, Payload, ProbeOutcome};
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 use std::time::Duration;
 
 /// Buckets with at most this many deletes are sent instead of compared further. Another level costs as much.

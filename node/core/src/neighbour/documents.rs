@@ -11,7 +11,7 @@ use crate::local::Local;
 use crate::local::Sender;
 use crate::replica::{Merged, ReplicaError, rank};
 use crate::sync::frame::{Payload, PushMode};
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 use std::time::Duration;
 
 impl Neighbour {
@@ -200,7 +200,7 @@ impl Neighbour {
     /// Queues a change with its content or as an announcement. A peer that wrote it gets the announcement.
     pub(crate) fn push_change(&mut self, key: &Key, since: &Since, author: Option<Author>, uptime: Duration) {
         let is_author = author.is_some_and(|author| self.peer.0.starts_with(&author));
-        if self.push.is_eager() && !is_author || self.outbox.contains(key) {
+        if self.push.is_eager() && !is_author || self.queue.contains(key) {
             self.enqueue(key, since.clone());
         } else {
             self.announce_later(key, uptime);

@@ -4,7 +4,7 @@ use super::Neighbour;
 use crate::batch::PendingRows;
 use crate::local::Local;
 use crate::sync::frame::Frame;
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 
 impl Neighbour {
     /// Removes everything from a frame that its sender may not say, because the document does not flow that way.
@@ -25,7 +25,7 @@ impl Neighbour {
                 // This node may not request the peer's document in return, so it sends its collected tombstone at once.
                 for (key, theirs) in keys.iter().filter(|(key, _)| flow.sends_only(key)) {
                     if theirs.is_some() && local.replica.collected_version(key, batch).is_some() {
-                        self.outbox.set(key, Since::Start);
+                        self.queue.set(key, Since::Start);
                     }
                 }
             }

@@ -10,7 +10,7 @@ use crate::event::StorageFault;
 use crate::ids::{Key, is_essential};
 use crate::local::Local;
 use crate::sync::frame::Payload;
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 
 /// Each comparison during a pause finds the same missing documents, so their interval doubles up to this many times.
 const MAX_DOUBLINGS: u32 = 6;

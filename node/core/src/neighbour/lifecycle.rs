@@ -9,8 +9,8 @@ use crate::sync::absent::Unfinished;
 use crate::sync::broadcast::PushState;
 use crate::sync::catch_up::CatchUp;
 use crate::sync::frame::Stage;
-use crate::sync::outbox::{Classes, Outbox, Since};
 use crate::sync::recent::Recent;
+use crate::sync::send_queue::{Classes, SendQueue, Since};
 use crate::sync::terms::Terms;
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ impl Neighbour {
         local: &mut Local,
         terms: Terms,
         is_awaited: bool,
-        written_alone: Option<&mut Outbox>,
+        written_alone: Option<&mut SendQueue>,
     ) {
         self.schedule_comparison(local);
         self.set_our_terms(terms);
@@ -58,7 +58,7 @@ impl Neighbour {
     /// Returns what is worth keeping for the next connection. On a fast link, finding it again costs little.
     pub(crate) fn close(self) -> Option<Unfinished> {
         let scope = self.flow.sent().filter(|_| !self.flow.is_plain()).cloned();
-        let unfinished = Unfinished { outbox: self.outbox, assemblies: self.assemblies, scope };
+        let unfinished = Unfinished { queue: self.queue, assemblies: self.assemblies, scope };
         (self.link.is_thin() || unfinished.piece_bytes() > 0).then_some(unfinished)
     }
 
@@ -66,7 +66,7 @@ impl Neighbour {
     pub(crate) fn describe(&self, local: &Local, view: PeerView) -> PeerView {
         PeerView {
             backlog: self.backlog(local.uptime),
-            backlog_bytes: self.outbox.unsent_piece_bytes(),
+            backlog_bytes: self.queue.unsent_piece_bytes(),
             unacknowledged: self.unacknowledged(),
             is_lasting: local.custody.is_lasting(&self.peer),
             is_up_to_date: self.is_up_to_date(local),
@@ -79,7 +79,7 @@ impl Neighbour {
 
     /// Sorts pending documents by these priorities.
     pub(crate) fn set_classes(&mut self, classes: &Classes) {
-        self.outbox.set_classes(classes);
+        self.queue.set_classes(classes);
     }
 
     /// Frames of this many bytes were sent or dropped.
@@ -97,7 +97,7 @@ impl Neighbour {
 
     /// Sync was switched off. Drops everything pending, which the next comparison of roots finds again.
     pub(crate) fn pause(&mut self) {
-        self.outbox.retain(|_| false);
+        self.queue.retain(|_| false);
         self.was_equal = false;
         self.recent = Recent::default();
         self.compare_again();
@@ -122,7 +122,7 @@ impl Neighbour {
     /// The row of `key` was reverted. A lost row must not be acknowledged, and the pieces under way may be of it.
     pub(crate) fn on_row_reverted(&mut self, key: &Key) {
         self.invalidate_acks(key);
-        self.outbox.restart_transfer(key);
+        self.queue.restart_transfer(key);
     }
 
     /// The frames of a batch were dropped, in both directions.

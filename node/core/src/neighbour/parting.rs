@@ -5,7 +5,7 @@ use crate::capability::Capability;
 use crate::local::Local;
 use crate::sync::frame::{Frame, Stage};
 use crate::sync::newest::{Position, STEP, Sampled};
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 use crate::timestamp::Timestamp;
 
 /// On a connection, each side sends its sample and then its answer, or none sends anything.
@@ -36,7 +36,7 @@ impl Neighbour {
     /// way when the link failed.
     pub(super) fn open_parting(&mut self, local: &Local) {
         self.parting.connected = local.newest.position();
-        self.parting.is_wanted = !self.outbox.is_empty() && self.can_estimate_parting(local);
+        self.parting.is_wanted = !self.queue.is_empty() && self.can_estimate_parting(local);
     }
 
     fn can_estimate_parting(&self, local: &Local) -> bool {
@@ -83,7 +83,7 @@ impl Neighbour {
     fn send_since(&mut self, local: &mut Local, parted: Timestamp) -> Option<Event> {
         let mut keys = local.newest.after(parted, self.parting.connected, |key| self.flow.shares(key));
         for key in &keys {
-            if local.replica.index.version(key).is_some() && !self.recent.has_sent(key) && !self.outbox.contains(key) {
+            if local.replica.index.version(key).is_some() && !self.recent.has_sent(key) && !self.queue.contains(key) {
                 self.enqueue(key, Since::Time(parted));
                 self.must_send_root = true;
             }

@@ -8,8 +8,8 @@ use crate::event::Outputs;
 use crate::local::Local;
 use crate::sync::digest::Bucket;
 use crate::sync::frame::{Frame, ProbeOutcome};
-use crate::sync::outbox::Since;
 use crate::sync::scope::Scope;
+use crate::sync::send_queue::Since;
 
 impl Neighbour {
     /// Answers or asks about buckets that flow one way.
@@ -19,7 +19,7 @@ impl Neighbour {
             return Some(Frame::ProbeResult(answers));
         }
         // While content is on its way, the digests differ for a known reason.
-        if self.probes_all() && !self.outbox.is_empty() {
+        if self.probes_all() && !self.queue.is_empty() {
             return None;
         }
         let scope = self.ack_scope().cloned();
@@ -96,7 +96,7 @@ impl Neighbour {
                 // One more probe after all documents costs less than an acknowledgement for each.
                 ProbeOutcome::Empty if self.one_way.mark_filled(bucket) => {
                     let keys = view.below(bucket, None).filter(|(key, _)| self.flow.sends(key));
-                    keys.for_each(|(key, _)| self.outbox.add(key, Since::Start));
+                    keys.for_each(|(key, _)| self.queue.add(key, Since::Start));
                     self.one_way.probe_bucket(bucket);
                 }
                 ProbeOutcome::Differs if !view.is_listable(bucket, MAX_LISTED) => {

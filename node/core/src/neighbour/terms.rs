@@ -60,7 +60,7 @@ impl Neighbour {
 
     /// Drops what may not flow any more. What flows newly is found by comparisons.
     fn set_flow(&mut self, flow: Flow) {
-        self.outbox.retain(|key| flow.sends(key));
+        self.queue.retain(|key| flow.sends(key));
         self.ack_requests.retain(|key| flow.sends(key));
         self.collected.retain(|key, _| flow.sends(key));
         self.requests.retain(|key| flow.receives(key));

@@ -14,7 +14,7 @@ use crate::docs::rules::Rules;
 use crate::docs::{Document, Kind, initial_change};
 use crate::event::{Condition, Edit, WriteOptions};
 use crate::ids::{Key, PeerId};
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 use crate::timestamp::{Timestamp, is_unset};
 
 impl Latest {

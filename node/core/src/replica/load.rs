@@ -10,7 +10,7 @@ use crate::docs::{Document, chunk};
 use crate::ids::Key;
 use crate::rows::ReadError;
 use crate::sync::frame::Payload;
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 use bytes::Bytes;
 
 impl Replica {

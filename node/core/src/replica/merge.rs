@@ -17,7 +17,7 @@ use crate::docs::{Document, encrypted, reconcile};
 use crate::ids::Key;
 use crate::policy::Policy;
 use crate::sync::frame::Payload;
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 use crate::timestamp::Timestamp;
 use automerge::ChangeHash;
 use bytes::Bytes;

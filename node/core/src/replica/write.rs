@@ -16,7 +16,7 @@ use crate::docs::{compaction, initial_change};
 use crate::event::{Condition, Edit, WriteOptions};
 use crate::ids::Key;
 use crate::policy::Deletion;
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 use crate::timestamp::Timestamp;
 use bytes::Bytes;
 

@@ -1,11 +1,11 @@
 //! What is kept for peers whose connection has ended.
 //!
 //! A comparison would find everything that such a peer lacks, but on a thin link it costs twice as much as the changes
-//! themselves. So its outbox goes on collecting them for a while. Pieces of large documents stay too.
+//! themselves. So its send queue goes on collecting them for a while. Pieces of large documents stay too.
 
-use super::outbox::{Outbox, Since};
 use super::pieces::Assembly;
 use super::scope::Scope;
+use super::send_queue::{SendQueue, Since};
 use crate::ids::{Key, PeerId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const COLLECT_FOR: Duration = Duration::from_secs(3600);
 /// The state of a link that outlasts its connection.
 #[derive(Debug, Default)]
 pub(crate) struct Unfinished {
-    pub(crate) outbox: Outbox,
+    pub(crate) queue: SendQueue,
     /// By priority.
     pub(crate) assemblies: [Assembly; 2],
     /// The part that the peer was sent; none: everything.
@@ -30,7 +30,7 @@ pub(crate) struct Unfinished {
 
 impl Unfinished {
     pub(crate) fn piece_bytes(&self) -> usize {
-        self.outbox.piece_memory() + self.assemblies.iter().map(Assembly::memory).sum::<usize>()
+        self.queue.piece_memory() + self.assemblies.iter().map(Assembly::memory).sum::<usize>()
     }
 }
 
@@ -51,17 +51,17 @@ impl Absent {
     pub(crate) fn take(&mut self, peer: &PeerId, uptime: Duration) -> Unfinished {
         let Some((left, mut unfinished)) = self.0.remove(peer) else { return Unfinished::default() };
         if uptime >= left + COLLECT_FOR {
-            unfinished.outbox.clear_queues();
+            unfinished.queue.clear_queues();
         }
         unfinished
     }
 
-    pub(crate) fn outbox(&self, peer: &PeerId) -> Option<&Outbox> {
-        self.0.get(peer).map(|(_, unfinished)| &unfinished.outbox)
+    pub(crate) fn queue(&self, peer: &PeerId) -> Option<&SendQueue> {
+        self.0.get(peer).map(|(_, unfinished)| &unfinished.queue)
     }
 
-    pub(crate) fn outboxes(&mut self) -> impl Iterator<Item = &mut Outbox> {
-        self.0.values_mut().map(|(_, unfinished)| &mut unfinished.outbox)
+    pub(crate) fn queues(&mut self) -> impl Iterator<Item = &mut SendQueue> {
+        self.0.values_mut().map(|(_, unfinished)| &mut unfinished.queue)
     }
 
     /// Queues a change for every peer. The access policy applies when one returns.
@@ -69,11 +69,11 @@ impl Absent {
         self.0.retain(|_, (left, unfinished)| {
             if uptime < *left + COLLECT_FOR {
                 if unfinished.scope.as_ref().is_none_or(|scope| scope.has(key)) {
-                    unfinished.outbox.add(key, since.clone());
+                    unfinished.queue.add(key, since.clone());
                 }
                 return true;
             }
-            unfinished.outbox.clear_queues();
+            unfinished.queue.clear_queues();
             unfinished.piece_bytes() > 0
         });
         self.limit_documents();
@@ -84,7 +84,7 @@ impl Absent {
     }
 
     fn limit_documents(&mut self) {
-        while self.all().map(|unfinished| unfinished.outbox.len()).sum::<usize>() > MAX_DOCUMENTS {
+        while self.all().map(|unfinished| unfinished.queue.len()).sum::<usize>() > MAX_DOCUMENTS {
             self.forget_oldest();
         }
     }

@@ -1,7 +1,7 @@
 //! The documents whose acknowledgement a node has yet to request from one neighbour.
 //!
-//! A request follows the content of its document. It waits apart from the others until that has left the outbox, so that
-//! a long backlog is not searched again for each frame.
+//! A request follows the content of its document. It waits apart from the others until that has left the send queue,
+//! so that a long backlog is not searched again for each frame.
 
 use crate::event::Priority;
 use crate::ids::Key;
@@ -27,11 +27,11 @@ impl AckRequests {
         self.due.iter_mut().chain([&mut self.after_content]).for_each(|keys| keys.retain(&stays));
     }
 
-    /// Takes the next request whose document is not in the outbox.
-    pub(crate) fn next(&mut self, priority: Priority, mut is_in_outbox: impl FnMut(&Key) -> bool) -> Option<Key> {
+    /// Takes the next request whose document is not in the send queue.
+    pub(crate) fn next(&mut self, priority: Priority, mut is_in_queue: impl FnMut(&Key) -> bool) -> Option<Key> {
         loop {
             let key = self.due[priority as usize].pop_first()?;
-            if !is_in_outbox(&key) {
+            if !is_in_queue(&key) {
                 self.after_content.remove(&key);
                 return Some(key);
             }
@@ -39,7 +39,7 @@ impl AckRequests {
         }
     }
 
-    /// `key` may have left the outbox.
+    /// `key` may have left the send queue.
     pub(crate) fn release(&mut self, key: &Key, priority: impl FnOnce() -> Priority) {
         if let Some(key) = self.after_content.take(key) {
             self.add(key, priority());
@@ -55,18 +55,18 @@ mod tests {
     #[test]
     fn each_request_follows_its_content_and_a_backlog_is_searched_once() {
         let key = |number| Key::new(&Collection::parse("notes").unwrap(), &format!("{number}")).unwrap();
-        let (mut outbox, mut requests) = ((0..1000).map(key).collect::<BTreeSet<_>>(), AckRequests::default());
-        outbox.iter().for_each(|key| requests.add(key.clone(), Priority::Normal));
+        let (mut queue, mut requests) = ((0..1000).map(key).collect::<BTreeSet<_>>(), AckRequests::default());
+        queue.iter().for_each(|key| requests.add(key.clone(), Priority::Normal));
         let mut lookups = 0;
-        while let Some(sent) = outbox.pop_last() {
+        while let Some(sent) = queue.pop_last() {
             requests.release(&sent, || Priority::Normal);
-            let mut is_in_outbox = |key: &Key| {
+            let mut is_in_queue = |key: &Key| {
                 lookups += 1;
-                outbox.contains(key)
+                queue.contains(key)
             };
-            let taken = std::iter::from_fn(|| requests.next(Priority::Normal, &mut is_in_outbox));
+            let taken = std::iter::from_fn(|| requests.next(Priority::Normal, &mut is_in_queue));
             assert_eq!(taken.collect::<Vec<_>>(), [sent]);
-            assert_eq!(requests.is_empty(), outbox.is_empty());
+            assert_eq!(requests.is_empty(), queue.is_empty());
         }
         assert!(lookups < 2000, "{lookups}");
     }

@@ -1,6 +1,6 @@
 //! Synchronisation between two nodes: finds what each lacks, and sends it.
 //!
-//! - **Live replication**: each neighbour has an [`outbox`] of changed keys, not a queue of messages. A slow neighbour
+//! - **Live replication**: each neighbour has a [`send_queue`] of changed keys, not of messages. A slow neighbour
 //!   costs at most one entry for each document, and gets the latest state when it reads again, by priority.
 //! - **Broadcast tree**: changes are pushed with their content along a tree of eager links, and announced on the others
 //!   ([`broadcast`]).
@@ -10,7 +10,7 @@
 //! - **Parts and access policies**: neighbours tell each other their [`terms`], and compare what they share ([`flow`]).
 //!   The receiver of documents that flow one way acknowledges them ([`one_way`]).
 //! - **Receipts**: a [`tally`] confirms the documents that were sent, many at a time.
-//! - **Thin links**: a large document travels in [`pieces`], no document travels twice ([`recent`]), and the outbox
+//! - **Thin links**: a large document travels in [`pieces`], no document travels twice ([`recent`]), and the send queue
 //!   outlasts a connection ([`absent`]). Nodes that meet again first send their [`newest`] rows.
 
 pub(crate) mod absent;
@@ -22,9 +22,9 @@ pub(crate) mod flow;
 pub mod frame;
 pub mod newest;
 pub(crate) mod one_way;
-pub(crate) mod outbox;
 pub(crate) mod pieces;
 pub(crate) mod recent;
 pub(crate) mod scope;
+pub(crate) mod send_queue;
 pub(crate) mod tally;
 pub mod terms;

@@ -3,7 +3,7 @@
 //! Frames cross on a link with a long round trip: a neighbour requests a document that is already on its way. This
 //! record keeps it from being sent twice. Each entry is used once, so a repeated request is always answered.
 
-use super::outbox::Since;
+use super::send_queue::Since;
 use crate::docs::row::{Revision, Version};
 use crate::ids::Key;
 use std::collections::{BTreeMap, BTreeSet};

@@ -18,7 +18,7 @@ const MOST_CACHED: usize = CACHE + (8 << 20);
 /// exceed it.
 const WINDOW: usize = (1 << 20) + MAX_FRAME_BYTES;
 
-/// The backlog of one neighbour counts a row up to four times: in the outbox, gathered, ready to be announced, and
+/// The backlog of one neighbour counts a row up to four times: in the send queue, gathered, ready to be announced, and
 /// recently announced.
 const COUNTS_PER_ROW: usize = 4;
 

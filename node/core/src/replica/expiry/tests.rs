@@ -8,7 +8,7 @@ use crate::ids::PeerId;
 use crate::policy::Deletion;
 use crate::replica::{Replica, Settings};
 use crate::rows::MemoryRows;
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 use crate::timestamp::{Clock, Now};
 
 const NOON: Duration = Duration::from_secs(1_800_000_000);

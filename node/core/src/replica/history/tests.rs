@@ -7,7 +7,7 @@ use crate::event::{Condition, Edit, Outputs};
 use crate::ids::{Collection, PeerId};
 use crate::replica::Settings;
 use crate::rows::{MemoryRows, Unreadable};
-use crate::sync::outbox::Since;
+use crate::sync::send_queue::Since;
 use std::time::Duration;
 
 /// A replica without room for loaded documents: every edit reads what earlier ones have stored.

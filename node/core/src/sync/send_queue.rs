@@ -98,7 +98,7 @@ impl Queues {
 
 /// All documents pending for one neighbour.
 #[derive(Debug, Default)]
-pub(crate) struct Outbox {
+pub(crate) struct SendQueue {
     classes: Classes,
     /// Documents that are small, or whose size is not known yet.
     small: Queues,
@@ -108,7 +108,7 @@ pub(crate) struct Outbox {
     transfers: [Option<Transfer>; 2],
 }
 
-impl Outbox {
+impl SendQueue {
     pub(crate) fn len(&self) -> usize {
         self.small.len() + self.large.len() + self.transfers.iter().flatten().count()
     }
@@ -183,7 +183,7 @@ impl Outbox {
         large.flatten().or_else(|| self.small.next(priority))
     }
 
-    /// Queues a document that [`Outbox::next`] returned and that has to wait for the end of a transfer.
+    /// Queues a document that [`SendQueue::next`] returned and that has to wait for the end of a transfer.
     pub(crate) fn add_large(&mut self, key: Key, since: Since) {
         self.large.0[self.classes.of(&key) as usize].documents.insert(key, since);
     }
@@ -237,42 +237,42 @@ mod tests {
         Key::new(&Collection::parse(collection).unwrap(), id).unwrap()
     }
 
-    fn collections(outbox: &mut Outbox) -> Vec<String> {
-        std::iter::from_fn(|| outbox.next(Priority::Normal)).map(|(key, _)| key.collection().to_owned()).collect()
+    fn collections(queue: &mut SendQueue) -> Vec<String> {
+        std::iter::from_fn(|| queue.next(Priority::Normal)).map(|(key, _)| key.collection().to_owned()).collect()
     }
 
     #[test]
     fn document_that_changes_constantly_does_not_delay_the_others() {
-        let mut outbox = Outbox::default();
-        outbox.add(&key("c", "z"), Since::Start);
+        let mut queue = SendQueue::default();
+        queue.add(&key("c", "z"), Since::Start);
         let sent = (0..4).filter_map(|_| {
-            outbox.add(&key("c", "a"), Since::Start);
-            outbox.next(Priority::Normal).map(|(key, _)| key.doc_id().to_owned())
+            queue.add(&key("c", "a"), Since::Start);
+            queue.next(Priority::Normal).map(|(key, _)| key.doc_id().to_owned())
         });
         assert_eq!(sent.collect::<Vec<_>>(), ["a", "z", "a", "a"]);
     }
 
     #[test]
     fn urgent_and_other_documents_do_not_wait_for_each_other() {
-        let mut outbox = Outbox::default();
-        (0..1000).for_each(|n| outbox.add(&key("tracks", &n.to_string()), Since::Start));
-        assert!(outbox.next(Priority::Urgent).is_none());
-        (0..2).for_each(|n| outbox.add(&key("commands", &n.to_string()), Since::Start));
-        assert_eq!(outbox.next(Priority::Urgent).unwrap().0.collection(), "commands");
-        assert_eq!(outbox.next(Priority::Normal).unwrap().0.collection(), "tracks");
-        assert_eq!(outbox.len(), 1000);
+        let mut queue = SendQueue::default();
+        (0..1000).for_each(|n| queue.add(&key("tracks", &n.to_string()), Since::Start));
+        assert!(queue.next(Priority::Urgent).is_none());
+        (0..2).for_each(|n| queue.add(&key("commands", &n.to_string()), Since::Start));
+        assert_eq!(queue.next(Priority::Urgent).unwrap().0.collection(), "commands");
+        assert_eq!(queue.next(Priority::Normal).unwrap().0.collection(), "tracks");
+        assert_eq!(queue.len(), 1000);
     }
 
     #[test]
     fn no_class_starves_during_a_flood() {
-        let mut outbox = Outbox::default();
-        (0..1000).for_each(|n| outbox.add(&key("tracks", &n.to_string()), Since::Start));
-        outbox.add(&key("packages", "one"), Since::Start);
-        assert_eq!(collections(&mut outbox).iter().position(|name| name == "packages"), Some(2));
+        let mut queue = SendQueue::default();
+        (0..1000).for_each(|n| queue.add(&key("tracks", &n.to_string()), Since::Start));
+        queue.add(&key("packages", "one"), Since::Start);
+        assert_eq!(collections(&mut queue).iter().position(|name| name == "packages"), Some(2));
         for collection in ["nodes", "beacons", "charts"] {
-            (0..100).for_each(|n| outbox.add(&key(collection, &n.to_string()), Since::Start));
+            (0..100).for_each(|n| queue.add(&key(collection, &n.to_string()), Since::Start));
         }
-        let sent = collections(&mut outbox);
+        let sent = collections(&mut queue);
         assert_eq!(sent.len(), 300, "nothing may be dropped");
         for (collection, share) in ["nodes", "beacons", "charts"].into_iter().zip(SHARES) {
             assert_eq!(sent[..7].iter().filter(|name| *name == collection).count(), usize::from(share));

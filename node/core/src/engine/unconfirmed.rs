@@ -1,8 +1,8 @@
-//! Keeps the ledgers of [`Custody`](crate::custody) where several neighbours or processes are concerned.
+//! Keeps the unconfirmed writes of [`Custody`](crate::custody) where several neighbours or processes are concerned.
 
 use super::MeshEngine;
 use crate::batch::PendingRows;
-use crate::custody::Ledger;
+use crate::custody::Unconfirmed;
 use crate::ids::{Key, PeerId};
 use crate::local::Local;
 use crate::neighbour::Neighbour;
@@ -27,15 +27,15 @@ pub(super) struct Earlier {
 impl MeshEngine {
     /// Counts the stored rows for which the previous process may have had no receipt. Returns those that it took for
     /// stored at the hub.
-    pub(super) fn restore_ledgers(&mut self, rows: &[RowSummary]) -> Vec<(Key, Duration)> {
-        let ledger = |since: Duration| {
-            let mut ledger = Ledger::default();
+    pub(super) fn restore_unconfirmed(&mut self, rows: &[RowSummary]) -> Vec<(Key, Duration)> {
+        let unconfirmed = |since: Duration| {
+            let mut unconfirmed = Unconfirmed::default();
             let later = rows.iter().filter_map(RowSummary::written).filter(|(_, written)| since <= *written);
-            later.for_each(|(key, written)| ledger.add(key, written, 0));
-            ledger
+            later.for_each(|(key, written)| unconfirmed.add(key, written, 0));
+            unconfirmed
         };
-        self.local.custody.not_at_hub = self.earlier.not_at_hub_since.map(ledger);
-        self.local.custody.unsent = ledger(self.earlier.unsent_since.unwrap_or_default());
+        self.local.custody.not_at_hub = self.earlier.not_at_hub_since.map(unconfirmed);
+        self.local.custody.unsent = unconfirmed(self.earlier.unsent_since.unwrap_or_default());
         let is_older = |(_, written): &(&Key, Duration)| self.earlier.not_at_hub_since > Some(*written);
         rows.iter().filter_map(RowSummary::written).filter(is_older).map(|(key, at)| (key.clone(), at)).collect()
     }
@@ -83,8 +83,8 @@ impl MeshEngine {
         let Some(neighbour) = self.neighbours.get_mut(&peer) else { return };
         let Local { custody, replica, .. } = &mut self.local;
         let (times, mark) = (replica.wall_and_newest(), custody.next_mark());
-        if let Some(ledger) = custody.not_at_hub.as_mut().filter(|_| neighbour.is_hub()) {
-            neighbour.has_lost_rows |= ledger.void(keys, |_| true, times, mark);
+        if let Some(unconfirmed) = custody.not_at_hub.as_mut().filter(|_| neighbour.is_hub()) {
+            neighbour.has_lost_rows |= unconfirmed.void(keys, |_| true, times, mark);
         }
         let written = |key: &Key| Some(replica.stored_revision(key, batch).ok()??.written());
         let was_here = |key: &Key| written(key).is_some_and(|written| Some(written) <= parted);
@@ -99,7 +99,7 @@ impl MeshEngine {
         if !neighbour.has_lost_rows {
             return;
         }
-        if neighbour.is_hub() && self.local.custody.not_at_hub.as_ref().is_some_and(Ledger::has_undated) {
+        if neighbour.is_hub() && self.local.custody.not_at_hub.as_ref().is_some_and(Unconfirmed::has_undated) {
             void_all_of_hub(&mut self.local, neighbour);
         }
         if self.local.custody.unsent.has_undated() && !self.has_full_copy() {
@@ -120,16 +120,17 @@ impl MeshEngine {
             }
             self.next_review = self.local.uptime + REVIEW_INTERVAL;
         }
-        let ledgers = [(Some(&mut self.local.custody.unsent), false), (self.local.custody.not_at_hub.as_mut(), true)];
-        for (ledger, is_for_hub) in ledgers.into_iter().filter_map(|(ledger, flag)| Some((ledger?, flag))) {
+        let counts = [(Some(&mut self.local.custody.unsent), false), (self.local.custody.not_at_hub.as_mut(), true)];
+        for (unconfirmed, is_for_hub) in counts.into_iter().filter_map(|(unconfirmed, flag)| Some((unconfirmed?, flag)))
+        {
             let peers = || self.neighbours.values().filter(move |it| !is_for_hub || it.is_hub());
             if peers().next().is_none() || peers().any(Neighbour::accepts_all) {
-                ledger.forget_refused();
+                unconfirmed.forget_refused();
                 continue;
             }
             // A peer that does not hold the document has the least interesting reason.
             let better = |known: Obstacle, other| if known == Obstacle::NotHeld { other } else { known };
-            ledger.find_refused(changed, |key| {
+            unconfirmed.find_refused(changed, |key| {
                 peers().try_fold(Obstacle::NotHeld, |known, it| Some(better(known, it.refusal(key)?)))
             });
         }
@@ -157,7 +158,7 @@ fn void_all(local: &mut Local, neighbour: &Neighbour) {
 fn void_all_of_hub(local: &mut Local, hub: &Neighbour) {
     let mark = local.custody.next_mark();
     let is_sent = |key: &Key| hub.flow().theirs().hold.has(key) && local.border.sends(key.collection());
-    if let Some(ledger) = &mut local.custody.not_at_hub {
-        ledger.add_undated(local.replica.keys().filter(is_sent), local.replica.wall_and_newest(), mark);
+    if let Some(unconfirmed) = &mut local.custody.not_at_hub {
+        unconfirmed.add_undated(local.replica.keys().filter(is_sent), local.replica.wall_and_newest(), mark);
     }
 }

@@ -24,7 +24,7 @@ struct Entry {
 
 /// The documents with changes that have no receipt.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct Unconfirmed {
     documents: BTreeMap<Key, Entry>,
     /// How many of them have their first change in each second.
     seconds: BTreeMap<u64, usize>,
@@ -34,7 +34,7 @@ pub(crate) struct Ledger {
     undated_since: Duration,
 }
 
-impl Ledger {
+impl Unconfirmed {
     pub(crate) fn is_empty(&self) -> bool {
         self.documents.is_empty()
     }
@@ -103,7 +103,7 @@ impl Ledger {
     }
 
     /// A peer lacks these rows, so those that it may have confirmed need a new receipt. Returns whether there are any.
-    /// The times: see [`Ledger::add_undated`].
+    /// The times: see [`Unconfirmed::add_undated`].
     pub(crate) fn void<'a>(
         &mut self,
         keys: impl IntoIterator<Item = &'a Key>,
@@ -228,24 +228,24 @@ mod tests {
         let names = Names { collections: ["charts"].into(), partitions: ["a", "all"].into() };
         let scope = Scope::new(&names, |collection, partition| collection == "charts" || partition.starts_with('a'));
         let own = ["charts/b:1", "commands/0b1f", "logs/a", "logs/a:1", "logs/all:1", "wages/a:"].map(String::from);
-        let mut ledger = Ledger::default();
+        let mut unconfirmed = Unconfirmed::default();
         for text in (0..100).flat_map(|n| [format!("logs/a{n}:1"), format!("wages/b:{n}")]).chain(own) {
             let (collection, id) = text.split_once('/').unwrap();
-            ledger.add(&Key::new(&Collection::parse(collection).unwrap(), id).unwrap(), Duration::ZERO, 1);
+            unconfirmed.add(&Key::new(&Collection::parse(collection).unwrap(), id).unwrap(), Duration::ZERO, 1);
         }
-        assert!(ledger.around(&scope).count() < 12);
-        ledger.confirm(Extent::Scope(Some(&scope), &|_| true), 1);
-        assert_eq!(ledger.count(None).documents, 200);
+        assert!(unconfirmed.around(&scope).count() < 12);
+        unconfirmed.confirm(Extent::Scope(Some(&scope), &|_| true), 1);
+        assert_eq!(unconfirmed.count(None).documents, 200);
     }
 
     #[test]
     fn receipt_covers_no_later_change() {
-        let (mut ledger, at) = (Ledger::default(), Duration::from_secs);
-        ledger.add(&key("a"), at(10), 2);
-        ledger.add(&key("a"), at(20), 4);
+        let (mut unconfirmed, at) = (Unconfirmed::default(), Duration::from_secs);
+        unconfirmed.add(&key("a"), at(10), 2);
+        unconfirmed.add(&key("a"), at(20), 4);
         for (as_of, oldest) in [(1, Some(at(10))), (3, Some(at(20))), (3, Some(at(20))), (4, None)] {
-            ledger.confirm(Extent::Key(&key("a"), false), as_of);
-            assert_eq!(ledger.oldest(), oldest, "as of {as_of}");
+            unconfirmed.confirm(Extent::Key(&key("a"), false), as_of);
+            assert_eq!(unconfirmed.oldest(), oldest, "as of {as_of}");
         }
     }
 }
