@@ -31,7 +31,7 @@ use crate::event::{
 use crate::hold::Hold;
 use crate::ids::{ConnId, Key, PeerId, RequestId};
 use crate::local::{Counters, Local};
-use crate::neighbour::Neighbour;
+use crate::neighbour::{Neighbour, PeerConnection};
 use crate::peers::PeerTable;
 use crate::peers::peer_table::Admission;
 use crate::replica::{Changed, MAX_CONTENT, Replica, ReplicaError, RowSummary, Settings};
@@ -378,10 +378,8 @@ impl MeshEngine {
                         self.peers.set_partial(peer, capabilities.has(Capability::Partial));
                         self.keep_unfinished(peer, uptime);
                         let unfinished = self.absent.take(&peer, uptime);
-                        self.attach(
-                            peer,
-                            Neighbour::new((peer, conn, origin), version, capabilities, link, unfinished),
-                        );
+                        let connection = PeerConnection::new(peer, conn, origin, version, capabilities, link);
+                        self.attach(peer, Neighbour::new(connection, unfinished));
                     }
                 }
             }

@@ -24,9 +24,7 @@ impl MeshEngine {
     fn report_disk(&mut self) {
         self.local.has_disk_failed = true;
         for neighbour in self.neighbours.values_mut() {
-            neighbour.report_disk(self.local.disk_state());
-            neighbour.on_local_disk_change();
-            neighbour.resume_unless_full(&self.local);
+            neighbour.on_local_disk_change(&self.local);
         }
     }
 

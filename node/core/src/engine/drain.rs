@@ -13,7 +13,7 @@ impl MeshEngine {
             return None;
         }
         let asked = self.neighbours.iter().filter(|(_, neighbour)| neighbour.must_ack_everything());
-        let answers: Vec<_> = asked.map(|(peer, neighbour)| (*peer, (neighbour, self.local.uptime))).collect();
+        let answers: Vec<_> = asked.map(|(peer, neighbour)| (*peer, neighbour.answers(self.local.uptime))).collect();
         let [staying, lasting, leaving] = self.local.custody.cover(&answers, &self.local.replica);
         let candidates: Vec<PeerView> = self.peers.views().filter(|peer| !peer.sources.is_empty()).collect();
         let staying_candidates = || candidates.iter().filter(|view| !self.local.custody.is_leaving(&view.peer));

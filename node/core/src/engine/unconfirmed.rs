@@ -83,20 +83,23 @@ impl MeshEngine {
         let Some(neighbour) = self.neighbours.get_mut(&peer) else { return };
         let Local { custody, replica, .. } = &mut self.local;
         let (times, mark) = (replica.wall_and_newest(), custody.next_mark());
-        if let Some(unconfirmed) = custody.not_at_hub.as_mut().filter(|_| neighbour.is_hub()) {
-            neighbour.has_lost_rows |= unconfirmed.void(keys, |_| true, times, mark);
+        if neighbour.is_hub()
+            && let Some(not_at_hub) = &mut custody.not_at_hub
+            && not_at_hub.void(keys, |_| true, times, mark)
+        {
+            neighbour.on_lost_rows();
         }
         let written = |key: &Key| Some(replica.stored_revision(key, batch).ok()??.written());
         let was_here = |key: &Key| written(key).is_some_and(|written| Some(written) <= parted);
         if parted.is_some() && custody.unsent.void(keys, was_here, times, mark) {
-            neighbour.has_lost_rows = true;
+            neighbour.on_lost_rows();
             custody.void_complete_copy();
         }
     }
 
     /// The connection of `neighbour` has ended. If it was still catching up on lost rows, it may lack any other too.
     pub(super) fn void_receipts_if_behind(&mut self, neighbour: &Neighbour) {
-        if !neighbour.has_lost_rows {
+        if !neighbour.has_lost_rows() {
             return;
         }
         if neighbour.is_hub() && self.local.custody.not_at_hub.as_ref().is_some_and(Unconfirmed::has_undated) {

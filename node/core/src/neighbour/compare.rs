@@ -1,82 +1,157 @@
-//! Compares shared rows with a neighbour, by the hash tree.
+//! Finds what differs between this node and a neighbour: by the hash tree, by samples, and for a first sync.
 
+use super::first_sync::StageReport;
+use super::pending::Signal;
 use super::{Event, Neighbour};
 use crate::batch::PendingRows;
-use crate::event::Outputs;
+use crate::capability::Capability;
+use crate::event::{Outputs, StorageFault};
 use crate::ids::Key;
 use crate::local::Local;
 use crate::sync::digest::{Bucket, Digest, FAN_OUT, Index, VersionPrefix, version_prefix};
-use crate::sync::frame::{Frame, fingerprint};
+use crate::sync::frame::{Frame, Stage, fingerprint};
+use crate::sync::newest::{STEP, Sampled};
 use crate::sync::send_queue::Since;
+use crate::timestamp::is_unset;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-/// Buckets with at most this many rows are listed instead of compared further: another level of digests costs as much.
-pub(super) const MAX_LISTED: usize = 16;
-
+/// The comparison of shared rows by the hash tree.
 impl Neighbour {
     /// The root digest of what is shared with the peer.
     pub(crate) fn shared_root(&self, local: &Local) -> Digest {
-        local.replica.index.view(self.flow.shared()).root()
+        local.replica.index.view(self.flow().shared()).root()
     }
 
-    pub(super) fn compare_root(&mut self, local: &mut Local, known: u64, theirs: Digest, outputs: &mut Outputs) {
-        if !self.can_compare() {
+    /// Opens a comparison if its timer has ended. The same timer repeats the frames that have no answer of their own.
+    pub(super) fn open_comparison(&mut self, local: &mut Local) {
+        if local.uptime < self.comparison.deadline() {
+            return;
+        }
+        self.comparison.on_due(self.is_a_disk_full(local), &self.connection, local);
+        let root = self.shared_root(local);
+        // A root that is pending already stays so, however long the window is full.
+        if self.comparison.decide_to_open(root, self.wants.is_due(), &self.queue, &self.connection, local.uptime) {
+            self.pending.queue(Signal::Root);
+        }
+        if self.connection.awaits_terms() {
+            // The peer then repeats its terms.
+            self.pending.queue(Signal::KnownTerms);
+        }
+        if is_unset(local.replica.wall()) {
+            // The peer answers with its own time.
+            self.pending.queue(Signal::Clock);
+        }
+        // The last report may have been dropped. On a thin link, only a fault is worth repeating.
+        if local.has_disk_failed && (local.disk_state().is_some() || !self.connection.link().is_thin()) {
+            self.report_disk(local);
+        }
+        self.ask_about_overdue(local);
+        self.confirmation.advance_audit(self.is_ready_for_questions());
+    }
+
+    fn is_a_disk_full(&self, local: &Local) -> bool {
+        self.status.is_full() || local.disk_state() == Some(StorageFault::DiskFull)
+    }
+
+    /// Compares at once if a disk was full, and both have space now.
+    pub(super) fn resume_unless_full(&mut self, local: &Local) {
+        if !self.is_a_disk_full(local) {
+            self.comparison.on_space(local.uptime);
+        }
+    }
+
+    /// The root digest of what is shared, if it is pending and waits for no documents.
+    pub(super) fn root_frame(&mut self, local: &Local) -> Option<Frame> {
+        let is_pending = self.pending.has(Signal::Root);
+        self.comparison.count_documents_first(is_pending, &self.queue, self.connection.link());
+        if !is_pending || self.comparison.waits_for_documents() {
+            return None;
+        }
+        self.pending.remove(Signal::Root);
+        let mut root = self.shared_root(local);
+        self.comparison.on_root_sent(root, local.uptime);
+        if let Some(catch_up) = self.first_sync.catch_up() {
+            root = catch_up.root_to_send(root);
+        }
+        let flow = self.flow();
+        Some(if flow.is_all() { Frame::Root(root) } else { Frame::PartialRoot(fingerprint(flow.theirs()), root) })
+    }
+
+    /// The peer sent its root. `known`: the fingerprint of the terms that it takes for those of this node.
+    pub(super) fn on_root(&mut self, local: &mut Local, known: u64, theirs: Digest, outputs: &mut Outputs) {
+        if !self.connection.can_compare() {
             return;
         }
         self.check_known_terms(known);
-        if self.must_send_terms {
+        if self.pending.has(Signal::Terms) {
+            // Until the peer has the present terms, its root may be that of other rows.
             return;
         }
-        if self.shared_root(local) != theirs {
-            if self.waits_for_sample(local) {
-                self.compare_again();
-            } else if !(self.link.is_thin() && self.is_comparing()) {
-                self.compare_further(local, [Bucket::ROOT].into_iter());
-            }
-        } else {
+        if self.shared_root(local) == theirs {
             self.on_equal_roots(local, outputs);
+            return;
         }
+        if self.waits_for_sample(local) {
+            self.comparison.compare_again();
+            return;
+        }
+        // On a thin link, a second comparison would repeat the frames of the one that is under way.
+        if self.connection.link().is_thin() && self.is_comparing() {
+            return;
+        }
+        self.comparison.on_difference(Bucket::ROOT, local.replica.index.view(self.connection.flow().shared()));
     }
 
-    pub(super) fn on_children(&mut self, local: &Local, theirs: &[(Bucket, [u64; FAN_OUT])]) {
-        if !self.can_compare() {
+    /// The peer has shown that it has exactly the shared rows of the index.
+    fn on_equal_roots(&mut self, local: &mut Local, outputs: &mut Outputs) {
+        let is_first = !self.comparison.was_equal();
+        self.comparison.on_equal_roots();
+        // The peer learns that only from an answer, so the first equal root gets one.
+        if is_first && self.connection.has(Capability::FirstSync) {
+            self.pending.queue(Signal::Root);
+        }
+        if let Some(catch_up) = self.first_sync.catch_up_mut() {
+            catch_up.on_equal_roots();
+        }
+        self.receipts.on_equal_roots(is_first, self.connection.link());
+        self.accept_shared_rows(local, outputs);
+    }
+
+    /// The peer sent the digests of the children of some buckets.
+    pub(super) fn on_children(&mut self, local: &Local, buckets: &[(Bucket, [u64; FAN_OUT])]) {
+        if !self.connection.can_compare() {
             return;
         }
-        let view = local.replica.index.view(self.flow.shared());
-        let mut differing = Vec::new();
-        for (bucket, theirs) in theirs {
-            let ours = view.children(*bucket);
+        let shared = local.replica.index.view(self.connection.flow().shared());
+        let mut has_difference = false;
+        let mut has_root = false;
+        for (bucket, theirs) in buckets {
+            has_root |= *bucket == Bucket::ROOT;
+            let ours = shared.children(*bucket);
             let are_equal: [bool; FAN_OUT] = std::array::from_fn(|child| ours[child] == theirs[child]);
-            differing
-                .extend(bucket.children().zip(are_equal).filter(|(_, is_equal)| !is_equal).map(|(child, _)| child));
-            if let Some(catch_up) = &mut self.first_sync.catch_up {
+            for (child, is_equal) in bucket.children().zip(are_equal) {
+                if !is_equal {
+                    has_difference = true;
+                    self.comparison.on_difference(child, shared);
+                }
+            }
+            if let Some(catch_up) = self.first_sync.catch_up_mut() {
                 catch_up.on_children(*bucket, are_equal, local.uptime);
             }
         }
-        if differing.is_empty() && theirs.iter().any(|(bucket, _)| *bucket == Bucket::ROOT) {
-            self.on_equal_children();
-        }
-        self.compare_further(local, differing.into_iter());
-    }
-
-    /// Queues the keys or the children of buckets that differ.
-    fn compare_further(&mut self, local: &Local, differing: impl Iterator<Item = Bucket>) {
-        let view = local.replica.index.view(self.flow.shared());
-        let mut differs = false;
-        for bucket in differing {
-            differs = true;
-            if view.is_listable(bucket, MAX_LISTED) {
-                self.key_lists.insert(bucket, None);
-            } else {
-                self.digests.insert(bucket);
+        if has_root && !has_difference {
+            // The roots differed only by documents that were on their way. The peer learns that from another root,
+            // which on a thin link would otherwise be minutes away.
+            let is_news = self.comparison.on_equal_children();
+            if is_news && self.connection.link().is_thin() {
+                self.pending.queue(Signal::Root);
             }
         }
-        if differs {
-            self.compare_again();
-        }
     }
 
-    /// A neighbour lists its rows in a bucket, from behind `after` up to `upto`.
+    /// The peer lists its rows in a bucket, from behind `after` up to `upto`. Sends what the list lacks, and requests
+    /// what differs.
     pub(super) fn on_keys(
         &mut self,
         local: &Local,
@@ -87,77 +162,197 @@ impl Neighbour {
     ) -> Option<Event> {
         let index = &local.replica.index;
         let listed: BTreeMap<&Key, VersionPrefix> = theirs.iter().map(|(key, version)| (key, *version)).collect();
-        let last = upto.map(Index::order);
-        let shared = self.flow.shared().cloned();
-        let ours = index.view(shared.as_ref()).below(bucket, after).map(|(key, _)| key);
+        let shared = self.flow().shared().cloned();
         let mut missing = Vec::new();
-        for key in ours.take_while(|key| last.is_none_or(|last| Index::order(key) <= last)) {
-            if !listed.contains_key(key) && !self.is_on_its_way(key, index.version(key), None, local.uptime) {
+        for (key, version) in index.view(shared.as_ref()).below(bucket, after) {
+            if upto.is_some_and(|upto| Index::order(key) > Index::order(upto)) {
+                break;
+            }
+            if !listed.contains_key(key) && !self.is_on_its_way(key, Some(*version), None, local.uptime) {
                 self.enqueue(key, Since::Start);
                 missing.push(key.clone());
             }
         }
-        let differs =
-            |(key, theirs): &(&Key, VersionPrefix)| index.version(key).as_ref().map(version_prefix) != Some(*theirs);
-        let differing: Vec<&Key> = listed.into_iter().filter(differs).map(|(key, _)| key).collect();
-        differing.iter().for_each(|key| self.request(key));
-        if let Some(catch_up) = &mut self.first_sync.catch_up {
+        let mut differing = Vec::new();
+        for (key, theirs) in listed {
+            let ours = index.version(key).as_ref().map(version_prefix);
+            if ours != Some(theirs) {
+                self.wants.add(key, self.connection.flow());
+                differing.push(key);
+            }
+        }
+        if let Some(catch_up) = self.first_sync.catch_up_mut() {
             catch_up.on_keys(bucket, (after, upto), differing.into_iter(), local.uptime);
         }
         Event::lacks(missing)
     }
 
-    /// Removes the tombstones from a neighbour's list that are collected here. They are reported to the neighbour, and
-    /// not requested from it.
-    pub(super) fn without_collected(
+    /// Removes the tombstones from the peer's list that are collected here. They are reported to the peer, and not
+    /// requested from it.
+    pub(super) fn remove_collected(
         &mut self,
         local: &Local,
-        mut theirs: Vec<(Key, VersionPrefix)>,
+        theirs: &mut Vec<(Key, VersionPrefix)>,
         batch: &PendingRows<'_>,
-    ) -> Vec<(Key, VersionPrefix)> {
-        let replica = &local.replica;
-        theirs.retain(|(key, theirs)| {
-            let ours = replica.collected_version(key, batch).filter(|ours| version_prefix(ours) == *theirs);
-            ours.is_none_or(|ours| {
+    ) {
+        theirs.retain(|(key, theirs)| match local.replica.collected_version(key, batch) {
+            Some(ours) if version_prefix(&ours) == *theirs => {
                 self.report_collected(key, ours);
                 false
-            })
-        });
-        theirs
-    }
-
-    /// The root digest of what is shared with `peer`.
-    pub(super) fn root_frame(&mut self, local: &Local) -> Frame {
-        let root = self.shared_root(local);
-        self.record_root_sent(root, local.uptime);
-        let root = self.first_sync.catch_up.as_ref().map_or(root, |catch_up| catch_up.root_to_send(root));
-        let flow = &self.flow;
-        if flow.is_all() { Frame::Root(root) } else { Frame::PartialRoot(fingerprint(flow.theirs()), root) }
-    }
-
-    /// Lists the rows in a bucket behind `after`. If they do not fit into one frame, the rest becomes pending.
-    pub(super) fn keys_frame(
-        &mut self,
-        local: &Local,
-        bucket: Bucket,
-        after: Option<Key>,
-        frame_bytes: usize,
-    ) -> Frame {
-        let mut size = 0;
-        let mut listed = Vec::new();
-        let mut upto = None;
-        let scope = self.flow.shared();
-        for (key, version) in local.replica.index.view(scope).below(bucket, after.as_ref()) {
-            if size > frame_bytes {
-                upto = listed.last().map(|(key, _): &(Key, VersionPrefix)| key.clone());
-                break;
             }
-            size += key.as_bytes().len() + size_of::<VersionPrefix>();
-            listed.push((key.clone(), version_prefix(version)));
+            Some(_) | None => true,
+        });
+    }
+}
+
+/// Before the first comparison on a costly link, both nodes send what they have written since they
+/// [parted](crate::sync::newest).
+impl Neighbour {
+    /// The connection begins.
+    pub(super) fn open_parting(&mut self, local: &Local) {
+        self.parting.on_connected(local.newest.position());
+        // Documents that are pending already are rarely all that the peer lacks: some were on their way when the link
+        // failed.
+        if !self.queue.is_empty() && self.can_estimate_parting(local) {
+            self.parting.begin();
         }
-        if let Some(last) = &upto {
-            self.key_lists.insert(bucket, Some(last.clone()));
+    }
+
+    fn can_estimate_parting(&self, local: &Local) -> bool {
+        self.connection.link().is_costly() && self.connection.has(Capability::Newest) && local.stage == Stage::Done
+    }
+
+    /// The roots differ. Returns whether the comparison waits for the exchange of samples.
+    fn waits_for_sample(&mut self, local: &Local) -> bool {
+        // A new peer has not parted from this node: it lacks everything.
+        let has_parted = !self.comparison.was_equal() && self.stage() == Some(Stage::Done);
+        if has_parted && self.can_estimate_parting(local) {
+            self.parting.begin();
         }
-        Frame::Keys { bucket, after, upto, rows: listed }
+        self.parting.skips_root()
+    }
+
+    /// The peer sent its sample, or its answer. After the answer, queues what was written since the two parted.
+    pub(super) fn on_sample(&mut self, local: &mut Local, rows: &[Sampled]) -> Option<Event> {
+        if !self.connection.can_compare() {
+            return None;
+        }
+        let estimate = self.parting.on_frame(rows, &mut local.newest, self.connection.flow())?;
+        if estimate.has_skipped_root {
+            self.pending.queue(Signal::Root);
+        }
+        let parted = estimate.parted?;
+        let mut keys = local.newest.after(parted, estimate.connected, |key| self.flow().shares(key));
+        for key in &keys {
+            let is_on_its_way = self.recent.has_sent(key) || self.queue.contains(key);
+            if local.replica.index.version(key).is_some() && !is_on_its_way {
+                self.enqueue(key, Since::Time(parted));
+                // The time is only an estimate, so a comparison must follow.
+                self.pending.queue(Signal::Root);
+            }
+        }
+        self.comparison.compare_after_documents();
+        // The peer may have the oldest of them.
+        keys.truncate(keys.len() - keys.len() / STEP);
+        Event::lacks(keys)
+    }
+}
+
+/// The first sync of either node.
+impl Neighbour {
+    /// The stage of the peer's first sync. None until it has named it.
+    pub(crate) const fn stage(&self) -> Option<Stage> {
+        self.first_sync.their_stage(&self.connection)
+    }
+
+    /// Whether this node has everything that the peer had when it reached its present stage.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.first_sync.has_caught_up(&self.connection, self.wants.is_due())
+    }
+
+    /// Whether this node had everything of the peer at some time.
+    pub(crate) const fn had_caught_up(&self) -> bool {
+        self.first_sync.had_caught_up()
+    }
+
+    /// Whether the peer has begun to send the documents of this node's first sync, and has not finished.
+    pub(crate) const fn is_sending_first_sync(&self) -> bool {
+        self.first_sync.has_heard() && !self.had_caught_up()
+    }
+
+    /// Asks what is left to know. Returns whether the peer shows that there is a mesh which has all that this node holds.
+    /// `bulk`: when new documents last arrived in bulk.
+    pub(crate) fn advance_first_sync(&mut self, bulk: Duration, uptime: Duration) -> bool {
+        if !self.had_caught_up() && self.has_caught_up() {
+            self.first_sync.on_caught_up();
+            if !self.comparison.was_equal() {
+                // The peer has seen only wrong roots so far.
+                self.pending.queue(Signal::Root);
+            }
+        }
+        // The documents are here, so the peer need not hold back its deletes any longer.
+        if self.connection.has_receipts() && self.first_sync.lacks_only_inbound() {
+            self.deletes.prompt();
+        }
+        if self.first_sync_deadline(bulk).is_some_and(|deadline| deadline <= uptime) {
+            self.ask_about_open_buckets(uptime);
+        }
+        self.first_sync.has_heard() && self.covers() && self.stage() == Some(Stage::Done)
+    }
+
+    /// Begins a round of questions about the buckets that this node is not sure of.
+    fn ask_about_open_buckets(&mut self, uptime: Duration) {
+        let Some(catch_up) = self.first_sync.catch_up_mut() else { return };
+        let buckets = catch_up.ask(uptime);
+        self.first_sync.on_round();
+        if !self.connection.can_compare() {
+            self.comparison.drop_digests();
+            self.pending.remove(Signal::Root);
+        } else if let Some(buckets) = buckets {
+            self.comparison.queue_digests(buckets);
+        } else {
+            self.pending.queue(Signal::Root);
+        }
+    }
+
+    /// When [`Neighbour::advance_first_sync`] has a question.
+    pub(crate) fn first_sync_deadline(&self, bulk: Duration) -> Option<Duration> {
+        Some(self.first_sync.catch_up()?.deadline(self.connection.link(), bulk))
+    }
+
+    /// This node has had its first sync.
+    pub(crate) fn end_first_sync(&mut self) {
+        self.first_sync.end();
+    }
+
+    /// Whether the peer has something new to learn about the first sync of this node, which is at `stage`, or its own.
+    pub(super) fn is_stage_report_due(&self, stage: Stage) -> bool {
+        self.first_sync.is_report_due(self.stage_report(stage), &self.connection)
+    }
+
+    /// That report, if it is due.
+    pub(super) fn stage_report_frame(&mut self, stage: Stage) -> Option<Frame> {
+        if !self.is_stage_report_due(stage) {
+            return None;
+        }
+        Some(self.first_sync.report_frame(self.stage_report(stage)))
+    }
+
+    fn stage_report(&self, stage: Stage) -> StageReport {
+        StageReport { stage, has_sent_one_way: self.has_sent_one_way() }
+    }
+
+    /// Whether the peer has what no comparison shows it: the collections that flow to it only, and the deletes.
+    fn has_sent_one_way(&self) -> bool {
+        let has_outbound = !self.flow().outbound().is_empty();
+        if has_outbound && !self.confirmation.questions().has_finished_first_pass() {
+            return false;
+        }
+        if self.connection.has_receipts() {
+            self.deletes.questions().has_finished_first_pass()
+        } else {
+            // An earlier release is not sent the deletes. It waits for this only if a collection flows one way.
+            has_outbound
+        }
     }
 }

@@ -1,15 +1,19 @@
-//! When to compare documents with a neighbour.
+//! The state of comparisons with a neighbour: when the next one is due, what it has yet to send, and what they showed.
 //!
 //! On a fast link, roots are exchanged every few seconds. On a thin one a root is sent only if it has changed, and only
 //! after the documents that were pending: a comparison would find them again, at a higher price than sending them.
 
-use super::Neighbour;
-use crate::capability::Capability;
+use super::connection::PeerConnection;
+use super::{MAX_BUCKETS, MAX_LISTED};
+use crate::ids::Key;
 use crate::link::Link;
 use crate::local::Local;
 use crate::sync::catch_up::CatchUp;
-use crate::sync::digest::{Bucket, Digest};
+use crate::sync::digest::{Bucket, Digest, FAN_OUT, IndexView, VersionPrefix, version_prefix};
+use crate::sync::frame::Frame;
+use crate::sync::send_queue::SendQueue;
 use rand::Rng as _;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Most comparisons that are skipped in a row because content is on its way.
@@ -21,112 +25,297 @@ const UNCHANGED_INTERVALS: u32 = 10;
 /// On a fast link, the node with the larger id compares this many times less often.
 const LARGER_ID_INTERVALS: u32 = 4;
 
-/// The state of comparisons with one neighbour.
+/// While a disk is full, each comparison finds the same missing documents. So their interval doubles up to this many
+/// times.
+const MAX_DOUBLINGS: u32 = 6;
+
+/// The comparisons with one neighbour.
 #[derive(Debug, Default)]
-pub(super) struct Comparisons {
+pub(super) struct Comparison {
+    /// Uptime at which this node opens the next comparison of roots.
+    next_root: Duration,
     /// Comparisons skipped since the last one.
     skipped: u8,
-    /// The root that was sent last, and when. None if a difference was found since.
-    last_root: Option<(Digest, Duration)>,
-    /// Documents to send before the pending comparison begins.
+    /// Comparisons since one of the two disks became full.
+    while_full: u32,
+    /// None if a difference was found since.
+    last_root: Option<SentRoot>,
+    /// Documents to send before the pending comparison begins. None: they have not been counted.
     documents_first: Option<usize>,
-    /// Whether the children of the root were found equal before the roots were.
+
+    /// Buckets whose children's digests are to be sent.
+    digests: BTreeSet<Bucket>,
+    /// Buckets whose keys are to be sent, with the key behind which the list continues.
+    key_lists: BTreeMap<Bucket, Option<Key>>,
+
+    /// Whether the roots were equal on this connection, and every change since was meant to flow.
+    was_equal: bool,
+    /// Whether the children of the root were found equal at some time.
     had_equal_children: bool,
+    /// Whether the peer has lacked rows that it may have confirmed earlier, and the roots were not equal since.
+    has_lost_rows: bool,
+    /// Whether the local disk was full or has failed since the roots were last equal.
+    may_lack_documents: bool,
 }
 
-impl Neighbour {
-    /// Whether digests can be compared with the peer.
-    pub(super) const fn can_compare(&self) -> bool {
-        !self.awaits_terms && (self.supports_version_3 || self.flow.is_all())
+/// The root that was sent last.
+#[derive(Debug)]
+struct SentRoot {
+    digest: Digest,
+    sent_at: Duration,
+}
+
+/// When to compare.
+impl Comparison {
+    /// Uptime at which the next comparison is due.
+    pub(super) const fn deadline(&self) -> Duration {
+        self.next_root
     }
 
-    /// Whether a comparison is under way: requests, key lists or digests wait to be sent.
-    pub(super) fn is_comparing(&self) -> bool {
-        !(self.requests.is_empty() && self.key_lists.is_empty() && self.digests.is_empty())
+    /// Sets the time of the next comparison. The smaller id opens most, so that a pair compares once and not twice. The
+    /// other one opens some, because only the receiver of a root learns that both are equal. On a thin link both are
+    /// as ready, since each opens one only if its root has changed.
+    pub(super) fn schedule(&mut self, connection: &PeerConnection, local: &mut Local) {
+        let link = connection.link();
+        let intervals = if local.me < connection.peer() || link.is_thin() { 1 } else { LARGER_ID_INTERVALS };
+        let interval = link.comparison_interval() * intervals * self.slowdown();
+        self.next_root = local.uptime + local.rng.random_range(interval * 4 / 5..=interval * 6 / 5);
     }
 
-    /// Whether a due comparison of `root` can find something new. While content is on its way, roots differ for a known
-    /// reason. But a comparison must not wait for it for ever: other documents may be missing for another reason.
-    pub(super) fn is_worth_comparing(&mut self, root: Digest, uptime: Duration) -> bool {
-        let repeat = self.link.comparison_interval() * UNCHANGED_INTERVALS;
-        let is_known = |(last, at): (Digest, Duration)| last == root && uptime < at + repeat;
-        if self.link.is_thin() && self.comparisons.last_root.is_some_and(is_known) {
-            return false;
-        }
-        let skipped = self.comparisons.skipped;
-        let is_worth = self.can_compare() && !self.is_comparing() && (self.queue.is_empty() || skipped >= MAX_SKIPPED);
-        self.comparisons.skipped = if is_worth { 0 } else { skipped.saturating_add(1) };
-        is_worth
-    }
-
-    pub(super) const fn record_root_sent(&mut self, root: Digest, uptime: Duration) {
-        self.comparisons.last_root = Some((root, uptime));
-    }
-
-    /// The peer has sent the root that this node has. It learns that only from an answer, so the first gets one.
-    pub(super) fn record_equal_roots(&mut self) {
-        (self.may_lack_documents, self.has_lost_rows) = (false, false);
-        let is_first = !std::mem::replace(&mut self.was_equal, true);
-        self.must_send_root |= is_first && self.capabilities.has(Capability::FirstSync);
-        if is_first && self.link.is_costly() {
-            self.receipts.sent.on_caught_up();
-        }
-        self.first_sync.catch_up.iter_mut().for_each(CatchUp::on_equal_roots);
-    }
-
-    /// The roots differed only by documents that were on their way. The peer learns that from another root, which on a
-    /// thin link would otherwise be minutes away.
-    pub(super) fn on_equal_children(&mut self) {
-        let is_first = !std::mem::replace(&mut self.comparisons.had_equal_children, true);
-        self.must_send_root |= is_first && !self.was_equal && self.link.is_thin();
-    }
-
-    /// The two nodes may differ. The next comparison shows whether that was repaired.
-    pub(super) const fn compare_again(&mut self) {
-        self.comparisons.last_root = None;
+    /// Makes a comparison due at once.
+    pub(super) const fn schedule_now(&mut self, uptime: Duration) {
+        self.next_root = uptime;
     }
 
     /// The peer is in the middle of a comparison. On a thin link, a second one would repeat its frames.
-    pub(super) fn postpone_comparison(&mut self, uptime: Duration) {
-        if self.link.is_thin() {
-            self.next_root = self.next_root.max(uptime + self.link.answer_delay() * 2);
+    pub(super) fn postpone(&mut self, link: &Link, uptime: Duration) {
+        if link.is_thin() {
+            self.next_root = self.next_root.max(uptime + link.answer_delay() * 2);
         }
     }
 
-    /// Whether the first frame of a comparison must wait for documents that were pending before it.
-    pub(super) fn comparison_waits(&mut self) -> bool {
-        let root = &Bucket::ROOT;
-        let begins = self.must_send_root || self.digests.contains(root) || self.key_lists.contains_key(root);
-        let first = &mut self.comparisons.documents_first;
-        let pending = self.queue.small_len();
-        *first = (begins && self.link.is_costly()).then(|| first.unwrap_or(pending).min(pending));
-        first.is_some_and(|documents| documents > 0)
+    /// The link was measured again. If it is faster now, the next comparison does not wait as long as planned.
+    pub(super) fn on_link(&mut self, link: &Link, uptime: Duration) {
+        let longest = link.comparison_interval() * (LARGER_ID_INTERVALS + 1) * self.slowdown();
+        self.next_root = self.next_root.min(uptime + longest);
+    }
+
+    /// A comparison is due. Schedules the next one.
+    pub(super) fn on_due(&mut self, is_a_disk_full: bool, connection: &PeerConnection, local: &mut Local) {
+        self.while_full = if is_a_disk_full { self.while_full.saturating_add(1) } else { 0 };
+        self.schedule(connection, local);
+    }
+
+    /// Neither disk is full. If comparisons were slowed down, the next one is due at once.
+    pub(super) const fn on_space(&mut self, uptime: Duration) {
+        if self.while_full > 0 {
+            self.while_full = 0;
+            self.schedule_now(uptime);
+            self.compare_again();
+        }
+    }
+
+    /// How many times longer than usual the interval is.
+    fn slowdown(&self) -> u32 {
+        1 << self.while_full.min(MAX_DOUBLINGS)
+    }
+
+    /// Decides whether a due comparison of `root` can find something new. `has_wants`: whether requests wait to be sent.
+    pub(super) fn decide_to_open(
+        &mut self,
+        root: Digest,
+        has_wants: bool,
+        queue: &SendQueue,
+        connection: &PeerConnection,
+        uptime: Duration,
+    ) -> bool {
+        let link = connection.link();
+        if link.is_thin()
+            && let Some(last) = &self.last_root
+            && last.digest == root
+            && uptime < last.sent_at + link.comparison_interval() * UNCHANGED_INTERVALS
+        {
+            return false;
+        }
+        let is_under_way = has_wants || self.has_frames();
+        // While content is on its way, roots differ for a known reason. But a comparison must not wait for it for ever:
+        // other documents may be missing for another reason.
+        let waits_for_content = !queue.is_empty() && self.skipped < MAX_SKIPPED;
+        if !connection.can_compare() || is_under_way || waits_for_content {
+            self.skipped = self.skipped.saturating_add(1);
+            return false;
+        }
+        self.skipped = 0;
+        true
+    }
+
+    pub(super) const fn on_root_sent(&mut self, digest: Digest, uptime: Duration) {
+        self.last_root = Some(SentRoot { digest, sent_at: uptime });
+    }
+
+    /// The two nodes may differ. The next comparison shows whether that was repaired, even if the root stays the same.
+    pub(super) const fn compare_again(&mut self) {
+        self.last_root = None;
+    }
+
+    /// On a costly link, the first frame of a comparison waits for the documents that were queued before it. Counts
+    /// them when such a frame is pending, and forgets the count when none is.
+    pub(super) fn count_documents_first(&mut self, is_root_pending: bool, queue: &SendQueue, link: &Link) {
+        let begins =
+            is_root_pending || self.digests.contains(&Bucket::ROOT) || self.key_lists.contains_key(&Bucket::ROOT);
+        if !begins || !link.is_costly() {
+            self.documents_first = None;
+            return;
+        }
+        let queued = queue.small_len();
+        self.documents_first = match self.documents_first {
+            None => Some(queued),
+            // Later documents do not add to the wait. Some of the counted ones may have been dropped from the queue.
+            Some(counted) => Some(counted.min(queued)),
+        };
+    }
+
+    /// Whether the frames of a comparison wait for documents, as last [counted](Self::count_documents_first).
+    pub(super) fn waits_for_documents(&self) -> bool {
+        self.documents_first.is_some_and(|documents| documents > 0)
     }
 
     /// A pending comparison also waits for the documents that were queued just now.
     pub(super) const fn compare_after_documents(&mut self) {
-        self.comparisons.documents_first = None;
+        self.documents_first = None;
         self.compare_again();
     }
 
     /// A document was taken from the send queue.
-    pub(super) fn count_for_comparison(&mut self) {
-        self.comparisons.documents_first.iter_mut().for_each(|first| *first = first.saturating_sub(1));
+    pub(super) const fn on_dequeued(&mut self) {
+        if let Some(documents) = &mut self.documents_first {
+            *documents = documents.saturating_sub(1);
+        }
+    }
+}
+
+/// What a comparison has yet to send.
+impl Comparison {
+    pub(super) fn has_digests(&self) -> bool {
+        !self.digests.is_empty()
     }
 
-    /// Sets the time of the next comparison of roots. The smaller id opens most, so that a pair compares once and not
-    /// twice. The other one opens some, because only the receiver of a root learns that both are equal. On a thin
-    /// link both are as ready, since each opens one only if its root has changed.
-    pub(super) fn schedule_comparison(&mut self, local: &mut Local) {
-        let intervals = if local.me < self.peer || self.link.is_thin() { 1 } else { LARGER_ID_INTERVALS };
-        let interval = self.link.comparison_interval() * intervals * self.pause_factor();
-        self.next_root = local.uptime + local.rng.random_range(interval * 4 / 5..=interval * 6 / 5);
+    pub(super) fn has_key_lists(&self) -> bool {
+        !self.key_lists.is_empty()
     }
 
-    /// The transport has measured the link again.
-    pub(crate) fn set_link(&mut self, link: Link, uptime: Duration) {
-        self.link = link;
-        let longest = link.comparison_interval() * (LARGER_ID_INTERVALS + 1) * self.pause_factor();
-        self.next_root = self.next_root.min(uptime + longest);
+    pub(super) fn has_frames(&self) -> bool {
+        self.has_digests() || self.has_key_lists()
+    }
+
+    /// The peer has another digest of `bucket`. Queues its keys, or the digests of its children.
+    pub(super) fn on_difference(&mut self, bucket: Bucket, shared: IndexView<'_>) {
+        if shared.is_listable(bucket, MAX_LISTED) {
+            self.key_lists.insert(bucket, None);
+        } else {
+            self.digests.insert(bucket);
+        }
+        self.compare_again();
+    }
+
+    /// Queues the digests of the children of these buckets.
+    pub(super) fn queue_digests(&mut self, buckets: BTreeSet<Bucket>) {
+        self.digests.extend(buckets);
+    }
+
+    pub(super) fn drop_digests(&mut self) {
+        self.digests.clear();
+    }
+
+    /// Sync was switched off, or other documents are shared now. Nothing that was found holds any more.
+    pub(super) fn restart(&mut self) {
+        self.digests.clear();
+        self.key_lists.clear();
+        self.compare_again();
+        self.was_equal = false;
+    }
+
+    /// Takes as many digests as fit into a frame. During the first sync, `catch_up` makes some of them wrong.
+    pub(super) fn children_frame(
+        &mut self,
+        shared: IndexView<'_>,
+        catch_up: Option<&CatchUp>,
+        frame_bytes: usize,
+    ) -> Frame {
+        let most = MAX_BUCKETS.min(frame_bytes / size_of::<[u64; FAN_OUT]>());
+        let mut buckets = Vec::new();
+        while buckets.len() < most {
+            let Some(bucket) = self.digests.pop_first() else { break };
+            let mut children = shared.children(bucket);
+            if let Some(catch_up) = catch_up {
+                children = catch_up.children_to_send(bucket, children);
+            }
+            buckets.push((bucket, children));
+        }
+        Frame::Children(buckets)
+    }
+
+    /// Lists the rows of the next bucket. If they do not fit into one frame, the rest stays pending.
+    pub(super) fn keys_frame(&mut self, shared: IndexView<'_>, frame_bytes: usize) -> Option<Frame> {
+        let (bucket, after) = self.key_lists.pop_first()?;
+        let mut size = 0;
+        let mut rows: Vec<(Key, VersionPrefix)> = Vec::new();
+        let mut upto = None;
+        for (key, version) in shared.below(bucket, after.as_ref()) {
+            if size > frame_bytes {
+                upto = rows.last().map(|(key, _)| key.clone());
+                break;
+            }
+            size += key.as_bytes().len() + size_of::<VersionPrefix>();
+            rows.push((key.clone(), version_prefix(version)));
+        }
+        if let Some(last) = &upto {
+            self.key_lists.insert(bucket, Some(last.clone()));
+        }
+        Some(Frame::Keys { bucket, after, upto, rows })
+    }
+}
+
+/// What comparisons have shown.
+impl Comparison {
+    pub(super) const fn was_equal(&self) -> bool {
+        self.was_equal
+    }
+
+    pub(super) const fn has_lost_rows(&self) -> bool {
+        self.has_lost_rows
+    }
+
+    pub(super) const fn may_lack_documents(&self) -> bool {
+        self.may_lack_documents
+    }
+
+    /// The peer has sent the root that this node has, so neither lacks a shared row.
+    pub(super) const fn on_equal_roots(&mut self) {
+        self.was_equal = true;
+        self.has_lost_rows = false;
+        self.may_lack_documents = false;
+    }
+
+    /// All children of the root are equal. Returns whether that is news: neither they nor the roots were equal before.
+    pub(super) const fn on_equal_children(&mut self) -> bool {
+        let is_news = !self.had_equal_children && !self.was_equal;
+        self.had_equal_children = true;
+        is_news
+    }
+
+    /// The peer misses changes that are not queued for later: its sync is off, or its disk is full.
+    pub(super) const fn on_changes_skipped(&mut self) {
+        self.was_equal = false;
+    }
+
+    /// The peer lacks rows that it may have confirmed earlier.
+    pub(super) const fn on_lost_rows(&mut self) {
+        self.has_lost_rows = true;
+    }
+
+    /// The peer does not name the documents that it skips, so only equal roots show that none is missing here.
+    pub(super) const fn on_local_disk_change(&mut self) {
+        self.may_lack_documents = true;
     }
 }

@@ -1,12 +1,14 @@
 //! Turns the answers of a neighbour into receipts for [`Custody`](crate::custody), and asks for those that are overdue.
 
-use super::Neighbour;
+use super::{Event, Neighbour};
+use crate::batch::PendingRows;
 use crate::custody::{Answers, Extent, Pending, Receipt, Unconfirmed};
 use crate::event::Outputs;
 use crate::ids::Key;
 use crate::local::Local;
 use crate::replica::Replica;
-use crate::sync::frame::Stage;
+use crate::sync::digest::Bucket;
+use crate::sync::frame::{Frame, ProbeOutcome, Stage};
 use crate::sync::send_queue::Since;
 use crate::unsent::{Mark, Obstacle};
 use std::time::Duration;
@@ -15,160 +17,411 @@ use std::time::Duration;
 const MAX_OVERDUE_THIN: usize = 1 << 8;
 const MAX_OVERDUE: usize = 1 << 14;
 
+/// Asking.
 impl Neighbour {
-    /// The peer has stored `key` as it was at the mark `as_of`.
-    pub(super) fn accept_key(&self, local: &mut Local, key: &Key, as_of: Mark, outputs: &mut Outputs) {
-        let extent = Extent::Key(key, !self.flow.ours().hold.has(key) && self.flow.may_take_over(key));
-        local.custody.accept(&Receipt { peer: self.peer, extent, as_of }, outputs);
-    }
-
-    /// The peer has stored the leftovers among `keys`. A leftover is never written, so the receipt is for its present state.
-    pub(super) fn accept_leftovers(&self, local: &mut Local, mut keys: Vec<Key>, outputs: &mut Outputs) {
-        keys.retain(|key| !self.flow.ours().hold.has(key));
-        let mark = local.custody.mark();
-        keys.iter().for_each(|key| self.accept_key(local, key, mark, outputs));
-    }
-
-    /// The peer has shown that it has the version of `key` that is here.
-    pub(super) fn on_equal_version(&mut self, local: &mut Local, key: &Key, outputs: &mut Outputs) {
-        self.mark_equal(key);
-        self.one_way.forget(key);
-        let mark = local.custody.mark();
-        self.accept_key(local, key, mark, outputs);
-    }
-
-    /// The peer has shown that it has exactly the shared rows of the index.
-    pub(super) fn on_equal_roots(&mut self, local: &mut Local, outputs: &mut Outputs) {
-        self.record_equal_roots();
-        let is_indexed = |key: &Key| !local.replica.is_collected(key);
-        self.record_equal_rows(is_indexed);
-        let extent = Extent::Scope(self.flow.shared(), &is_indexed);
-        local.custody.accept(&Receipt { peer: self.peer, extent, as_of: local.custody.mark() }, outputs);
-        if local.custody.handoff.count == 0 {
-            self.record_complete_copy(local);
+    /// A caller starts or stops waiting until the peer has everything.
+    pub(crate) fn set_awaited(&mut self, is_awaited: bool) {
+        if self.confirmation.is_awaited() != is_awaited {
+            self.confirmation.set_awaited(is_awaited);
+            self.restart_acks();
         }
     }
 
-    pub(super) fn on_receipt(
-        &mut self,
-        local: &mut Local,
-        number: u64,
-        sum: u64,
-        differing: Vec<Key>,
-        outputs: &mut Outputs,
-    ) {
-        for (key, as_of) in self.take_confirmed(number, sum, differing, local.uptime) {
-            self.accept_key(local, &key, as_of, outputs);
-        }
-        self.check_complete(local, outputs);
+    /// Starts over, as if the peer had acknowledged nothing.
+    pub(crate) fn restart_acks(&mut self) {
+        self.confirmation.restart(&self.connection);
+        // An earlier release cannot be asked about deletes.
+        self.deletes.restart(self.connection.has_receipts());
     }
 
-    /// A neighbour that has answered every probe has all rows that it was asked about and has not refused.
-    pub(super) fn check_complete(&mut self, local: &mut Local, outputs: &mut Outputs) {
-        if !self.one_way.is_complete() || self.unacknowledged() > 0 {
-            return;
-        }
-        let is_all = self.must_ack_everything();
-        let scope = if is_all { self.ack_scope() } else { Some(self.flow.outbound()) };
-        if scope.is_some_and(|scope| scope.is_empty()) {
-            return;
-        }
-        let is_stored = |key: &Key| !self.one_way.awaits_ack(key) && !local.replica.is_collected(key);
-        let extent = Extent::Scope(scope, &is_stored);
-        local.custody.accept(&Receipt { peer: self.peer, extent, as_of: local.custody.mark() }, outputs);
-        if is_all && !self.one_way.has_refusals() {
-            self.record_complete_copy(local);
-        }
+    /// Asks the peer to acknowledge `key` once its present state has been sent.
+    pub(crate) fn request_ack(&mut self, key: &Key) {
+        self.confirmation.request_ack(key, &self.connection, &self.queue);
     }
 
-    /// A neighbour has all documents that flow to it. That counts if it is everything, and it has the deletes too.
-    fn record_complete_copy(&self, local: &mut Local) {
-        let holds_leftovers = local.custody.handoff.count == 0 || self.flow.theirs().hold.is_all();
-        let has_deletes = self.deletes.is_complete() || local.replica.deletes.is_empty();
-        if self.covers() && holds_leftovers && self.flow.is_unrestricted() && has_deletes {
-            local.custody.record_complete_copy(&self.peer);
-        }
+    /// Asks the peer about `key` until it acknowledges or refuses it.
+    pub(crate) fn ask_about(&mut self, key: &Key) {
+        self.confirmation.ask_about(key, &self.connection, &self.queue);
     }
 
-    /// The flow to a neighbour is new. Asks about the writes without a receipt that no comparison finds: those that the
-    /// neighbour accepts only from other nodes, and collected deletes if it is an earlier release.
+    /// Like [`Neighbour::ask_about`], but also for a leftover that may not flow.
+    pub(crate) fn ask_at_least_once(&mut self, key: &Key) {
+        self.confirmation.ask_at_least_once(key, &self.connection, &self.queue);
+    }
+
+    /// Asks about the documents for which a write concern lacks the peer's receipt.
+    pub(crate) fn request_concerns(&mut self, local: &Local) {
+        self.confirmation.request_concerns(local, &self.connection, &self.queue);
+    }
+
+    /// Requests a receipt for the content that was sent since the last request.
+    pub(super) fn receipt_request_frame(&mut self, local: &mut Local) -> Frame {
+        let mark = local.custody.next_mark();
+        let is_everything = self.is_only_receipt_missing(local.uptime);
+        self.receipts.request_frame(mark, is_everything, self.connection.link(), local.uptime)
+    }
+
+    /// Repeats the questions that have had no answer for too long.
+    pub(super) fn repeat_questions(&mut self, uptime: Duration) {
+        let is_busy = !self.is_settled() || self.confirmation.has_ack_requests();
+        self.deletes.handle_timers(uptime, self.connection.link(), self.confirmation.is_awaited());
+        // A lost request for a receipt cannot be repeated, because both sums start again with each.
+        while let Some(lost) = self.receipts.take_lost(uptime) {
+            for (key, _) in &lost.documents {
+                self.ask_about(key);
+            }
+        }
+        let has_disk_fault = self.status.disk_fault().is_some();
+        self.confirmation.handle_timers(uptime, is_busy, has_disk_fault, self.connection.link(), &self.queue);
+    }
+
+    /// Whether nothing waits to be sent to the peer, and it can store documents.
+    pub(super) fn is_ready_for_questions(&self) -> bool {
+        self.is_settled() && self.obstacle().is_none()
+    }
+
+    /// The flow to a neighbour is new. Asks about the writes without a receipt that no comparison finds.
     pub(super) fn offer_unsent(&mut self, local: &Local) {
-        if self.has_receipts() && (self.flow.is_unrestricted() || !self.covers()) {
+        let keys = if !self.connection.has_receipts() {
+            // An earlier release does not compare collected deletes.
+            self.unconfirmed_at(local, Mark::MAX, |key| local.replica.is_collected(key))
+        } else if self.covers() && !self.flow().is_unrestricted() {
+            // The peer accepts these only from other nodes.
+            self.unconfirmed_at(local, Mark::MAX, |key| !self.flow().sends(key))
+        } else {
             return;
-        }
-        let is_missed = |key: &Key| {
-            if self.has_receipts() { !self.flow.sends(key) } else { local.replica.is_collected(key) }
         };
-        let keys = self.unconfirmed_at(local, Mark::MAX, is_missed);
         for key in &keys {
             self.enqueue(key, Since::Start);
             self.ask_about(key);
         }
     }
 
-    /// Asks about writes whose receipts are overdue. They may have reached the neighbour before this connection, or
-    /// through another node.
+    /// A comparison is due. Asks about writes whose receipts are overdue: they may have reached the neighbour before this
+    /// connection, or through another node.
     pub(super) fn ask_about_overdue(&mut self, local: &Local) {
-        self.repeat_refused();
+        self.confirmation.repeat_refused(&self.connection, &self.queue);
         // A new peer fetches everything by itself, and the end of that confirms all writes at once.
-        if self.stage() != Some(Stage::Done) && local.stage == Stage::Done && self.flow.is_all() {
+        if self.stage() != Some(Stage::Done) && local.stage == Stage::Done && self.flow().is_all() {
             return;
         }
-        let as_of = self.overdue_mark(local.custody.mark()).filter(|_| !local.custody.is_leaving(&self.peer));
-        let keys = as_of.map(|as_of| self.unconfirmed_at(local, as_of, |_| true));
-        keys.iter().flatten().for_each(|key| self.ask_about(key));
+        let Some(as_of) = self.receipts.on_comparison(local.custody.mark()) else { return };
+        if !self.is_ready_for_questions() {
+            return;
+        }
+        // The receipts of a peer that shuts down do not count.
+        if local.custody.is_leaving(&self.connection.peer()) {
+            return;
+        }
+        for key in &self.unconfirmed_at(local, as_of, |_| true) {
+            self.ask_about(key);
+        }
     }
 
     /// Some documents that were changed by the mark `as_of`, need a receipt of the peer, and are not asked about.
     fn unconfirmed_at(&self, local: &Local, as_of: Mark, includes: impl Fn(&Key) -> bool) -> Vec<Key> {
-        let most = if self.link.is_thin() { MAX_OVERDUE_THIN } else { MAX_OVERDUE };
-        let keys = self.unconfirmed(local).within(self.flow.confirmable_there(), as_of);
-        let keys = keys.filter(|key| !self.one_way.awaits_ack(key) && includes(key));
-        keys.take(most.saturating_sub(self.one_way.pending_count())).cloned().collect()
+        let questions = self.confirmation.questions();
+        let most = if self.connection.link().is_thin() { MAX_OVERDUE_THIN } else { MAX_OVERDUE };
+        let room = most.saturating_sub(questions.pending_count());
+        let keys = self.unconfirmed(local).within(self.flow().confirmable_there(), as_of);
+        keys.filter(|key| !questions.awaits_ack(key) && includes(key)).take(room).cloned().collect()
     }
 
     /// The writes that wait for a receipt of the peer.
     fn unconfirmed<'a>(&self, local: &'a Local) -> &'a Unconfirmed {
-        local.custody.not_at_hub.as_ref().filter(|_| self.is_hub()).unwrap_or(&local.custody.unsent)
-    }
-
-    /// Whether a neighbour has confirmed all that it should have. It should not have what this node keeps from it.
-    /// False also while this node may lack documents because of its own disk.
-    pub(super) fn is_up_to_date(&self, local: &Local) -> bool {
-        let unconfirmed = self.unconfirmed(local);
-        let is_refused = unconfirmed.refused().is_some_and(|(key, _)| self.flow.may_read(key));
-        let lacks_writes = !unconfirmed.is_empty() && (self.flow.is_all() || self.is_hub());
-        let may_be_behind = self.may_lack_documents || local.disk_state().is_some();
-        self.has_confirmed_all(local.uptime) && !is_refused && !lacks_writes && !may_be_behind
+        match &local.custody.not_at_hub {
+            Some(not_at_hub) if self.is_hub() => not_at_hub,
+            Some(_) | None => &local.custody.unsent,
+        }
     }
 }
 
-/// A neighbour that [must acknowledge everything](Neighbour::must_ack_everything), and the uptime.
-impl Answers for (&Neighbour, Duration) {
+/// The answers of the peer, and what else proves that it has a row.
+impl Neighbour {
+    /// The peer has stored the documents that it was asked about.
+    pub(super) fn on_acks(&mut self, local: &mut Local, acks: Vec<(Key, Mark)>, outputs: &mut Outputs) {
+        for (key, number) in acks {
+            self.confirmation.on_ack(&key, number);
+            self.accept_key(local, &key, number, outputs);
+        }
+        self.check_complete(local, outputs);
+    }
+
+    /// The peer answers a request for a receipt. It is asked about each document that the receipt does not confirm.
+    pub(super) fn on_receipt(
+        &mut self,
+        local: &mut Local,
+        number: Mark,
+        sum: u64,
+        differing: Vec<Key>,
+        outputs: &mut Outputs,
+    ) {
+        let findings = self.receipts.on_receipt(number, sum, differing, self.connection.link(), local.uptime);
+        for (key, sent_at) in &findings.stored {
+            self.confirmation.on_ack(key, *sent_at);
+            self.accept_key(local, key, *sent_at, outputs);
+        }
+        for (key, _) in &findings.doubtful {
+            self.ask_about(key);
+        }
+        self.check_complete(local, outputs);
+    }
+
+    /// The peer answers for buckets that it was asked about.
+    pub(super) fn on_probe_results(
+        &mut self,
+        local: &mut Local,
+        results: Vec<(Bucket, u64, ProbeOutcome)>,
+        outputs: &mut Outputs,
+    ) -> Option<Event> {
+        let findings = self.confirmation.on_probe_results(results, &self.connection, &mut self.queue, local);
+        self.accept_leftovers(local, &findings.stored, outputs);
+        self.check_complete(local, outputs);
+        Event::lacks(findings.missing)
+    }
+
+    /// The peer will not store the documents that it was asked about.
+    pub(super) fn on_refusals(
+        &mut self,
+        local: &mut Local,
+        refusals: Vec<(Key, Mark, Obstacle)>,
+        batch: &mut PendingRows<'_>,
+        events: &mut Vec<Event>,
+    ) {
+        for (key, number, obstacle) in refusals {
+            let before = local.replica.index.version(&key);
+            if obstacle == Obstacle::Clock {
+                // The document may be due here too. After a failed read, the next scan expires it.
+                local.replica.expire(&key, batch).unwrap_or_default();
+            }
+            if local.replica.index.version(&key) == before {
+                self.confirmation.on_refusal(&key, number, obstacle);
+                self.count_refusal(local, &key);
+                events.push(Event::Refused(key));
+            } else {
+                // It has expired here now, and the peer may confirm that state.
+                self.ask_about(&key);
+            }
+        }
+        self.check_complete(local, batch.outputs);
+    }
+
+    /// If the hub has refused `key` by its policy, it lacks the state that this node has.
+    fn count_refusal(&self, local: &mut Local, key: &Key) {
+        let mark = local.custody.next_mark();
+        if self.is_hub()
+            && self.has_refused_by_policy(key)
+            && local.border.sends(key.collection())
+            && let Some(not_at_hub) = &mut local.custody.not_at_hub
+        {
+            not_at_hub.void([key], |_| true, local.replica.wall_and_newest(), mark);
+        }
+    }
+
+    /// The peer has shown that it has the version of `key` that is here, so nothing of it is pending.
+    pub(super) fn on_equal_version(&mut self, local: &mut Local, key: &Key, outputs: &mut Outputs) {
+        self.queue.remove(key);
+        self.push.forget(key);
+        self.wants.on_equal_version(key);
+        self.confirmation.on_dequeued(key, &self.queue);
+        self.confirmation.on_equal_version(key);
+        if let Some(catch_up) = self.first_sync.catch_up_mut() {
+            catch_up.on_document(key);
+        }
+        self.accept_key(local, key, local.custody.mark(), outputs);
+    }
+
+    /// The peer has stored `key` as it was at the mark `as_of`.
+    pub(super) fn accept_key(&self, local: &mut Local, key: &Key, as_of: Mark, outputs: &mut Outputs) {
+        // A leftover is handed over only to a peer that may write it here. Otherwise it could never come back.
+        let may_hand_over = self.is_leftover(key) && self.flow().may_take_over(key);
+        let extent = Extent::Key(key, may_hand_over);
+        local.custody.accept(&Receipt { peer: self.connection.peer(), extent, as_of }, outputs);
+    }
+
+    /// The peer has stored the leftovers among `keys`. A leftover is never written, so the receipt is for its present state.
+    pub(super) fn accept_leftovers(&self, local: &mut Local, keys: &[Key], outputs: &mut Outputs) {
+        let mark = local.custody.mark();
+        for key in keys {
+            if self.is_leftover(key) {
+                self.accept_key(local, key, mark, outputs);
+            }
+        }
+    }
+
+    fn is_leftover(&self, key: &Key) -> bool {
+        !self.flow().ours().hold.has(key)
+    }
+
+    /// The roots are equal. That proves nothing about collected tombstones, because the index does not have them.
+    pub(super) fn accept_shared_rows(&mut self, local: &mut Local, outputs: &mut Outputs) {
+        let flow = self.connection.flow();
+        self.confirmation.on_equal_rows(|key| flow.shares(key) && !local.replica.is_collected(key));
+        let extent = Extent::Scope(flow.shared(), &|key| !local.replica.is_collected(key));
+        local.custody.accept(&Receipt { peer: self.connection.peer(), extent, as_of: local.custody.mark() }, outputs);
+        // Leftovers are not shared, so the roots say nothing about them.
+        if local.custody.handoff.count == 0 {
+            self.record_complete_copy(local);
+        }
+    }
+
+    /// A neighbour that has answered every probe has all rows that it was asked about and has not refused.
+    pub(super) fn check_complete(&self, local: &mut Local, outputs: &mut Outputs) {
+        let questions = self.confirmation.questions();
+        if !questions.is_complete() || self.unacknowledged() > 0 {
+            return;
+        }
+        let is_of_all = self.must_ack_everything();
+        let scope = if is_of_all { self.confirmation.scope(&self.connection) } else { Some(self.flow().outbound()) };
+        if scope.is_some_and(|scope| scope.is_empty()) {
+            return;
+        }
+        // A refused document still awaits its acknowledgement, and probes do not cover collected tombstones.
+        let extent = Extent::Scope(scope, &|key| !questions.awaits_ack(key) && !local.replica.is_collected(key));
+        local.custody.accept(&Receipt { peer: self.connection.peer(), extent, as_of: local.custody.mark() }, outputs);
+        if is_of_all && !questions.has_refusals() {
+            self.record_complete_copy(local);
+        }
+    }
+
+    /// A neighbour has all documents that flow to it. That counts if it is everything, and it has the deletes too.
+    fn record_complete_copy(&self, local: &mut Local) {
+        let holds_leftovers = local.custody.handoff.count == 0 || self.flow().theirs().hold.is_all();
+        let has_deletes = self.deletes.questions().is_complete() || local.replica.deletes.is_empty();
+        if self.covers() && holds_leftovers && self.flow().is_unrestricted() && has_deletes {
+            local.custody.record_complete_copy(&self.connection.peer());
+        }
+    }
+
+    /// The peer lacks rows that it may have confirmed earlier.
+    pub(crate) const fn on_lost_rows(&mut self) {
+        self.comparison.on_lost_rows();
+    }
+}
+
+/// What the answers so far show.
+impl Neighbour {
+    /// Whether the peer is asked to acknowledge everything, because a caller waits.
+    pub(crate) const fn must_ack_everything(&self) -> bool {
+        self.confirmation.must_ack_everything(&self.connection)
+    }
+
+    /// The answers of such a peer, for the verdict of a drain.
+    pub(crate) fn answers(&self, uptime: Duration) -> impl Answers {
+        DrainAnswers { neighbour: self, uptime }
+    }
+
+    /// How many questions the peer has not answered, while a caller waits for that.
+    pub(super) fn unacknowledged(&self) -> usize {
+        if !self.confirmation.is_awaited() {
+            return 0;
+        }
+        self.confirmation.open_count() + self.deletes.questions().pending_count()
+    }
+
+    /// Why the peer will not confirm `key`.
+    pub(crate) fn refusal(&self, key: &Key) -> Option<Obstacle> {
+        // Until its terms have come, the flow is only a guess.
+        if self.connection.awaits_terms() || self.flow().confirms(key) {
+            self.confirmation.questions().refusal(key)
+        } else if self.flow().theirs().hold.has(key) {
+            Some(Obstacle::Policy)
+        } else {
+            Some(Obstacle::NotHeld)
+        }
+    }
+
+    pub(crate) fn has_refused_by_policy(&self, key: &Key) -> bool {
+        self.confirmation.questions().refusal(key) == Some(Obstacle::Policy)
+    }
+
+    /// Whether the peer takes every document, as far as is known.
+    pub(crate) fn accepts_all(&self) -> bool {
+        self.flow().is_all() && !self.confirmation.questions().has_refusals()
+    }
+
+    /// Whether the peer shares everything with this node, and had the same documents on this connection.
+    pub(crate) const fn was_full_copy(&self) -> bool {
+        self.comparison.was_equal() && self.flow().is_all()
+    }
+
+    /// Whether the peer has lacked rows that it may have confirmed earlier, and the roots were not equal since.
+    pub(crate) const fn has_lost_rows(&self) -> bool {
+        self.comparison.has_lost_rows()
+    }
+
+    /// Whether both had the same documents on this connection, all changes since were sent, and the peer can store them.
+    fn is_only_receipt_missing(&self, uptime: Duration) -> bool {
+        let questions = self.confirmation.questions();
+        self.comparison.was_equal()
+            && self.is_settled()
+            && self.backlog(uptime) == 0
+            && questions.has_finished_first_pass()
+            && self.deletes.questions().is_complete()
+            && !questions.has_refusals()
+            && self.status.disk_fault().is_none()
+    }
+
+    /// Whether a neighbour has confirmed all that it should have. It should not have what this node keeps from it.
+    pub(super) fn is_up_to_date(&self, local: &Local) -> bool {
+        // A peer skips documents for a full node without queueing them, so an empty backlog proves nothing then.
+        if self.comparison.may_lack_documents() || local.disk_state().is_some() {
+            return false;
+        }
+        let unconfirmed = self.unconfirmed(local);
+        // Any other peer need not have every write.
+        let should_have_all = self.flow().is_all() || self.is_hub();
+        if should_have_all && !unconfirmed.is_empty() {
+            return false;
+        }
+        if unconfirmed.refused().is_some_and(|(key, _)| self.flow().may_read(key)) {
+            return false;
+        }
+        self.is_only_receipt_missing(local.uptime)
+            && self.receipts.is_idle()
+            && self.confirmation.questions().is_complete()
+    }
+}
+
+/// A neighbour that [must acknowledge everything](Neighbour::must_ack_everything), at some uptime.
+struct DrainAnswers<'a> {
+    neighbour: &'a Neighbour,
+    uptime: Duration,
+}
+
+impl Answers for DrainAnswers<'_> {
     fn open(&self) -> Option<Pending> {
-        let (neighbour, uptime) = *self;
-        (neighbour.unacknowledged() > 0).then(|| match neighbour.obstacle() {
+        if self.neighbour.unacknowledged() == 0 {
+            return None;
+        }
+        Some(match self.neighbour.obstacle() {
             Some(Obstacle::SyncOff) => Pending::PeerSyncOff,
             Some(_) => Pending::PeerDisk,
-            None if neighbour.backlog(uptime) > 0 => Pending::Unsent,
+            None if self.neighbour.backlog(self.uptime) > 0 => Pending::Unsent,
             None => Pending::Unacknowledged,
         })
     }
 
     fn confirm_all(&self, replica: &Replica) -> bool {
-        self.0.accepts_all() && (self.0.has_receipts() || replica.deletes.is_empty())
+        // An earlier release cannot confirm collected deletes.
+        let confirms_deletes = self.neighbour.connection.has_receipts() || replica.deletes.is_empty();
+        self.neighbour.accepts_all() && confirms_deletes
     }
 
     fn gap(&self, key: &Key, replica: &Replica) -> Option<Pending> {
-        let (is_earlier, flow) = (!self.0.has_receipts(), &self.0.flow);
-        Some(match self.0.refusal(key) {
-            None if is_earlier && replica.is_collected(key) => Pending::EarlierRelease,
-            None => return None,
-            Some(Obstacle::Policy) if is_earlier && flow.may_read(key) && flow.receives(key) => Pending::EarlierRelease,
-            Some(Obstacle::EarlierRelease) => Pending::EarlierRelease,
-            Some(Obstacle::Clock) => Pending::Clock,
-            Some(Obstacle::NotHeld) => Pending::NotCovered,
-            Some(_) => Pending::Withheld,
-        })
+        let is_earlier = !self.neighbour.connection.has_receipts();
+        let flow = self.neighbour.flow();
+        match self.neighbour.refusal(key) {
+            None if is_earlier && replica.is_collected(key) => Some(Pending::EarlierRelease),
+            None => None,
+            // This node may only read the document there. A later release confirms such documents.
+            Some(Obstacle::Policy) if is_earlier && flow.may_read(key) && flow.receives(key) => {
+                Some(Pending::EarlierRelease)
+            }
+            Some(Obstacle::EarlierRelease) => Some(Pending::EarlierRelease),
+            Some(Obstacle::Clock) => Some(Pending::Clock),
+            Some(Obstacle::NotHeld) => Some(Pending::NotCovered),
+            Some(_) => Some(Pending::Withheld),
+        }
     }
 }

@@ -1,106 +1,193 @@
-//! Sends the content of documents: small ones together in a frame, large ones in [pieces](crate::sync::pieces).
+//! Queues and sends the content of documents: small ones together in a frame, large ones in
+//! [pieces](crate::sync::pieces).
 
 use super::Neighbour;
-use super::full_disk::Share;
+use super::full_disk::{self, Share};
 use crate::batch::PendingRows;
+use crate::docs::author::Author;
+use crate::docs::row::{Revision, Version};
 use crate::event::Priority;
 use crate::ids::Key;
 use crate::local::Local;
 use crate::sync::frame::{Frame, Payload, PiecesId};
 use crate::sync::pieces::Transfer;
+use crate::sync::send_queue::Since;
 use bytes::Bytes;
+use std::time::Duration;
 
 /// Most bytes that are read for one frame only to find that they must wait for the end of a transfer.
 const MAX_POSTPONED_BYTES: usize = 8 << 20;
 
+/// Queueing.
+impl Neighbour {
+    /// Queues a change with its content or as an announcement.
+    pub(crate) fn push_change(&mut self, key: &Key, since: &Since, author: Option<Author>, uptime: Duration) {
+        // The writer of a change has it already, and may be behind a thin link.
+        let is_author = author.is_some_and(|author| self.connection.peer().0.starts_with(&author));
+        // A document that is queued anyway leaves with this change too.
+        if (self.push.is_eager() && !is_author) || self.queue.contains(key) {
+            self.enqueue(key, since.clone());
+        } else if self.flow().sends(key) {
+            self.confirmation.on_change(key, &self.connection);
+            self.push.announce_later(key, uptime);
+        }
+    }
+
+    /// Whether changes are pushed to the peer with their content.
+    pub(crate) fn gets_content(&self) -> bool {
+        self.push.is_eager()
+    }
+
+    /// Queues the changes of `key` after `since`, if it flows to the peer. An earlier entry stays, unless the whole
+    /// document is queued now.
+    pub(crate) fn enqueue(&mut self, key: &Key, since: Since) {
+        if self.flow().sends(key) {
+            self.confirmation.on_change(key, &self.connection);
+            self.queue.add(key, since);
+        }
+    }
+
+    /// Queues exactly these changes, whatever was queued before.
+    pub(super) fn enqueue_exactly(&mut self, key: &Key, since: Since) {
+        if self.flow().sends(key) {
+            self.confirmation.on_change(key, &self.connection);
+            self.queue.set(key, since);
+        }
+    }
+
+    /// Whether a peer that has `theirs` of `key` gets `ours` from what is sent or queued already.
+    pub(super) fn is_on_its_way(
+        &mut self,
+        key: &Key,
+        ours: Option<Version>,
+        theirs: Option<&Revision>,
+        uptime: Duration,
+    ) -> bool {
+        if self.queue.is_in_transfer(key) {
+            return true;
+        }
+        let Some(sent) = self.recent.take_sent(key, theirs, uptime) else { return false };
+        Some(sent) == ours || self.queue.contains(key)
+    }
+}
+
+/// Sending.
 impl Neighbour {
     /// The next frame with content. Pieces and small documents take turns.
     pub(super) fn content_frame(
         &mut self,
-        local: &mut Local,
         priority: Priority,
+        local: &mut Local,
         batch: &PendingRows<'_>,
     ) -> Option<Frame> {
-        let is_turn_of_piece = self.is_turn_of_piece[priority as usize];
-        let frame = is_turn_of_piece.then(|| self.piece_frame(local, priority)).flatten();
-        let frame = frame.or_else(|| self.docs_frame(local, priority, batch));
-        let frame = frame.or_else(|| self.piece_frame(local, priority))?;
-        self.is_turn_of_piece[priority as usize] = matches!(frame, Frame::Docs(_));
-        Some(frame)
+        if self.streams.is_turn_of_piece(priority)
+            && let Some(piece) = self.piece_frame(priority, local)
+        {
+            return Some(piece);
+        }
+        if let Some(docs) = self.docs_frame(priority, local, batch) {
+            return Some(docs);
+        }
+        // The search for small documents may have begun a transfer.
+        self.piece_frame(priority, local)
     }
 
-    /// Small documents from the send queue. The first large one begins its transfer.
-    fn docs_frame(&mut self, local: &mut Local, priority: Priority, batch: &PendingRows<'_>) -> Option<Frame> {
-        let (mut docs, mut size, mut postponed) = (Vec::new(), 0, 0);
-        let frame_bytes = self.frame_bytes();
+    /// Small documents from the queue. The first large one begins its transfer.
+    fn docs_frame(&mut self, priority: Priority, local: &mut Local, batch: &PendingRows<'_>) -> Option<Frame> {
+        let frame_bytes = self.connection.frame_bytes();
+        let mut docs = Vec::new();
+        let mut size = 0;
+        let mut postponed = 0;
         while size < frame_bytes && postponed < MAX_POSTPONED_BYTES {
-            let Some((key, since)) = self.next_document(priority) else { break };
-            let (since, is_whole) = match self.share(local, &key, &since, batch) {
-                Share::All => (since, true),
-                Share::Timestamps(since) => (since, false),
+            let Some((key, mut since)) = self.queue.next(priority) else { break };
+            self.comparison.on_dequeued();
+            self.confirmation.on_dequeued(&key, &self.queue);
+
+            let share = if self.status.is_full() { full_disk::share(local, &key, &since, batch) } else { Share::All };
+            let is_whole = matches!(share, Share::All);
+            match share {
+                Share::All => {}
+                Share::Timestamps(timestamps) => {
+                    self.comparison.on_changes_skipped();
+                    since = timestamps;
+                }
                 Share::Nothing => {
-                    self.request_after_content(&key);
+                    self.comparison.on_changes_skipped();
+                    self.wants.on_dequeued(&key, &self.queue, self.connection.flow());
                     continue;
                 }
-            };
+            }
+
             // After a failed read, the next comparison finds the document again.
             let Ok(Some((payload, rest))) = local.replica.payload(&key, &since, frame_bytes, batch) else { continue };
             let Ok(Some(version)) = local.replica.version(&key, batch) else { continue };
             let bytes = payload_size(&payload);
-            if !self.needs_pieces(bytes) {
+            let needs_pieces = self.connection.needs_pieces(bytes);
+            if !needs_pieces {
                 size += key.as_bytes().len() + bytes;
                 docs.push((key.clone(), version, payload));
-            } else if let slot @ None = self.queue.transfer(priority) {
-                *slot = Some(Transfer::new(key.clone(), version, payload));
+            } else if self.queue.transfer(priority).is_none() {
+                *self.queue.transfer(priority) = Some(Transfer::new(key.clone(), version, payload));
             } else {
+                // Each stream has one transfer at a time.
                 postponed += bytes;
                 self.queue.add_large(key, since);
                 continue;
             }
-            if self.link.is_costly() {
+
+            if self.connection.link().is_costly() {
                 self.recent.record_sent(&key, since, version, local.uptime);
             }
+            // A receipt is only for a version of which everything has left.
             if let Some(rest) = rest {
                 self.enqueue_exactly(&key, rest);
-            } else if is_whole && !self.needs_pieces(bytes) {
-                self.record_sent(priority, &key, &version, local.custody.next_mark(), local.uptime);
+            } else if is_whole && !needs_pieces {
+                self.await_receipt(&key, &version, priority, local);
             }
-            if is_whole && (local.custody.concerns.has(&key) || self.needs_ack_at_once(&key)) {
+            if is_whole && (local.custody.concerns.has(&key) || self.confirmation.needs_ack_at_once(&key)) {
                 self.request_ack(&key);
             }
-            self.request_after_content(&key);
+            self.wants.on_dequeued(&key, &self.queue, self.connection.flow());
         }
-        (!docs.is_empty()).then_some(Frame::Docs(docs))
+        if docs.is_empty() {
+            return None;
+        }
+        self.streams.on_docs(priority);
+        Some(Frame::Docs(docs))
     }
 
-    fn piece_frame(&mut self, local: &mut Local, priority: Priority) -> Option<Frame> {
-        let most = self.piece_bytes();
+    /// The next piece, if a transfer is under way.
+    fn piece_frame(&mut self, priority: Priority, local: &mut Local) -> Option<Frame> {
         let slot = self.queue.transfer(priority);
-        let piece = slot.as_mut()?.next_piece(priority, most);
+        let piece = slot.as_mut()?.next_piece(priority, self.connection.piece_bytes());
         if let Some(Transfer { key, version, .. }) = slot.take_if(|transfer| transfer.remaining() == 0) {
             self.recent.refresh_sent(&key, local.uptime);
-            self.release_ack_request(&key);
+            self.confirmation.on_dequeued(&key, &self.queue);
             // A receipt is for the present state, and the document may have changed during the transfer.
             if local.replica.index.version(&key) == Some(version) && !self.queue.contains(&key) {
-                self.record_sent(priority, &key, &version, local.custody.next_mark(), local.uptime);
+                self.await_receipt(&key, &version, priority, local);
             }
-            self.request_after_content(&key);
+            self.wants.on_dequeued(&key, &self.queue, self.connection.flow());
         }
+        self.streams.on_piece(priority);
         Some(Frame::Piece(piece))
+    }
+
+    /// All of this version of `key` has left.
+    fn await_receipt(&mut self, key: &Key, version: &Version, priority: Priority, local: &mut Local) {
+        let mark = local.custody.next_mark();
+        self.receipts.on_content_sent(key, version, mark, priority, &self.connection, local.uptime);
+        if self.connection.has_receipts() {
+            self.confirmation.on_content_sent(key, mark);
+        }
     }
 
     /// A neighbour has `bytes` of the frame `id`.
     pub(super) fn on_pieces_received(&mut self, id: PiecesId, bytes: usize) {
         for priority in Priority::ALL {
-            self.queue.transfer(priority).iter_mut().for_each(|transfer| transfer.continue_at(id, bytes));
-        }
-    }
-
-    /// Requests `key` if that waited for its content, and all of it is sent.
-    fn request_after_content(&mut self, key: &Key) {
-        if self.requests_after_content.contains(key) && !self.queue.contains(key) {
-            self.requests_after_content.remove(key);
-            self.request(key);
+            if let Some(transfer) = self.queue.transfer(priority) {
+                transfer.continue_at(id, bytes);
+            }
         }
     }
 }

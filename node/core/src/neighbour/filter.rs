@@ -1,62 +1,65 @@
 //! Everything that a neighbour sends passes this filter.
 
-use super::Neighbour;
 use crate::batch::PendingRows;
 use crate::local::Local;
+use crate::sync::flow::Flow;
 use crate::sync::frame::Frame;
-use crate::sync::send_queue::Since;
+use crate::sync::send_queue::{SendQueue, Since};
 
-impl Neighbour {
-    /// Removes everything from a frame that its sender may not say, because the document does not flow that way.
-    pub(super) fn filter(&mut self, local: &mut Local, mut frame: Frame, batch: &PendingRows<'_>) -> Frame {
-        if self.flow.is_all() {
-            return frame;
+/// Removes everything from a frame that its sender may not say, because the document does not flow that way.
+pub(super) fn filter(
+    mut frame: Frame,
+    flow: &Flow,
+    queue: &mut SendQueue,
+    local: &mut Local,
+    batch: &PendingRows<'_>,
+) -> Frame {
+    if flow.is_all() {
+        return frame;
+    }
+    match &mut frame {
+        Frame::Docs(docs) => {
+            let all = docs.len();
+            docs.retain(|(key, _, _)| flow.may_write(key));
+            local.counters.docs_refused += (all - docs.len()) as u64;
         }
-        let flow = &self.flow;
-        match &mut frame {
-            Frame::Docs(docs) => {
-                let all = docs.len();
-                docs.retain(|(key, _, _)| flow.may_write(key));
-                local.counters.docs_refused += (all - docs.len()) as u64;
-            }
-            Frame::Keys { rows, .. } => rows.retain(|(key, _)| flow.shares(key)),
-            Frame::Want(keys) => {
-                keys.retain(|(key, _)| flow.sends(key));
-                // This node may not request the peer's document in return, so it sends its collected tombstone at once.
-                for (key, theirs) in keys.iter().filter(|(key, _)| flow.sends_only(key)) {
-                    if theirs.is_some() && local.replica.collected_version(key, batch).is_some() {
-                        self.queue.set(key, Since::Start);
-                    }
+        Frame::Keys { rows, .. } => rows.retain(|(key, _)| flow.shares(key)),
+        Frame::Want(keys) => {
+            keys.retain(|(key, _)| flow.sends(key));
+            // This node may not request the peer's document in return, so it sends its collected tombstone at once.
+            for (key, theirs) in keys.iter().filter(|(key, _)| flow.sends_only(key)) {
+                if theirs.is_some() && local.replica.collected_version(key, batch).is_some() {
+                    queue.set(key, Since::Start);
                 }
             }
-            Frame::Announce(rows) | Frame::Collected(rows) | Frame::CollectedEarly(rows) => {
-                rows.retain(|(key, _)| flow.receives(key));
-            }
-            Frame::AckRequest(requests) => requests.retain(|(key, _, _)| flow.may_answer(key)),
-            Frame::Ack(acks) => acks.retain(|(key, _)| flow.may_ask(key)),
-            Frame::Refusal(refusals) => refusals.retain(|(key, _, _)| flow.may_ask(key)),
-            // The buckets are not confirmed, because some of their deletes are not stored.
-            Frame::Deletes { buckets, tombstones } if tombstones.iter().any(|(key, _)| !flow.may_write(key)) => {
-                tombstones.retain(|(key, _)| flow.may_write(key));
-                buckets.clear();
-            }
-            // A receipt confirms only documents that this node has sent.
-            Frame::Deletes { .. } | Frame::Receipt { .. } => {}
-            // These name no documents.
-            Frame::ReceiptRequest(_) | Frame::Disk(_) | Frame::HubReport(_) => {}
-            Frame::ProbeDeletes(_) | Frame::DeletesResult(_) | Frame::Newest(_) => {}
-            Frame::Root(_) | Frame::Children(_) | Frame::SetPushMode(_) | Frame::PartialRoot(..) => {}
-            Frame::KnownPermissions(_) | Frame::Permissions(_) | Frame::Terms(_) => {}
-            Frame::Probe(_)
-            | Frame::ProbeAll(_)
-            | Frame::ProbeResult(_)
-            | Frame::Leave
-            | Frame::Clock(_)
-            | Frame::FirstSync { .. }
-            | Frame::Paused => {}
-            // The frame that pieces make is filtered when it is complete.
-            Frame::Piece(_) | Frame::PiecesReceived(..) => {}
         }
-        frame
+        Frame::Announce(rows) | Frame::Collected(rows) | Frame::CollectedEarly(rows) => {
+            rows.retain(|(key, _)| flow.receives(key));
+        }
+        Frame::AckRequest(requests) => requests.retain(|(key, _, _)| flow.may_answer(key)),
+        Frame::Ack(acks) => acks.retain(|(key, _)| flow.may_ask(key)),
+        Frame::Refusal(refusals) => refusals.retain(|(key, _, _)| flow.may_ask(key)),
+        // The buckets are not confirmed, because some of their deletes are not stored.
+        Frame::Deletes { buckets, tombstones } if tombstones.iter().any(|(key, _)| !flow.may_write(key)) => {
+            tombstones.retain(|(key, _)| flow.may_write(key));
+            buckets.clear();
+        }
+        // A receipt confirms only documents that this node has sent.
+        Frame::Deletes { .. } | Frame::Receipt { .. } => {}
+        // These name no documents.
+        Frame::ReceiptRequest(_) | Frame::Disk(_) | Frame::HubReport(_) => {}
+        Frame::ProbeDeletes(_) | Frame::DeletesResult(_) | Frame::Newest(_) => {}
+        Frame::Root(_) | Frame::Children(_) | Frame::SetPushMode(_) | Frame::PartialRoot(..) => {}
+        Frame::KnownPermissions(_) | Frame::Permissions(_) | Frame::Terms(_) => {}
+        Frame::Probe(_)
+        | Frame::ProbeAll(_)
+        | Frame::ProbeResult(_)
+        | Frame::Leave
+        | Frame::Clock(_)
+        | Frame::FirstSync { .. }
+        | Frame::Paused => {}
+        // The frame that pieces make is filtered when it is complete.
+        Frame::Piece(_) | Frame::PiecesReceived(..) => {}
     }
+    frame
 }

@@ -1,19 +1,22 @@
 //! How a connection begins and ends, and what the events of the node mean for it.
 
-use super::Neighbour;
+use super::pending::Signal;
+use super::{Event, Neighbour};
+use crate::docs::row::Version;
 use crate::event::Priority;
 use crate::ids::Key;
+use crate::link::Link;
 use crate::local::Local;
 use crate::peers::PeerView;
 use crate::sync::absent::Unfinished;
 use crate::sync::broadcast::PushState;
-use crate::sync::catch_up::CatchUp;
-use crate::sync::frame::Stage;
+use crate::sync::frame::{HubReport, Stage, fingerprint};
 use crate::sync::recent::Recent;
 use crate::sync::send_queue::{Classes, SendQueue, Since};
 use crate::sync::terms::Terms;
 use std::time::Duration;
 
+/// The connection.
 impl Neighbour {
     /// Begins the exchange. What was in flight on an earlier connection is found again by comparing roots.
     ///
@@ -25,41 +28,67 @@ impl Neighbour {
         is_awaited: bool,
         written_alone: Option<&mut SendQueue>,
     ) {
-        self.schedule_comparison(local);
+        self.comparison.schedule(&self.connection, local);
         self.set_our_terms(terms);
         // On a fast link the root is sent before pending documents, so that both sides find at once what they lack.
-        self.must_send_root = local.me < self.peer && self.can_compare();
-        self.first_sync.catch_up = (local.stage != Stage::Done).then(|| CatchUp::new(local.uptime));
-        self.is_awaited = is_awaited;
+        if local.me < self.connection.peer() && self.connection.can_compare() {
+            self.pending.queue(Signal::Root);
+        }
+        if local.stage != Stage::Done {
+            self.first_sync.begin(local.uptime);
+        }
+        self.confirmation.set_awaited(is_awaited);
         self.restart_acks();
         if local.is_leaving {
             self.announce_shutdown();
         }
         self.request_concerns(local);
-        self.deletes.begins = local.uptime + self.link.comparison_interval();
+        self.deletes.wait_until(local.uptime + self.connection.link().comparison_interval());
         if local.disk_state().is_some() {
-            self.report_disk(local.disk_state());
+            self.report_disk(local);
         }
         // Queued at once, so that callers that wait for the peer see what it lacks.
         if let Some(written_alone) = written_alone {
-            for (key, since) in written_alone.take_documents() {
-                if self.flow.sends(&key) {
-                    // On a fast link the whole document costs less than a request for what the peer lacks.
-                    self.enqueue(&key, if self.link.is_costly() { since } else { Since::Start });
-                } else {
-                    written_alone.add(&key, since);
-                }
-            }
+            self.take_over(written_alone);
         }
         self.open_parting(local);
         self.prepare_flow(local);
     }
 
-    /// Returns what is worth keeping for the next connection. On a fast link, finding it again costs little.
+    /// Moves the documents that flow to the peer into its queue.
+    fn take_over(&mut self, written_alone: &mut SendQueue) {
+        for (key, since) in written_alone.take_documents() {
+            if !self.flow().sends(&key) {
+                written_alone.add(&key, since);
+            } else if self.connection.link().is_costly() {
+                self.enqueue(&key, since);
+            } else {
+                // On a fast link the whole document costs less than a request for what the peer lacks.
+                self.enqueue(&key, Since::Start);
+            }
+        }
+    }
+
+    /// Returns what is worth keeping for the next connection.
     pub(crate) fn close(self) -> Option<Unfinished> {
-        let scope = self.flow.sent().filter(|_| !self.flow.is_plain()).cloned();
+        let flow = self.connection.flow();
+        // Plain terms need no scope: the access policy applies when the peer returns.
+        let scope = if flow.is_plain() { None } else { flow.sent().cloned() };
         let unfinished = Unfinished { queue: self.queue, assemblies: self.assemblies, scope };
-        (self.link.is_thin() || unfinished.piece_bytes() > 0).then_some(unfinished)
+        // On a fast link, finding the documents again costs little. Only pieces are worth keeping there.
+        let is_worth_keeping = self.connection.link().is_thin() || unfinished.piece_bytes() > 0;
+        is_worth_keeping.then_some(unfinished)
+    }
+
+    /// The transport has measured the link again.
+    pub(crate) fn set_link(&mut self, link: Link, uptime: Duration) {
+        self.connection.set_link(link);
+        self.comparison.on_link(&link, uptime);
+    }
+
+    /// Frames of this many bytes were sent or dropped.
+    pub(crate) const fn release_window(&mut self, priority: Priority, bytes: usize) {
+        self.streams.release_window(priority, bytes);
     }
 
     /// Adds the state of the connection to what the peer table shows.
@@ -68,77 +97,173 @@ impl Neighbour {
             backlog: self.backlog(local.uptime),
             backlog_bytes: self.queue.unsent_piece_bytes(),
             unacknowledged: self.unacknowledged(),
-            is_lasting: local.custody.is_lasting(&self.peer),
+            is_lasting: local.custody.is_lasting(&self.connection.peer()),
             is_up_to_date: self.is_up_to_date(local),
-            disk_fault: self.disk_fault(),
-            complete_receipts: self.complete_receipts(),
-            access: (!self.awaits_terms).then(|| self.flow.access()),
+            disk_fault: self.status.disk_fault(),
+            complete_receipts: self.receipts.complete_count(),
+            access: if self.connection.awaits_terms() { None } else { Some(self.flow().access()) },
             ..view
-        }
-    }
-
-    /// Sorts pending documents by these priorities.
-    pub(crate) fn set_classes(&mut self, classes: &Classes) {
-        self.queue.set_classes(classes);
-    }
-
-    /// Frames of this many bytes were sent or dropped.
-    pub(crate) const fn release_window(&mut self, priority: Priority, bytes: usize) {
-        let in_flight = &mut self.in_flight[priority as usize];
-        *in_flight = in_flight.saturating_sub(bytes);
-    }
-
-    /// Sync was switched on.
-    pub(crate) fn resume(&mut self, uptime: Duration) {
-        self.next_root = uptime;
-        self.forget_disk();
-        self.restart_first_sync(uptime);
-    }
-
-    /// Sync was switched off. Drops everything pending, which the next comparison of roots finds again.
-    pub(crate) fn pause(&mut self) {
-        self.queue.retain(|_| false);
-        self.was_equal = false;
-        self.recent = Recent::default();
-        self.compare_again();
-        self.requests.clear();
-        self.digests.clear();
-        self.key_lists.clear();
-        self.ack_requests.retain(|_| false);
-        self.acks = Default::default();
-        self.collected.clear();
-        self.push = PushState::new();
-        self.drop_answers();
-        self.restart_acks();
-    }
-
-    /// The row of `key` was damaged and is gone.
-    pub(crate) fn on_row_lost(&mut self, key: &Key) {
-        self.one_way.unmark_merged(key);
-        self.drop_answers();
-        self.request_visible(key);
-    }
-
-    /// The row of `key` was reverted. A lost row must not be acknowledged, and the pieces under way may be of it.
-    pub(crate) fn on_row_reverted(&mut self, key: &Key) {
-        self.invalidate_acks(key);
-        self.queue.restart_transfer(key);
-    }
-
-    /// The frames of a batch were dropped, in both directions.
-    pub(crate) fn on_commit_failed(&mut self, local: &Local) {
-        self.restart_first_sync(local.uptime);
-        self.forget_disk();
-        self.recent = Recent::default();
-        self.compare_again();
-        if local.is_leaving {
-            self.announce_shutdown();
         }
     }
 
     /// One of the questions that the peer has not answered.
     #[cfg(feature = "sim")]
     pub(crate) fn first_pending(&self) -> Option<String> {
-        self.one_way.first_pending().or_else(|| self.deletes.probes.first_pending())
+        self.confirmation.questions().first_pending().or_else(|| self.deletes.questions().first_pending())
+    }
+}
+
+/// The exchange of [`Terms`].
+impl Neighbour {
+    /// Sets the terms of this node. Returns whether that changes anything.
+    pub(crate) fn set_our_terms(&mut self, terms: Terms) -> bool {
+        if !self.connection.set_our_terms(terms) {
+            return false;
+        }
+        if self.connection.supports_version_3() {
+            self.pending.queue(Signal::Terms);
+        }
+        self.apply_flow();
+        true
+    }
+
+    /// The peer sent its terms.
+    pub(super) fn on_terms(&mut self, local: &mut Local, terms: Terms) -> Option<Event> {
+        if !self.connection.set_their_terms(terms) {
+            return None;
+        }
+        self.apply_flow();
+        // It may be the peer that had everything, and is about to drop some of that.
+        if self.flow().theirs().has_leftovers {
+            local.custody.void_complete_copy();
+        }
+        self.on_new_flow(local);
+        Some(Event::NewFlow)
+    }
+
+    /// The peer takes the terms with this fingerprint for those of this node. If they are outdated, it gets the present
+    /// ones.
+    pub(super) fn check_known_terms(&mut self, known: u64) {
+        if self.connection.supports_version_3() && known != fingerprint(self.flow().ours()) {
+            self.pending.queue(Signal::Terms);
+        }
+    }
+
+    /// Drops what may not flow any more. What flows newly is found by comparisons.
+    fn apply_flow(&mut self) {
+        let flow = self.connection.flow();
+        self.queue.retain(|key| flow.sends(key));
+        self.push.retain(|key| flow.sends(key), |key| flow.receives(key));
+        self.pending.on_new_flow(flow);
+        self.wants.on_new_flow(flow);
+        self.replies.on_new_flow(flow);
+        self.confirmation.on_new_flow(flow);
+        self.comparison.restart();
+        self.restart_acks();
+    }
+
+    /// Other documents flow now. Opens a comparison immediately, on the side that opens most of them.
+    pub(crate) fn on_new_flow(&mut self, local: &mut Local) {
+        self.first_sync.restart(local.uptime);
+        if local.me < self.connection.peer() {
+            self.comparison.schedule_now(local.uptime);
+        }
+        self.prepare_flow(local);
+    }
+
+    /// Builds the digests for comparisons with a peer that does not share everything.
+    fn prepare_flow(&mut self, local: &mut Local) {
+        if !self.connection.awaits_terms() {
+            local.replica.index.build_partial_trees(self.flow().scopes());
+            self.offer_unsent(local);
+        }
+    }
+}
+
+/// The events of this node.
+impl Neighbour {
+    /// Sorts pending documents by these priorities.
+    pub(crate) fn set_classes(&mut self, classes: &Classes) {
+        self.queue.set_classes(classes);
+    }
+
+    /// Sync was switched off. Drops everything pending, which the next comparison of roots finds again.
+    pub(crate) fn pause(&mut self) {
+        self.queue.retain(|_| false);
+        self.push = PushState::new();
+        self.recent = Recent::default();
+        self.pending.on_pause();
+        self.wants.on_pause();
+        self.replies.on_pause();
+        self.confirmation.on_pause();
+        self.comparison.restart();
+        self.restart_acks();
+    }
+
+    /// Sync was switched on.
+    pub(crate) fn resume(&mut self, uptime: Duration) {
+        self.comparison.schedule_now(uptime);
+        self.status.on_frames_dropped();
+        self.first_sync.restart(uptime);
+    }
+
+    /// Queues the announcement of the shutdown, if the peer supports it.
+    pub(crate) fn announce_shutdown(&mut self) {
+        if self.connection.supports_version_3() {
+            self.pending.queue(Signal::Leave);
+        }
+        self.replies.on_shutdown();
+    }
+
+    /// The row of `key` was damaged and is gone.
+    pub(crate) fn on_row_lost(&mut self, key: &Key) {
+        self.replies.on_row_lost(key);
+        self.wants.add_if_visible(key, self.connection.flow());
+    }
+
+    /// The row of `key` was reverted. A lost row must not be acknowledged, and the pieces under way may be of it.
+    pub(crate) fn on_row_reverted(&mut self, key: &Key) {
+        self.replies.on_row_reverted(key);
+        if self.flow().sends(key) {
+            self.confirmation.on_change(key, &self.connection);
+        }
+        self.queue.restart_transfer(key);
+    }
+
+    /// The frames of a batch were dropped, in both directions.
+    pub(crate) fn on_commit_failed(&mut self, local: &Local) {
+        self.first_sync.restart(local.uptime);
+        self.status.on_frames_dropped();
+        self.recent = Recent::default();
+        self.comparison.compare_again();
+        if local.is_leaving {
+            self.announce_shutdown();
+        }
+    }
+
+    /// The local disk is full, fails, or works again.
+    pub(crate) fn on_local_disk_change(&mut self, local: &Local) {
+        self.report_disk(local);
+        self.comparison.on_local_disk_change();
+        self.resume_unless_full(local);
+    }
+
+    /// Queues the state of the local disk, if the peer supports that.
+    pub(super) fn report_disk(&mut self, local: &Local) {
+        if self.connection.has_receipts() {
+            self.pending.queue_disk_report(local.disk_state());
+        }
+    }
+
+    pub(crate) const fn report_hub(&mut self, report: HubReport) {
+        self.pending.queue_hub_report(report);
+    }
+
+    /// Queues the report that this version of a tombstone is collected here. The peer follows, or the two hash trees
+    /// would stay different.
+    pub(crate) fn report_collected(&mut self, key: &Key, version: Version) {
+        if self.connection.supports_version_2() && self.flow().sends(key) {
+            self.pending.queue_collected(key, version);
+        }
     }
 }

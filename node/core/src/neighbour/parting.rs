@@ -1,12 +1,12 @@
-//! Before the first comparison on a costly link, sends what was written since the two nodes [parted](crate::sync::newest).
+//! The exchange of samples by which two nodes on a costly link estimate when they [parted](crate::sync::newest).
 
-use super::{Event, Neighbour};
-use crate::capability::Capability;
-use crate::local::Local;
-use crate::sync::frame::{Frame, Stage};
-use crate::sync::newest::{Position, STEP, Sampled};
-use crate::sync::send_queue::Since;
+use crate::sync::flow::Flow;
+use crate::sync::frame::Frame;
+use crate::sync::newest::{Newest, Position, Sampled};
 use crate::timestamp::Timestamp;
+
+/// Each side sends this many frames: its sample, and then its answer to the other's.
+const FRAMES: u8 = 2;
 
 /// On a connection, each side sends its sample and then its answer, or none sends anything.
 #[derive(Debug, Default)]
@@ -25,72 +25,72 @@ pub(super) struct Parting {
     has_skipped_root: bool,
 }
 
-impl Parting {
-    pub(super) const fn must_send(&self) -> bool {
-        self.is_wanted && self.sent < 2 && self.sent <= self.received
-    }
+/// The result of the exchange.
+#[derive(Debug)]
+pub(super) struct Estimate {
+    /// When the nodes parted. None if the peer has named no row.
+    pub(super) parted: Option<Timestamp>,
+    /// Where the changes since this connection begin.
+    pub(super) connected: Position,
+    /// Whether a comparison has waited for this result.
+    pub(super) has_skipped_root: bool,
 }
 
-impl Neighbour {
-    /// The connection begins. Documents that are pending already are rarely all that the peer lacks: some were on their
-    /// way when the link failed.
-    pub(super) fn open_parting(&mut self, local: &Local) {
-        self.parting.connected = local.newest.position();
-        self.parting.is_wanted = !self.queue.is_empty() && self.can_estimate_parting(local);
+impl Parting {
+    /// The connection begins at this position of the node's changes.
+    pub(super) const fn on_connected(&mut self, position: Position) {
+        self.connected = position;
     }
 
-    fn can_estimate_parting(&self, local: &Local) -> bool {
-        self.link.is_costly() && self.capabilities.has(Capability::Newest) && local.stage == Stage::Done
+    /// Begins the exchange, unless it has begun.
+    pub(super) const fn begin(&mut self) {
+        self.is_wanted = true;
+    }
+
+    /// The answer is due only after the peer's sample has come.
+    pub(super) const fn is_due(&self) -> bool {
+        self.is_wanted && self.sent < FRAMES && self.sent <= self.received
     }
 
     /// The roots differ. Returns whether the comparison waits for the peer's answer. It does so only once.
-    pub(super) fn waits_for_sample(&mut self, local: &Local) -> bool {
-        let has_parted = !self.was_equal && self.stage() == Some(Stage::Done) && self.can_estimate_parting(local);
-        let parting = &mut self.parting;
-        parting.is_wanted |= has_parted;
-        parting.is_wanted && parting.received < 2 && !std::mem::replace(&mut parting.has_skipped_root, true)
-    }
-
-    pub(super) fn sample_frame(&mut self, local: &mut Local) -> Option<Frame> {
-        let parting = &mut self.parting;
-        parting.must_send().then(|| {
-            parting.sent += 1;
-            Frame::Newest(match parting.sent {
-                1 => local.newest.sample(parting.connected, |key| self.flow.shares(key)),
-                _ => parting.common.into_iter().collect(),
-            })
-        })
-    }
-
-    pub(super) fn on_sample(&mut self, local: &mut Local, sample: &[Sampled]) -> Option<Event> {
-        if !self.can_compare() {
-            return None;
+    pub(super) const fn skips_root(&mut self) -> bool {
+        let awaits_answer = self.is_wanted && self.received < FRAMES;
+        if !awaits_answer || self.has_skipped_root {
+            return false;
         }
-        let (parting, newest) = (&mut self.parting, sample.iter().map(|(_, written)| *written).max());
-        parting.received = parting.received.saturating_add(1);
-        if parting.received == 1 {
-            parting.common = local.newest.common(sample, |key| self.flow.shares(key));
-            (parting.is_wanted, parting.their_newest) = (true, newest);
-        } else if parting.received == 2 {
-            self.must_send_root |= parting.has_skipped_root;
-            // Without a row in common, the peer still cannot have anything newer than its newest.
-            let parted = newest.max(parting.common.map(|(_, written)| written)).or(parting.their_newest);
-            return self.send_since(local, parted?);
-        }
-        None
+        self.has_skipped_root = true;
+        true
     }
 
-    fn send_since(&mut self, local: &mut Local, parted: Timestamp) -> Option<Event> {
-        let mut keys = local.newest.after(parted, self.parting.connected, |key| self.flow.shares(key));
-        for key in &keys {
-            if local.replica.index.version(key).is_some() && !self.recent.has_sent(key) && !self.queue.contains(key) {
-                self.enqueue(key, Since::Time(parted));
-                self.must_send_root = true;
+    /// The sample, and then the answer.
+    pub(super) fn frame(&mut self, newest: &mut Newest, flow: &Flow) -> Frame {
+        self.sent += 1;
+        if self.sent == 1 {
+            Frame::Newest(newest.sample(self.connected, |key| flow.shares(key)))
+        } else {
+            Frame::Newest(self.common.into_iter().collect())
+        }
+    }
+
+    /// The peer sent its sample, or its answer. Returns the result once both are here.
+    pub(super) fn on_frame(&mut self, rows: &[Sampled], newest: &mut Newest, flow: &Flow) -> Option<Estimate> {
+        let latest = rows.iter().map(|(_, written)| *written).max();
+        self.received = self.received.saturating_add(1);
+        match self.received {
+            1 => {
+                self.is_wanted = true;
+                self.common = newest.common(rows, |key| flow.shares(key));
+                self.their_newest = latest;
+                None
             }
+            FRAMES => {
+                let our_answer = self.common.map(|(_, written)| written);
+                // The later of the two answers counts. Without a row in common, the peer still cannot have anything
+                // newer than its newest.
+                let parted = latest.max(our_answer).or(self.their_newest);
+                Some(Estimate { parted, connected: self.connected, has_skipped_root: self.has_skipped_root })
+            }
+            _ => None,
         }
-        self.compare_after_documents();
-        // The peer may have the oldest of them.
-        keys.truncate(keys.len() - keys.len() / STEP);
-        Event::lacks(keys)
     }
 }

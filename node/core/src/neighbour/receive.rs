@@ -3,7 +3,10 @@
 //! Handlers only change what is stored or pending. The flush makes the frames, from the state at that moment. A handler
 //! that fails because of the store does nothing more: the next comparison of roots repeats its work.
 
-use super::{Neighbour, full_disk};
+use super::Neighbour;
+use super::filter::filter;
+use super::first_sync::StageReport;
+use super::pending::Signal;
 use crate::access::Permissions;
 use crate::batch::PendingRows;
 use crate::docs::author::Author;
@@ -60,20 +63,25 @@ impl Neighbour {
     pub(crate) fn on_frame(
         &mut self,
         local: &mut Local,
-        frame: Bytes,
+        bytes: Bytes,
         sync_active: bool,
         batch: &mut PendingRows<'_>,
     ) -> Vec<Event> {
-        let (length, mut frame, mut events) = (frame.len(), Frame::decode(frame), Vec::new());
+        let length = bytes.len();
+        let mut frame = Frame::decode(bytes);
+        let mut events = Vec::new();
         if matches!(frame, Ok(Frame::Paused)) {
-            (self.first_sync.is_paused, self.was_equal) = (true, false);
+            self.status.on_sync_off();
+            self.comparison.on_changes_skipped();
             return events;
         }
-        self.first_sync.is_paused &= !matches!(frame, Ok(Frame::FirstSync { .. }));
+        if matches!(frame, Ok(Frame::FirstSync { .. })) {
+            self.status.on_sync_on();
+        }
         if !sync_active {
             return events;
         }
-        self.first_sync.has_heard = true;
+        self.first_sync.on_any_frame();
         if let Ok(Frame::Piece(piece)) = &frame {
             events.push(Event::Bulk);
             let Some(whole) = self.assemblies[piece.priority as usize].add(piece) else { return events };
@@ -87,26 +95,23 @@ impl Neighbour {
                 events.push(Event::Malformed);
             }
             Ok(frame) => {
-                let rows = local.replica.index.count(Bucket::ROOT);
-                let is_large = length >= if self.link.is_thin() { THIN_BULK_BYTES } else { BULK_BYTES };
-                let frame = self.filter(local, frame, batch);
+                let rows_before = local.replica.index.count(Bucket::ROOT);
+                let frame = filter(frame, self.connection.flow(), &mut self.queue, local, batch);
                 self.dispatch(local, frame, batch, &mut events);
-                events.extend((is_large && local.replica.index.count(Bucket::ROOT) > rows).then_some(Event::Bulk));
+                let bulk_bytes = if self.connection.link().is_thin() { THIN_BULK_BYTES } else { BULK_BYTES };
+                if length >= bulk_bytes && local.replica.index.count(Bucket::ROOT) > rows_before {
+                    events.push(Event::Bulk);
+                }
             }
         }
         events
     }
 
     fn dispatch(&mut self, local: &mut Local, frame: Frame, batch: &mut PendingRows<'_>, events: &mut Vec<Event>) {
-        use Frame::{AckRequest, Deletes, Probe, ProbeAll, ProbeDeletes, ReceiptRequest};
         if matches!(frame, Frame::Children(_) | Frame::Keys { .. } | Frame::Want(_)) {
-            self.postpone_comparison(local.uptime);
+            self.comparison.postpone(self.connection.link(), local.uptime);
         }
-        let asks_for_receipt = matches!(
-            frame,
-            AckRequest(_) | ReceiptRequest(_) | Probe(_) | ProbeAll(_) | ProbeDeletes(_) | Deletes { .. }
-        );
-        if local.is_leaving && asks_for_receipt {
+        if local.is_leaving && asks_for_receipt(&frame) {
             // Before the answer, because the neighbour relies on that.
             self.announce_shutdown();
         }
@@ -114,78 +119,82 @@ impl Neighbour {
             // The sender of a digest of all rows permits everything, and assumes that this node does.
             Frame::Root(theirs) => {
                 events.extend(self.on_terms(local, Permissions::ALL.into()));
-                self.compare_root(local, fingerprint(&Permissions::ALL.into()), theirs, batch.outputs);
+                self.on_root(local, fingerprint(&Permissions::ALL.into()), theirs, batch.outputs);
             }
             Frame::PartialRoot(known, theirs) => {
-                self.must_send_known_terms = true;
-                self.compare_root(local, known, theirs, batch.outputs);
+                self.pending.queue(Signal::KnownTerms);
+                self.on_root(local, known, theirs, batch.outputs);
             }
             Frame::Permissions(permissions) => events.extend(self.on_terms(local, permissions.into())),
             Frame::Terms(terms) => events.extend(self.on_terms(local, terms)),
             Frame::KnownPermissions(known) => self.check_known_terms(known),
             Frame::Leave => events.push(Event::Leave),
-            // The peer sends its time because its clock was never set, or as an answer.
             Frame::Clock(millis) => {
                 let theirs = Duration::from_millis(millis);
-                self.must_send_clock |= is_unset(theirs) && is_later(local.replica.wall(), theirs);
+                // A peer whose clock was never set takes its time from the answer.
+                if is_unset(theirs) && is_later(local.replica.wall(), theirs) {
+                    self.pending.queue(Signal::Clock);
+                }
                 events.push(Event::Clock(theirs));
             }
-            Probe(buckets) => self.on_probe(local, buckets, false, batch.outputs),
-            ProbeAll(buckets) => self.on_probe(local, buckets, true, batch.outputs),
-            Frame::ProbeResult(results) => events.extend(self.on_probe_result(local, results, batch.outputs)),
-            ProbeDeletes(buckets) => self.on_probe_deletes(local, buckets),
-            Frame::DeletesResult(results) => self.on_deletes_result(local, results, batch.outputs),
-            Deletes { buckets, tombstones } => self.on_deletes(local, buckets, tombstones, batch, events),
-            ReceiptRequest(number) => self.on_receipt_request(number),
+            Frame::Probe(buckets) => self.on_probe(local, buckets, false, batch.outputs),
+            Frame::ProbeAll(buckets) => self.on_probe(local, buckets, true, batch.outputs),
+            Frame::ProbeResult(results) => events.extend(self.on_probe_results(local, results, batch.outputs)),
+            Frame::ProbeDeletes(buckets) => self.on_probe_deletes(local, buckets),
+            Frame::DeletesResult(results) => self.on_deletes_results(local, results, batch.outputs),
+            Frame::Deletes { buckets, tombstones } => self.on_deletes(local, buckets, tombstones, batch, events),
+            Frame::ReceiptRequest(number) => self.replies.queue_receipt(number),
             Frame::Receipt { number, sum, differing } => self.on_receipt(local, number, sum, differing, batch.outputs),
-            Frame::Refusal(refusals) => self.on_refusal(local, refusals, batch, events),
-            Frame::Disk(fault) => self.on_disk(local, fault),
+            Frame::Refusal(refusals) => self.on_refusals(local, refusals, batch, events),
+            Frame::Disk(fault) => {
+                self.status.on_disk_report(fault);
+                self.resume_unless_full(local);
+            }
             Frame::HubReport(report) => {
-                self.on_hub_report(report);
+                self.status.on_hub_report(report, self.is_sibling());
                 events.push(Event::HubReport);
             }
             Frame::Newest(sample) => events.extend(self.on_sample(local, &sample)),
             Frame::Children(theirs) => self.on_children(local, &theirs),
-            Frame::Keys { bucket, after, upto, rows } => {
-                let theirs = self.without_collected(local, rows, batch);
-                events.extend(self.on_keys(local, bucket, after.as_ref(), upto.as_ref(), &theirs));
+            Frame::Keys { bucket, after, upto, mut rows } => {
+                self.remove_collected(local, &mut rows, batch);
+                events.extend(self.on_keys(local, bucket, after.as_ref(), upto.as_ref(), &rows));
             }
-            Frame::Want(keys) => {
-                let is_sent = |(key, theirs): (Key, _)| {
-                    let result = self.on_want(local, &key, theirs, batch);
-                    local.counters.merges_failed += u64::from(result.is_err());
-                    result.ok()?.then_some(key)
-                };
-                events.extend(Event::lacks(keys.into_iter().filter_map(is_sent).collect()));
-            }
+            Frame::Want(wants) => events.extend(self.on_wants(local, wants, batch)),
             // A node that shuts down accepts no documents.
             Frame::Docs(_) if local.is_leaving => {}
-            Frame::Docs(docs) => {
-                for (key, version, payload) in docs {
-                    if let Some(payload) = full_disk::admit(local, &key, payload) {
-                        let result = self.on_doc(local, &key, version, payload, batch, events);
-                        local.counters.merges_failed += u64::from(result.is_err());
-                    }
-                    self.record_received(&key, &version, local.replica.index.version(&key) == Some(version));
-                }
-            }
-            AckRequest(requests) => {
+            Frame::Docs(docs) => self.on_docs(local, docs, batch, events),
+            Frame::AckRequest(requests) => {
                 for (key, number, theirs) in requests {
-                    let result = self.on_ack_request(local, key, number, &theirs, batch);
-                    local.counters.merges_failed += u64::from(result.is_err());
+                    if self.on_ack_request(local, key, number, &theirs, batch).is_err() {
+                        local.counters.merges_failed += 1;
+                    }
                 }
             }
-            Frame::Ack(acks) => self.on_ack(local, acks, batch.outputs),
+            Frame::Ack(acks) => self.on_acks(local, acks, batch.outputs),
             Frame::Collected(theirs) => self.on_collected(local, theirs, false, batch),
             Frame::CollectedEarly(theirs) => self.on_collected(local, theirs, true, batch),
             Frame::Announce(theirs) => self.on_announce(local, theirs, batch.outputs),
             Frame::SetPushMode(mode) => self.push.set_mode(mode),
             Frame::FirstSync { stage, has_sent_one_way, asks } => {
                 events.push(Event::Stage { stage, is_first: self.stage().is_none() });
-                self.on_stage(stage, has_sent_one_way, asks, local.uptime);
+                self.first_sync.on_report(StageReport { stage, has_sent_one_way }, asks, local.uptime);
             }
             Frame::PiecesReceived(id, bytes) => self.on_pieces_received(id, bytes),
             Frame::Paused | Frame::Piece(_) => {}
         }
     }
+}
+
+/// Whether the sender takes the answer to `frame` for proof of a copy.
+const fn asks_for_receipt(frame: &Frame) -> bool {
+    matches!(
+        frame,
+        Frame::AckRequest(_)
+            | Frame::ReceiptRequest(_)
+            | Frame::Probe(_)
+            | Frame::ProbeAll(_)
+            | Frame::ProbeDeletes(_)
+            | Frame::Deletes { .. }
+    )
 }

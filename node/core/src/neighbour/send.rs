@@ -1,192 +1,344 @@
 //! Makes frames of everything that is pending for a neighbour.
 //!
+//! [`Work`] lists the kinds of frames, and [`Neighbour::is_due`] says which of them are pending. That one answer decides
+//! both whether a flush has anything to do and which frames it makes.
+//!
 //! Small frames that find differences come first, then requests, then content. Urgent documents have a stream of their
 //! own. Frames stop when a neighbour's window is full, and continue when the transport has sent some.
 
 use super::Neighbour;
+use super::pending::Signal;
 use crate::batch::PendingRows;
-use crate::docs::row::Revision;
 use crate::event::{NetworkAction, Outputs, Priority};
-use crate::ids::Key;
 use crate::local::Local;
-use crate::sync::digest::{Bucket, FAN_OUT};
-use crate::sync::frame::Frame;
+use crate::sync::frame::{Frame, fingerprint};
 use crate::sync::pieces::Assembly;
-use crate::timestamp::is_unset;
+use std::time::Duration;
 
-/// Most buckets in one frame, with sixteen digests each.
-pub(super) const MAX_BUCKETS: usize = 128;
 /// Most announcements, or collected tombstones, in one frame.
 const MAX_ANNOUNCED: usize = 1024;
 /// Usual size of one of them.
 const ANNOUNCED_BYTES: usize = 40;
-/// Most requests in one frame.
-pub(super) const MAX_REQUESTS: usize = 256;
+
+/// A kind of work for a flush. All but [`Work::ListAll`] make a frame.
+///
+/// A new kind must be added to [`Neighbour::is_due`] and [`Neighbour::make_frame`], or it does not compile. If it is
+/// missing from [`Work::any`], the compiler reports that it is never constructed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Work {
+    Leave,
+    Clock,
+    Terms,
+    KnownTerms,
+    FirstSync,
+    Disk,
+    HubReport,
+    Receipt,
+    Refusal,
+    Sample,
+    PushMode,
+    PiecesReceived,
+    Root,
+    Collected,
+    Children,
+    Keys,
+    Want,
+    ReceiptRequest,
+    /// Queues a request for the acknowledgement of every document.
+    ListAll,
+    Ack,
+    AckRequest,
+    ProbeResult,
+    Probe,
+    Content,
+    Announce,
+    DeletesResult,
+    DeletesPrompt,
+    ProbeDeletes,
+    Deletes,
+}
+
+impl Work {
+    /// Visits the kinds of a stream in their order, until `visit` returns true. Returns whether it did. The normal stream
+    /// has all kinds.
+    ///
+    /// Every flush does this for every neighbour. Unlike a loop over an array, these calls compile to plain checks of
+    /// the fields, once `visit` and [`Neighbour::is_due`] are inlined.
+    fn any(stream: Priority, mut visit: impl FnMut(Self) -> bool) -> bool {
+        if stream == Priority::Urgent {
+            return visit(Self::Ack) || visit(Self::AckRequest) || visit(Self::Content);
+        }
+        // Before every answer, because the peer must not count on the copies of a node that shuts down.
+        visit(Self::Leave)
+            // Before the documents, because the peer may need the time to date its own. Urgent ones do not wait for it.
+            || visit(Self::Clock)
+            || visit(Self::Terms)
+            || visit(Self::KnownTerms)
+            || visit(Self::FirstSync)
+            || visit(Self::Disk)
+            || visit(Self::HubReport)
+            || visit(Self::Receipt)
+            || visit(Self::Refusal)
+            // Before the comparison, which would find the same documents at a higher price.
+            || visit(Self::Sample)
+            || visit(Self::PushMode)
+            || visit(Self::PiecesReceived)
+            || visit(Self::Root)
+            || visit(Self::Collected)
+            || visit(Self::Children)
+            || visit(Self::Keys)
+            || visit(Self::Want)
+            || visit(Self::ReceiptRequest)
+            || visit(Self::ListAll)
+            || visit(Self::Ack)
+            || visit(Self::AckRequest)
+            || visit(Self::ProbeResult)
+            || visit(Self::Probe)
+            || visit(Self::Content)
+            || visit(Self::Announce)
+            // After the documents, because their comparison finds recent deletes too.
+            || visit(Self::DeletesResult)
+            || visit(Self::DeletesPrompt)
+            || visit(Self::ProbeDeletes)
+            || visit(Self::Deletes)
+    }
+
+    /// Whether it waits until a peer that holds a part has said which.
+    #[inline]
+    const fn needs_terms(self) -> bool {
+        !matches!(self, Self::Leave | Self::Clock | Self::Terms | Self::KnownTerms)
+    }
+
+    /// Whether its turn changes some state even if it is not due:
+    /// - `FirstSync` ends the probes of deletes if there is no delete.
+    /// - `Root` counts the documents that a comparison waits for, or forgets their number.
+    /// - `AckRequest` takes a new mark.
+    /// - `Content` renews the shares of the classes in the queue.
+    /// - `Announce` extends the time for which announced changes count as backlog.
+    #[inline]
+    const fn takes_every_turn(self) -> bool {
+        matches!(self, Self::FirstSync | Self::Root | Self::AckRequest | Self::Content | Self::Announce)
+    }
+}
 
 impl Neighbour {
     /// Handles the timers, and makes frames of what the peer lacks, as far as the windows allow.
     pub(crate) fn flush(&mut self, local: &mut Local, batch: &mut PendingRows<'_>) {
-        if !self.has_work(local.uptime) && !self.must_tell(local.stage) {
+        if !self.has_work(local) {
             return;
         }
         self.request_overdue(local);
         self.send_pending(local, batch);
         // After the content: acknowledgements and comparisons wait while documents are pending, and with constant
         // writes some are pending before each flush.
-        self.handle_ack_timers(local.uptime);
+        self.repeat_questions(local.uptime);
         self.open_comparison(local);
         self.send_pending(local, batch);
     }
 
     /// Notifies the peer once that the sync of this node is off.
     pub(crate) fn flush_paused(&mut self, outputs: &mut Outputs) {
-        if self.take_pause_notice() {
-            self.send(Priority::Normal, &Frame::Paused, outputs);
+        if let Some(frame) = self.first_sync.pause_frame(&self.connection) {
+            self.send(Priority::Normal, &frame, outputs);
         }
+    }
+
+    /// Uptime of its next timer.
+    pub(crate) fn deadline(&self) -> Duration {
+        // A request for a receipt that cannot leave must not wake the node again and again.
+        let can_request = self.has_room(Priority::Normal) && !self.connection.awaits_terms();
+        let timers = [
+            self.push.deadline(),
+            self.confirmation.questions().deadline(),
+            self.deletes.questions().deadline(),
+            self.receipts.deadline(can_request),
+        ];
+        timers.into_iter().flatten().fold(self.comparison.deadline(), Duration::min)
+    }
+
+    /// Whether a flush has anything to do for this peer: some work is due, a timer has ended, or one must start.
+    fn has_work(&self, local: &Local) -> bool {
+        let is_any_due = Work::any(
+            Priority::Normal,
+            #[inline(always)]
+            |work| self.is_due(work, local),
+        );
+        is_any_due
+            || self.deadline() <= local.uptime
+            || self.confirmation.questions().needs_timer()
+            || self.deletes.questions().needs_timer()
     }
 
     /// Makes all pending frames that fit into the windows.
     fn send_pending(&mut self, local: &mut Local, batch: &mut PendingRows<'_>) {
-        while let Some(frame) = self.urgent_frame(local, batch) {
-            self.send(Priority::Urgent, &frame, batch.outputs);
-        }
-        while let Some(frame) = self.next_frame(local, batch) {
-            self.send(Priority::Normal, &frame, batch.outputs);
+        for priority in [Priority::Urgent, Priority::Normal] {
+            while let Some(frame) = self.next_frame(priority, local, batch) {
+                self.send(priority, &frame, batch.outputs);
+            }
         }
     }
 
     fn send(&mut self, priority: Priority, frame: &Frame, outputs: &mut Outputs) {
         let frame = frame.encode();
-        self.use_window(priority, frame.len());
-        outputs.actions.push(NetworkAction::Send { conn: self.conn, peer: self.peer, priority, frame });
+        self.streams.use_window(priority, frame.len());
+        outputs.actions.push(NetworkAction::Send { conn: self.conn(), peer: self.connection.peer(), priority, frame });
     }
 
-    fn open_comparison(&mut self, local: &mut Local) {
-        if local.uptime < self.next_root {
-            return;
-        }
-        let root = self.shared_root(local);
-        self.count_paused_comparison(local);
-        self.schedule_comparison(local);
-        // The peer then repeats its terms.
-        self.must_send_known_terms |= self.awaits_terms;
-        self.must_send_clock |= is_unset(local.replica.wall());
-        // A pending root stays pending, however long the window is full.
-        self.must_send_root |= self.is_worth_comparing(root, local.uptime);
-        if local.has_disk_failed && (local.disk_state().is_some() || !self.link.is_thin()) {
-            self.report_disk(local.disk_state());
-        }
-        self.ask_about_overdue(local);
-        self.advance_audit();
+    fn has_room(&self, priority: Priority) -> bool {
+        self.streams.has_room(priority, self.connection.link())
     }
 
-    fn urgent_frame(&mut self, local: &mut Local, batch: &PendingRows<'_>) -> Option<Frame> {
-        if !self.has_room(Priority::Urgent) || self.awaits_terms {
+    /// The first frame that is due on a stream and can leave now.
+    fn next_frame(&mut self, priority: Priority, local: &mut Local, batch: &PendingRows<'_>) -> Option<Frame> {
+        if !self.has_room(priority) {
             return None;
         }
-        self.ack_frame(local, Priority::Urgent, batch).or_else(|| self.content_frame(local, Priority::Urgent, batch))
+        let mut frame = None;
+        Work::any(
+            priority,
+            #[inline(always)]
+            |work| {
+                if self.gets_turn(work, local) {
+                    frame = self.make_frame(work, priority, local, batch);
+                }
+                frame.is_some()
+            },
+        );
+        frame
     }
 
-    fn next_frame(&mut self, local: &mut Local, batch: &PendingRows<'_>) -> Option<Frame> {
-        if !self.has_room(Priority::Normal) {
-            return None;
+    #[inline(always)]
+    fn gets_turn(&self, work: Work, local: &Local) -> bool {
+        if self.connection.awaits_terms() && work.needs_terms() {
+            return false;
         }
-        if std::mem::take(&mut self.must_send_shutdown) {
-            return Some(Frame::Leave);
-        }
-        if std::mem::take(&mut self.must_send_clock) {
-            return Some(Frame::Clock(u64::try_from(local.replica.wall().as_millis()).unwrap_or(u64::MAX)));
-        }
-        if let Some(frame) = self.terms_frame() {
-            return Some(frame);
-        }
-        if self.awaits_terms {
-            return None;
-        }
-        if local.replica.deletes.is_empty() && !self.deletes.is_complete() {
-            self.deletes.restart(false);
-        }
-        if let Some(frame) = self.first_sync_frame(local.stage).or_else(|| self.receipt_frame()) {
-            return Some(frame);
-        }
-        if let Some(frame) = self.sample_frame(local) {
-            return Some(frame);
-        }
-        if let Some(mode) = self.push.mode_request.take() {
-            return Some(Frame::SetPushMode(mode));
-        }
-        if let Some(report) = self.assemblies.iter_mut().find_map(Assembly::take_report) {
-            return Some(report);
-        }
-        let (compares, frame_bytes) = (!self.comparison_waits(), self.frame_bytes());
-        if compares && std::mem::take(&mut self.must_send_root) {
-            return Some(self.root_frame(local));
-        }
-        if !self.collected.is_empty() {
-            return Some(self.collected_frame(local, MAX_ANNOUNCED.min(frame_bytes / ANNOUNCED_BYTES), batch));
-        }
-        if compares && !self.digests.is_empty() {
-            let most = MAX_BUCKETS.min(frame_bytes / size_of::<[u64; FAN_OUT]>());
-            let buckets = std::iter::from_fn(|| self.digests.pop_first()).take(most);
-            let view = local.replica.index.view(self.flow.shared());
-            let catch_up = self.first_sync.catch_up.as_ref();
-            let digests = |bucket: Bucket| {
-                let ours = view.children(bucket);
-                (bucket, catch_up.map_or(ours, |catch_up| catch_up.children_to_send(bucket, ours)))
-            };
-            return Some(Frame::Children(buckets.map(digests).collect()));
-        }
-        if compares && let Some((bucket, after)) = self.key_lists.pop_first() {
-            return Some(self.keys_frame(local, bucket, after, frame_bytes));
-        }
-        if !self.requests.is_empty() {
-            return Some(self.want_frame(local, batch));
-        }
-        if let Some(frame) = self.receipt_request(|| local.custody.next_mark(), local.uptime) {
-            return Some(frame);
-        }
-        if self.take_must_list_all() {
-            let view = local.replica.index.view(self.flow.sent());
-            let keys: Vec<Key> = view.below(Bucket::ROOT, None).map(|(key, _)| key.clone()).collect();
-            keys.iter().for_each(|key| self.ask_about(key));
-        }
-        self.ack_frame(local, Priority::Normal, batch)
-            .or_else(|| self.one_way_frame(local))
-            .or_else(|| self.content_frame(local, Priority::Normal, batch))
-            .or_else(|| self.announce_frame(local))
-            .or_else(|| self.deletes_frame(local, batch))
+        work.takes_every_turn() || self.is_due(work, local)
     }
 
-    /// Requests documents.
-    fn want_frame(&mut self, local: &Local, batch: &PendingRows<'_>) -> Frame {
-        let (mut requests, mut size) = (Vec::new(), 0);
-        while requests.len() < MAX_REQUESTS
-            && size < self.frame_bytes()
-            && let Some(key) = self.requests.pop_first()
-        {
-            // A document whose row cannot be read is requested as a whole, which also repairs it. A peer that may not
-            // read the document must not learn its revision.
-            let revision = local.replica.revision(&key, batch).ok().flatten().filter(|_| self.flow.may_read(&key));
-            size += key.as_bytes().len() + revision.as_ref().map_or(0, heads_size);
-            self.recent.record_asked(&key);
-            requests.push((key, revision));
+    /// Whether work of this kind is pending, on either stream. It may still have to wait.
+    #[inline(always)]
+    fn is_due(&self, work: Work, local: &Local) -> bool {
+        match work {
+            Work::Leave => self.pending.has(Signal::Leave),
+            Work::Clock => self.pending.has(Signal::Clock),
+            Work::Terms => self.pending.has(Signal::Terms),
+            Work::KnownTerms => self.pending.has(Signal::KnownTerms),
+            Work::FirstSync => self.is_stage_report_due(local.stage),
+            Work::Disk => self.pending.has_disk_report(),
+            Work::HubReport => self.pending.has_hub_report(),
+            Work::Receipt => self.replies.has_receipt(),
+            Work::Refusal => self.replies.has_refusals(),
+            Work::Sample => self.parting.is_due(),
+            Work::PushMode => self.push.has_mode_request(),
+            Work::PiecesReceived => self.assemblies.iter().any(Assembly::must_report),
+            Work::Root => self.pending.has(Signal::Root),
+            Work::Collected => self.pending.has_collected(),
+            Work::Children => self.comparison.has_digests(),
+            Work::Keys => self.comparison.has_key_lists(),
+            Work::Want => self.wants.is_due(),
+            Work::ReceiptRequest => self.receipts.is_request_due(local.uptime),
+            Work::ListAll => self.confirmation.must_list_all(),
+            Work::Ack => self.replies.has_acks(),
+            Work::AckRequest => self.confirmation.has_ack_requests(),
+            Work::ProbeResult => self.replies.has_probe_results(),
+            Work::Probe => self.confirmation.questions().has_probes(),
+            Work::Content => !self.queue.is_empty(),
+            Work::Announce => self.push.has_announcements(),
+            Work::DeletesResult => self.replies.has_deletes_results(),
+            Work::DeletesPrompt => self.deletes.is_prompt_due(),
+            Work::ProbeDeletes => self.deletes.questions().has_probes(),
+            Work::Deletes => self.deletes.has_tombstones(),
         }
-        Frame::Want(requests)
+    }
+
+    /// Does work that [is due](Self::is_due), or that [takes every turn](Work::takes_every_turn). Returns None if it has
+    /// no frame for this stream now.
+    fn make_frame(
+        &mut self,
+        work: Work,
+        priority: Priority,
+        local: &mut Local,
+        batch: &PendingRows<'_>,
+    ) -> Option<Frame> {
+        let connection = &self.connection;
+        match work {
+            Work::Leave => {
+                self.pending.remove(Signal::Leave);
+                Some(Frame::Leave)
+            }
+            Work::Clock => {
+                self.pending.remove(Signal::Clock);
+                Some(Frame::Clock(u64::try_from(local.replica.wall().as_millis()).unwrap_or(u64::MAX)))
+            }
+            Work::Terms => {
+                self.pending.remove(Signal::Terms);
+                let terms = connection.flow().ours().clone();
+                // Earlier releases know only permissions.
+                Some(if terms.are_plain() { Frame::Permissions(terms.permissions) } else { Frame::Terms(terms) })
+            }
+            Work::KnownTerms => {
+                self.pending.remove(Signal::KnownTerms);
+                Some(Frame::KnownPermissions(fingerprint(connection.flow().theirs())))
+            }
+            Work::FirstSync => {
+                // First, because the report says whether the peer has all deletes.
+                self.end_needless_delete_probes(local);
+                self.stage_report_frame(local.stage)
+            }
+            Work::Disk => self.pending.disk_frame(),
+            Work::HubReport => self.pending.hub_frame(),
+            Work::Receipt => self.replies.receipt_frame(),
+            Work::Refusal => Some(self.replies.refusal_frame()),
+            Work::Sample => Some(self.parting.frame(&mut local.newest, connection.flow())),
+            Work::PushMode => self.push.take_mode_request().map(Frame::SetPushMode),
+            Work::PiecesReceived => self.assemblies.iter_mut().find_map(Assembly::take_report),
+            Work::Root => self.root_frame(local),
+            Work::Collected => {
+                let most = self.max_announced();
+                Some(self.pending.collected_frame(most, connection.has_receipts(), &mut local.replica, batch))
+            }
+            Work::Children | Work::Keys if self.comparison.waits_for_documents() => None,
+            Work::Children => {
+                let shared = local.replica.index.view(connection.flow().shared());
+                Some(self.comparison.children_frame(shared, self.first_sync.catch_up(), connection.frame_bytes()))
+            }
+            Work::Keys => {
+                let shared = local.replica.index.view(connection.flow().shared());
+                self.comparison.keys_frame(shared, connection.frame_bytes())
+            }
+            Work::Want => Some(self.wants.frame(connection, &mut self.recent, &local.replica, batch)),
+            Work::ReceiptRequest => Some(self.receipt_request_frame(local)),
+            Work::ListAll => {
+                self.confirmation.list_all(&local.replica.index, connection, &self.queue);
+                None
+            }
+            Work::Ack => self.replies.ack_frame(priority),
+            Work::AckRequest => self.confirmation.ack_request_frame(priority, connection, &self.queue, local, batch),
+            Work::ProbeResult => Some(self.replies.probe_result_frame()),
+            Work::Probe => self.confirmation.probe_frame(&local.replica.index, connection, &self.queue),
+            Work::Content => self.content_frame(priority, local, batch),
+            Work::Announce => self.announce_frame(local),
+            Work::DeletesResult => Some(self.replies.deletes_result_frame()),
+            Work::DeletesPrompt => Some(self.deletes.prompt_frame()),
+            Work::ProbeDeletes | Work::Deletes if !self.may_probe_deletes(local.uptime) => None,
+            Work::ProbeDeletes => self.probe_deletes_frame(local),
+            Work::Deletes => self.tombstones_frame(local, batch),
+        }
+    }
+
+    /// Most announcements, or collected tombstones, in one frame on this link.
+    fn max_announced(&self) -> usize {
+        MAX_ANNOUNCED.min(self.connection.frame_bytes() / ANNOUNCED_BYTES)
     }
 
     fn announce_frame(&mut self, local: &Local) -> Option<Frame> {
-        let most = MAX_ANNOUNCED.min(self.frame_bytes() / ANNOUNCED_BYTES);
-        let keys = self.push.take_announced(most, local.uptime);
-        let index = &local.replica.index;
-        let rows: Vec<_> = keys.into_iter().filter_map(|key| Some((key.clone(), index.version(&key)?))).collect();
-        (!rows.is_empty()).then_some(Frame::Announce(rows))
-    }
-}
-
-/// Size of the heads in bytes: the variable part of a request.
-pub(super) fn heads_size(revision: &Revision) -> usize {
-    match revision {
-        Revision::Full { heads, .. } => size_of_val(heads.as_slice()),
-        Revision::Latest { .. } => 0,
+        let mut rows = Vec::new();
+        for key in self.push.take_announced(self.max_announced(), local.uptime) {
+            // The row may have left the index since the change.
+            if let Some(version) = local.replica.index.version(&key) {
+                rows.push((key, version));
+            }
+        }
+        if rows.is_empty() { None } else { Some(Frame::Announce(rows)) }
     }
 }

@@ -50,12 +50,12 @@ pub(crate) struct PushState {
     /// of another.
     incoming: PushMode,
     /// The requested mode, until it is sent to the peer.
-    pub(crate) mode_request: Option<PushMode>,
+    mode_request: Option<PushMode>,
     /// Changes to announce, and when they are due.
     gathering: BTreeSet<Key>,
     due: Option<Duration>,
     /// Changes to announce now.
-    pub(crate) ready: BTreeSet<Key>,
+    ready: BTreeSet<Key>,
     /// Number of recent announcements that the peer may still request, and until when.
     recent: (usize, Duration),
     /// The peer's announcements, newer and older ones, and when to check the older ones.
@@ -161,9 +161,18 @@ impl PushState {
         self.gathering.len() + self.ready.len() + if uptime < until { announced } else { 0 }
     }
 
-    /// Whether there is something to send, or a timer to handle.
-    pub(crate) fn has_work(&self, uptime: Duration) -> bool {
-        self.mode_request.is_some() || !self.ready.is_empty() || self.deadline().is_some_and(|at| at <= uptime)
+    /// Whether [`PushState::take_announced`] has any.
+    pub(crate) fn has_announcements(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Whether the peer has yet to be sent the mode that this node has requested.
+    pub(crate) const fn has_mode_request(&self) -> bool {
+        self.mode_request.is_some()
+    }
+
+    pub(crate) const fn take_mode_request(&mut self) -> Option<PushMode> {
+        self.mode_request.take()
     }
 
     /// Uptime at which [`PushState::handle_timers`] has something to do.

@@ -10,6 +10,8 @@
 mod partial;
 mod tree;
 
+pub(crate) use partial::IndexView;
+
 use crate::docs::row::Version;
 use crate::ids::Key;
 use partial::PartialTrees;

@@ -11,8 +11,6 @@
 //! While a caller waits until a neighbour has everything, all collections count as flowing one way.
 
 use super::digest::Bucket;
-use super::frame::ProbeOutcome;
-use crate::docs::row::Version;
 use crate::ids::Key;
 use crate::unsent::Obstacle;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,9 +29,6 @@ const MAX_DIRECT: u8 = 4;
 /// After this many postponements, due questions are asked although more content is on its way: that may never end.
 const MAX_POSTPONED: u8 = 6;
 
-/// Answers that may wait for the neighbour. It repeats its questions.
-const MAX_ANSWERS: usize = 1 << 14;
-
 /// A document that the neighbour has not acknowledged.
 #[derive(Debug, Default)]
 struct Pending {
@@ -43,7 +38,7 @@ struct Pending {
     times: u8,
 }
 
-/// What the neighbour has not acknowledged, and the answers that it waits for.
+/// What the neighbour has not acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct OneWay {
     /// Buckets to be acknowledged, with the digest that was last sent.
@@ -66,17 +61,12 @@ pub(crate) struct OneWay {
     pub(crate) answer_delay: Duration,
     /// How often in a row a due repetition was postponed because more content was on its way.
     postponed: u8,
-    /// Answers to the neighbour's questions about buckets.
-    answers: BTreeMap<(Bucket, u64), ProbeOutcome>,
-    /// Versions that the neighbour sent and that are completely merged here, although the rows do not show it.
-    merged: BTreeMap<Key, Version>,
 }
 
 impl OneWay {
     /// Starts over with all documents unacknowledged. `has_documents`: whether there can be any.
     pub(crate) fn restart(&mut self, has_documents: bool) {
-        let (merged, answers) = (std::mem::take(&mut self.merged), std::mem::take(&mut self.answers));
-        *self = Self { merged, answers, ..Self::default() };
+        *self = Self::default();
         if has_documents {
             self.probe_bucket(Bucket::ROOT);
         }
@@ -264,49 +254,14 @@ impl OneWay {
         self.next_repeat
     }
 
-    /// Whether there are questions or answers to send, or timers to handle.
-    pub(crate) fn has_work(&self, uptime: Duration) -> bool {
-        let unwatched = self.next_repeat.is_none() && !self.is_complete();
-        unwatched
-            || !self.to_probe.is_empty()
-            || !self.answers.is_empty()
-            || self.next_repeat.is_some_and(|again| again <= uptime)
+    /// Whether [`OneWay::handle_timers`] must start the timer, because a question is open.
+    pub(crate) fn needs_timer(&self) -> bool {
+        self.next_repeat.is_none() && !self.is_complete()
     }
 
-    /// Queues the answer to the neighbour's question about a bucket.
-    pub(crate) fn queue_answer(&mut self, bucket: Bucket, digest: u64, outcome: ProbeOutcome) {
-        if self.answers.len() < MAX_ANSWERS {
-            self.answers.insert((bucket, digest), outcome);
-        }
-    }
-
-    /// The queued answers no longer describe the local rows. The neighbour asks again.
-    pub(crate) fn drop_answers(&mut self) {
-        self.answers.clear();
-    }
-
-    pub(crate) fn take_answers(&mut self, most: usize) -> Vec<(Bucket, u64, ProbeOutcome)> {
-        let answers = std::iter::from_fn(|| self.answers.pop_first()).take(most);
-        answers.map(|((bucket, digest), outcome)| (bucket, digest, outcome)).collect()
-    }
-
-    /// The neighbour sent this version, and nothing of it is missing here.
-    pub(crate) fn mark_merged(&mut self, key: &Key, version: Version) {
-        if self.merged.len() >= MAX_ANSWERS {
-            // A forgotten version is sent once more.
-            self.merged.clear();
-        }
-        self.merged.insert(key.clone(), version);
-    }
-
-    /// The row shows what was received last of `key`, or some of it is missing here.
-    pub(crate) fn unmark_merged(&mut self, key: &Key) {
-        self.merged.remove(key);
-    }
-
-    /// Whether nothing of this version is missing here.
-    pub(crate) fn is_merged(&self, key: &Key, version: Version) -> bool {
-        self.merged.get(key) == Some(&version)
+    /// Whether [`OneWay::take_probes`] has any.
+    pub(crate) fn has_probes(&self) -> bool {
+        !self.to_probe.is_empty()
     }
 }
 
@@ -360,9 +315,9 @@ mod tests {
     fn no_timer_runs_while_everything_is_acknowledged() {
         let mut one_way = OneWay::default();
         one_way.restart(false);
-        assert!(!one_way.has_work(T0));
+        assert!(!one_way.needs_timer() && !one_way.has_probes());
         one_way.require_ack(&key("a"));
-        assert!(one_way.has_work(T0));
+        assert!(one_way.needs_timer());
         assert_eq!(again(&mut one_way, T0), 0, "the content must be sent first");
         assert_eq!(one_way.deadline(), Some(T0 + REPEAT));
         assert_eq!(one_way.handle_timers(T0 + REPEAT, true, false).count(), 0, "more content is in flight");
@@ -374,7 +329,7 @@ mod tests {
         one_way.ack_requested(&key("a"), 1);
         one_way.acknowledged(&key("a"), 1);
         assert_eq!(again(&mut one_way, T0 + REPEAT * 30), 0);
-        assert!(one_way.deadline().is_none() && !one_way.has_work(T0 + REPEAT * 90));
+        assert!(one_way.deadline().is_none() && !one_way.needs_timer() && !one_way.has_probes());
     }
 
     #[test]
@@ -396,15 +351,11 @@ mod tests {
     }
 
     #[test]
-    fn restart_keeps_only_answers_and_merged_versions() {
+    fn restart_forgets_all_questions() {
         let mut one_way = restarted();
-        one_way.queue_answer(Bucket::ROOT, 3, ProbeOutcome::Same);
         one_way.take_probes(9, |_| 7);
         one_way.require_ack(&key("a"));
-        one_way.mark_merged(&key("b"), [1; 16]);
         one_way.restart(true);
         assert!(!one_way.probe_answered(Bucket::ROOT, 7) && !one_way.awaits_ack(&key("a")));
-        assert!(one_way.is_merged(&key("b"), [1; 16]) && !one_way.is_merged(&key("b"), [2; 16]));
-        assert_eq!(one_way.take_answers(9), [(Bucket::ROOT, 3, ProbeOutcome::Same)]);
     }
 }

@@ -1,0 +1,99 @@
+//! Answers the questions of a neighbour about what this node has stored.
+
+use super::{MAX_LISTED, Neighbour};
+use crate::batch::PendingRows;
+use crate::custody::{Extent, Receipt};
+use crate::docs::row::Revision;
+use crate::event::{Outputs, Priority};
+use crate::ids::Key;
+use crate::local::Local;
+use crate::replica::{Containment, ReplicaError};
+use crate::sync::digest::Bucket;
+use crate::sync::frame::ProbeOutcome;
+use crate::sync::scope::Scope;
+use crate::unsent::{Mark, Obstacle};
+
+impl Neighbour {
+    /// A neighbour asks whether `theirs` is stored here.
+    pub(super) fn on_ack_request(
+        &mut self,
+        local: &mut Local,
+        key: Key,
+        number: Mark,
+        theirs: &Revision,
+        batch: &PendingRows<'_>,
+    ) -> Result<(), ReplicaError> {
+        let is_stored = match local.replica.containment(&key, theirs, batch)? {
+            Containment::Contains => true,
+            Containment::Lacks => self.replies.is_merged(&key, theirs.version()),
+            Containment::Expired => {
+                self.refuse(key, number, Obstacle::Clock);
+                return Ok(());
+            }
+        };
+        if is_stored {
+            // The acknowledgement must not overtake the announcement of a shutdown.
+            let priority = if local.is_leaving { Priority::Normal } else { self.queue.priority(&key) };
+            self.replies.queue_ack(key, number, priority);
+        } else if !self.flow().receives(&key) {
+            self.refuse(key, number, Obstacle::Policy);
+        } else if !local.is_leaving {
+            // A node that shuts down accepts no documents.
+            self.wants.add(&key, self.connection.flow());
+            self.confirmation.postpone_audit();
+        }
+        Ok(())
+    }
+
+    /// Answers that this node will not store `key` as the peer requested it under `number`, if the peer supports that.
+    fn refuse(&mut self, key: Key, number: Mark, obstacle: Obstacle) {
+        if self.connection.has_receipts() {
+            self.replies.queue_refusal(key, number, obstacle);
+        }
+    }
+
+    /// A neighbour asks about buckets that flow from there to here only. If everything is shared, or the probe
+    /// `is_of_all`, it asks about all that flows to here.
+    pub(super) fn on_probe(
+        &mut self,
+        local: &mut Local,
+        buckets: Vec<(Bucket, u64)>,
+        is_of_all: bool,
+        outputs: &mut Outputs,
+    ) {
+        if self.connection.awaits_terms() {
+            return;
+        }
+        let flow = self.connection.flow();
+        let is_of_all = is_of_all || flow.is_all();
+        let scope = if is_of_all { flow.confirmable_here() } else { Some(flow.probed_here()) };
+        // If nothing flows in, the neighbour does not know its permissions yet. It asks again.
+        if scope.is_some_and(Scope::is_empty) {
+            return;
+        }
+        let sends_deletes = is_of_all || self.connection.has_receipts();
+        let view = local.replica.index.view(scope);
+        let mut has_equal_rows = false;
+        for (bucket, theirs) in buckets {
+            let outcome = ProbeOutcome::of(view.short_digest(bucket), view.count(bucket), theirs);
+            if bucket == Bucket::ROOT {
+                has_equal_rows |= outcome == ProbeOutcome::Same;
+                self.confirmation.plan_audit(outcome != ProbeOutcome::Differs, &self.connection);
+            }
+            if outcome == ProbeOutcome::Differs && !sends_deletes && view.is_listable(bucket, MAX_LISTED) {
+                // The only way to learn of tombstones that an earlier release has collected is to request the
+                // documents, as far as it may read them.
+                for (key, _) in view.below(bucket, None) {
+                    self.wants.add_if_visible(key, flow);
+                }
+            }
+            self.replies.queue_probe_result(bucket, theirs, outcome);
+        }
+        if has_equal_rows {
+            // The question itself shows that the peer has the rows of the index, which has no collected tombstones.
+            let extent = Extent::Scope(scope, &|key| !local.replica.is_collected(key));
+            let receipt = Receipt { peer: self.connection.peer(), extent, as_of: local.custody.mark() };
+            local.custody.accept(&receipt, outputs);
+        }
+    }
+}

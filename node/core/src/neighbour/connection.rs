@@ -1,0 +1,157 @@
+//! What is known about the connection to a neighbour: its handshake, its link, and the [`Terms`] of both sides.
+
+use crate::access::{Origin, Permissions, Place};
+use crate::capability::{Capabilities, Capability};
+use crate::ids::{ConnId, PeerId};
+use crate::link::Link;
+use crate::sync::flow::Flow;
+use crate::sync::frame::{VERSION_2, VERSION_3};
+use crate::sync::terms::Terms;
+
+/// Most content of one frame: large enough to outweigh the header, small enough to interleave.
+const FRAME_BYTES: usize = 64 << 10;
+
+/// The facts about a connection on which the other parts of a neighbour base their decisions.
+#[derive(Debug)]
+pub(crate) struct PeerConnection {
+    peer: PeerId,
+    conn: ConnId,
+    origin: Origin,
+    /// The protocol version on this connection.
+    version: u16,
+    capabilities: Capabilities,
+    /// As the transport measured it last.
+    link: Link,
+    flow: Flow,
+    /// Whether the peer holds a part and has not said which. What is pending waits, and is filtered then.
+    awaits_terms: bool,
+}
+
+impl PeerConnection {
+    /// A connection on which everything flows, until one side sets other terms.
+    pub(crate) fn new(
+        peer: PeerId,
+        conn: ConnId,
+        origin: Origin,
+        version: u16,
+        capabilities: Capabilities,
+        link: Link,
+    ) -> Self {
+        let flow = Flow::new(Permissions::ALL.into(), Permissions::ALL.into(), capabilities.has(Capability::Receipts));
+        let awaits_terms = capabilities.has(Capability::Partial);
+        Self { peer, conn, origin, version, capabilities, link, flow, awaits_terms }
+    }
+
+    pub(super) const fn peer(&self) -> PeerId {
+        self.peer
+    }
+
+    pub(super) const fn conn(&self) -> ConnId {
+        self.conn
+    }
+
+    pub(super) const fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
+    pub(super) const fn link(&self) -> &Link {
+        &self.link
+    }
+
+    pub(super) const fn flow(&self) -> &Flow {
+        &self.flow
+    }
+
+    pub(super) const fn awaits_terms(&self) -> bool {
+        self.awaits_terms
+    }
+
+    pub(super) const fn has(&self, capability: Capability) -> bool {
+        self.capabilities.has(capability)
+    }
+
+    /// Whether the peer has [`Capability::Receipts`]. One that does not runs an earlier release.
+    pub(super) const fn has_receipts(&self) -> bool {
+        self.has(Capability::Receipts)
+    }
+
+    /// See [`VERSION_2`].
+    pub(super) const fn supports_version_2(&self) -> bool {
+        self.version >= VERSION_2
+    }
+
+    /// See [`VERSION_3`].
+    pub(super) const fn supports_version_3(&self) -> bool {
+        self.version >= VERSION_3
+    }
+
+    /// Whether the peer is the hub of this site.
+    pub(super) const fn is_hub(&self) -> bool {
+        matches!(self.origin, Origin::Other { place: Place::Hub, .. })
+    }
+
+    /// Whether the peer is known to hold all that this node holds.
+    pub(super) const fn covers(&self) -> bool {
+        !self.awaits_terms && self.flow.covers()
+    }
+
+    /// Whether digests can be compared with the peer. Before version 3, there is only the digest of all rows.
+    pub(super) const fn can_compare(&self) -> bool {
+        !self.awaits_terms && (self.supports_version_3() || self.flow.is_all())
+    }
+
+    /// Whether the peer can be asked about everything by digests. An earlier release is asked about each document.
+    pub(super) const fn can_probe_all(&self) -> bool {
+        self.supports_version_3() && (self.flow.is_all() || self.has(Capability::Terms))
+    }
+
+    /// Approximate content of one frame.
+    pub(super) fn frame_bytes(&self) -> usize {
+        self.link.documents_per_second().min(FRAME_BYTES)
+    }
+
+    /// Size of one piece.
+    pub(super) fn piece_bytes(&self) -> usize {
+        self.link.bytes_per_second().min(FRAME_BYTES)
+    }
+
+    /// Whether content of this size is sent in pieces.
+    pub(super) fn needs_pieces(&self, bytes: usize) -> bool {
+        self.has(Capability::Pieces) && bytes > self.link.documents_per_second()
+    }
+
+    pub(super) const fn set_link(&mut self, link: Link) {
+        self.link = link;
+    }
+
+    /// Sets the terms of this node. Returns whether that changes the flow.
+    pub(super) fn set_our_terms(&mut self, mut terms: Terms) -> bool {
+        if !self.supports_version_3() && terms.permissions != Permissions::ALL {
+            // The peer does not support restrictions. It would compare all its rows with those that it may see, again
+            // and again.
+            terms.permissions = Permissions::NONE;
+        } else if !self.has(Capability::Terms) {
+            // The peer does not know partitions, so it gets only whole collections.
+            terms.permissions = terms.permissions.with_partitions([]);
+        }
+        if terms == *self.flow.ours() {
+            return false;
+        }
+        self.flow = Flow::new(terms, self.flow.theirs().clone(), self.has_receipts());
+        true
+    }
+
+    /// Sets the terms of the peer, unless they contradict its handshake. Returns whether that changes the flow.
+    pub(super) fn set_their_terms(&mut self, terms: Terms) -> bool {
+        let holds_part = !terms.hold.is_all();
+        if !self.supports_version_3() || holds_part != self.has(Capability::Partial) {
+            return false;
+        }
+        if terms == *self.flow.theirs() {
+            return false;
+        }
+        self.awaits_terms = false;
+        self.flow = Flow::new(self.flow.ours().clone(), terms, self.has_receipts());
+        true
+    }
+}

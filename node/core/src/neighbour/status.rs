@@ -1,0 +1,64 @@
+//! What a neighbour has reported about itself.
+
+use crate::event::StorageFault;
+use crate::sync::frame::HubReport;
+use crate::unsent::Obstacle;
+
+/// The last reports of the peer.
+#[derive(Debug, Default)]
+pub(super) struct PeerStatus {
+    is_sync_off: bool,
+    disk_fault: Option<StorageFault>,
+    hub_report: Option<HubReport>,
+}
+
+impl PeerStatus {
+    /// Why the peer stores nothing now.
+    pub(super) const fn obstacle(&self) -> Option<Obstacle> {
+        if self.is_sync_off {
+            return Some(Obstacle::SyncOff);
+        }
+        match self.disk_fault {
+            Some(StorageFault::DiskFull) => Some(Obstacle::DiskFull),
+            Some(StorageFault::Failed) => Some(Obstacle::DiskFailed),
+            None => None,
+        }
+    }
+
+    pub(super) const fn disk_fault(&self) -> Option<StorageFault> {
+        self.disk_fault
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.disk_fault == Some(StorageFault::DiskFull)
+    }
+
+    pub(super) const fn hub_report(&self) -> Option<&HubReport> {
+        self.hub_report.as_ref()
+    }
+
+    pub(super) const fn on_sync_off(&mut self) {
+        self.is_sync_off = true;
+    }
+
+    pub(super) const fn on_sync_on(&mut self) {
+        self.is_sync_off = false;
+    }
+
+    pub(super) const fn on_disk_report(&mut self, fault: Option<StorageFault>) {
+        self.disk_fault = fault;
+    }
+
+    /// Only the report of a sibling counts.
+    pub(super) fn on_hub_report(&mut self, report: HubReport, is_sibling: bool) {
+        self.hub_report = is_sibling.then_some(report);
+    }
+
+    /// This node has dropped frames of the peer, perhaps its report that it has space again. If it is still full, it
+    /// repeats that.
+    pub(super) fn on_frames_dropped(&mut self) {
+        if self.is_full() {
+            self.disk_fault = None;
+        }
+    }
+}
