@@ -145,13 +145,18 @@ impl Custody {
     /// `key` has changed, and the hub may lack the change.
     pub(crate) fn record_for_hub(&mut self, key: &Key, written: Duration) {
         let mark = self.next_mark();
-        self.not_at_hub.iter_mut().for_each(|unconfirmed| unconfirmed.add(key, written, mark));
+        if let Some(not_at_hub) = &mut self.not_at_hub {
+            not_at_hub.add(key, written, mark);
+        }
     }
 
     /// The tombstone of `key` was collected. If it is an expiry, a comparison of deletes that began earlier may lack it.
     pub(crate) fn record_collection(&mut self, key: &Key) {
         let mark = self.next_mark();
-        self.not_at_hub.iter_mut().chain([&mut self.unsent]).for_each(|unconfirmed| unconfirmed.renew(key, mark));
+        self.unsent.renew(key, mark);
+        if let Some(not_at_hub) = &mut self.not_at_hub {
+            not_at_hub.renew(key, mark);
+        }
     }
 
     /// There is nothing left to deliver of `key`.
@@ -159,18 +164,21 @@ impl Custody {
         self.unsent.remove(key);
         self.doubtful.remove(key);
         self.files.remove(key);
-        self.not_at_hub.iter_mut().for_each(|unconfirmed| unconfirmed.remove(key));
+        if let Some(not_at_hub) = &mut self.not_at_hub {
+            not_at_hub.remove(key);
+        }
     }
 
     /// Applies a receipt. That of a peer that shuts down counts for nothing, because its disk may go with it.
     pub(crate) fn accept(&mut self, receipt: &Receipt<'_>, outputs: &mut Outputs) {
         let Receipt { peer, extent, as_of } = *receipt;
-        let Some(&ConnectedPeer { is_hub, .. }) = self.connected.get(&peer).filter(|_| !self.is_leaving(&peer)) else {
+        let Some(&ConnectedPeer { is_hub, .. }) = self.connected.get(&peer) else { return };
+        if self.is_leaving(&peer) {
             return;
-        };
+        }
         self.unsent.confirm(extent, as_of);
-        if let Some(unconfirmed) = self.not_at_hub.as_mut().filter(|_| is_hub) {
-            unconfirmed.confirm(extent, as_of);
+        if is_hub && let Some(not_at_hub) = &mut self.not_at_hub {
+            not_at_hub.confirm(extent, as_of);
             self.doubtful.confirm(extent, as_of);
         }
         if let Extent::Key(key, is_leftover) = extent {

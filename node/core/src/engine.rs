@@ -51,6 +51,7 @@ use std::time::Duration;
 
 pub use crate::peers::{PeerState, PeerView};
 pub use first_sync::FirstSync;
+pub use hub::HubBasis;
 pub use stats::Stats;
 
 /// The settings of a node.
@@ -79,7 +80,7 @@ pub struct Config {
     /// The same for receipts of the hub, if the previous process belonged to a site.
     pub not_at_hub_since: Option<Duration>,
     /// [`Stats::not_at_hub_basis`] at that time.
-    pub not_at_hub_basis: u128,
+    pub not_at_hub_basis: HubBasis,
     /// The peers of earlier processes, which may have given receipts.
     pub earlier_peers: Vec<PeerId>,
     /// How far the previous process was with the first sync. An empty store has not begun it.
@@ -116,7 +117,7 @@ impl Config {
             replicated_digest: None,
             unsent_since: None,
             not_at_hub_since: None,
-            not_at_hub_basis: 0,
+            not_at_hub_basis: HubBasis::default(),
             earlier_peers: Vec::new(),
             first_sync: FirstSync::Done,
             compaction: CompactionLimits::default(),
@@ -218,7 +219,7 @@ impl MeshEngine {
             to_reconnect: BTreeSet::new(),
             earlier: unconfirmed::Earlier { replicated_digest, unsent_since, not_at_hub_since, not_at_hub_basis },
             next_review: Duration::ZERO,
-            hub: hub::State::new(not_at_hub_basis as u64),
+            hub: hub::State::new(not_at_hub_basis),
             written_alone: SendQueue::default(),
             first_sync,
             absent: Absent::default(),

@@ -46,7 +46,7 @@ pub mod timestamp;
 mod unsent;
 
 pub use custody::{Copies, DrainFor, Pending, Replication, Verdict};
-pub use engine::{Config, FirstSync, MeshEngine, PeerState, PeerView, Stats};
+pub use engine::{Config, FirstSync, HubBasis, MeshEngine, PeerState, PeerView, Stats};
 pub use event::{Input, NetworkAction, Outputs};
 pub use replica::RowSummary;
 pub use rows::{ReadError, Rows};

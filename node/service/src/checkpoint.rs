@@ -19,7 +19,7 @@ pub mod last_seen;
 
 use crate::handle::NodeHandle;
 use peat_files::durable::{self, Mode};
-use peat_node_core::{FirstSync, Replication};
+use peat_node_core::{FirstSync, HubBasis, Replication};
 use peat_node_identity::FIRST_SYNC_FILE;
 use peat_node_messages::NodeView;
 use std::fs;
@@ -55,7 +55,7 @@ pub struct Checkpoint {
     /// Wall time before which the hub had confirmed all writes.
     pub not_at_hub_since: Option<Duration>,
     /// A hash of the rows and the sent collections for which that time holds.
-    pub not_at_hub_basis: u128,
+    pub not_at_hub_basis: HubBasis,
     /// How far the first sync was.
     pub first_sync: FirstSync,
 }

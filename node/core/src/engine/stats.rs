@@ -2,6 +2,7 @@
 
 use super::MeshEngine;
 use super::first_sync::FirstSync;
+use super::hub::HubBasis;
 use crate::custody::Replication;
 use crate::neighbour::Neighbour;
 use crate::sync::digest::Bucket;
@@ -35,8 +36,8 @@ pub struct Stats {
     pub not_at_hub: Option<UnsentWrites>,
     /// The next [`Config::not_at_hub_since`](super::Config::not_at_hub_since), if the hub lacks a row of this node.
     pub not_at_hub_since: Option<Duration>,
-    /// A hash of the rows and the sent collections for which that time holds.
-    pub not_at_hub_basis: u128,
+    /// The rows and the sent collections for which that time holds.
+    pub not_at_hub_basis: HubBasis,
     /// Whether a neighbour holds all that this node holds.
     pub is_covered: bool,
     /// Rows that this node holds no longer, and keeps until a neighbour that holds them has acknowledged them.
@@ -84,7 +85,7 @@ impl MeshEngine {
             unsent: self.local.custody.unsent.count(self.common_obstacle(self.neighbours.values())),
             unsent_files: self.local.custody.files_without_copy().0.unwrap_or_default(),
             unsent_since: self.local.custody.unsent.oldest(),
-            not_at_hub: self.not_at_hub().map(|(unsent, _)| unsent),
+            not_at_hub: self.not_at_hub().map(|not_at_hub| not_at_hub.unsent),
             not_at_hub_since: self.local.custody.not_at_hub.as_ref().and_then(|unconfirmed| unconfirmed.oldest()),
             not_at_hub_basis: self.not_at_hub_basis(),
             is_covered: self.neighbours.values().any(Neighbour::covers),

@@ -1,12 +1,13 @@
 //! Keeps the unconfirmed writes of [`Custody`](crate::custody) where several neighbours or processes are concerned.
 
 use super::MeshEngine;
+use super::hub::HubBasis;
 use crate::batch::PendingRows;
 use crate::custody::Unconfirmed;
 use crate::ids::{Key, PeerId};
 use crate::local::Local;
 use crate::neighbour::Neighbour;
-use crate::replica::RowSummary;
+use crate::replica::{Replica, RowSummary};
 use crate::sync::digest::Digest;
 use crate::sync::frame::Stage;
 use crate::unsent::Obstacle;
@@ -21,29 +22,35 @@ pub(super) struct Earlier {
     pub(super) replicated_digest: Option<Digest>,
     pub(super) unsent_since: Option<Duration>,
     pub(super) not_at_hub_since: Option<Duration>,
-    pub(super) not_at_hub_basis: u128,
+    pub(super) not_at_hub_basis: HubBasis,
 }
 
 impl MeshEngine {
     /// Counts the stored rows for which the previous process may have had no receipt. Returns those that it took for
     /// stored at the hub.
     pub(super) fn restore_unconfirmed(&mut self, rows: &[RowSummary]) -> Vec<(Key, Duration)> {
-        let unconfirmed = |since: Duration| {
-            let mut unconfirmed = Unconfirmed::default();
-            let later = rows.iter().filter_map(RowSummary::written).filter(|(_, written)| since <= *written);
-            later.for_each(|(key, written)| unconfirmed.add(key, written, 0));
-            unconfirmed
-        };
-        self.local.custody.not_at_hub = self.earlier.not_at_hub_since.map(unconfirmed);
-        self.local.custody.unsent = unconfirmed(self.earlier.unsent_since.unwrap_or_default());
-        let is_older = |(_, written): &(&Key, Duration)| self.earlier.not_at_hub_since > Some(*written);
-        rows.iter().filter_map(RowSummary::written).filter(is_older).map(|(key, at)| (key.clone(), at)).collect()
+        let Earlier { unsent_since, not_at_hub_since, .. } = self.earlier;
+        // Without a time, no row is known to have had a receipt.
+        self.local.custody.unsent = written_since(rows, unsent_since.unwrap_or_default());
+        self.local.custody.not_at_hub = not_at_hub_since.map(|since| written_since(rows, since));
+        let mut at_hub = Vec::new();
+        if let Some(since) = not_at_hub_since {
+            for (key, written) in rows.iter().filter_map(RowSummary::written) {
+                if written < since {
+                    at_hub.push((key.clone(), written));
+                }
+            }
+        }
+        at_hub
     }
 
     /// If the rows have changed since the checkpoint, old ones may have come from a sibling meanwhile.
     pub(super) fn doubt_if_stale(&mut self, at_hub: Vec<(Key, Duration)>) {
-        if !at_hub.is_empty() && self.not_at_hub_basis() != self.earlier.not_at_hub_basis {
-            at_hub.iter().for_each(|(key, written)| self.local.custody.doubtful.add(key, *written, 0));
+        if at_hub.is_empty() || self.not_at_hub_basis() == self.earlier.not_at_hub_basis {
+            return;
+        }
+        for (key, written) in at_hub {
+            self.local.custody.doubtful.add(&key, written, 0);
         }
     }
 
@@ -65,8 +72,15 @@ impl MeshEngine {
     /// does not know which rows they covered, so all rows need a new one.
     pub(super) fn void_receipts_if_empty(&mut self, peer: PeerId, stage: Stage, is_first: bool) {
         let has_lost_store = self.local.custody.has_lost_store(peer, stage == Stage::Done);
-        let is_new = |it: &&Neighbour| stage != Stage::Done && (has_lost_store || it.is_hub() && is_first);
-        let Some(neighbour) = self.neighbours.get(&peer).filter(is_new) else { return };
+        if stage == Stage::Done {
+            return;
+        }
+        let Some(neighbour) = self.neighbours.get(&peer) else { return };
+        // A hub that connects with a new store may lack every row, even if this node remembers no earlier store of it.
+        let is_new_hub = neighbour.is_hub() && is_first;
+        if !has_lost_store && !is_new_hub {
+            return;
+        }
         if neighbour.is_hub() {
             void_all_of_hub(&mut self.local, neighbour);
         }
@@ -79,19 +93,25 @@ impl MeshEngine {
     /// `peer` lacks these rows. Its store may be an older one, from a backup or a snapshot, so the receipts that it may
     /// have given for them are void.
     pub(super) fn void_receipts_of_rows(&mut self, peer: PeerId, keys: &[Key], batch: &PendingRows<'_>) {
-        let parted = self.local.custody.confirmable_until(&peer).filter(|_| !self.has_full_copy());
+        let parted = match self.local.custody.confirmable_until(&peer) {
+            // The rows have another copy, whatever this peer has lost.
+            Some(_) if self.has_full_copy() => None,
+            parted => parted,
+        };
         let Some(neighbour) = self.neighbours.get_mut(&peer) else { return };
         let Local { custody, replica, .. } = &mut self.local;
-        let (times, mark) = (replica.wall_and_newest(), custody.next_mark());
+        let times = replica.wall_and_newest();
+        let mark = custody.next_mark();
         if neighbour.is_hub()
             && let Some(not_at_hub) = &mut custody.not_at_hub
             && not_at_hub.void(keys, |_| true, times, mark)
         {
             neighbour.on_lost_rows();
         }
-        let written = |key: &Key| Some(replica.stored_revision(key, batch).ok()??.written());
-        let was_here = |key: &Key| written(key).is_some_and(|written| Some(written) <= parted);
-        if parted.is_some() && custody.unsent.void(keys, was_here, times, mark) {
+        // Rows that were written after its last connection have their receipts from other peers.
+        if let Some(parted) = parted
+            && custody.unsent.void(keys, |key| was_written_by(parted, key, replica, batch), times, mark)
+        {
             neighbour.on_lost_rows();
             custody.void_complete_copy();
         }
@@ -123,19 +143,9 @@ impl MeshEngine {
             }
             self.next_review = self.local.uptime + REVIEW_INTERVAL;
         }
-        let counts = [(Some(&mut self.local.custody.unsent), false), (self.local.custody.not_at_hub.as_mut(), true)];
-        for (unconfirmed, is_for_hub) in counts.into_iter().filter_map(|(unconfirmed, flag)| Some((unconfirmed?, flag)))
-        {
-            let peers = || self.neighbours.values().filter(move |it| !is_for_hub || it.is_hub());
-            if peers().next().is_none() || peers().any(Neighbour::accepts_all) {
-                unconfirmed.forget_refused();
-                continue;
-            }
-            // A peer that does not hold the document has the least interesting reason.
-            let better = |known: Obstacle, other| if known == Obstacle::NotHeld { other } else { known };
-            unconfirmed.find_refused(changed, |key| {
-                peers().try_fold(Obstacle::NotHeld, |known, it| Some(better(known, it.refusal(key)?)))
-            });
+        find_refused(&mut self.local.custody.unsent, changed, self.neighbours.values());
+        if let Some(not_at_hub) = &mut self.local.custody.not_at_hub {
+            find_refused(not_at_hub, changed, self.neighbours.values().filter(|neighbour| neighbour.is_hub()));
         }
     }
 
@@ -149,6 +159,48 @@ impl MeshEngine {
     }
 }
 
+/// The stored rows that were last written at this wall time or later.
+fn written_since(rows: &[RowSummary], since: Duration) -> Unconfirmed {
+    let mut unconfirmed = Unconfirmed::default();
+    for (key, written) in rows.iter().filter_map(RowSummary::written) {
+        if since <= written {
+            unconfirmed.add(key, written, 0);
+        }
+    }
+    unconfirmed
+}
+
+/// Whether the row of `key` can be read, and was last written at this wall time or before.
+fn was_written_by(time: Duration, key: &Key, replica: &Replica, batch: &PendingRows<'_>) -> bool {
+    matches!(replica.stored_revision(key, batch), Ok(Some(revision)) if revision.written() <= time)
+}
+
+/// Looks for one of the `unconfirmed` writes that all of `peers` refuse: only at `changed` if that is given.
+fn find_refused<'a>(
+    unconfirmed: &mut Unconfirmed,
+    changed: Option<&Key>,
+    peers: impl Iterator<Item = &'a Neighbour> + Clone,
+) {
+    if peers.clone().next().is_none() || peers.clone().any(Neighbour::accepts_all) {
+        unconfirmed.forget_refused();
+        return;
+    }
+    unconfirmed.find_refused(changed, |key| common_refusal(key, peers.clone()));
+}
+
+/// Why `peers` will not confirm `key`. None if one of them may.
+fn common_refusal<'a>(key: &Key, peers: impl Iterator<Item = &'a Neighbour>) -> Option<Obstacle> {
+    let mut reason = Obstacle::NotHeld;
+    for peer in peers {
+        let refusal = peer.refusal(key)?;
+        // A peer that does not hold the document has the least interesting reason.
+        if reason == Obstacle::NotHeld {
+            reason = refusal;
+        }
+    }
+    Some(reason)
+}
+
 /// Counts all rows that `neighbour` holds as unsent.
 fn void_all(local: &mut Local, neighbour: &Neighbour) {
     let mark = local.custody.next_mark();
@@ -160,8 +212,9 @@ fn void_all(local: &mut Local, neighbour: &Neighbour) {
 /// Counts all rows that `hub` should have as not at the hub.
 fn void_all_of_hub(local: &mut Local, hub: &Neighbour) {
     let mark = local.custody.next_mark();
-    let is_sent = |key: &Key| hub.flow().theirs().hold.has(key) && local.border.sends(key.collection());
-    if let Some(unconfirmed) = &mut local.custody.not_at_hub {
-        unconfirmed.add_undated(local.replica.keys().filter(is_sent), local.replica.wall_and_newest(), mark);
+    let Local { custody, replica, border, .. } = local;
+    if let Some(not_at_hub) = &mut custody.not_at_hub {
+        let sent = replica.keys().filter(|key| hub.flow().theirs().hold.has(key) && border.sends(key.collection()));
+        not_at_hub.add_undated(sent, replica.wall_and_newest(), mark);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{Node, World};
 use crate::now;
-use peat_node_core::{FirstSync, Replication};
+use peat_node_core::{FirstSync, HubBasis, Replication};
 use rand::Rng as _;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ pub(super) struct Checkpoint {
     pub(super) replicated_digest: Option<u128>,
     pub(super) unsent_since: Option<Duration>,
     pub(super) not_at_hub_since: Option<Duration>,
-    pub(super) not_at_hub_basis: u128,
+    pub(super) not_at_hub_basis: HubBasis,
     pub(super) first_sync: FirstSync,
 }
 
