@@ -150,11 +150,13 @@ impl Neighbour {
     }
 
     /// Which documents flow on this connection.
+    #[inline]
     pub(crate) const fn flow(&self) -> &Flow {
         self.connection.flow()
     }
 
     /// Whether the peer is known to hold all that this node holds.
+    #[inline]
     pub(crate) const fn covers(&self) -> bool {
         self.connection.covers()
     }

@@ -280,8 +280,8 @@ impl Neighbour {
         self.first_sync.has_heard() && !self.had_caught_up()
     }
 
-    /// Asks what is left to know. Returns whether the peer shows that there is a mesh which has all that this node holds.
-    /// `bulk`: when new documents last arrived in bulk.
+    /// Asks what is left to know. Returns whether the peer shows that there is a mesh which has all that this node
+    /// holds. `bulk`: when new documents last arrived in bulk.
     pub(crate) fn advance_first_sync(&mut self, bulk: Duration, uptime: Duration) -> bool {
         if !self.had_caught_up() && self.has_caught_up() {
             self.first_sync.on_caught_up();

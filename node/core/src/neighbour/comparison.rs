@@ -68,6 +68,7 @@ struct SentRoot {
 /// When to compare.
 impl Comparison {
     /// Uptime at which the next comparison is due.
+    #[inline]
     pub(super) const fn deadline(&self) -> Duration {
         self.next_root
     }
@@ -196,10 +197,12 @@ impl Comparison {
 
 /// What a comparison has yet to send.
 impl Comparison {
+    #[inline]
     pub(super) fn has_digests(&self) -> bool {
         !self.digests.is_empty()
     }
 
+    #[inline]
     pub(super) fn has_key_lists(&self) -> bool {
         !self.key_lists.is_empty()
     }

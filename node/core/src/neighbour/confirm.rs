@@ -97,8 +97,8 @@ impl Neighbour {
         }
     }
 
-    /// A comparison is due. Asks about writes whose receipts are overdue: they may have reached the neighbour before this
-    /// connection, or through another node.
+    /// A comparison is due. Asks about writes whose receipts are overdue: they may have reached the neighbour before
+    /// this connection, or through another node.
     pub(super) fn ask_about_overdue(&mut self, local: &Local) {
         self.confirmation.repeat_refused(&self.connection, &self.queue);
         // A new peer fetches everything by itself, and the end of that confirms all writes at once.
@@ -239,7 +239,8 @@ impl Neighbour {
         local.custody.accept(&Receipt { peer: self.connection.peer(), extent, as_of }, outputs);
     }
 
-    /// The peer has stored the leftovers among `keys`. A leftover is never written, so the receipt is for its present state.
+    /// The peer has stored the leftovers among `keys`. A leftover is never written, so the receipt is for its present
+    /// state.
     pub(super) fn accept_leftovers(&self, local: &mut Local, keys: &[Key], outputs: &mut Outputs) {
         let mark = local.custody.mark();
         for key in keys {

@@ -58,6 +58,7 @@ pub(super) struct ProbeFindings {
 
 /// What is asked, and what is open.
 impl Confirmation {
+    #[inline]
     pub(super) const fn questions(&self) -> &OneWay {
         &self.questions
     }
@@ -89,10 +90,12 @@ impl Confirmation {
         self.questions.pending_count() + usize::from(self.must_list_all)
     }
 
+    #[inline]
     pub(super) const fn must_list_all(&self) -> bool {
         self.must_list_all
     }
 
+    #[inline]
     pub(super) fn has_ack_requests(&self) -> bool {
         !self.requests.is_empty()
     }

@@ -42,10 +42,12 @@ impl PeerConnection {
         Self { peer, conn, origin, version, capabilities, link, flow, awaits_terms }
     }
 
+    #[inline]
     pub(super) const fn peer(&self) -> PeerId {
         self.peer
     }
 
+    #[inline]
     pub(super) const fn conn(&self) -> ConnId {
         self.conn
     }
@@ -54,23 +56,28 @@ impl PeerConnection {
         &self.origin
     }
 
+    #[inline]
     pub(super) const fn link(&self) -> &Link {
         &self.link
     }
 
+    #[inline]
     pub(super) const fn flow(&self) -> &Flow {
         &self.flow
     }
 
+    #[inline]
     pub(super) const fn awaits_terms(&self) -> bool {
         self.awaits_terms
     }
 
+    #[inline]
     pub(super) const fn has(&self, capability: Capability) -> bool {
         self.capabilities.has(capability)
     }
 
     /// Whether the peer has [`Capability::Receipts`]. One that does not runs an earlier release.
+    #[inline]
     pub(super) const fn has_receipts(&self) -> bool {
         self.has(Capability::Receipts)
     }
@@ -91,6 +98,7 @@ impl PeerConnection {
     }
 
     /// Whether the peer is known to hold all that this node holds.
+    #[inline]
     pub(super) const fn covers(&self) -> bool {
         !self.awaits_terms && self.flow.covers()
     }

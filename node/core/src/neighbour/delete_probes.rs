@@ -52,6 +52,7 @@ pub(super) struct DeletesToSend {
 }
 
 impl DeleteProbes {
+    #[inline]
     pub(super) const fn questions(&self) -> &OneWay {
         &self.questions
     }
@@ -61,10 +62,12 @@ impl DeleteProbes {
         self.as_of
     }
 
+    #[inline]
     pub(super) fn has_tombstones(&self) -> bool {
         !self.to_send.is_empty()
     }
 
+    #[inline]
     pub(super) fn is_prompt_due(&self) -> bool {
         self.prompt == Prompt::Due
     }

@@ -32,15 +32,16 @@ impl Neighbour {
         wants: Vec<(Key, Option<Revision>)>,
         batch: &PendingRows<'_>,
     ) -> Option<Event> {
-        let mut queued = Vec::new();
-        for (key, theirs) in wants {
-            match self.on_want(local, &key, theirs, batch) {
-                Ok(true) => queued.push(key),
-                Ok(false) => {}
-                Err(_) => local.counters.merges_failed += 1,
+        // Collecting reuses the memory of `wants`.
+        let queued = wants.into_iter().filter_map(|(key, theirs)| match self.on_want(local, &key, theirs, batch) {
+            Ok(true) => Some(key),
+            Ok(false) => None,
+            Err(_) => {
+                local.counters.merges_failed += 1;
+                None
             }
-        }
-        Event::lacks(queued)
+        });
+        Event::lacks(queued.collect())
     }
 
     /// Returns whether content was queued.
@@ -255,7 +256,8 @@ impl Neighbour {
     }
 }
 
-/// Both nodes have the document. `may_ask_first`: whether this node may ask for the peer's changes before it sends its own.
+/// Both nodes have the document. `may_ask_first`: whether this node may ask for the peer's changes before it sends
+/// its own.
 fn compare_revisions(
     local: &mut Local,
     key: &Key,

@@ -72,7 +72,7 @@ impl Neighbour {
     /// Returns what is worth keeping for the next connection.
     pub(crate) fn close(self) -> Option<Unfinished> {
         let flow = self.connection.flow();
-        // Plain terms need no scope: the access policy applies when the peer returns.
+        // Only a peer with a part is limited to its scope. The access policy applies when the peer returns.
         let scope = if flow.is_plain() { None } else { flow.sent().cloned() };
         let unfinished = Unfinished { queue: self.queue, assemblies: self.assemblies, scope };
         // On a fast link, finding the documents again costs little. Only pieces are worth keeping there.

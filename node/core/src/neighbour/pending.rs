@@ -53,6 +53,7 @@ impl PendingFrames {
         self.signals |= signal.bit();
     }
 
+    #[inline]
     pub(super) const fn has(&self, signal: Signal) -> bool {
         self.signals & signal.bit() != 0
     }
@@ -66,6 +67,7 @@ impl PendingFrames {
         self.disk_report = Some(DiskReport { fault });
     }
 
+    #[inline]
     pub(super) const fn has_disk_report(&self) -> bool {
         self.disk_report.is_some()
     }
@@ -78,6 +80,7 @@ impl PendingFrames {
         self.hub_report = Some(report);
     }
 
+    #[inline]
     pub(super) const fn has_hub_report(&self) -> bool {
         self.hub_report.is_some()
     }
@@ -90,6 +93,7 @@ impl PendingFrames {
         self.collected.insert(key.clone(), version);
     }
 
+    #[inline]
     pub(super) fn has_collected(&self) -> bool {
         !self.collected.is_empty()
     }

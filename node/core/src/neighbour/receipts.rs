@@ -45,11 +45,13 @@ impl AwaitedReceipts {
         self.complete
     }
 
+    #[inline]
     pub(super) fn is_request_due(&self, uptime: Duration) -> bool {
         self.sent.is_due(uptime)
     }
 
     /// When a request is due, if it `can_leave`, or counts as lost.
+    #[inline]
     pub(super) fn deadline(&self, can_leave: bool) -> Option<Duration> {
         self.sent.deadline(can_leave)
     }

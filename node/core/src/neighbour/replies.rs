@@ -164,6 +164,7 @@ impl Replies {
 
 /// What is due, and its frames.
 impl Replies {
+    #[inline]
     pub(super) fn has_acks(&self) -> bool {
         self.acks.iter().any(|acks| !acks.is_empty())
     }
@@ -178,6 +179,7 @@ impl Replies {
         if acks.is_empty() { None } else { Some(Frame::Ack(acks)) }
     }
 
+    #[inline]
     pub(super) fn has_refusals(&self) -> bool {
         !self.refusals.is_empty()
     }
@@ -191,6 +193,7 @@ impl Replies {
         Frame::Refusal(refusals)
     }
 
+    #[inline]
     pub(super) fn has_receipt(&self) -> bool {
         self.received.has_answer()
     }
@@ -200,6 +203,7 @@ impl Replies {
         Some(Frame::Receipt { number, sum, differing })
     }
 
+    #[inline]
     pub(super) fn has_probe_results(&self) -> bool {
         !self.probes.0.is_empty()
     }
@@ -208,6 +212,7 @@ impl Replies {
         Frame::ProbeResult(self.probes.take())
     }
 
+    #[inline]
     pub(super) fn has_deletes_results(&self) -> bool {
         !self.delete_probes.0.is_empty()
     }

@@ -59,8 +59,8 @@ enum Work {
 }
 
 impl Work {
-    /// Visits the kinds of a stream in their order, until `visit` returns true. Returns whether it did. The normal stream
-    /// has all kinds.
+    /// Visits the kinds of a stream in their order, until `visit` returns true. Returns whether it did. The normal
+    /// stream has all kinds.
     ///
     /// Every flush does this for every neighbour. Unlike a loop over an array, these calls compile to plain checks of
     /// the fields, once `visit` and [`Neighbour::is_due`] are inlined.
@@ -147,13 +147,11 @@ impl Neighbour {
     pub(crate) fn deadline(&self) -> Duration {
         // A request for a receipt that cannot leave must not wake the node again and again.
         let can_request = self.has_room(Priority::Normal) && !self.connection.awaits_terms();
-        let timers = [
-            self.push.deadline(),
-            self.confirmation.questions().deadline(),
-            self.deletes.questions().deadline(),
-            self.receipts.deadline(can_request),
-        ];
-        timers.into_iter().flatten().fold(self.comparison.deadline(), Duration::min)
+        let mut deadline = self.comparison.deadline();
+        deadline = earlier(deadline, self.push.deadline());
+        deadline = earlier(deadline, self.confirmation.questions().deadline());
+        deadline = earlier(deadline, self.deletes.questions().deadline());
+        earlier(deadline, self.receipts.deadline(can_request))
     }
 
     /// Whether a flush has anything to do for this peer: some work is due, a timer has ended, or one must start.
@@ -340,5 +338,13 @@ impl Neighbour {
             }
         }
         if rows.is_empty() { None } else { Some(Frame::Announce(rows)) }
+    }
+}
+
+/// The earlier of a deadline and a timer that may not be running.
+fn earlier(deadline: Duration, timer: Option<Duration>) -> Duration {
+    match timer {
+        Some(timer) if timer < deadline => timer,
+        Some(_) | None => deadline,
     }
 }

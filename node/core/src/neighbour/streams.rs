@@ -24,6 +24,7 @@ struct Stream {
 
 impl SendStreams {
     /// Whether another frame may be handed to the transport.
+    #[inline]
     pub(super) fn has_room(&self, priority: Priority, link: &Link) -> bool {
         let window = match priority {
             Priority::Normal => WINDOW,

@@ -30,6 +30,7 @@ pub(super) struct Wants {
 }
 
 impl Wants {
+    #[inline]
     pub(super) fn is_due(&self) -> bool {
         !self.due.is_empty()
     }

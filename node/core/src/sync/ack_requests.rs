@@ -20,7 +20,8 @@ impl AckRequests {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.due.iter().chain([&self.after_content]).all(BTreeSet::is_empty)
+        let [normal, urgent] = &self.due;
+        normal.is_empty() && urgent.is_empty() && self.after_content.is_empty()
     }
 
     pub(crate) fn retain(&mut self, stays: impl Fn(&Key) -> bool) {

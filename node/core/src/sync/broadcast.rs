@@ -162,11 +162,13 @@ impl PushState {
     }
 
     /// Whether [`PushState::take_announced`] has any.
+    #[inline]
     pub(crate) fn has_announcements(&self) -> bool {
         !self.ready.is_empty()
     }
 
     /// Whether the peer has yet to be sent the mode that this node has requested.
+    #[inline]
     pub(crate) const fn has_mode_request(&self) -> bool {
         self.mode_request.is_some()
     }

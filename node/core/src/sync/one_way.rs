@@ -250,16 +250,19 @@ impl OneWay {
     }
 
     /// When [`OneWay::handle_timers`] has something to do.
+    #[inline]
     pub(crate) const fn deadline(&self) -> Option<Duration> {
         self.next_repeat
     }
 
     /// Whether [`OneWay::handle_timers`] must start the timer, because a question is open.
+    #[inline]
     pub(crate) fn needs_timer(&self) -> bool {
         self.next_repeat.is_none() && !self.is_complete()
     }
 
     /// Whether [`OneWay::take_probes`] has any.
+    #[inline]
     pub(crate) fn has_probes(&self) -> bool {
         !self.to_probe.is_empty()
     }

@@ -80,7 +80,11 @@ struct Queues([Queue; 4]);
 
 impl Queues {
     fn len(&self) -> usize {
-        self.0.iter().map(|queue| queue.documents.len()).sum()
+        let mut documents = 0;
+        for queue in &self.0 {
+            documents += queue.documents.len();
+        }
+        documents
     }
 
     fn next(&mut self, priority: Priority) -> Option<(Key, Since)> {
