@@ -141,14 +141,15 @@ async fn run(command: Command, program: clap::Command) -> Result<(), CommandErro
             certs::create(&folder, peat_cli::value::list(&host).map(str::to_owned).collect())
         }
         Command::Deploy(args) => deploy::deploy(args).await,
-        Command::Rollout(command) => deploy::run(command).await,
+        Command::Deployment(command) => deploy::run_deployment(command).await,
+        Command::Rollout(command) => deploy::run_rollout(command).await,
         Command::Forget(args) => fleet::forget(args).await,
         Command::Order(args) => order::send(args).await,
         Command::Fleet(args) => fleet::show(args).await,
         Command::IssuerKey { file } => order::create_key(&file),
         Command::Completions { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut program.clone(), "peat-agent", &mut script);
+            clap_complete::generate(shell, &mut peat_cli::hidden::visible_part(&program), "peat-agent", &mut script);
             Ok(io::stdout().write_all(&script)?)
         }
         Command::Man { folder } => std::fs::create_dir_all(&folder)

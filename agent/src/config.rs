@@ -13,6 +13,7 @@ pub use mesh::MeshConfig;
 use crate::runtime::vm::Acceleration;
 use clap::{ArgAction, Args};
 use peat_cli::config::{Origin, Settings};
+use peat_cli::hidden;
 use peat_cli::log::{self, Filter, Program};
 use peat_cli::value;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -76,7 +77,7 @@ pub struct AgentConfig {
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     pub print_config: bool,
     /// Of the older agent, which otherwise registers with a scheduler. This one needs `--register-with`.
-    #[arg(long, hide = true)]
+    #[arg(long, hide = true, help_heading = hidden::OBSOLETE)]
     pub standalone: bool,
 }
 
@@ -114,15 +115,15 @@ pub struct ApiConfig {
     #[arg(long, value_name = "PATH")]
     pub socket: Option<PathBuf>,
     /// Version that `HealthCheck` reports [default: that of this program]
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", hide = true, help_heading = hidden::PERSYS)]
     pub reported_version: Option<String>,
     /// Scheduler of Persys Cloud to register with, by the files of --tls-*. It sees only the workloads that it has
     /// created [default: none]
-    #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port, hide = true, help_heading = hidden::PERSYS)]
     pub register_with: Option<String>,
     /// Address at which that scheduler reaches this agent [default: the address of this machine towards it, and
     /// --grpc-port]
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", hide = true, help_heading = hidden::PERSYS)]
     pub agent_grpc_endpoint: Option<String>,
 }
 

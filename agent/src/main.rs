@@ -32,6 +32,7 @@ Commands for this machine:
 
 Commands for the machines of a mesh:
   deploy      Declare what a group of machines runs
+  deployment  List, describe or delete deployments
   rollout     Follow, pause, resume or undo an update
   order       Restart, drain or ask machines, also those that are offline
   fleet       List the machines and their workloads
@@ -41,7 +42,6 @@ Options:
   --print-config         Print the value of every option and its origin
   --node-id <NAME>       Name by which orders address this machine
   --node-api <URL>       API of the Peat node that connects it to the mesh
-  --mesh-issuers <FILE>  Public keys of those who may sign orders
   --node-labels <LABEL>  Labels by which orders select it: NAME=VALUE
   --log-level <FILTER>   `error`, `warn`, `info`, `debug` or `trace`
 
@@ -50,14 +50,14 @@ Example:
   peat-agent apply -f web.yaml --wait
   peat-agent ps
 
-`peat-agent --help` lists all commands and options.";
+`peat-agent --help` lists more commands and options.";
 
 /// Runs containers, compose projects and virtual machines of this machine, also without a control plane in reach.
 ///
 /// Without a command the agent runs until SIGTERM or Ctrl-C. The commands talk to a running agent.
 ///
-/// Every flag of the agent is also an environment variable (--grpc-port is PEAT_AGENT_GRPC_PORT, or PERSYS_GRPC_PORT as
-/// for the Persys compute agent), and a key of the file that --config names. The first of them that has a value wins.
+/// Every flag of the agent is also an environment variable (--grpc-port is PEAT_AGENT_GRPC_PORT), and a key of the
+/// file that --config names. The first of them that has a value wins.
 #[derive(Debug, Parser)]
 #[command(name = "peat-agent", version, args_conflicts_with_subcommands = true)]
 #[command(after_help = SUMMARY, after_long_help = cli::HELP)]
@@ -85,7 +85,7 @@ fn main() -> ExitCode {
     warnings.extend(config.choose_address(&settings));
     if config.mesh.node_api.is_some() && config.mesh.mesh_issuers.is_none() {
         let danger = "everybody who can write documents of the mesh can run programs as root on this machine";
-        warnings.push(format!("ORDERS NEED NO SIGNATURE: {danger}. Set --mesh-issuers, or run `peat-agent init`"));
+        warnings.push(format!("ORDERS NEED NO SIGNATURE: {danger}. Name the signers with `peat-agent init --issuer`"));
     }
     if config.agent.print_config {
         // The reader of the pipe, such as `head`, may have closed it.

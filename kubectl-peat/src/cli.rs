@@ -2,13 +2,17 @@
 
 mod deliveries;
 
-pub use deliveries::{ChangeArgs, DeliverArgs, DeliveryCommand, Goal, Program, RegistryCommand, WaitArgs};
+pub use deliveries::{
+    ChangeArgs, DeliverArgs, DeliveryCommand, Goal, NamedArgs, Program, RegistryCommand, RolloutCommand, WaitArgs,
+};
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
+use peat_cli::hidden;
+use peat_doc::{DocCommand, NodeSelection};
 
 const SUMMARY: &str = "\
 Commands:
@@ -22,8 +26,8 @@ Commands:
   join              Make a mesh a site of a hub
   sites             Show the sites of a hub, or the hub of a site
   deliver           Send a release with its images to the clusters of a hub
-  deliveries        Show how far deliveries are
-  delivery          Pause, resume, roll back or withdraw a delivery
+  delivery          List, describe or delete deliveries
+  rollout           Follow, pause, resume or undo the rollout of a delivery
   registry          Print how containerd, Flux or Argo CD use a site's registry
   rotate-authority  Give the CA of a mesh a new key
   backup            Write an encrypted archive of a mesh
@@ -41,7 +45,7 @@ Example:
   kubectl peat check
   kubectl peat doc get ferries aurora -n harbour
 
-`kubectl peat --help` lists all commands and options.";
+`kubectl peat --help` lists more commands and options.";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -61,13 +65,15 @@ Examples:
     kubectl peat sites -n harbour
   Send a release to all clusters of a hub, and see how far each is:
     kubectl peat deliver web apps/web:1.4.0 --include ghcr.io/acme/web:1.4.0 --to '*' -n harbour
-    kubectl peat deliveries web -n harbour
+    kubectl peat delivery describe web -n harbour
   Back up a mesh, and rebuild it in another cluster:
     kubectl peat backup coast.peat --key-file backup.key -n harbour
     kubectl peat restore coast.peat --key-file backup.key --context standby
 
 Exit codes: 0 success, 1 findings, or the answer is no (no such document, not ready in time), 2 other failures,
-64 unusable arguments, 69 no answer from the API server or a node.";
+64 unusable arguments, 69 no answer from the API server or a node.
+
+Rare and older flags and commands: docs/reference/other-ways.md";
 
 /// Looks after Peat in a cluster: finds faults, shows meshes and peers, reads and writes documents, joins
 /// clusters and machines, and makes backups.
@@ -212,7 +218,7 @@ pub enum Command {
     },
     /// Read and write documents, through a port-forward to a sidecar
     #[command(subcommand)]
-    Doc(DocCommand),
+    Doc(DocCommand<NodeArgs>),
     /// Admit a cluster or a machine as a site of a mesh, and print the text that it joins with
     ///
     /// The text is a secret for one use, unless --key is given. `kubectl delete peatpeer NAME` revokes the site.
@@ -242,15 +248,20 @@ pub enum Command {
         kustomize build . | kubectl peat deliver web apps/web:1.4.0 --images-from - --to kind=ship --wait\n  \
         kubectl peat deliver web apps/web:1.4.1 --include ghcr.io/acme/web:1.4.1 --waves ring=canary,25% --soak 1h")]
     Deliver(DeliverArgs),
-    /// List the deliveries of a hub, or show where each site stands with one
-    #[command(after_help = "Examples:\n  kubectl peat deliveries -n harbour\n  kubectl peat deliveries web -o json")]
+    /// Without a name the same as `kubectl peat delivery get`, and with one as `kubectl peat delivery describe`
+    #[command(hide = true)]
     Deliveries {
         /// Name of the PeatDelivery
         name: Option<String>,
     },
-    /// Pause, resume, roll back or withdraw a delivery
-    #[command(subcommand, after_help = "Example:\n  kubectl peat delivery rollback web --wait -n harbour")]
+    /// List, describe and delete deliveries
+    #[command(subcommand)]
+    #[command(after_help = "Examples:\n  kubectl peat delivery get -n harbour\n  kubectl peat delivery describe web")]
     Delivery(DeliveryCommand),
+    /// Follow, pause, resume and undo the rollouts of deliveries
+    #[command(subcommand)]
+    #[command(after_help = "Examples:\n  kubectl peat rollout status web\n  kubectl peat rollout undo web")]
+    Rollout(RolloutCommand),
     /// Use the registry that the stores of a site serve
     #[command(subcommand, after_help = "Example:\n  kubectl peat registry setup containerd -n ship")]
     Registry(RegistryCommand),
@@ -383,7 +394,7 @@ pub struct InviteArgs {
     #[arg(long, value_name = "PART", value_delimiter = ',')]
     pub hold: Vec<String>,
     /// Let the site write orders and collection policies. It is then root on every machine with a workload agent
-    #[arg(long)]
+    #[arg(long, hide = true, help_heading = hidden::LIMIT_WHAT_FLOWS)]
     pub may_order: bool,
     /// Revoke a site that has joined under this name
     #[arg(long)]
@@ -430,67 +441,13 @@ pub struct NodeArgs {
     /// This pod of the namespace, instead of any of a mesh
     #[arg(long, value_name = "POD")]
     pub pod: Option<String>,
+    /// Seconds to wait for an answer of the node. Streams have to begin in that time, and may last longer
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = peat_cli::value::seconds)]
+    pub timeout: u64,
 }
 
-/// `kubectl peat doc`.
-#[derive(Debug, Subcommand)]
-pub enum DocCommand {
-    /// Print a document. Exit code 1 if there is none
-    #[command(after_help = "Example:\n  kubectl peat doc get ferries aurora --mesh harbour/coast")]
-    Get(DocumentArgs),
-    /// Replace a whole document, or create it. To change some fields, use `merge`
-    #[command(after_help = "Example:\n  kubectl peat doc put ferries aurora '{\"name\":\"Aurora\",\"lat\":59.9}'")]
-    Put(WriteArgs),
-    /// Set fields of a document, and leave the others as they are. Fields that are `null` are removed
-    #[command(after_help = "Example:\n  kubectl peat doc merge ferries aurora '{\"lat\":59.9}'")]
-    Merge(WriteArgs),
-    /// Print the ids of all documents in a collection
-    #[command(after_help = "Example:\n  kubectl peat doc list ferries --pod ferry-0")]
-    List {
-        /// Name of the collection
-        collection: String,
-        /// The node.
-        #[command(flatten)]
-        node: NodeArgs,
-    },
-    /// Delete a document on all nodes. Succeeds if there is none
-    #[command(after_help = "Example:\n  kubectl peat doc delete ferries aurora")]
-    Delete(DocumentArgs),
-    /// Print the stored documents, then every change until Ctrl-C
-    #[command(after_help = "Example:\n  kubectl peat doc watch ferries")]
-    Watch {
-        /// Watch only these collections [default: all]
-        collections: Vec<String>,
-        /// The node.
-        #[command(flatten)]
-        node: NodeArgs,
-    },
-}
-
-/// A document.
-#[derive(Debug, Clone, Args)]
-pub struct DocumentArgs {
-    /// Collection of the document
-    pub collection: String,
-    /// Id of the document
-    pub id: String,
-    /// The node.
-    #[command(flatten)]
-    pub node: NodeArgs,
-}
-
-/// A document and its new content.
-#[derive(Debug, Clone, Args)]
-pub struct WriteArgs {
-    /// Collection of the document
-    pub collection: String,
-    /// Id of the document
-    pub id: String,
-    /// A JSON object; `-` reads standard input, `@FILE` a file
-    pub json: String,
-    /// The node.
-    #[command(flatten)]
-    pub node: NodeArgs,
+impl NodeSelection for NodeArgs {
+    const PROGRAM: peat_doc::Program = peat_doc::Program::Plugin;
 }
 
 #[cfg(test)]

@@ -13,7 +13,9 @@ mod join;
 mod peers;
 mod registry;
 mod restore;
+mod rollout;
 mod rotate;
+mod selector;
 mod sites;
 mod status;
 
@@ -59,8 +61,10 @@ pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
         Command::Join(args) => join::run(&cluster, args).await,
         Command::Sites { mesh } => sites::run(&cluster, format, mesh.as_deref()).await,
         Command::Deliver(args) => deliver::deliver(&cluster, format, args).await,
-        Command::Deliveries { name } => deliveries::run(&cluster, format, name.as_deref()).await,
-        Command::Delivery(command) => deliver::run(&cluster, format, command).await,
+        Command::Deliveries { name: None } => deliveries::list(&cluster, format, None).await,
+        Command::Deliveries { name: Some(name) } => deliveries::describe(&cluster, format, &name).await,
+        Command::Delivery(command) => rollout::run_delivery(&cluster, format, command).await,
+        Command::Rollout(command) => rollout::run_rollout(&cluster, format, command).await,
         Command::Registry(command) => registry::run(&cluster, command).await,
         Command::RotateAuthority { mesh } => rotate::run(&cluster, mesh.as_deref()).await,
         Command::Backup(args) => backup::run(&cluster, format, args).await,

@@ -65,10 +65,12 @@ fn candidates(before: &[String], last: &str) -> Candidates {
         return meshes_or_known(arg);
     }
     if last.starts_with('-') {
-        return Candidates::Known(command.get_arguments().flat_map(names).filter(|name| name.len() > 2).collect());
+        let shown = command.get_arguments().filter(|arg| !arg.is_hide_set());
+        return Candidates::Known(shown.flat_map(names).filter(|name| name.len() > 2).collect());
     }
     if command.has_subcommands() {
-        return Candidates::Known(command.get_subcommands().map(|inner| inner.get_name().to_owned()).collect());
+        let shown = command.get_subcommands().filter(|inner| !inner.is_hide_set());
+        return Candidates::Known(shown.map(|inner| inner.get_name().to_owned()).collect());
     }
     command.get_positionals().next().map_or(Candidates::Known(Vec::new()), meshes_or_known)
 }
@@ -109,6 +111,7 @@ mod tests {
         assert_eq!(complete(["status", "-o", "j"].map(str::to_owned).into()).await, "json\n:4");
         assert_eq!(complete(["doc", "mer"].map(str::to_owned).into()).await, "merge\n:4");
         assert_eq!(complete(["status", "--all"].map(str::to_owned).into()).await, "--all-namespaces\n:4");
+        assert_eq!(complete(vec!["deliver".to_owned()]).await, "deliver\ndelivery\n:4", "hidden words are left out");
         assert_eq!(of("status -n harbour "), Candidates::Meshes);
         assert_eq!(of("doc get --mesh "), Candidates::Meshes);
         assert_eq!(of("inject -f "), Candidates::Files);

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use connectrpc::ErrorCode;
 use kube::config::{InferConfigError, KubeconfigError};
-use peat_client::{CallError, StreamError};
+use peat_client::CallError;
+use peat_doc::DocError;
 
 use crate::manifests::ManifestError;
 
@@ -53,12 +54,12 @@ pub enum Error {
         /// The cause, which the text has already.
         cause: Box<kube::Error>,
     },
+    /// `doc` failed.
+    #[error(transparent)]
+    Doc(#[from] DocError),
     /// A node refused a call or did not answer.
     #[error(transparent)]
     Node(#[from] CallError),
-    /// The node ended a stream that has no end of its own.
-    #[error("the node ended the stream")]
-    StreamEnded,
     /// A file or standard input cannot be read.
     #[error("read {from}")]
     Read {
@@ -101,21 +102,15 @@ impl Error {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) | Self::Manifests { .. } | Self::Kubeconfig(_) | Self::Infer(_) => peat_cli::EXIT_USAGE,
-            Self::No(_) => EXIT_NO,
+            Self::Doc(DocError::Usage(_) | DocError::Json { .. }) => peat_cli::EXIT_USAGE,
+            Self::No(_) | Self::Doc(DocError::NotFound { .. } | DocError::WriteConcern { .. }) => EXIT_NO,
             Self::Api { cause, .. } if !matches!(**cause, kube::Error::Api(_)) => EXIT_UNAVAILABLE,
-            Self::Node(error) if error.code == ErrorCode::Unavailable => EXIT_UNAVAILABLE,
+            Self::Node(error) | Self::Doc(DocError::Call(error)) if error.code == ErrorCode::Unavailable => {
+                EXIT_UNAVAILABLE
+            }
             // The reader of the pipe, such as `head`, has closed it.
-            Self::Print(error) if error.kind() == io::ErrorKind::BrokenPipe => 0,
+            Self::Print(error) | Self::Doc(DocError::Print(error)) if error.kind() == io::ErrorKind::BrokenPipe => 0,
             _ => EXIT_FAILED,
-        }
-    }
-}
-
-impl From<StreamError> for Error {
-    fn from(error: StreamError) -> Self {
-        match error {
-            StreamError::Call(error) => error.into(),
-            StreamError::Ended => Self::StreamEnded,
         }
     }
 }
@@ -133,4 +128,25 @@ fn api_message(error: &kube::Error) -> String {
         return status.message.clone();
     }
     format!("no answer from the API server: {}", peat_cli::output::root_cause(error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::{Cli, Command};
+    use clap::Parser as _;
+
+    #[test]
+    fn doc_has_the_exit_codes_of_the_plugin() {
+        let check = |args: &str| {
+            let cli = Cli::try_parse_from(format!("kubectl-peat doc {args}").split(' ')).unwrap();
+            let Command::Doc(command) = cli.command else { panic!() };
+            command.check().map_or_else(|error| Error::from(error).exit_code(), |_| 0)
+        };
+        assert_eq!(["watch a b --pod p", "watch --collection a", "list a --where b=1"].map(check), [0; 3]);
+        assert_eq!(["put a b {", "list a --where b"].map(check), [peat_cli::EXIT_USAGE; 2]);
+        assert_eq!(["put a b @/no/such/file", "get a:b c", "watch a:b"].map(check), [EXIT_FAILED; 3]);
+        let missing = DocError::NotFound { collection: "a".to_owned(), id: "b".to_owned() };
+        assert_eq!(Error::from(missing).exit_code(), EXIT_NO);
+    }
 }

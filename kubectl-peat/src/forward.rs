@@ -1,6 +1,7 @@
 //! A client of the node in a pod, through a port-forward of the API server.
 
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -15,11 +16,11 @@ use crate::error::Error;
 use crate::objects::{api_port, sidecar_of};
 use crate::output::note;
 
-/// Connects to the API of the pod's sidecar.
+/// Connects to the API of the pod's sidecar. `timeout`: that of each call.
 ///
 /// # Errors
 /// The API server refuses the port-forward, or the pod has no port for it.
-pub async fn connect(cluster: &Cluster, pod: &Pod) -> Result<Client, Error> {
+pub async fn connect(cluster: &Cluster, pod: &Pod, timeout: Duration) -> Result<Client, Error> {
     let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
     if sidecar_of(pod).is_none() {
         return Err(Error::No(format!("pod {namespace}/{name} has no sidecar")));
@@ -49,6 +50,7 @@ pub async fn connect(cluster: &Cluster, pod: &Pod) -> Result<Client, Error> {
         forwarder.abort();
     });
     let api_source = format!("pod {namespace}/{name}");
-    let client = Client::new(&Options { api: Some(format!("http://{address}")), api_source, ..Options::default() });
+    let client =
+        Client::new(&Options { api: Some(format!("http://{address}")), api_source, timeout, ..Options::default() });
     client.map_err(|error| Error::Usage(error.reason))
 }

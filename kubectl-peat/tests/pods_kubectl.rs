@@ -26,6 +26,11 @@ async fn documents_are_written_and_read_through_pods() -> Result<()> {
     let read = run(&mesh, &["doc", "get", "ferries", "aurora", "--pod", &members[1].name]).await?;
     assert_eq!(read.trim(), r#"{"name":"Aurora"}"#);
     assert_eq!(run(&mesh, &["doc", "list", "ferries"]).await?, "aurora\n");
+    assert_eq!(run(&mesh, &["doc", "list", "ferries", "--where", "name=Aurora"]).await?, "aurora\n");
+    assert_eq!(run(&mesh, &["doc", "list", "ferries", "--where", "name=Boreas"]).await?, "");
+    // `peat-node doc` prints nothing in the first case, and one line in the second.
+    assert_eq!(run(&mesh, &["doc", "delete", "ferries", "none"]).await?, "deleted ferries/none\n");
+    assert_eq!(run(&mesh, &["doc", "delete", "ferries", "none", "-o", "json"]).await?.lines().count(), 4);
     run(&mesh, &["doc", "delete", "ferries", "aurora", "--pod", &members[0].name]).await?;
     assert_eq!(run(&mesh, &["doc", "list", "ferries", "--pod", &members[0].name]).await?, "");
     let peers = run(&mesh, &["peers", NAME]).await?;

@@ -150,7 +150,7 @@ impl Config {
         let node_id = given(&node.node_id).map(|text| check_name("node-id", text)).transpose()?.or(pod_name);
         warnings.extend(discovery::dns_warning(unmanaged, discovery, admin_listen).map(str::to_owned));
         if matches!(&mode, Mode::Unmanaged(UnmanagedMesh { key: MeshKey::Absent, .. })) {
-            let text = "no --shared-key-file or --join-file: this node has no peers (--allow-empty-key connects it to any node)";
+            let text = "no --shared-key-file or --join-file: this node has no peers";
             warnings.push(text.to_owned());
         }
         let identity = IdentitySource::parse(unmanaged, &mode, node_id.as_deref())?;

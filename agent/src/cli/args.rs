@@ -1,11 +1,11 @@
 //! The arguments of the commands, with their help.
 #![allow(missing_docs, reason = "the help texts say it")]
 
-use super::deployment_args::{DeployArgs, ForgetArgs, RolloutCommand};
-use super::mesh_args::targets;
+use super::deployment_args::{DeployArgs, DeploymentCommand, ForgetArgs, RolloutCommand};
 pub use super::mesh_args::{Format, MeshArgs, Targets};
 use clap::{Args, Subcommand, ValueEnum};
 use peat_cli::value::duration;
+use peat_cli::{hidden, selector};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -25,7 +25,9 @@ Examples:
   Ask an agent on another machine:
     peat-agent ps --api https://edge-7:50051 --ca ca.crt --cert operator.crt --key operator.key
 
-Exit codes: 0 success, 1 failure, 64 unusable arguments or manifests.";
+Exit codes: 0 success, 1 failure, 64 unusable arguments or manifests.
+
+Rare and older flags and commands: docs/reference/other-ways.md";
 
 /// A command for people.
 #[derive(Debug, Subcommand)]
@@ -152,9 +154,12 @@ pub enum Command {
     ///
     /// The deployment stays in force, also for machines that join the group or return to it. Machines that leave the
     /// group remove the workload and keep its data. Flags that you leave out keep their earlier values.
-    #[command(after_help = "Examples:\n  peat-agent deploy -f web.yaml --to label:kind=ship --wait\n  \
-                            peat-agent deploy -f web.yaml --waves label:ring=canary,25% --soak 1h")]
+    #[command(after_help = "Examples:\n  peat-agent deploy -f web.yaml --to kind=ship --wait\n  \
+                            peat-agent deploy -f web.yaml --waves ring=canary,25% --soak 1h")]
     Deploy(DeployArgs),
+    /// List, describe and delete deployments
+    #[command(subcommand, after_help = "Examples:\n  peat-agent deployment get\n  peat-agent deployment describe web")]
+    Deployment(DeploymentCommand),
     /// Follow, pause, resume and undo the rollouts of deployments
     #[command(subcommand, after_help = "Examples:\n  peat-agent rollout status web\n  peat-agent rollout undo web")]
     Rollout(RolloutCommand),
@@ -163,18 +168,17 @@ pub enum Command {
     /// Prints the id of the order. Its result is the document AGENT:ORDER in the collection `command_results`. With
     /// --wait, prints a line for each machine instead.
     #[command(after_help = "Examples:\n  peat-agent order restart web --to label:region=north --valid-for 1h\n  \
-                            peat-agent order -f web.yaml --prefetch --to edge-7 --key hub.key\n  \
                             peat-agent order logs web --to edge-7 --tail 20")]
     Order(OrderArgs),
     /// List the machines of a mesh with their workloads, as they last reported
-    #[command(after_help = "Example:\n  peat-agent fleet label:region=north")]
+    #[command(after_help = "Example:\n  peat-agent fleet region=north")]
     Fleet(FleetArgs),
     /// Remove a retired machine from the fleet, or accept the key of one that has a new disk
     ///
     /// This does not lock the machine out of the mesh. If its agent reports again, it counts as a new machine.
     #[command(after_help = "Example:\n  peat-agent forget edge-7")]
     Forget(ForgetArgs),
-    /// Create a key that signs orders, and print the line for the agents' `--mesh-issuers`
+    /// Create a key that signs orders, and print the line for `peat-agent init --issuer`
     #[command(after_help = "Example:\n  peat-agent issuer-key hub.key")]
     IssuerKey {
         /// File for the private key. Its name without the extension is the name of the signer
@@ -268,26 +272,26 @@ pub struct InitArgs {
 /// Arguments of `peat-agent order`.
 #[derive(Debug, Clone, Args)]
 pub struct OrderArgs {
-    /// What to do, if not to apply manifests
-    #[arg(conflicts_with = "filename")]
+    /// What to do
     pub action: Option<OrderAction>,
     /// Id of the workload, except for `drain` and `undrain`
     pub id: Option<String>,
     /// Apply these manifests: a file, a directory, or `-` for standard input
-    #[arg(short, long, value_name = "FILE")]
+    #[arg(short, long, value_name = "FILE", conflicts_with = "action", hide = true, help_heading = hidden::DEPLOY)]
     pub filename: Option<String>,
     /// Only pull the images of the manifests, so that a later order needs no registry
-    #[arg(long, requires = "filename", conflicts_with = "action")]
+    #[arg(long, requires = "filename", conflicts_with = "action", hide = true, help_heading = hidden::DEPLOY)]
     pub prefetch: bool,
     /// Send the images through the mesh too, so that the machines need no registry
     ///
     /// They come from this machine's Docker, which pulls or builds them if need be. Also sends large project
     /// directories, and disks with a relative path
-    #[arg(long, requires = "filename", conflicts_with = "action")]
+    #[arg(long, requires = "filename", conflicts_with = "action", hide = true, help_heading = hidden::DEPLOY)]
     pub with_images: bool,
     /// Name of an agent, `*` for all, or `label:NAME=VALUE` for those with a label. Separate several by commas, or
     /// repeat the flag
-    #[arg(long, value_name = "AGENT", required = true, value_parser = targets)]
+    // Not `selector::parse`: here, `a=b` has always been the name of an agent.
+    #[arg(long, value_name = "AGENT", required = true, value_parser = selector::split)]
     pub to: Vec<Targets>,
     /// Wait for the result of each machine. Exit code 1 unless all have completed the order
     #[arg(long)]
@@ -295,8 +299,9 @@ pub struct OrderArgs {
     /// Send in stages of so many machines, such as 1,25%, while this command runs. Each stage waits until all of the
     /// one before have completed the order. For updates, `peat-agent deploy` does more
     #[arg(long, value_name = "SIZES", value_delimiter = ',', value_parser = stage_size)]
+    #[arg(hide = true, help_heading = hidden::DEPLOY)]
     pub stages: Vec<StageSize>,
-    /// How long to wait for results, in each stage. An order that was sent stays in force
+    /// How long to wait for results. An order that was sent stays in force
     #[arg(long, value_name = "TIME", default_value = "15m", value_parser = duration)]
     pub timeout: Duration,
     /// For `logs`: the number of last lines [default: 100]
@@ -307,23 +312,23 @@ pub struct OrderArgs {
     pub key: Option<PathBuf>,
     /// Seal every spec to its agents. Their keys are added to this file when they are first reported, and a changed one
     /// is refused
-    #[arg(long, value_name = "FILE", conflicts_with = "agent_keys")]
+    #[arg(long, value_name = "FILE", conflicts_with = "agent_keys", hide = true, help_heading = hidden::DEPLOY)]
     pub known_agents: Option<PathBuf>,
     /// Public keys of agents: the line of each one's `seal.pub`. The spec of a workload with files is sealed to them
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide = true, help_heading = hidden::DEPLOY)]
     pub agent_keys: Option<PathBuf>,
     /// Also seal specs without files, so that other nodes cannot read their `env`
-    #[arg(long, requires = "agent_keys")]
+    #[arg(long, requires = "agent_keys", hide = true, help_heading = hidden::DEPLOY)]
     pub seal: bool,
     /// If a spec cannot be sealed, send it although every node of the mesh can then read its files and `env`
-    #[arg(long, conflicts_with = "seal")]
+    #[arg(long, conflicts_with = "seal", hide = true, help_heading = hidden::DEPLOY)]
     pub allow_unsealed_files: bool,
     /// Agents ignore the order after this time, such as 30m or 2d, and five minutes more for their clocks [default: no limit;
     /// after `init`, a day for `drain` and `restart`]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub valid_for: Option<Duration>,
-    /// The default of --valid-for with `drain` and `restart`. It comes from the configuration of the agent.
-    #[arg(long, hide = true, value_parser = duration)]
+    /// The default of --valid-for with `drain` and `restart`. It comes from `order-valid-for` in the configuration
+    #[arg(long, value_name = "TIME", value_parser = duration, hide = true, help_heading = hidden::DEPLOY)]
     pub disruption_valid_for: Option<Duration>,
     /// How to reach the mesh.
     #[command(flatten)]
@@ -341,7 +346,7 @@ pub enum StageSize {
 /// Arguments of `peat-agent fleet`.
 #[derive(Debug, Clone, Args)]
 pub struct FleetArgs {
-    /// Only these machines: names, or `label:NAME=VALUE`
+    /// Only these machines: names, or labels such as `kind=ship`
     #[arg(value_name = "AGENT")]
     pub targets: Vec<String>,
     /// File with the recorded keys of machines. Reports by another key are not trusted [default: that of `init`]
@@ -413,14 +418,39 @@ mod tests {
 
     #[test]
     fn arguments_that_need_or_exclude_others_are_refused() {
-        let parse = |args: &str| Program::try_parse_from(args.split(' '));
-        assert!(parse("peat-agent ps --api https://edge:1 --ca a --cert b").is_err());
-        assert!(parse("peat-agent ps --api https://edge:1 --ca a --cert b --key c").is_ok());
-        assert!(parse("peat-agent delete").is_err(), "an id is needed");
-        assert_eq!(targets("a, b,label:site=c,d,label:e=f").unwrap(), ["a", "b", "label:site=c,d", "label:e=f"]);
+        assert!(parse("ps --api https://edge:1 --ca a --cert b").is_err());
+        assert!(parse("ps --api https://edge:1 --ca a --cert b --key c").is_ok());
+        assert!(parse("delete").is_err(), "an id is needed");
         for flags in ["--to label:a=1,b=2", "--to a,", "--to a --stages 0", "--to a --stages 1,101%"] {
-            assert!(parse(&format!("peat-agent order stop web {flags}")).is_err(), "{flags}");
+            assert!(parse(&format!("order stop web {flags}")).is_err(), "{flags}");
         }
-        assert!(parse("peat-agent order stop web --to a -f b").is_err(), "either an action or manifests");
+        assert!(parse("order stop web --to a -f b").is_err(), "either an action or manifests");
+    }
+
+    fn parse(args: &str) -> Result<Command, clap::Error> {
+        Program::try_parse_from(format!("peat-agent {args}").split(' ')).map(|program| program.command)
+    }
+
+    #[test]
+    fn both_spellings_of_a_selector_are_signed_alike() {
+        let signed = |flags: &str| {
+            let Command::Deploy(args) = parse(&format!("deploy -f web.yaml {flags}")).unwrap() else { panic!() };
+            serde_json::json!([args.to.concat(), args.waves]).to_string()
+        };
+        let expected = r#"[["a","*","label:kind=ship","label:kind=ferry"],["label:ring=canary","a","25%"]]"#;
+        assert_eq!(signed("--to a,*,label:kind=ship,label:kind=ferry --waves label:ring=canary,a,25%"), expected);
+        assert_eq!(signed("--to a,*,kind=ship --to kind=ferry --waves ring=canary,a,25%"), expected);
+        assert_eq!(signed("--to label:site=c,d --waves none"), r#"[["label:site=c,d"],["none"]]"#);
+        for flags in ["--to a=1,b=2", "--to label:a", "--to a!=1", "--waves 0", "--waves *", "--waves =1"] {
+            assert!(parse(&format!("deploy -f web.yaml {flags}")).is_err(), "{flags}");
+        }
+    }
+
+    #[test]
+    fn command_lines_that_look_like_new_ones_keep_their_meaning() {
+        let Command::Order(order) = parse("order drain --to kind=ship").unwrap() else { panic!() };
+        assert_eq!(order.to.concat(), ["kind=ship"], "it is a name, so nothing is drained by a label");
+        let Command::Delete { ids, .. } = parse("delete deployment web").unwrap() else { panic!() };
+        assert_eq!(ids, ["deployment", "web"]);
     }
 }

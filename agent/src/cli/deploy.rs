@@ -1,6 +1,8 @@
-//! `peat-agent deploy` and `rollout`: the commands that change deployments.
+//! `peat-agent deploy`, `deployment` and `rollout`. The commands that only read are in [`rollout`].
 
-use super::deployment_args::{DeployArgs, NamedArgs, RolloutCommand, SignerArgs};
+use super::deployment_args::{
+    ChangeArgs, DeployArgs, DeploymentCommand, FollowArgs, NamedArgs, RolloutCommand, SignerArgs,
+};
 use super::headquarters::Headquarters;
 use super::manifest::{self, Sources};
 use super::output::{one_line, print, warn};
@@ -57,10 +59,16 @@ pub(super) async fn deploy(args: DeployArgs) -> Result<(), CommandError> {
         store(&headquarters, &view, &name, &deployment, &text).await?;
     }
     let names: Vec<_> = workloads.iter().map(name_of).collect();
+    follow(&headquarters, &names, args.wait).await
+}
+
+/// After a change: waits for its rollouts if that was asked for, and otherwise only for the controller to take it up.
+async fn follow(headquarters: &Headquarters, names: &[String], args: FollowArgs) -> Result<(), CommandError> {
     if args.wait {
-        return rollout::wait(&headquarters, &names, args.timeout).await;
+        rollout::wait(headquarters, names, args.timeout).await
+    } else {
+        rollout::check_controller(headquarters, names).await
     }
-    rollout::check_controller(&headquarters, &names).await
 }
 
 /// The deployment of a workload with the flags of this command. Those that are not given keep their earlier values.
@@ -92,10 +100,7 @@ fn declare(
         deployment.selector = args.to.concat();
     }
     if deployment.selector.is_empty() {
-        return Err(usage(&"a new deployment needs --to, such as `--to '*'` or `--to label:region=north`"));
-    }
-    if let Some(target) = deployment.selector.iter().find(|it| it.contains('=') != it.starts_with("label:")) {
-        return Err(usage(&format!("--to: {target:?} is no name and no label; write `label:NAME=VALUE`")));
+        return Err(usage(&"a new deployment needs --to, such as `--to '*'` or `--to kind=ship`"));
     }
     let dropped = dropped(name, &deployment, view);
     if !dropped.is_empty() && !args.allow_removal {
@@ -148,61 +153,81 @@ fn add_revision(
     Ok(deployment)
 }
 
-pub(super) async fn run(command: RolloutCommand) -> Result<(), CommandError> {
+pub(super) async fn run_deployment(command: DeploymentCommand) -> Result<(), CommandError> {
     match command {
-        RolloutCommand::Status { name, watch, timeout, signer } => match (Headquarters::open(&signer)?, name) {
-            (headquarters, None) => rollout::list(&headquarters).await,
-            (headquarters, Some(name)) if watch => rollout::wait(&headquarters, &[name], timeout).await,
-            (headquarters, Some(name)) => rollout::show(&headquarters, &name).await,
-        },
-        RolloutCommand::History(NamedArgs { name, signer }) => {
-            rollout::history(&Headquarters::open(&signer)?, &name).await
+        DeploymentCommand::Get { name, signer } => rollout::list(&Headquarters::open(&signer)?, name.as_deref()).await,
+        DeploymentCommand::Describe(args) => rollout::show(&Headquarters::open(&args.signer)?, &args.name).await,
+        DeploymentCommand::Delete(args) => change(args, Change::Delete).await,
+    }
+}
+
+pub(super) async fn run_rollout(command: RolloutCommand) -> Result<(), CommandError> {
+    match command {
+        RolloutCommand::Status { name, watch, timeout, signer } => {
+            let headquarters = Headquarters::open(&signer)?;
+            match name {
+                Some(name) if watch => rollout::wait(&headquarters, &[name], timeout).await,
+                // The earlier forms of `deployment describe` and `deployment get`.
+                Some(name) => rollout::show(&headquarters, &name).await,
+                None => rollout::list(&headquarters, None).await,
+            }
         }
-        RolloutCommand::Pause(args) => {
-            change(args, |deployment, _| {
-                deployment.is_paused = true;
-                Ok("is paused".to_owned())
-            })
-            .await
+        RolloutCommand::History(args) => rollout::history(&Headquarters::open(&args.signer)?, &args.name).await,
+        RolloutCommand::Pause(deployment) => {
+            // A paused rollout does not complete, so there is nothing to wait for.
+            let wait = FollowArgs { wait: false, timeout: None };
+            change(ChangeArgs { deployment, wait }, Change::Pause).await
         }
-        RolloutCommand::Resume(args) => {
-            change(args, |deployment, _| {
-                deployment.resume();
-                Ok("is resumed".to_owned())
-            })
-            .await
-        }
-        RolloutCommand::Undo { to_revision, deployment } => {
-            change(deployment, |deployment, rollout| {
-                deployment.undo(to_revision.as_deref(), rollout)?;
-                Ok(format!("returns to revision {}", deployment.revision().map_or("", |revision| &revision.name)))
-            })
-            .await
-        }
-        RolloutCommand::Delete(args) => {
-            change(args, |deployment, _| {
-                deployment.delete();
-                Ok("is deleted; its machines remove the workload, and keep its data".to_owned())
-            })
-            .await
-        }
+        RolloutCommand::Resume(args) => change(args, Change::Resume).await,
+        RolloutCommand::Undo { to_revision, change: args } => change(args, Change::Undo { to_revision }).await,
+        RolloutCommand::Delete(args) => change(args, Change::Delete).await,
         RolloutCommand::Run(args) => control(args).await,
     }
 }
 
-/// Changes a deployment. `edit` returns what it has done.
-async fn change(
-    NamedArgs { name, signer }: NamedArgs,
-    edit: impl FnOnce(&mut Deployment, &Rollout) -> Result<String, ChangeError>,
-) -> Result<(), CommandError> {
+/// What a command does to an existing deployment.
+enum Change {
+    Pause,
+    Resume,
+    Undo { to_revision: Option<String> },
+    Delete,
+}
+
+impl Change {
+    /// Returns what has happened to the deployment, for the output.
+    fn apply(self, deployment: &mut Deployment, rollout: &Rollout) -> Result<String, ChangeError> {
+        match self {
+            Self::Pause => {
+                deployment.is_paused = true;
+                Ok("is paused".to_owned())
+            }
+            Self::Resume => {
+                deployment.resume();
+                Ok("is resumed".to_owned())
+            }
+            Self::Undo { to_revision } => {
+                deployment.undo(to_revision.as_deref(), rollout)?;
+                Ok(format!("returns to revision {}", deployment.revision().map_or("", |revision| &revision.name)))
+            }
+            Self::Delete => {
+                deployment.delete();
+                Ok("is deleted; its machines remove the workload, and keep its data".to_owned())
+            }
+        }
+    }
+}
+
+async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
+    let NamedArgs { name, signer } = args.deployment;
     let headquarters = Headquarters::open(&signer)?;
     let view = headquarters.read_for_change().await?;
     let mut deployment = rollout::find_live(&view, &name)?.clone();
     let rollout = view.rollout(&name, &deployment);
     deployment.begin_change(&rollout, now());
-    let text = edit(&mut deployment, &rollout).map_err(|error| CommandError::Failed(format!("{name}: {error}")))?;
+    let done = change.apply(&mut deployment, &rollout);
+    let text = done.map_err(|error| CommandError::Failed(format!("{name}: {error}")))?;
     store(&headquarters, &view, &name, &deployment, &text).await?;
-    rollout::check_controller(&headquarters, &[name]).await
+    follow(&headquarters, &[name], args.wait).await
 }
 
 /// Writes a deployment, and deletes the specs of the revisions that it no longer has.

@@ -1,9 +1,10 @@
 //! The arguments of the commands for deployments, with their help.
 #![allow(missing_docs, reason = "the help texts say it")]
 
-use super::mesh_args::{MeshArgs, Targets, targets};
+use super::mesh_args::{MeshArgs, Targets, targets, wave};
 use clap::{Args, Subcommand};
 use peat_agent_core::fleet::deployment::Wave;
+use peat_cli::hidden;
 use peat_cli::value::duration;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,8 +15,9 @@ pub struct DeployArgs {
     /// Manifests: a file, a directory, or `-` for standard input. Each workload is a deployment of its own
     #[arg(short, long, value_name = "FILE")]
     pub filename: String,
-    /// Name of an agent, `*` for all, or `label:NAME=VALUE` for those with a label. Separate several by commas
-    #[arg(long, value_name = "AGENT", value_parser = targets)]
+    /// The machines: `*` for all, a label such as `kind=ship`, or names with commas. Repeat it to add others. A new
+    /// deployment needs it
+    #[arg(long, value_name = "SELECTOR", value_parser = targets)]
     pub to: Vec<Targets>,
     /// Remove the workload from the machines that --to no longer selects. They keep its data
     #[arg(long)]
@@ -24,7 +26,7 @@ pub struct DeployArgs {
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
     /// The waves before the rest: numbers of machines, shares, names or labels. `100%` is all at once [default: 1,25%]
-    #[arg(long, value_name = "WAVES", value_delimiter = ',')]
+    #[arg(long, value_name = "WAVES", value_delimiter = ',', value_parser = wave)]
     pub waves: Vec<Wave>,
     /// How long the machines of a wave must stay healthy before the next begins [default: 1m]
     #[arg(long, value_name = "TIME", value_parser = duration)]
@@ -35,27 +37,53 @@ pub struct DeployArgs {
     /// Send the images through the mesh too, so that the machines need no registry
     #[arg(long)]
     pub with_images: bool,
+    #[command(flatten)]
+    pub wait: FollowArgs,
+    #[command(flatten)]
+    pub signer: SignerArgs,
+}
+
+/// Whether a command follows the rollout.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct FollowArgs {
     /// Wait until the rollout is complete. Exit code 1 if it halts
     #[arg(long)]
     pub wait: bool,
     /// Stop waiting after this time, with exit code 1. The rollout goes on [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = duration, requires = "wait")]
     pub timeout: Option<Duration>,
-    #[command(flatten)]
-    pub signer: SignerArgs,
+}
+
+/// What `peat-agent deployment` does.
+#[derive(Debug, Subcommand)]
+pub enum DeploymentCommand {
+    /// List the deployments, with their revisions and how far they are
+    Get {
+        /// Only this deployment
+        name: Option<String>,
+        #[command(flatten)]
+        signer: SignerArgs,
+    },
+    /// Show where each machine stands with a deployment
+    Describe(NamedArgs),
+    /// Delete a deployment. Its machines remove the workload, and keep its data
+    Delete(ChangeArgs),
 }
 
 /// What `peat-agent rollout` does.
 #[derive(Debug, Subcommand)]
 pub enum RolloutCommand {
-    /// Follow the rollout of a deployment until it is complete, or list all deployments. Exit code 1 if it halts
-    #[command(after_help = "Examples:\n  peat-agent rollout status\n  peat-agent rollout status web --watch=false")]
+    /// Follow the rollout of a deployment until it is complete. Exit code 1 if it halts
+    // Without a name, it is the earlier form of `deployment get`.
+    #[command(override_usage = "peat-agent rollout status [OPTIONS] <NAME>")]
+    #[command(after_help = "Example:\n  peat-agent rollout status web --timeout 10m")]
     Status {
         /// Name of the deployment
         name: Option<String>,
-        /// Whether to wait. `--watch=false` lists the machines once
+        /// Whether to wait. `--watch=false` is the same as `peat-agent deployment describe`
         #[arg(long, value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
         #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        #[arg(hide = true, help_heading = hidden::FOLLOW_A_ROLLOUT)]
         watch: bool,
         /// Stop waiting after this time, with exit code 1 [default: no limit]
         #[arg(long, value_name = "TIME", value_parser = duration)]
@@ -68,7 +96,7 @@ pub enum RolloutCommand {
     /// Send a new revision to no further machines
     Pause(NamedArgs),
     /// Go on after a pause or a halt. Machines that have failed, or followed another order, get the revision again
-    Resume(NamedArgs),
+    Resume(ChangeArgs),
     /// Return all machines to an earlier revision at once. Those that still have it are left alone
     #[command(after_help = "Examples:\n  peat-agent rollout undo web\n  peat-agent rollout undo web --to-revision 1.4")]
     Undo {
@@ -76,10 +104,11 @@ pub enum RolloutCommand {
         #[arg(long, value_name = "REVISION")]
         to_revision: Option<String>,
         #[command(flatten)]
-        deployment: NamedArgs,
+        change: ChangeArgs,
     },
-    /// Delete a deployment. Its machines remove the workload, and keep its data
-    Delete(NamedArgs),
+    /// The same as `peat-agent deployment delete`
+    #[command(hide = true)]
+    Delete(ChangeArgs),
     /// Run the controller that advances the rollouts of a signer, until Ctrl-C
     ///
     /// The agent on the machine where `init` created the signing key does this by itself.
@@ -94,6 +123,15 @@ pub struct NamedArgs {
     pub name: String,
     #[command(flatten)]
     pub signer: SignerArgs,
+}
+
+/// Arguments of the commands that begin a rollout of one deployment.
+#[derive(Debug, Clone, Args)]
+pub struct ChangeArgs {
+    #[command(flatten)]
+    pub deployment: NamedArgs,
+    #[command(flatten)]
+    pub wait: FollowArgs,
 }
 
 /// Who signs, and whom it trusts.

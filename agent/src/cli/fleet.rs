@@ -2,6 +2,7 @@
 
 use super::args::FleetArgs;
 use super::deployment_args::ForgetArgs;
+use super::mesh_args::targets;
 use super::output::{age, now, one_line, print, table, warn};
 use super::{CommandError, node};
 use crate::mesh::documents;
@@ -44,13 +45,13 @@ pub(super) async fn show(args: FleetArgs) -> Result<(), CommandError> {
     if client.lacks_documents().await.unwrap_or_default() {
         warn("the node has not finished its initial sync, so machines may be missing: see `peat-node first-sync`");
     }
-    let is_wanted = |agent, it: &Heartbeat| args.targets.iter().any(|to| is_target(to, agent, &it.labels));
+    let is_wanted = |agent, it: &Heartbeat| args.targets.iter().any(|to| selects(to, agent, it));
     let machines: Vec<_> =
         view.reporting().filter(|(id, _, it)| args.targets.is_empty() || is_wanted(id, it)).collect();
     if machines.is_empty() && !args.targets.is_empty() {
         return Err(CommandError::Failed(format!("the node knows no agent for {}", args.targets.join(", "))));
     }
-    for target in args.targets.iter().filter(|to| !machines.iter().any(|(id, _, it)| is_target(to, id, &it.labels))) {
+    for target in args.targets.iter().filter(|to| !machines.iter().any(|(id, _, it)| selects(to, id, it))) {
         warn(format_args!("the node knows no agent for {target}"));
     }
     let unsigned = machines.iter().filter(|(_, machine, _)| machine.identity(None) == Identity::Unsigned);
@@ -65,6 +66,13 @@ pub(super) async fn show(args: FleetArgs) -> Result<(), CommandError> {
         let head = ["MACHINE", "STATUS", "SEEN", "WORKLOAD", "STATE", "REVISION", "DESIRED", "MESSAGE"];
         table(head, &machines.iter().zip(&shown).flat_map(|((agent, ..), it)| it.rows(agent)).collect::<Vec<_>>())
     })
+}
+
+/// `a=b` is a label. It also matches a machine of that name, as it always has.
+fn selects(target: &str, agent: &str, heartbeat: &Heartbeat) -> bool {
+    let as_for_deploy = targets(target).unwrap_or_default();
+    let mut readings = as_for_deploy.iter().map(String::as_str).chain([target]);
+    readings.any(|reading| is_target(reading, agent, &heartbeat.labels))
 }
 
 impl<'a> Shown<'a> {

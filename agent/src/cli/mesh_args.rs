@@ -1,6 +1,8 @@
-//! The arguments that all commands for a mesh share.
+//! The arguments that the commands for a mesh share.
 
 use clap::{Args, ValueEnum};
+use peat_agent_core::fleet::deployment::Wave;
+use peat_cli::selector::{self, LABEL_PREFIX, Label, Target};
 
 /// The targets in one value of `--to`.
 pub type Targets = Vec<String>;
@@ -26,16 +28,26 @@ pub enum Format {
     Json,
 }
 
-/// Splits a list of targets. After a label, a comma could be a part of its value, so only another label may follow.
+/// Parses one value of `deploy --to`, into the form that signed documents have.
 pub(super) fn targets(text: &str) -> Result<Targets, &'static str> {
-    let mut targets: Targets = Vec::new();
-    for part in text.split(',') {
-        match targets.last_mut().filter(|last| last.starts_with("label:") && !part.trim().starts_with("label:")) {
-            Some(_) if part.contains('=') => return Err("a target has one label: write `label:` before each"),
-            Some(label) => *label += &format!(",{part}"),
-            None if part.trim().is_empty() => return Err("a target is empty"),
-            None => targets.push(part.trim().to_owned()),
-        }
+    selector::parse(text)?.into_iter().map(signed_form).collect()
+}
+
+fn signed_form(target: Target) -> Result<String, &'static str> {
+    match target {
+        Target::All => Ok("*".to_owned()),
+        Target::Name(name) => Ok(name),
+        Target::Labels(labels) => match &labels[..] {
+            [Label { name, value }] => Ok(format!("{LABEL_PREFIX}{name}={value}")),
+            // Released agents check the selector themselves, and know no target with two labels.
+            _ => Err("a deployment cannot ask for two labels at once; repeat --to for the machines with either"),
+        },
     }
-    Ok(targets)
+}
+
+/// Parses one entry of `--waves`.
+pub(super) fn wave(text: &str) -> Result<Wave, &'static str> {
+    let advice = "write a number of machines, a share such as 25%, the name of a machine, or a label: NAME=VALUE";
+    let signed = if text.contains('=') { targets(text)?.concat() } else { text.to_owned() };
+    signed.parse().map_err(|_| advice)
 }

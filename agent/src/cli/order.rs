@@ -285,7 +285,10 @@ pub(super) fn parse(
             return Ok(("image.prefetch", manifest::read_for_mesh(filename, sources)?));
         }
         (None, Some(filename)) => return Ok(("workload.apply", manifest::read_for_mesh(filename, sources)?)),
-        (None, None) => return Err(CommandError::Usage("write `-f FILE`, or an action such as `stop ID`".to_owned())),
+        (None, None) => {
+            let advice = "write an action such as `stop ID`; `peat-agent deploy` sends manifests";
+            return Err(CommandError::Usage(advice.to_owned()));
+        }
         (Some(OrderAction::Start), _) => "workload.start",
         (Some(OrderAction::Stop), _) => "workload.stop",
         (Some(OrderAction::Restart), _) => "workload.restart",

@@ -1,4 +1,4 @@
-//! `peat-agent rollout status` and `history`: how far deployments are.
+//! `peat-agent deployment get` and `describe`, `rollout status` and `history`: how far deployments are.
 
 use super::CommandError;
 use super::headquarters::Headquarters;
@@ -110,7 +110,7 @@ pub(super) fn is_empty(wave: &Wave, deployment: &Deployment, view: &View) -> boo
 }
 
 fn find<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, CommandError> {
-    let advice = "`peat-agent rollout status` lists those of this signer";
+    let advice = "`peat-agent deployment get` lists those of this signer";
     view.deployments.get(name).ok_or_else(|| CommandError::Failed(format!("there is no deployment {name:?}; {advice}")))
 }
 
@@ -119,10 +119,22 @@ pub(super) fn find_live<'a>(view: &'a View, name: &str) -> Result<&'a Deployment
     if deployment.deleted { Err(CommandError::Failed(format!("{name} was deleted"))) } else { Ok(deployment) }
 }
 
-pub(super) async fn list(headquarters: &Headquarters) -> Result<(), CommandError> {
-    let (view, plan) = settled(headquarters, |_| true).await?;
-    let all = view.deployments.keys().filter_map(|name| Status::of(name, &view, &plan).inspect_err(|it| warn(it)).ok());
-    let all: Vec<_> = all.filter(|status| status.phase != Phase::Deleted).collect();
+/// Prints a row for each deployment that still exists, or only for the named one.
+pub(super) async fn list(headquarters: &Headquarters, only: Option<&str>) -> Result<(), CommandError> {
+    let (view, plan) = settled(headquarters, |name| only.is_none_or(|only| only == name)).await?;
+    let mut all = Vec::new();
+    if let Some(name) = only {
+        all.push(Status::of(name, &view, &plan)?);
+    } else {
+        for name in view.deployments.keys() {
+            match Status::of(name, &view, &plan) {
+                Ok(status) if status.phase == Phase::Deleted => {}
+                Ok(status) => all.push(status),
+                // One damaged deployment must not hide the others.
+                Err(error) => warn(error),
+            }
+        }
+    }
     print(headquarters.format, &json!({ "deployments": all }), |_| {
         let row = |it: &Status<'_>| {
             let wave = it.wave.map_or_else(|| "-".to_owned(), |wave| format!("{wave}/{}", it.waves));

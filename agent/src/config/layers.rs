@@ -10,6 +10,7 @@
 use super::older;
 use clap::{Arg, Command};
 use peat_cli::config::{Inheritance, Layers, ServerSettings, variable_part};
+use peat_cli::hidden;
 use serde_yaml::Value;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -35,7 +36,7 @@ fn inherited(agent: &ServerSettings<'_>, is_set: &dyn Fn(&str) -> bool) -> Vec<(
 }
 
 fn variables(arg: &Arg) -> Vec<String> {
-    let Some(flag) = arg.get_long().filter(|flag| *flag != "print-config" && !arg.is_hide_set()) else {
+    let Some(flag) = arg.get_long().filter(|flag| *flag != "print-config" && !hidden::is_obsolete(arg)) else {
         return Vec::new();
     };
     let aliases = arg.get_all_aliases().unwrap_or_default();

@@ -4,6 +4,7 @@ use super::interval;
 use crate::mesh;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use peat_cli::hidden;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -29,7 +30,7 @@ pub struct MeshConfig {
     pub node_api_token_file: Option<String>,
     /// File of those whose orders the agent follows, `NAME PUBLIC-KEY` on each line [default: everybody who may write
     /// documents of the mesh]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide = true, help_heading = hidden::NAME_SIGNERS)]
     pub mesh_issuers: Option<PathBuf>,
     /// Signing key of headquarters: the default of --key for `deploy` and `order`. The agent advances its rollouts
     #[arg(long, value_name = "FILE")]

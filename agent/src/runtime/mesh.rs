@@ -147,7 +147,8 @@ impl MeshSource {
             }
             let obstacle = match (too_large, undescribed.first(), searching) {
                 (Some(name), ..) => {
-                    format!("; the node has no space for {}: see its --files-max-bytes and disk", missing[&name].label)
+                    let advice = "see its disk and --disk-limit-bytes (or --files-max-bytes, if set)";
+                    format!("; the node has no space for {}: {advice}", missing[&name].label)
                 }
                 (_, Some(name), _) => format!("; the mesh has no {} yet", missing[name].label),
                 (.., Some(name)) => format!("; no node in reach has {}", missing[&name].label),

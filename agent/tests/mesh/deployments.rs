@@ -82,6 +82,34 @@ async fn machines_that_join_leave_return_or_get_a_new_disk_converge() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn verbs_and_selectors_of_kubectl_do_what_the_earlier_ones_do() {
+    let (hub, edge) = pair();
+    let mut headquarters = Headquarters::new(&hub).await;
+    headquarters.start_controller();
+    let aurora = machine("aurora", &edge, &headquarters);
+    headquarters.sees("fleet env=test", "aurora").await;
+    for revision in ["r1", "r2"] {
+        headquarters.deploy(&manifest(revision), "--to=env=test --waves=env=test --soak=0s --wait").await.unwrap();
+    }
+    for (new, old, text) in [
+        ("deployment get", "rollout status", "web r2 label:env=test complete"),
+        ("deployment get web", "rollout status", "web r2 label:env=test complete"),
+        ("deployment describe web", "rollout status web --watch=false", "MACHINE WAVE STATE"),
+    ] {
+        let output = headquarters.run(new).await.unwrap();
+        assert!(output.contains(text), "{new}: {output}");
+        assert_eq!(output, headquarters.run(old).await.unwrap());
+    }
+    assert!(headquarters.run("deployment get db").await.unwrap_err().contains("`peat-agent deployment get` lists"));
+
+    headquarters.run("rollout undo web --to-revision=r1 --wait").await.unwrap();
+    assert_eq!(aurora.container("web"), Some(("r1".to_owned(), true)));
+    headquarters.run("deployment delete web --wait").await.unwrap();
+    assert_eq!(aurora.container("web"), None);
+    assert!(!headquarters.run("deployment get").await.unwrap().contains("web"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rollout_pauses_halts_for_an_earlier_wave_and_is_undone_only_where_it_was() {
     let (hub, edge) = pair();
     let mut headquarters = Headquarters::new(&hub).await;

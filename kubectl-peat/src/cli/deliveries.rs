@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use peat_cli::selector::{self, Selector};
 use peat_cli::value::duration;
 
 /// `kubectl peat deliver`.
@@ -19,10 +20,11 @@ pub struct DeliverArgs {
     /// variables and ConfigMaps need --include
     #[arg(long, value_name = "FILE")]
     pub images_from: Option<String>,
-    /// The clusters whose PeatPeers have all these labels, such as kind=ship, or `*` for all. A new delivery needs it
-    #[arg(long, value_name = "LABELS")]
-    pub to: Option<String>,
-    /// The waves before the rest: numbers of sites, shares or labels. `none` is all at once [default: 1,25%]
+    /// The clusters: `*` for all, labels that their PeatPeers all have, such as `kind=ship`, or names with commas. Repeat
+    /// it to add others. A new delivery needs it
+    #[arg(long, value_name = "SELECTOR", value_parser = selector::parse)]
+    pub to: Vec<Selector>,
+    /// The waves before the rest: numbers of sites, shares, names or labels. `none` is all at once [default: 1,25%]
     #[arg(long, value_name = "WAVES", value_delimiter = ',')]
     pub waves: Vec<String>,
     /// How long the sites of each wave must stay ready [default: 1m]
@@ -68,17 +70,67 @@ pub enum Goal {
 /// `kubectl peat delivery`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum DeliveryCommand {
-    /// Let no further site switch to the release. All go on fetching it
-    Pause {
+    /// List the deliveries of a hub, with their releases and how far they are
+    Get {
+        /// Only this PeatDelivery
+        name: Option<String>,
+    },
+    /// Show where each site stands with a delivery
+    Describe(NamedArgs),
+    /// Make the sites stop serving a delivery, and free its space. It uninstalls nothing
+    ///
+    /// The PeatDelivery stays, so that the hub can still tell sites that are offline. When its status is Withdrawn,
+    /// `kubectl delete peatdelivery` removes it.
+    Delete(ChangeArgs),
+    /// The same as `kubectl peat rollout pause`
+    #[command(hide = true)]
+    Pause(NamedArgs),
+    /// The same as `kubectl peat rollout resume`
+    #[command(hide = true)]
+    Resume(ChangeArgs),
+    /// The same as `kubectl peat rollout undo`
+    #[command(hide = true)]
+    Rollback(ChangeArgs),
+    /// The same as `kubectl peat delivery delete`
+    #[command(hide = true)]
+    Withdraw(ChangeArgs),
+}
+
+/// `kubectl peat rollout`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum RolloutCommand {
+    /// Follow the rollout of a delivery until it is complete. Exit code 1 if it halts
+    #[command(after_help = "Example:\n  kubectl peat rollout status web --timeout 10m")]
+    Status {
         /// Name of the PeatDelivery
         name: String,
+        /// Stop waiting after this time, with exit code 1 [default: no limit]
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        timeout: Option<Duration>,
     },
-    /// Go on after a pause, a halt or a withdrawal. Sites that have failed try again
+    /// List the releases that a delivery can return to, and the desired one last
+    History(NamedArgs),
+    /// Let no further site switch to the release. All go on fetching it
+    Pause(NamedArgs),
+    /// Go on after a pause, a halt or `delivery delete`. Sites that have failed try again
     Resume(ChangeArgs),
-    /// Return all sites at once to the last other release that has passed all waves
-    Rollback(ChangeArgs),
-    /// Make the sites stop serving a delivery, and free its space. It uninstalls nothing
-    Withdraw(ChangeArgs),
+    /// Return all sites to an earlier release at once
+    #[command(after_help = "Example:\n  kubectl peat rollout undo web --wait")]
+    Undo {
+        /// A completed revision of `rollout history` [default: the last other one that has passed all waves]
+        #[arg(long, value_name = "REVISION")]
+        to_revision: Option<String>,
+        /// The delivery.
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+}
+
+/// One delivery.
+#[derive(Debug, Clone, Args)]
+pub struct NamedArgs {
+    /// Name of the PeatDelivery
+    pub name: String,
 }
 
 /// A change of one delivery.

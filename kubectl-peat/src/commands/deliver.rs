@@ -1,11 +1,10 @@
-//! `kubectl peat deliver` and `delivery`: the commands that change a PeatDelivery.
+//! `kubectl peat deliver`: creates a PeatDelivery, or gives it another release.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::ResourceExt as _;
 use kube::api::PostParams;
 use peat_cli::output::printable;
@@ -15,15 +14,14 @@ use peat_files::text;
 use peat_operator_core::delivery::spec::Delivery;
 use serde_json::json;
 
-use super::deliveries::{follow, get, refused};
-use crate::cli::{ChangeArgs, DeliverArgs, DeliveryCommand, Format, Goal, WaitArgs};
+use super::deliveries::{follow, refused};
+use super::rollout::{end_halt, update};
+use super::selector;
+use crate::cli::{DeliverArgs, Format, Goal};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::manifests::Manifests;
 use crate::output;
-
-/// How often a change is repeated because the operator has written the status meanwhile.
-const ATTEMPTS: usize = 10;
 
 pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs) -> Result<(), Error> {
     let mut include: BTreeSet<_> = args.include.iter().map(|name| as_pushed(name)).collect();
@@ -48,8 +46,8 @@ pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs
         end_halt(object);
         declare(&mut object.spec, &args)
     };
-    let written = if old.is_some() && !args.dry_run {
-        change(cluster, &args.name, edit).await?
+    if old.is_some() && !args.dry_run {
+        update(cluster, &args.name, edit).await?;
     } else {
         let mut object = match old {
             Some(old) => PeatDelivery::new(&args.name, PeatDeliverySpec { paused: false, ..old.spec }),
@@ -62,13 +60,13 @@ pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs
             (object.metadata.namespace, object.spec.revision) = (Some(cluster.namespace.clone()), None);
             return output::print(format, &object, || serde_saphyr::to_string(&object).unwrap_or_default());
         }
-        api.create(&PostParams::default(), &object).await.map_err(refused(&args.name))?
-    };
-    follow(cluster, format, &written, args.wait).await
+        api.create(&PostParams::default(), &object).await.map_err(refused(&args.name))?;
+    }
+    follow(cluster, format, &args.name, args.wait).await
 }
 
 async fn new(cluster: &Cluster, args: &DeliverArgs) -> Result<PeatDelivery, Error> {
-    if args.to.is_none() {
+    if args.to.is_empty() {
         return Err(Error::Usage("a new delivery needs --to, such as `--to '*'` or `--to kind=ship`".to_owned()));
     }
     let mesh = cluster.mesh(args.mesh.as_deref()).await?;
@@ -80,14 +78,17 @@ async fn new(cluster: &Cluster, args: &DeliverArgs) -> Result<PeatDelivery, Erro
 fn declare(spec: &mut PeatDeliverySpec, args: &DeliverArgs) -> Result<(), Error> {
     (spec.artifact, spec.withdrawn) = (as_pushed(&args.artifact), false);
     spec.revision = Some(Timestamp::now().to_string());
-    if let Some(to) = &args.to {
-        let match_labels = (to != "*").then(|| labels("--to", to)).transpose()?;
-        spec.sites = LabelSelector { match_labels, match_expressions: None };
+    if !args.to.is_empty() {
+        spec.sites = selector::sites(&args.to.concat())?;
     }
-    if !args.waves.is_empty() {
+    if args.waves == ["none"] {
+        spec.waves.clear();
+    } else if !args.waves.is_empty() {
         let soak = spec.waves.first().and_then(|wave| wave.soak.clone());
-        let waves = args.waves.iter().filter(|_| args.waves != ["none"]);
-        spec.waves = waves.map(|text| Ok(Wave { soak: soak.clone(), ..wave(text)? })).collect::<Result<_, Error>>()?;
+        spec.waves.clear();
+        for text in &args.waves {
+            spec.waves.push(Wave { soak: soak.clone(), ..selector::wave(text)? });
+        }
     }
     if let Some(soak) = args.soak {
         if spec.waves.is_empty() {
@@ -101,26 +102,6 @@ fn declare(spec: &mut PeatDeliverySpec, args: &DeliverArgs) -> Result<(), Error>
         Goal::Staged => delivery::Goal::Staged,
     });
     Delivery::parse(&args.name, spec, "").map(drop).map_err(Error::Usage)
-}
-
-fn wave(text: &str) -> Result<Wave, Error> {
-    Ok(match (text.strip_suffix('%').unwrap_or(text).parse(), text.ends_with('%')) {
-        (Ok(1..=100), true) => Wave { share: Some(text.to_owned()), ..Wave::default() },
-        (Ok(count @ 1..), false) => Wave { count: Some(count), ..Wave::default() },
-        _ if text.contains('=') => Wave { match_labels: Some(labels("--waves", text)?), ..Wave::default() },
-        _ => return Err(Error::Usage(format!("--waves: {text:?} is no number, share such as 25%, or NAME=VALUE"))),
-    })
-}
-
-fn labels(flag: &str, text: &str) -> Result<BTreeMap<String, String>, Error> {
-    let is_plain = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c));
-    let label = |label: &str| {
-        let parts = label.split_once('=').filter(|(key, value)| !key.is_empty() && is_plain(key) && is_plain(value));
-        let advice = "write NAME=VALUE, and set it with `kubectl label peatpeer`";
-        let (key, value) = parts.ok_or_else(|| Error::Usage(format!("{flag}: {label:?} is no label: {advice}")))?;
-        Ok((key.to_owned(), value.to_owned()))
-    };
-    text.split(',').map(label).collect()
 }
 
 /// Helm writes the `+` of a chart's version as `_`.
@@ -154,60 +135,4 @@ fn add_images(include: &mut BTreeSet<String>, file: &str) -> Result<(), Error> {
     note_names(&format!("{from} has fields `image` that name none:"), images.invalid.iter());
     note_names("if the release needs these too, add them with --include:", images.possible.difference(include));
     Ok(())
-}
-
-pub(super) async fn run(cluster: &Cluster, format: Format, command: DeliveryCommand) -> Result<(), Error> {
-    type Edit = fn(&mut PeatDelivery) -> Result<(), Error>;
-    let (ChangeArgs { name, wait }, edit): (_, Edit) = match command {
-        DeliveryCommand::Pause { name } => (ChangeArgs { name, wait: WaitArgs { wait: false, timeout: None } }, |it| {
-            it.spec.paused = true;
-            Ok(())
-        }),
-        DeliveryCommand::Resume(args) => (args, |it| {
-            end_halt(it);
-            (it.spec.paused, it.spec.withdrawn) = (false, false);
-            Ok(())
-        }),
-        DeliveryCommand::Rollback(args) => (args, roll_back),
-        DeliveryCommand::Withdraw(args) => (args, |it| {
-            it.spec.withdrawn = true;
-            Ok(())
-        }),
-    };
-    follow(cluster, format, &change(cluster, &name, edit).await?, wait).await
-}
-
-fn end_halt(object: &mut PeatDelivery) {
-    let mut conditions = object.status.iter().flat_map(|status| &status.conditions);
-    if conditions.any(|condition| ["Halted", "Degraded"].contains(&condition.reason.as_str())) {
-        object.spec.retry = Some(object.spec.retry.unwrap_or_default().wrapping_add(1));
-    }
-}
-
-fn roll_back(object: &mut PeatDelivery) -> Result<(), Error> {
-    let status = object.status.clone().unwrap_or_default();
-    // If the spec cannot be resolved, the sites never left the present release.
-    let is_refused = status.conditions.iter().any(|it| ["NotFound", "Invalid"].contains(&it.reason.as_str()));
-    let target = if is_refused { status.history.last() } else { status.rollback_target() };
-    let none = || Error::No("no earlier release has passed all waves: deliver the one that you want".to_owned());
-    let (artifact, include) = target.and_then(|release| release.names.split_first()).ok_or_else(none)?;
-    let spec = &mut object.spec;
-    (spec.artifact, spec.include, spec.paused, spec.withdrawn) = (artifact.clone(), include.to_vec(), false, false);
-    Ok(())
-}
-
-async fn change(
-    cluster: &Cluster,
-    name: &str,
-    edit: impl Fn(&mut PeatDelivery) -> Result<(), Error>,
-) -> Result<PeatDelivery, Error> {
-    let (api, mut attempts) = (cluster.within::<PeatDelivery>(&cluster.namespace), 1..);
-    loop {
-        let mut object = get(cluster, name).await?;
-        edit(&mut object)?;
-        match api.replace(name, &PostParams::default(), &object).await {
-            Err(kube::Error::Api(status)) if status.code == 409 && attempts.next() < Some(ATTEMPTS) => {}
-            written => return written.map_err(refused(name)),
-        }
-    }
 }

@@ -1,4 +1,4 @@
-//! `kubectl peat deliveries`: how far deliveries are.
+//! `kubectl peat delivery get` and `describe`, `rollout status` and `history`: how far deliveries are.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::api::ListParams;
 use peat_cli::output::{printable, size};
-use peat_crds::delivery::{PeatDelivery, SiteDelivery};
+use peat_crds::delivery::{PeatDelivery, ReleaseStatus, SiteDelivery};
 use peat_operator_core::delivery::status::READY;
 use serde_json::json;
 
@@ -18,24 +18,53 @@ use crate::output::{self, ago};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-pub(super) async fn run(cluster: &Cluster, format: Format, name: Option<&str>) -> Result<(), Error> {
-    let Some(name) = name else {
-        let all = cluster.listed::<PeatDelivery>().list(&ListParams::default()).await.map_err(refused(""))?.items;
-        let row = |it: &PeatDelivery| {
-            let ((reason, message), sites) = (verdict(it), it.status.as_ref().and_then(|status| status.sites.clone()));
-            let place = if cluster.scope.is_none() {
-                format!("{}/", it.namespace().unwrap_or_default())
-            } else {
-                String::new()
-            };
-            [place + &it.name_any(), release(it).to_owned(), reason.to_owned(), dash(sites), printable(message)]
-        };
-        return output::print(format, &all, || match &Vec::from_iter(all.iter().map(row))[..] {
-            [] => "no PeatDeliveries here: they exist only at the hub, where `kubectl peat deliver` creates one"
-                .to_owned(),
-            rows => output::table(["DELIVERY", "RELEASE", "STATUS", "SITES", "MESSAGE"], rows),
-        });
+/// Prints a row for each delivery, or only for the named one.
+pub(super) async fn list(cluster: &Cluster, format: Format, only: Option<&str>) -> Result<(), Error> {
+    let all = match only {
+        Some(name) => vec![get(cluster, name).await?],
+        None => cluster.listed::<PeatDelivery>().list(&ListParams::default()).await.map_err(refused(""))?.items,
     };
+    let mut rows = Vec::new();
+    for object in &all {
+        let name = match cluster.scope {
+            Some(_) => object.name_any(),
+            None => format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any()),
+        };
+        let (reason, message) = verdict(object);
+        let sites = object.status.as_ref().and_then(|status| status.sites.clone());
+        rows.push([name, release(object).to_owned(), reason.to_owned(), dash(sites), printable(message)]);
+    }
+    output::print(format, &all, || {
+        if rows.is_empty() {
+            "no PeatDeliveries here: they exist only at the hub, where `kubectl peat deliver` creates one".to_owned()
+        } else {
+            output::table(["DELIVERY", "RELEASE", "STATUS", "SITES", "MESSAGE"], &rows)
+        }
+    })
+}
+
+/// Prints the releases that have passed all waves, and the desired one last.
+pub(super) async fn history(cluster: &Cluster, format: Format, name: &str) -> Result<(), Error> {
+    let status = get(cluster, name).await?.status.unwrap_or_default();
+    let completed: Vec<&str> = status.history.iter().map(|release| release.id.as_str()).collect();
+    let desired = status.release.as_ref().map(|release| &release.id);
+    let mut revisions: Vec<&ReleaseStatus> = status.history.iter().filter(|old| Some(&old.id) != desired).collect();
+    revisions.extend(&status.release);
+    let mut rows = Vec::new();
+    for release in &revisions {
+        let state = match (Some(&release.id) == desired, completed.contains(&release.id.as_str())) {
+            (true, true) => "desired, completed",
+            (true, false) => "desired",
+            (false, _) => "completed",
+        };
+        rows.push([printable(&release.id), size(release.size.unsigned_abs()), state.to_owned()]);
+    }
+    let value = json!({ "revisions": revisions, "completed": completed });
+    output::print(format, &value, || output::table(["REVISION", "SIZE", "STATE"], &rows))
+}
+
+/// Prints the status of a delivery, and a row for each of its sites.
+pub(super) async fn describe(cluster: &Cluster, format: Format, name: &str) -> Result<(), Error> {
     let object = get(cluster, name).await?;
     let peers = match cluster.meshes(Some(&object.spec.mesh_ref.name)).await?.pop() {
         Some(mesh) => cluster.peers_of(&mesh).await?,
@@ -63,15 +92,11 @@ pub(super) async fn run(cluster: &Cluster, format: Format, name: Option<&str>) -
 }
 
 /// Prints how the hub takes a change, and with `wait` each further step.
-pub(super) async fn follow(
-    cluster: &Cluster,
-    format: Format,
-    object: &PeatDelivery,
-    wait: WaitArgs,
-) -> Result<(), Error> {
-    let (name, began, mut printed) = (object.name_any(), Instant::now(), String::new());
+pub(super) async fn follow(cluster: &Cluster, format: Format, name: &str, wait: WaitArgs) -> Result<(), Error> {
+    let began = Instant::now();
+    let mut printed = String::new();
     loop {
-        let object = get(cluster, &name).await?;
+        let object = get(cluster, name).await?;
         let (reason, _) = verdict(&object);
         let is_known = !["Unknown", "Resolving"].contains(&reason);
         if is_known && std::mem::replace(&mut printed, line(&object)) != printed {
@@ -86,16 +111,16 @@ pub(super) async fn follow(
             }
             _ if is_known && !wait.wait => return Ok(()),
             "Halted" | "Degraded" if object.status.as_ref().and_then(|it| it.rollback_target()).is_none() => {
-                format!("deliver a correction, or run `kubectl peat delivery resume {name}`")
+                format!("deliver a correction, or run `kubectl peat rollout resume {name}`")
             }
             "Halted" | "Degraded" => {
-                format!("deliver a correction, or run `kubectl peat delivery rollback {name}` or `resume {name}`")
+                format!("deliver a correction, or run `kubectl peat rollout undo {name}` or `resume {name}`")
             }
             _ if !is_known && began.elapsed() >= OPERATOR_TIMEOUT => {
                 "the hub has not taken it up yet: see `kubectl peat check`".to_owned()
             }
             "Paused" if is_late => {
-                format!("it is still paused after --timeout: run `kubectl peat delivery resume {name}`")
+                format!("it is still paused after --timeout: run `kubectl peat rollout resume {name}`")
             }
             _ if is_late => "it is not complete after --timeout, and goes on".to_owned(),
             _ => {

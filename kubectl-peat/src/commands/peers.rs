@@ -78,7 +78,7 @@ async fn connections(cluster: &Cluster, pod: &Pod) -> Connections {
 }
 
 async fn ask(cluster: &Cluster, pod: &Pod) -> Result<Vec<node::Peer>, Error> {
-    let client = forward::connect(cluster, pod).await?;
+    let client = forward::connect(cluster, pod, peat_client::Options::default().timeout).await?;
     let call = client.node.peers_with_options(node::PeersRequest::default(), client.deadline());
     Ok(client.call(call).await?.into_owned().peers)
 }

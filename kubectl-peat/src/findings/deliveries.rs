@@ -16,7 +16,7 @@ pub(super) fn find(objects: &Objects) -> Vec<Finding> {
             "DeliveryStalled",
             ObjectName::of("PeatDelivery", &delivery.metadata),
             format!("{}: {}", ready.reason, peat_cli::output::printable(&ready.message)),
-            format!("see kubectl peat deliveries {name} -n {namespace}"),
+            format!("see kubectl peat delivery describe {name} -n {namespace}"),
         ))
     };
     objects.deliveries.iter().filter_map(check).collect()

@@ -1,8 +1,10 @@
 //! What the command lines of all programs share: configuration in layers, the log, values, suggestions and output.
 
 pub mod config;
+pub mod hidden;
 pub mod log;
 pub mod output;
+pub mod selector;
 pub mod setup;
 pub mod suggest;
 pub mod usage;

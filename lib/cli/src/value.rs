@@ -18,6 +18,12 @@ pub fn seconds(text: &str) -> Result<u64, &'static str> {
     value::time_in(text, 1).ok_or("write a whole number of seconds, or a time such as 30s or 5m")
 }
 
+/// The time for a `--timeout` of calls: at least a second, and at most a year. Some clocks cannot represent much later
+/// times.
+pub fn call_timeout(seconds: u64) -> Duration {
+    Duration::from_secs(seconds.clamp(1, 365 * 24 * 3600))
+}
+
 /// The items of a flag that may be repeated and may have commas, without blanks around them and without empty ones.
 pub fn list(texts: &[String]) -> impl Iterator<Item = &str> {
     texts.iter().flat_map(|text| text.split(',')).filter_map(peat_files::text::given)

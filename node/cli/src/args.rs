@@ -4,6 +4,7 @@
 use super::Secret;
 use super::file::{FileCommand, ImageCommand};
 use clap::{Args, Subcommand};
+use peat_doc::{DocCommand, NodeSelection, Program};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -21,7 +22,7 @@ pub enum Command {
     Init(InitArgs),
     /// Read, write and watch documents of a running node
     #[command(subcommand)]
-    Doc(DocCommand),
+    Doc(DocCommand<ClientArgs>),
     /// Show and change the settings of a collection: priority, expiry, deletes and merge rules
     #[command(subcommand)]
     Collection(super::collection::CollectionCommand),
@@ -32,7 +33,7 @@ pub enum Command {
     #[command(subcommand)]
     Image(ImageCommand<ClientArgs>),
     /// Print all documents of a running node, one JSON object on each line
-    #[command(after_help = "Example:\n  peat-node export --collection ferries > ferries.jsonl")]
+    #[command(hide = true, after_help = "Example:\n  peat-node export --collection ferries > ferries.jsonl")]
     Export {
         /// Export only this collection. Separate several by commas, or repeat the flag
         #[arg(long, short, value_name = "NAME")]
@@ -42,7 +43,7 @@ pub enum Command {
     },
     /// Write the documents of a file: an export, JSON, CSV, or a dump of CouchDB or MongoDB
     ///
-    /// Without `--collection`, the file is one that `peat-node export` printed. With it, the format is recognized, and
+    /// Without `--collection`, the file is an export of a Peat node. With it, the format is recognized, and
     /// the whole file is checked before anything is written. Lines that fail are reported by number, with exit code 1.
     #[command(
         after_help = "Examples:\n  peat-node import --keep-existing ferries.jsonl\n  peat-node import stock.csv \
@@ -112,10 +113,9 @@ pub enum Command {
         #[arg(long, value_name = "NAME", env = "PEAT_NODE_NODE_ID", hide_env_values = true)]
         node_id: String,
     },
-    /// Write the documents, deletes and histories of a running node to a file; with --complete also its files and its key
-    #[command(
-        after_help = "Examples:\n  peat-node backup before.peat\n  peat-node backup all.peat --complete --key-file backup.key"
-    )]
+    /// With --complete, write one archive of a running node: its documents, their histories, its files and its key
+    #[command(override_usage = "peat-node backup --complete [OPTIONS] <FILE>")]
+    #[command(after_help = "Example:\n  peat-node backup all.peat --complete --key-file backup.key")]
     Backup(BackupArgs),
     /// Print the documents in parts of a store that were quarantined because of damage, as lines for `peat-node
     /// import`. Changes nothing
@@ -144,8 +144,8 @@ pub enum Command {
         folder: PathBuf,
     },
     /// Create a data directory from a backup, or with --documents put its documents back into a running node
-    #[command(after_help = "Examples:\n  peat-node restore before.peat --data-dir ./new\n  \
-                            peat-node restore before.peat --documents --collection ferries")]
+    #[command(after_help = "Examples:\n  peat-node restore all.peat --key-file backup.key --data-dir ./new\n  \
+                            peat-node restore all.peat --key-file backup.key --documents --collection ferries")]
     Restore(RestoreArgs),
 }
 
@@ -173,6 +173,10 @@ pub struct ClientArgs {
     /// Seconds to wait for an answer. Streams have to begin in that time, and may last longer
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = peat_cli::value::seconds)]
     pub timeout: u64,
+}
+
+impl NodeSelection for ClientArgs {
+    const PROGRAM: Program = Program::Node;
 }
 
 /// Arguments of `peat-node import`.
@@ -363,128 +367,6 @@ pub enum Format {
     Text,
     /// One JSON value on each line
     Json,
-}
-
-const LIST_HELP: &str = "\
-Conditions (in single quotes, because shells use < and >):
-  state=open          equal. 7 finds the number and the text, \"7\" only the text
-  state!=open         not equal, or without the field
-  price<10            also <=, > and >=. Compares two numbers, texts or times
-  deck in 1,2,upper   equal to one of these
-  tags contains red   a list or a set with this element
-  note exists         has the field; the opposite is `note missing`
-  position.lat>59     a nested field; crew.0.name is in the first element of a list
-  /Sepal.Length>5     a field with a dot in its name, as a JSON Pointer
-
-Examples:
-  peat-node doc list tasks --where state=open --where 'due<2026-06-01' --documents
-  peat-node doc list stock --order-by price --descending --limit 10";
-
-/// `peat-node doc`.
-#[derive(Debug, Subcommand)]
-pub enum DocCommand {
-    /// Set fields of a document, and leave the others as they are. Creates the document if there is none
-    ///
-    /// Fields that are `null` are removed (a merge patch, RFC 7396). What other nodes write to other fields meanwhile
-    /// stays. The document is on the node's disk when the command returns.
-    #[command(after_help = "Example:\n  peat-node doc merge ferries aurora '{\"lat\":59.9}'")]
-    Merge(PutArgs),
-    /// Replace a whole document, or create it. To change some fields, use `merge`
-    ///
-    /// Fields that the new document does not have are removed, also those that others have written since you read it.
-    /// The document is on the node's disk when the command returns.
-    #[command(after_help = "Example:\n  peat-node doc put ferries aurora '{\"name\":\"Aurora\",\"lat\":59.9}'")]
-    Put(PutArgs),
-    /// Print a document. Exit code 1 if there is none
-    Get(DocumentArgs),
-    /// Print the ids of the documents in a collection: all in ascending order, or those that the flags select
-    #[command(after_help = LIST_HELP)]
-    List(ListArgs),
-    /// Print the number of documents in a collection, a hash that nodes with the same documents share, and its policy
-    ///
-    /// `mergeKind`: with `full`, concurrent writes merge field by field; with `latest`, the later one replaces the
-    /// whole document. `deletionPolicy` is the policy in force; with `expiresAfterSecs`, documents expire.
-    Digest(CollectionArgs),
-    /// Delete a document on all nodes. Succeeds if there is none
-    Delete(DocumentArgs),
-    /// Print the stored documents, then every change until the command is interrupted
-    #[command(after_help = "Example:\n  peat-node doc watch --collection ferries --where harbour=Oslo")]
-    Watch {
-        /// Watch only this collection. Separate several by commas, or repeat the flag
-        #[arg(long, short, value_name = "NAME")]
-        collection: Vec<String>,
-        /// Print only documents with this value in a top-level field, JSON or plain text. If the flag is repeated, all
-        /// must match. A printed document that stops matching is reported as `unmatched`
-        #[arg(long, value_name = "FIELD=VALUE")]
-        query_eq: Vec<String>,
-        /// Only documents that meet this condition, as for `doc list`. If the flag is repeated, all must hold
-        #[arg(long = "where", value_name = "CONDITION")]
-        conditions: Vec<String>,
-        #[command(flatten)]
-        api: ClientArgs,
-    },
-}
-
-/// Arguments of `peat-node doc list`.
-#[derive(Debug, Clone, Args)]
-pub struct ListArgs {
-    /// Name of the collection
-    pub collection: String,
-    /// Only documents that meet this condition, such as `state=open`. If the flag is repeated, all must hold
-    #[arg(long = "where", value_name = "CONDITION")]
-    pub conditions: Vec<String>,
-    /// Only documents whose id begins with this text. The node reads no others
-    #[arg(long, value_name = "TEXT")]
-    pub prefix: Option<String>,
-    /// Sort by this field instead of the id. Documents without the field come last
-    #[arg(long, value_name = "FIELD")]
-    pub order_by: Option<String>,
-    /// Reverse the order
-    #[arg(long)]
-    pub descending: bool,
-    /// Print at most so many documents
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
-    pub limit: Option<u64>,
-    /// Print each document after its id
-    #[arg(long)]
-    pub documents: bool,
-    /// Say on standard error how many documents the node has read, and by which index
-    #[arg(long)]
-    pub explain: bool,
-    #[command(flatten)]
-    pub api: ClientArgs,
-}
-
-/// Arguments of `peat-node doc merge` and `peat-node doc put`.
-#[derive(Debug, Clone, Args)]
-pub struct PutArgs {
-    /// Collection of the document
-    pub collection: String,
-    /// Id of the document
-    pub id: String,
-    /// A JSON object; `-` reads standard input, `@FILE` a file
-    pub json: String,
-    /// Wait until this many peers, or the peer with this endpoint id, have stored the document. Separate several by
-    /// commas, or repeat the flag. Exit code 1 if that takes longer than `--timeout`, although the document is written
-    #[arg(long, value_name = "COUNT|ID")]
-    pub stored_by: Vec<String>,
-    /// Seconds after which the document expires on every node, unless it is written again. 0: as the collection's
-    /// policy says
-    #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = peat_cli::value::seconds)]
-    pub ttl: u64,
-    #[command(flatten)]
-    pub api: ClientArgs,
-}
-
-/// A document, and how to reach its node.
-#[derive(Debug, Clone, Args)]
-pub struct DocumentArgs {
-    /// Collection of the document
-    pub collection: String,
-    /// Id of the document
-    pub id: String,
-    #[command(flatten)]
-    pub api: ClientArgs,
 }
 
 /// A collection, and how to reach its node.

@@ -4,7 +4,6 @@
 
 mod backup;
 mod collection;
-mod condition;
 mod doc;
 mod error;
 mod export;
@@ -23,11 +22,12 @@ mod sync_state;
 
 pub use error::CommandError;
 
-use crate::{ClientArgs, Command, DEFAULT_DATA_DIR, DocCommand, FileCommand, ImageCommand};
-use peat_cli::value::collections;
+use crate::{ClientArgs, Command, DEFAULT_DATA_DIR, FileCommand, ImageCommand};
+use peat_cli::value::{call_timeout, collections};
 use peat_client::{Client, Options, OptionsError};
+use peat_doc::DocCommand;
+use peat_doc::collection::check_name as check_collection;
 use peat_files::text::given;
-use peat_node_core::ids::Collection;
 use peat_proto::sidecar::peat::node::v1::{ListRequest, ListResponse};
 use std::env;
 use std::ffi::OsString;
@@ -35,9 +35,6 @@ use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
-
-/// Longest `--timeout` in seconds. Some clocks cannot represent much later times.
-const MAX_TIMEOUT: u64 = 365 * 24 * 3600;
 
 /// How long a failed command discards its input. The writer may never close it.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -75,7 +72,7 @@ fn reads_input(command: &Command) -> bool {
     match command {
         Command::Import(args) => args.file == "-",
         Command::Restore(_)
-        | Command::Doc(DocCommand::Put(_) | DocCommand::Merge(_))
+        | Command::Doc(DocCommand::Put { .. } | DocCommand::Merge { .. })
         | Command::File(FileCommand::Put { .. })
         | Command::Image(ImageCommand::Put { .. }) => env::args_os().any(|arg| arg == "-"),
         _ => false,
@@ -152,7 +149,7 @@ fn connect(args: &ClientArgs) -> Result<Client, CommandError> {
         certificate: api_cert.clone(),
         key: api_key.clone(),
         token_file: api_token_file.clone(),
-        timeout: Duration::from_secs((*timeout).clamp(1, MAX_TIMEOUT)),
+        timeout: call_timeout(*timeout),
     });
     client.map_err(|OptionsError { flag, reason }| CommandError::Usage(format!("{}: {reason}", source_of(flag))))
 }
@@ -167,14 +164,6 @@ fn source_of(flag: &str) -> String {
     } else {
         flag
     }
-}
-
-/// Checks a name before the call, because only here can the error show what was typed.
-fn check_collection(name: &str) -> Result<(), CommandError> {
-    Collection::parse(name).map(drop).map_err(|error| {
-        let rule = "a name has 1 to 255 bytes, without `:` and control characters";
-        CommandError::Failed(format!("`{name}`: {error}; {rule}"))
-    })
 }
 
 /// A page with at most one document, which shows whether a collection has any.

@@ -1,11 +1,12 @@
 //! The flags of the node, in the order and under the headings of `--help`.
 //!
-//! The help texts are also the reference in docs/reference/flags.md. A text names the default as `[default: …]`, which
-//! `--print-config` repeats.
+//! The help texts are also the reference in docs/reference/flags.md, and for [`hidden`] flags in
+//! docs/reference/other-ways.md. A text names the default as `[default: …]`, which `--print-config` repeats.
 #![allow(missing_docs, reason = "the help texts say it")]
 
 use super::{AttachmentFlags, Secret, UnsupportedFlags};
 use clap::Args;
+use peat_cli::hidden;
 
 /// All flags of the node, as text.
 #[derive(Debug, Clone, Default, Args)]
@@ -18,17 +19,17 @@ pub struct RawArgs {
     pub documents: DocumentFlags,
     #[command(flatten, next_help_heading = "Files")]
     pub files: FileFlags,
-    #[command(flatten, next_help_heading = "Attachments")]
+    #[command(flatten, next_help_heading = hidden::SEND_A_FILE)]
     pub attachments: AttachmentFlags,
     #[command(flatten, next_help_heading = "Mesh")]
     pub mesh: MeshFlags,
     #[command(flatten, next_help_heading = "Mesh without the operator")]
     pub unmanaged: UnmanagedFlags,
-    #[command(flatten, next_help_heading = "UDS Remote Agent")]
+    #[command(flatten, next_help_heading = hidden::UDS)]
     pub agent: AgentFlags,
-    #[command(flatten, next_help_heading = "Set by the operator")]
+    #[command(flatten, next_help_heading = hidden::SET_BY_THE_OPERATOR)]
     pub managed: ManagedFlags,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = hidden::OBSOLETE)]
     pub unsupported: UnsupportedFlags,
 }
 
@@ -122,29 +123,29 @@ pub struct ApiFlags {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub registry_push: Option<String>,
     /// Deadline in seconds of calls whose caller sets none, 1 to 86400. Streams have none [default: 120]
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", hide = true, help_heading = hidden::HTTP_TUNING)]
     pub rpc_default_timeout_secs: Option<String>,
     /// Longest deadline in seconds that a caller may set, 1 to 86400; longer ones are shortened [default: 300]
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", hide = true, help_heading = hidden::HTTP_TUNING)]
     pub rpc_max_timeout_secs: Option<String>,
     /// Seconds in which a caller must send the header of a request, 1 to 3600, or its connection is closed [default:
     /// 30]
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", hide = true, help_heading = hidden::HTTP_TUNING)]
     pub http_header_read_timeout_secs: Option<String>,
     /// Seconds without a call after which a connection is closed, 1 to 86400. An open stream is a call [default: 300]
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", hide = true, help_heading = hidden::HTTP_TUNING)]
     pub http_max_connection_idle_secs: Option<String>,
     /// Most connections at a time, 1 to 65535. Further ones wait until another is closed [default: 1024]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", hide = true, help_heading = hidden::HTTP_TUNING)]
     pub http_max_connections: Option<String>,
     /// Seconds between the HTTP/2 pings that detect broken connections, 1 to 3600 [default: 30]
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", hide = true, help_heading = hidden::HTTP_TUNING)]
     pub http2_keepalive_interval_secs: Option<String>,
     /// Seconds in which a caller must answer an HTTP/2 ping, 1 to 3600, or its connection is closed [default: 20]
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", hide = true, help_heading = hidden::HTTP_TUNING)]
     pub http2_keepalive_timeout_secs: Option<String>,
     /// Most calls at a time on one HTTP/2 connection, 1 to 65535 [default: 128]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", hide = true, help_heading = hidden::HTTP_TUNING)]
     pub http2_max_concurrent_streams: Option<String>,
 }
 
@@ -166,10 +167,10 @@ pub struct DocumentFlags {
     pub disk_limit_bytes: Option<String>,
     /// Size of live documents and their histories at which the node refuses puts, such as `384Mi`. It does not limit
     /// documents from peers [default: no limit]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", hide = true, help_heading = hidden::LIMIT_THE_DISK)]
     pub quota_bytes: Option<String>,
     /// Number of documents at which the node refuses puts of new ones [default: no limit]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", hide = true, help_heading = hidden::LIMIT_THE_DISK)]
     pub quota_documents: Option<String>,
     /// Most puts in a second; the node refuses further ones [default: no limit]
     #[arg(long, value_name = "COUNT")]
@@ -209,7 +210,7 @@ pub struct FileFlags {
     pub files: Option<String>,
     /// Most disk space for files, such as `20GB` or `2Gi`. They always leave a tenth of the disk, up to 1 GiB, to
     /// documents [default: no limit]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", hide = true, help_heading = hidden::LIMIT_THE_DISK)]
     pub files_max_bytes: Option<String>,
     /// Most bytes of files in a second, in each direction of each link, such as `20kB`. Files yield to documents
     /// without it [default: no limit]
@@ -234,15 +235,15 @@ pub struct MeshFlags {
     /// Access policy: a file with lines `COLLECTION read|write|both PEER` that restricts what peers may read and write.
     /// Commas separate several collections. It may change while the node runs [default: peers read and write
     /// everything]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide = true, help_heading = hidden::LIMIT_WHAT_FLOWS)]
     pub access_policy_file: Option<String>,
     /// Older name of `--access-policy-file`.
-    #[arg(long, value_name = "FILE", hide = true)]
+    #[arg(long, value_name = "FILE", hide = true, help_heading = hidden::OBSOLETE)]
     pub rights_file: Option<String>,
     /// Who may issue commands: a file with lines `NAME KEY [TYPE…]`, where KEY is an endpoint id or a public key.
     /// Applications get only commands that one of them has signed, and a node that is named signs those of its
     /// applications. It may change while the node runs [default: everybody may]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide = true, help_heading = hidden::NAME_SIGNERS)]
     pub command_issuers_file: Option<String>,
     /// Hold only these documents: a collection (`charts`), one partition of it (`commands:all`), or one partition of
     /// every collection (`*:aurora`). A partition is an id up to its first `:`. Separate up to 1024 by commas, or repeat
@@ -291,6 +292,7 @@ pub struct UnmanagedFlags {
     pub shared_key_file: Option<String>,
     /// Connect to every node with the same --app-id if no key is set. For trusted networks [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(hide = true, help_heading = hidden::JOIN)]
     pub allow_empty_key: Option<String>,
     /// Private key of this node. `own`: random, in the key directory. `derived`: computed from the mesh key and
     /// --node-id, which everybody with the mesh key can do [default: own]
@@ -312,10 +314,10 @@ pub struct UnmanagedFlags {
     #[arg(long, value_name = "SECONDS")]
     pub discovery_interval: Option<String>,
     /// Older name of `--discovery-interval`.
-    #[arg(long, hide = true)]
+    #[arg(long, value_name = "SECONDS", hide = true, help_heading = hidden::OBSOLETE)]
     pub discovery_interval_secs: Option<String>,
     /// Removes `mdns` from `--discovery-mode`, where peat-node 0.4.15 has it by default.
-    #[arg(long, hide = true, num_args = 0..=1, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL", hide = true, num_args = 0..=1, default_missing_value = "true", help_heading = hidden::OBSOLETE)]
     pub disable_mdns: Option<String>,
 }
 
@@ -324,23 +326,23 @@ pub struct UnmanagedFlags {
 pub struct AgentFlags {
     /// UDS Remote Agent whose status and packages the node copies into documents of the mesh: `http://HOST:PORT`, or
     /// `https://HOST:PORT` with --agent-tls-cert [default: off]
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", hide = true)]
     pub agent_addr: Option<String>,
     /// Seconds between two polls of the agent, 1 to 3600 [default: 10]
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", hide = true)]
     pub agent_poll_interval: Option<String>,
     /// Collection for the agent's status: `platforms` or `nodes` [default: platforms]
-    #[arg(long, value_name = "COLLECTION")]
+    #[arg(long, value_name = "COLLECTION", hide = true)]
     pub agent_status_collection: Option<String>,
     /// Certificate chain that the node presents to the agent, PEM. The files of --agent-tls-* may change while the node
     /// runs
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide = true)]
     pub agent_tls_cert: Option<String>,
     /// Private key of --agent-tls-cert, PEM
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide = true)]
     pub agent_tls_key: Option<String>,
     /// CA certificates of the agent, PEM [default: those that browsers trust]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide = true)]
     pub agent_tls_ca: Option<String>,
 }
 
@@ -348,55 +350,55 @@ pub struct AgentFlags {
 #[derive(Debug, Clone, Default, Args)]
 pub struct ManagedFlags {
     /// Name of the pod
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide = true)]
     pub pod_name: Option<String>,
     /// Namespace of the pod
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide = true)]
     pub pod_namespace: Option<String>,
     /// UID of the pod
-    #[arg(long, value_name = "UID")]
+    #[arg(long, value_name = "UID", hide = true)]
     pub pod_uid: Option<String>,
     /// IP address of the pod
-    #[arg(long, value_name = "IP")]
+    #[arg(long, value_name = "IP", hide = true)]
     pub pod_ip: Option<String>,
     /// Name of the Kubernetes node
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide = true)]
     pub node_name: Option<String>,
     /// Whether the data directory is lost with the pod or container. Nodes with a volume then do not count its copies
     /// when they drain or hold less [default: false without an operator or if the pod's name starts with `peat-store-`]
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = "Node")]
     pub ephemeral: Option<String>,
     /// The part of a store in PeatDeliveries: `hub` or `site` [default: none]
-    #[arg(long, value_name = "ROLE")]
+    #[arg(long, value_name = "ROLE", hide = true)]
     pub deliveries: Option<String>,
     /// Address at which such a store serves only its registry
-    #[arg(long, value_name = "IP:PORT")]
+    #[arg(long, value_name = "IP:PORT", hide = true)]
     pub registry_listen: Option<String>,
     /// Tokens of that registry, as in --api-token-file. It then takes pushes
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide = true)]
     pub registry_token_file: Option<String>,
     /// Certificate chain of that registry, as PEM
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide = true)]
     pub registry_tls_cert: Option<String>,
     /// Its private key, as PEM
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide = true)]
     pub registry_tls_key: Option<String>,
     /// UID of the mesh, the trust domain of its certificates
-    #[arg(long, value_name = "UID")]
+    #[arg(long, value_name = "UID", hide = true)]
     pub mesh_uid: Option<String>,
     /// Namespace and name of the mesh: `NAMESPACE/NAME`
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide = true)]
     pub mesh_name: Option<String>,
     /// Membership server of the operator: `https://HOST:PORT`
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", hide = true)]
     pub membership_url: Option<String>,
     /// CA certificates of the membership server, as PEM text
-    #[arg(long, value_name = "PEM")]
+    #[arg(long, value_name = "PEM", hide = true)]
     pub membership_ca: Option<String>,
     /// File with the pod's service account token for the membership server
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide = true)]
     pub token_file: Option<String>,
     /// Directory with the mounted ConfigMap of the mesh, which wins over --membership-url and --membership-ca
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", hide = true)]
     pub mesh_dir: Option<String>,
 }

@@ -20,8 +20,8 @@ mod unsupported;
 pub mod value;
 
 pub use args::{
-    BackupArgs, ClientArgs, CollectionArgs, Command, DataArgs, DocCommand, DocumentArgs, Format, ImportArgs, InitArgs,
-    KeyArgs, ListArgs, PutArgs, ResetArgs, Resettable, RestoreArgs, SalvageArgs,
+    BackupArgs, ClientArgs, CollectionArgs, Command, DataArgs, Format, ImportArgs, InitArgs, KeyArgs, ResetArgs,
+    Resettable, RestoreArgs, SalvageArgs,
 };
 pub use attachments::AttachmentFlags;
 pub use file::{FileCommand, FilePutArgs, ImageCommand, SendArgs};
@@ -74,35 +74,34 @@ Commands:
   file        Put, get, list and delete files
   image       Put, list and delete container images
   import      Write the documents of a JSON or CSV file
-  export      Print all documents
   backup      Write a backup
   restore     Restore a backup
   drain       Wait until a peer has stored everything
   id          Print the endpoint ID of the node
 
 Options:
-  --config <FILE>           YAML file with values for these options
-  --print-config            Print the value of every option and its origin
-  --data-dir <DIR>          Directory for documents and the node's key
-  --listen <ADDRESS>        Address of the API [default: tcp://127.0.0.1:50051]
-  --join-file <FILE>        Invitation of a hub
-  --shared-key-file <FILE>  Key of a mesh that has no hub
-  --peer <ID@HOST:PORT>     Node to connect to
-  --discovery-mode <WAY>    How to find other nodes, such as `mdns`
-  --iroh-udp-port <PORT>    UDP port for other nodes
-  --files <WHICH>           Files to keep: `none`, `wanted` or `all`
-  --hold <PART>             Keep only these documents, as a partial replica
-  --metered                 Send less over links that are paid by the byte
-  --quota-bytes <BYTES>     Most space for documents, such as 384Mi
-  --admin-listen <ADDRESS>  Address for health checks and metrics
-  --log-level <FILTER>      `error`, `warn`, `info`, `debug` or `trace`
+  --config <FILE>             YAML file with values for these options
+  --print-config              Print the value of every option and its origin
+  --data-dir <DIR>            Directory for documents and the node's key
+  --listen <ADDRESS>          Address of the API [default: tcp://127.0.0.1:50051]
+  --join-file <FILE>          Invitation of a hub
+  --shared-key-file <FILE>    Key of a mesh that has no hub
+  --peer <ID@HOST:PORT>       Node to connect to
+  --discovery-mode <WAY>      How to find other nodes, such as `mdns`
+  --iroh-udp-port <PORT>      UDP port for other nodes
+  --files <WHICH>             Files to keep: `none`, `wanted` or `all`
+  --hold <PART>               Keep only these documents, as a partial replica
+  --metered                   Send less over links that are paid by the byte
+  --disk-limit-bytes <BYTES>  Most disk space to use, such as 1Gi
+  --admin-listen <ADDRESS>    Address for health checks and metrics
+  --log-level <FILTER>        `error`, `warn`, `info`, `debug` or `trace`
 
 Example:
   peat-node --data-dir ./data &
   peat-node doc merge ferries one '{\"name\":\"Aurora\"}'
   peat-node doc get ferries one
 
-`peat-node --help` lists all commands and options.";
+`peat-node --help` lists more commands and options.";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -128,7 +127,9 @@ Every flag of the node is also an environment variable (--data-dir is PEAT_NODE_
 --config names (`data-dir: ./data`). A flag wins over its environment variable, and that over the file.
 --print-config shows the result.
 Exit codes: 0 success, 1 failure, 64 unusable flags or configuration, 69 no answer from the node, 130 stopped by a
-second Ctrl-C.";
+second Ctrl-C.
+
+Rare and older flags and commands: docs/reference/other-ways.md";
 
 /// Runs a Peat node: a document store for the application beside it that syncs with all other nodes of its mesh.
 ///
@@ -231,6 +232,7 @@ fn default_in_help(arg: &Arg) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use peat_doc::DocCommand;
     use peat_names::env;
     use std::collections::BTreeSet;
 

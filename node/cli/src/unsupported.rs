@@ -5,14 +5,14 @@
 
 use clap::Args;
 
-/// A group of hidden flags.
+/// A group of hidden flags with the same help.
 macro_rules! hidden_flags {
-    ($(#[$doc:meta])* $name:ident { $($flag:ident),* }) => {
+    ($(#[$doc:meta])* $name:ident, $help:literal, { $($flag:ident),* }) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Default, Args)]
         #[allow(missing_docs, reason = "the names say it all")]
         pub struct $name {
-            $(#[arg(long, hide = true)]
+            $(#[arg(long, value_name = "VALUE", hide = true, help = $help)]
             pub $flag: Option<String>,)*
         }
 
@@ -28,12 +28,16 @@ macro_rules! hidden_flags {
 
 hidden_flags! {
     /// A bridge to NATS.
-    NatsFlags { nats_url, nats_mapping, nats_shutdown_timeout_secs }
+    NatsFlags,
+    "There is no bridge to NATS. The node does not start if this has a value",
+    { nats_url, nats_mapping, nats_shutdown_timeout_secs }
 }
 
 hidden_flags! {
     /// Selection of pods for `--enable-kubernetes-discovery`.
-    PodDiscoveryFlags { discovery_namespace, discovery_label_selector, discovery_annotation_prefix }
+    PodDiscoveryFlags,
+    "Ignored with a warning: the node does not find pods by their labels",
+    { discovery_namespace, discovery_label_selector, discovery_annotation_prefix }
 }
 
 /// Flags of features that this node does not have.
@@ -44,10 +48,13 @@ pub struct UnsupportedFlags {
     pub nats: NatsFlags,
     #[command(flatten)]
     pub pod_discovery: PodDiscoveryFlags,
-    #[arg(long, hide = true, num_args = 0..=1, default_missing_value = "true")]
+    /// The node does not start if this is true. Use the operator, or `--discovery-mode dns`
+    #[arg(long, value_name = "BOOL", hide = true, num_args = 0..=1, default_missing_value = "true")]
     pub enable_kubernetes_discovery: Option<String>,
-    #[arg(long, hide = true)]
+    /// Ignored
+    #[arg(long, value_name = "SECONDS", hide = true)]
     pub allocator_stats_interval_secs: Option<String>,
-    #[arg(long, hide = true)]
+    /// Ignored with a warning: a transfer that stalls goes on later
+    #[arg(long, value_name = "SECONDS", hide = true)]
     pub blob_stall_timeout_secs: Option<String>,
 }

@@ -232,7 +232,7 @@ impl Contents {
             if !std::mem::replace(&mut was_short, files > 0) && files > 0 {
                 warn!(
                     files,
-                    "files that this node or a neighbour wants do not fit: see --files-max-bytes, and the disk"
+                    "files that this node or a neighbour wants do not fit: see the disk and --disk-limit-bytes (or --files-max-bytes, if set)"
                 );
             }
         }

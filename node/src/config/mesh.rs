@@ -260,8 +260,7 @@ impl UnmanagedMesh {
     }
 }
 
-const NEEDS_KEY: &str =
-    "needs --shared-key-file, --shared-key or --join-file (or --allow-empty-key, to connect to any node)";
+const NEEDS_KEY: &str = "needs --shared-key-file, --shared-key or --join-file";
 
 impl MeshKey {
     fn parse(flags: &UnmanagedFlags) -> Result<Self, ConfigError> {

@@ -38,26 +38,10 @@ fn unknown_variable_is_named_with_the_nearest_one() {
     assert!(output.status.success() && text.contains("PEAT_NODE_LISEN (did you mean PEAT_NODE_LISTEN?)"), "{text}");
 }
 
-/// Flags that `--help` does not show, and flags of features that are not implemented. Clients may set their variables.
-const HIDDEN_FLAGS: [&str; 12] = [
-    "rights-file",
-    "nats-url",
-    "nats-mapping",
-    "nats-shutdown-timeout-secs",
-    "disable-mdns",
-    "allocator-stats-interval-secs",
-    "blob-stall-timeout-secs",
-    "enable-kubernetes-discovery",
-    "discovery-namespace",
-    "discovery-label-selector",
-    "discovery-annotation-prefix",
-    "discovery-interval-secs",
-];
-
 #[tokio::test(flavor = "multi_thread")]
 async fn node_runs_with_every_variable_empty() {
-    let documented = help_flags();
-    let flags = documented.iter().map(String::as_str).chain(HIDDEN_FLAGS);
+    let command = <peat_node_cli::Cli as clap::CommandFactory>::command();
+    let flags = command.get_arguments().filter_map(clap::Arg::get_long);
     let variables = flags.flat_map(|flag| {
         // The variable of a list has a plural name.
         let name = if flag == "peer" { "PEERS".to_owned() } else { flag.to_uppercase().replace('-', "_") };
@@ -147,14 +131,4 @@ async fn node_does_not_replace_a_file_with_its_socket() {
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(text.contains("is not a socket"), "{text}");
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "a user's file");
-}
-
-/// The flags in `--help`.
-fn help_flags() -> Vec<String> {
-    let output = peat_node(&["--help"]).output().unwrap();
-    let help = String::from_utf8(output.stdout).unwrap();
-    let lines = help.lines().map(str::trim).take_while(|line| !line.starts_with("Examples:"));
-    let flags = lines.filter_map(|line| line.strip_prefix("--").or_else(|| line.split(", --").nth(1)));
-    let names = flags.filter_map(|flag| flag.split(|c: char| !(c.is_ascii_alphanumeric() || c == '-')).next());
-    names.filter(|name| !["help", "version"].contains(name)).map(str::to_owned).collect()
 }

@@ -14,7 +14,7 @@ use peat_delivery::link::{Resolved, Tasks, Update};
 use peat_delivery::{Id, Order, Report, Statement as _, open};
 use peat_federation::{Key, Lineage};
 use peat_operator_core::delivery::rollout::{Site, Step};
-use peat_operator_core::delivery::spec::Delivery;
+use peat_operator_core::delivery::spec::{Delivery, Labels, site_labels};
 use peat_operator_core::delivery::status::{Verdict, conclude};
 use peat_operator_core::federation::site::last_seen;
 use tokio::time::Instant;
@@ -127,7 +127,9 @@ impl Hub {
             .iter()
             .zip(&records)
             .filter_map(|(delivery, it)| delivery.as_ref().ok().zip(it.object.status.as_ref()));
-        let (all, labels) = (Vec::from_iter(all), Vec::from_iter(peers.iter().map(|peer| peer.object.labels())));
+        let all = Vec::from_iter(all);
+        let labels = Vec::from_iter(peers.iter().map(|peer| site_labels(&peer.name, peer.object.labels())));
+        let labels = Vec::from_iter(&labels);
         let (mut tasks, mut rows, mut steps) = (Tasks::default(), BTreeMap::<_, Vec<_>>::new(), Vec::new());
         let (mut statuses, mut resolved) = (std::mem::take(&mut self.statuses), std::mem::take(&mut self.resolved));
         for (index, record) in records.iter().enumerate() {
@@ -139,7 +141,8 @@ impl Hub {
                     (conflict, Step::default())
                 }
                 Ok(delivery) => {
-                    let (mut verdict, step) = self.advance(delivery, &mut new, &peers, &mut resolved, &mut tasks);
+                    let (mut verdict, step) =
+                        self.advance(delivery, &mut new, &peers, &labels, &mut resolved, &mut tasks);
                     verdict.1.extend(delivery.warning(&new, &all, &labels).map(|text| format!("; warning: {text}")));
                     (verdict, step)
                 }
@@ -173,12 +176,13 @@ impl Hub {
         Tasks { keep: Some(self.locks()), ..tasks }
     }
 
-    /// Advances one delivery. Adds its request to `tasks`.
+    /// Advances one delivery. Adds its request to `tasks`. `labels`: those of each of `peers`.
     fn advance(
         &self,
         delivery: &Delivery,
         status: &mut PeatDeliveryStatus,
         peers: &[Arc<PeerRecord>],
+        labels: &[&Labels],
         resolved: &mut BTreeMap<String, Result<Resolved, String>>,
         tasks: &mut Tasks,
     ) -> (Verdict, Step) {
@@ -192,9 +196,9 @@ impl Hub {
         };
         tasks.resolve.extend([delivery.request(status)]);
         let (orders, reports, time) = (self.orders.get(&delivery.name), self.reports.get(&delivery.name), now());
-        let sites = peers.iter().map(|peer| Site {
+        let sites = peers.iter().zip(labels).map(|(peer, labels)| Site {
             name: &peer.name,
-            labels: peer.object.labels(),
+            labels,
             last_seen: last_seen(&peer.object, &time),
             order: orders.and_then(|orders| orders.get(&peer.name)),
             report: reports.and_then(|reports| reports.get(&peer.name)),

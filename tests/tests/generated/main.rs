@@ -8,8 +8,11 @@ mod chart_values;
 mod custom_resources;
 mod definitions;
 mod flags;
+mod guides;
 mod links;
 mod metrics;
+mod one_way;
+mod other_ways;
 mod short_help;
 mod version;
 

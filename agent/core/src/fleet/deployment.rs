@@ -102,7 +102,7 @@ pub struct Rollout {
 pub enum ChangeError {
     #[error("revision: the deployment already has {0:?} with another spec; choose a new revision")]
     RevisionReused(String),
-    #[error("no earlier revision has completed a rollout: name one with --to-revision, or run `rollout delete`")]
+    #[error("no earlier revision has completed a rollout: name one with --to-revision, or run `deployment delete`")]
     NoEarlierRevision,
     #[error("--to-revision: the deployment has no revision {0:?}; `peat-agent rollout history` lists them")]
     UnknownRevision(String),

@@ -1,6 +1,7 @@
 //! Every flag with its value and origin, as `--print-config` shows them.
 
 use super::layers::{Layers, NOT_IN_FILES};
+use crate::hidden;
 use clap::{ArgMatches, Command};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -35,7 +36,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Hidden flags are left out unless they are set.
+    /// Obsolete flags are left out unless they are set.
     pub(super) fn collect(
         layers: &Layers,
         command: &Command,
@@ -49,7 +50,7 @@ impl Settings {
                 let comment = if NOT_IN_FILES.contains(&flag) { "# " } else { "" };
                 format!("{comment}{flag}: {} # {origin}\n", (layers.show)(arg, &values))
             }
-            (None, _) if arg.is_hide_set() => String::new(),
+            (None, _) if hidden::is_obsolete(arg) => String::new(),
             (None, Some(default)) => format!("# {flag}: {default} (default)\n"),
             (None, None) => format!("# {flag}: (not set)\n"),
         });

@@ -19,7 +19,9 @@ const fn explain(state: State) -> (&'static str, &'static str) {
             ("searching", "no node in reach has the rest, or one on the way has no room; the node goes on asking")
         }
         State::Elsewhere => ("elsewhere", "the node does not fetch it"),
-        State::NoSpace => ("no-space", "it does not fit: raise --files-max-bytes, or free the disk"),
+        State::NoSpace => {
+            ("no-space", "it does not fit: free the disk, or raise --disk-limit-bytes (or --files-max-bytes, if set)")
+        }
         State::DiskError => ("disk-error", "the disk of the node has failed: see its log"),
         State::Invalid => ("invalid", "its content does not have the hash of its description: put it again"),
     }

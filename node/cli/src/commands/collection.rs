@@ -1,12 +1,12 @@
 //! `peat-node collection`. The API replaces all settings of a collection, so `set` reads them first.
 
-use super::condition::{check_field, pointer};
 use super::output::{Printer, enum_name, note};
 use super::{CommandError, check_collection, connect, first_page, sync_state};
 use crate::collection::{CollectionCommand, Lifetime, Priority, Rule, SetArgs};
 use crate::{CollectionArgs, Format};
 use peat_cli::output::printable;
 use peat_client::Client;
+use peat_doc::condition::{check_field, pointer};
 use peat_proto::sidecar::peat::sidecar::v1 as proto;
 use proto::{CollectionConfig, CollectionPriority, DeletionPolicy, EffectiveConfig, MergeRuleKind};
 use serde_json::json;
@@ -23,11 +23,9 @@ pub(super) async fn run(command: CollectionCommand) -> Result<(), CommandError> 
     }
 }
 
-/// What was set, and what is in force. Earlier releases do not say the latter.
-pub(super) async fn read(client: &Client, name: &str) -> Result<proto::GetCollectionConfigResponse, CommandError> {
+async fn read(client: &Client, name: &str) -> Result<proto::GetCollectionConfigResponse, CommandError> {
     check_collection(name)?;
-    let request = proto::GetCollectionConfigRequest { collection: name.to_owned(), ..Default::default() };
-    Ok(client.call(client.sidecar.get_collection_config_with_options(request, client.deadline())).await?.into_owned())
+    Ok(peat_doc::collection::settings(client, name).await?)
 }
 
 async fn print(client: &Client, name: &str, format: Format) -> Result<(), CommandError> {

@@ -4,6 +4,7 @@ use super::output::plural;
 use connectrpc::ErrorCode;
 use peat_client::lines::ImportError;
 use peat_client::{CallError, StreamError};
+use peat_doc::DocError;
 use peat_node_identity::IdentityError;
 use peat_store::backup::{BackupError, RestoreError};
 use std::io;
@@ -22,14 +23,9 @@ pub enum CommandError {
     /// The command cannot do what was asked.
     #[error("{0}")]
     Failed(String),
-    /// The text of a document is not JSON.
-    #[error("{from} is not valid JSON")]
-    Json {
-        /// The text, the file, or "standard input".
-        from: String,
-        /// The cause, with line and column.
-        source: serde_json::Error,
-    },
+    /// `doc` failed.
+    #[error(transparent)]
+    Doc(#[from] DocError),
     /// A file or standard input cannot be read.
     #[error("read {from}")]
     Read {
@@ -46,26 +42,9 @@ pub enum CommandError {
         /// The cause.
         source: io::Error,
     },
-    /// The document does not exist.
-    #[error("no document {collection}/{id}")]
-    NotFound {
-        /// Collection of the document.
-        collection: String,
-        /// Id of the document.
-        id: String,
-    },
     /// A call failed, or the node did not answer.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// A document was written, but not stored by enough peers in time.
-    #[error(
-        "the document is written, but only {stored_by} of the peers for --stored-by stored it in time (--timeout, or \
-             nearly the --rpc-max-timeout-secs of the node if that is less). It is still being sent: `peat-node drain` waits for that"
-    )]
-    WriteConcern {
-        /// Number of peers that stored it.
-        stored_by: u32,
-    },
     /// The backup that was written is not complete.
     #[error(transparent)]
     Backup(#[from] BackupError),
@@ -140,12 +119,16 @@ impl CommandError {
     /// The exit code of the process.
     pub fn exit_code(&self) -> ExitCode {
         match self {
-            Self::Usage(_) => peat_cli::EXIT_USAGE.into(),
-            Self::Call(error) | Self::ImportCall { error, .. } if error.code == ErrorCode::Unavailable => {
+            Self::Usage(_) | Self::Doc(DocError::Usage(_)) => peat_cli::EXIT_USAGE.into(),
+            Self::Call(error) | Self::Doc(DocError::Call(error)) | Self::ImportCall { error, .. }
+                if error.code == ErrorCode::Unavailable =>
+            {
                 EXIT_UNAVAILABLE.into()
             }
             // The reader of the pipe, such as `head`, has closed it.
-            Self::Print(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
+            Self::Print(error) | Self::Doc(DocError::Print(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
+                ExitCode::SUCCESS
+            }
             _ => ExitCode::FAILURE,
         }
     }

@@ -1,12 +1,14 @@
 //! The state of sync in words, and `peat-node first-sync`.
 
 use super::CommandError;
-use super::output::{Printer, note, plural};
+use super::output::{Printer, plural};
 use crate::ClientArgs;
 use buffa_types::google::protobuf::Timestamp;
 use peat_proto::sidecar::peat::node::v1::{AwaitFirstSyncRequest, FirstSync, Peer, PeersResponse, UnsentReason};
 use serde_json::json;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+pub(super) use peat_doc::output::note_first_sync;
 
 pub(super) async fn wait(args: &ClientArgs) -> Result<(), CommandError> {
     let client = super::connect(args)?;
@@ -114,12 +116,5 @@ pub(super) fn seconds_ago(seconds: u64) -> String {
         seconds @ ..7200 => format!("{} min ago", seconds / 60),
         seconds @ ..172_800 => format!("{} h ago", seconds / 3600),
         seconds => format!("{} days ago", seconds / 86_400),
-    }
-}
-
-/// Says that an answer may be incomplete. A caller may not be allowed to ask, so an error is ignored.
-pub(super) async fn note_first_sync(client: &peat_client::Client) {
-    if client.lacks_documents().await.unwrap_or_default() {
-        note("this node has not finished its initial sync, so the mesh may have more: see `peat-node first-sync`");
     }
 }

@@ -329,7 +329,10 @@ impl Inbox {
         let (status, size) = (node.contents()?.status(&view.content), view.size);
         match status.state {
             State::Here => {}
-            State::NoSpace => return Err(Failure::Content("it does not fit: see --files-max-bytes, and the disk")),
+            State::NoSpace => {
+                let reason = "it does not fit: see the disk and --disk-limit-bytes (or --files-max-bytes, if set)";
+                return Err(Failure::Content(reason));
+            }
             State::Invalid => return Err(Failure::Content("its content does not have the hash of its description")),
             State::Fetching | State::Searching | State::Elsewhere | State::DiskError => {
                 offer.fetch = Some((view, lease));

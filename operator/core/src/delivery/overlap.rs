@@ -11,7 +11,8 @@ impl Delivery {
     pub fn conflict(&self, older: &Self, sites: &[&Labels]) -> Option<Verdict> {
         let artifact = &self.names[0].repository;
         let message = || {
-            let advice = "change that delivery instead, withdraw it, or select other sites";
+            let advice =
+                "change that delivery instead, remove it with `kubectl peat delivery delete`, or select other sites";
             format!("delivery {} sets {artifact}:{CURRENT} at the same site: {advice}", older.name)
         };
         (*artifact == older.names[0].repository && self.shares_a_site(older, sites)).then(|| ("Conflict", message()))

@@ -12,6 +12,17 @@ use sha2::{Digest as _, Sha256};
 /// The labels of a site's PeatPeer.
 pub type Labels = BTreeMap<String, String>;
 
+/// The label by which a delivery selects a site by name. Every site has it, although no PeatPeer shows it.
+pub const SITE_NAME: &str = "peat.mesh/site";
+
+/// The labels by which deliveries select a site: those of its PeatPeer, and [`SITE_NAME`].
+pub fn site_labels(name: &str, of_peer: &Labels) -> Labels {
+    let mut labels = of_peer.clone();
+    // A label that a user has set keeps selecting what it did.
+    labels.entry(SITE_NAME.to_owned()).or_insert_with(|| name.to_owned());
+    labels
+}
+
 /// A valid spec.
 #[derive(Debug)]
 pub struct Delivery {

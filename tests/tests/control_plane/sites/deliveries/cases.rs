@@ -1,6 +1,6 @@
 //! Releases through outages, failures, waves and full disks.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use peat_cluster::wait_for;
 use peat_test_kit::node::{Node, put};
 use serde_json::{Value, json};
@@ -165,6 +165,43 @@ async fn sites_fetch_only_what_they_need_and_keep_only_the_last_releases() -> Re
         ship.place.namespace.delete().await?;
     }
     hub.place.namespace.delete().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn verbs_and_selectors_of_deployments_work_for_deliveries() -> Result<()> {
+    let mut hub = Hub::start(&[]).await?;
+    let (aurora, boreas) = tokio::try_join!(hub.ship("aurora", 1, &[]), hub.ship("boreas", 1, &[]))?;
+    hub.shell.run("image app:1 1000 && image app:2 1000");
+    let [first, second] = ["app:1", "app:2"].map(|name| hub.digest(name));
+    hub.peat("deliver app app:1 --to=aurora --waves=aurora --soak=0s --goal=staged").await?;
+    assert!(hub.peat("rollout status app --timeout=2m").await?.contains("Complete: 1 staged"));
+    assert_eq!([hub.pull(&aurora, "app:current"), hub.pull(&boreas, "app:current")], [[&first[..]], [""]]);
+    let table = hub.peat("delivery describe app").await?;
+    assert!(table.contains("aurora") && !table.contains("boreas"), "{table}");
+    for new in ["delivery get", "delivery get app"] {
+        assert_eq!(hub.peat(new).await?, hub.peat("deliveries").await?);
+    }
+
+    for (pause, resume) in [("rollout pause", "delivery resume"), ("delivery pause", "rollout resume")] {
+        assert!(hub.peat(&format!("{pause} app")).await?.contains("it is paused"));
+        assert!(hub.peat(&format!("{resume} app --wait --timeout=2m")).await?.ends_with("Complete: 1 staged\n"));
+    }
+
+    hub.peat("deliver app app:2 --to=aurora,boreas --wait --timeout=2m").await?;
+    assert_eq!(hub.pull(&boreas, "app:current"), [second]);
+    let history = hub.peat("rollout history app").await?;
+    let earlier = history.lines().nth(1).and_then(|row| row.split(' ').next()).context("a row")?;
+    assert!(earlier.starts_with("1-") && history.trim_end().ends_with("desired, completed"), "{history}");
+    assert!(refusal(hub.peat("rollout undo app --to-revision=3").await).contains("no completed revision"));
+    hub.peat(&format!("rollout undo app --to-revision={earlier} --wait --timeout=2m")).await?;
+    assert_eq!(hub.pull(&boreas, "app:current"), [first]);
+
+    assert!(hub.peat("delivery delete app --wait --timeout=2m").await?.contains("Withdrawn"));
+    assert_eq!(hub.pull(&aurora, "app:current"), [""]);
+    for place in [aurora.place, boreas.place, hub.place] {
+        place.namespace.delete().await?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

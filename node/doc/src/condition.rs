@@ -1,7 +1,7 @@
 //! The conditions of `--where` and `--query-eq`, as queries.
 
-use super::CommandError;
-use super::output::note;
+use crate::error::DocError;
+use crate::output::note;
 use peat_cli::output::printable;
 use peat_proto::sidecar::peat::sidecar::v1::__buffa::oneof::subscription_query::Q;
 use peat_proto::sidecar::peat::sidecar::v1::{
@@ -17,18 +17,19 @@ const FORM: &str = "write FIELD=VALUE, with one of = != < <= > >=, or FIELD in A
                      or FIELD missing";
 
 /// A parsed `--where`.
-pub(super) struct Condition {
+#[derive(Debug)]
+pub(crate) struct Condition {
     /// Its field, as a JSON Pointer.
-    pub(super) path: String,
-    pub(super) query: SubscriptionQuery,
-    pub(super) kind: Kind,
+    pub(crate) path: String,
+    pub(crate) query: SubscriptionQuery,
+    pub(crate) kind: Kind,
     /// As it was typed.
-    pub(super) value: String,
+    pub(crate) value: String,
 }
 
 /// What a condition expects of its field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// More or less than a number, which no text is.
     Number,
     /// More or less than a text.
@@ -41,7 +42,7 @@ pub(super) enum Kind {
 
 impl Condition {
     /// Points out two values for one field, which no document has.
-    pub(super) fn parse_all(texts: &[String]) -> Result<Vec<Self>, CommandError> {
+    pub(crate) fn parse_all(texts: &[String]) -> Result<Vec<Self>, DocError> {
         let all = texts.iter().map(|text| Self::parse(text)).collect::<Result<Vec<_>, _>>()?;
         let equal = || all.iter().filter(|it| it.kind == Kind::Equal);
         if let Some(twice) = equal().find(|one| equal().any(|other| one.path == other.path && one.query != other.query))
@@ -52,15 +53,15 @@ impl Condition {
         Ok(all)
     }
 
-    fn parse(text: &str) -> Result<Self, CommandError> {
-        parse(text.trim()).map_err(|fault| CommandError::Usage(format!("--where `{}`: {fault}", printable(text))))
+    fn parse(text: &str) -> Result<Self, DocError> {
+        parse(text.trim()).map_err(|fault| DocError::Usage(format!("--where `{}`: {fault}", printable(text))))
     }
 }
 
 /// Parses `FIELD=VALUE`. A value that is not JSON is a string, so that it needs no second pair of quotes.
-pub(super) fn equality(text: &str) -> Result<SubscriptionQuery, CommandError> {
+pub(crate) fn equality(text: &str) -> Result<SubscriptionQuery, DocError> {
     let Some((field, value)) = text.split_once('=').filter(|(field, _)| !field.is_empty()) else {
-        return Err(CommandError::Usage(format!("--query-eq: `{text}` is not FIELD=VALUE")));
+        return Err(DocError::Usage(format!("--query-eq: `{text}` is not FIELD=VALUE")));
     };
     let value = if serde_json::from_str::<Value>(value).is_ok() { value.to_owned() } else { string(value) };
     let nested = query(Q::Eq(QueryEq { path: pointer(field), value: value.clone(), ..Default::default() }.into()));
@@ -70,7 +71,7 @@ pub(super) fn equality(text: &str) -> Result<SubscriptionQuery, CommandError> {
 }
 
 /// The query that all clauses match. None without clauses.
-pub(super) fn all(clauses: Vec<SubscriptionQuery>) -> Option<SubscriptionQuery> {
+pub(crate) fn all(clauses: Vec<SubscriptionQuery>) -> Option<SubscriptionQuery> {
     (!clauses.is_empty()).then(|| query(Q::And(QueryAnd { clauses, ..Default::default() }.into())))
 }
 
@@ -78,16 +79,16 @@ fn either(clauses: Vec<SubscriptionQuery>) -> SubscriptionQuery {
     query(Q::Or(QueryOr { clauses, ..Default::default() }.into()))
 }
 
-pub(super) fn exists(path: &str) -> SubscriptionQuery {
+pub(crate) fn exists(path: &str) -> SubscriptionQuery {
     query(Q::Exists(QueryExists { path: path.to_owned(), ..Default::default() }.into()))
 }
 
-pub(super) fn is_text(path: &str) -> SubscriptionQuery {
+pub(crate) fn is_text(path: &str) -> SubscriptionQuery {
     query(Q::Ge(QueryCmp { path: path.to_owned(), value: string(""), ..Default::default() }.into()))
 }
 
 /// The JSON Pointer of `position.lat`. A field that begins with a slash is one already.
-pub(super) fn pointer(field: &str) -> String {
+pub fn pointer(field: &str) -> String {
     if field.starts_with('/') {
         return field.to_owned();
     }
@@ -95,7 +96,10 @@ pub(super) fn pointer(field: &str) -> String {
 }
 
 /// Refuses the spellings of other databases, which would name a field that no document has.
-pub(super) fn check_field(field: &str) -> Result<(), &'static str> {
+///
+/// # Errors
+/// What to write instead.
+pub fn check_field(field: &str) -> Result<(), &'static str> {
     if !field.starts_with('/') && field.contains(['[', '"', '\'']) {
         return Err("write a field without quotes and brackets, as in crew.0.name, or begin it with a slash");
     }

@@ -1,0 +1,135 @@
+//! Turns `--to` and `--waves` into the fields of a PeatDelivery, which select sites only by labels.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
+use peat_cli::selector::{self, Target};
+use peat_crds::delivery::Wave;
+use peat_operator_core::delivery::spec::{Labels, SITE_NAME};
+
+use crate::error::Error;
+
+/// `spec.sites` for the sites that any of the targets selects.
+pub(super) fn sites(targets: &[Target]) -> Result<LabelSelector, Error> {
+    let mut alternatives = Vec::new();
+    for target in targets {
+        alternatives.push(labels_of("--to", target)?);
+    }
+    if targets.contains(&Target::All) {
+        return Ok(LabelSelector::default());
+    }
+    if let [only] = &alternatives[..] {
+        return Ok(LabelSelector { match_labels: Some(only.clone()), match_expressions: None });
+    }
+    // The only "or" that a LabelSelector has is that of several values for one key.
+    let keys: BTreeSet<&String> = alternatives.iter().flat_map(BTreeMap::keys).collect();
+    let [key] = Vec::from_iter(keys)[..] else {
+        let advice = "a delivery can unite names, or values of one label. Give these sites a common label";
+        return Err(Error::Usage(format!("--to: {advice}")));
+    };
+    let values: BTreeSet<String> = alternatives.iter().flat_map(BTreeMap::values).cloned().collect();
+    let any_value =
+        LabelSelectorRequirement { key: key.clone(), operator: "In".to_owned(), values: Some(Vec::from_iter(values)) };
+    Ok(LabelSelector { match_labels: None, match_expressions: Some(vec![any_value]) })
+}
+
+/// One entry of `--waves`, without its soak time.
+pub(super) fn wave(text: &str) -> Result<Wave, Error> {
+    if text.strip_suffix('%').is_some_and(|percent| matches!(percent.parse(), Ok(1..=100))) {
+        return Ok(Wave { share: Some(text.to_owned()), ..Wave::default() });
+    }
+    if let Ok(count @ 1..) = text.parse() {
+        return Ok(Wave { count: Some(count), ..Wave::default() });
+    }
+    // A wrong number, such as 0 or 1.5, must not pass as the name of a site. Nor may `none` beside other waves.
+    let may_be_target = text.contains('=') || (text.contains(char::is_alphabetic) && text != "none");
+    match selector::parse(text).as_deref() {
+        Ok([target]) if may_be_target => {
+            Ok(Wave { match_labels: Some(labels_of("--waves", target)?), ..Wave::default() })
+        }
+        _ => Err(Error::Usage(format!("--waves: {text:?} is no number, share such as 25%, name, or NAME=VALUE"))),
+    }
+}
+
+/// The labels that a site must have to be selected by a target.
+fn labels_of(flag: &str, target: &Target) -> Result<Labels, Error> {
+    let mut wanted = Labels::new();
+    match target {
+        Target::All => {}
+        Target::Name(name) => {
+            if !is_plain(name) {
+                return Err(Error::Usage(format!("{flag}: {name:?} is no name of a site")));
+            }
+            wanted.insert(SITE_NAME.to_owned(), name.clone());
+        }
+        Target::Labels(labels) => {
+            for label in labels {
+                if label.name.is_empty() || !is_plain(&label.name) || !is_plain(&label.value) {
+                    let text = format!("{}={}", label.name, label.value);
+                    let advice = "write NAME=VALUE, and set it with `kubectl label peatpeer`";
+                    return Err(Error::Usage(format!("{flag}: {text:?} is no label: {advice}")));
+                }
+                wanted.insert(label.name.clone(), label.value.clone());
+            }
+        }
+    }
+    Ok(wanted)
+}
+
+/// Whether a text has only characters that Kubernetes allows in labels.
+fn is_plain(text: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    /// `values`: those of `--to`, with blanks between them.
+    fn spec_sites(values: &str) -> Option<Value> {
+        let targets: Vec<_> = values.split(' ').flat_map(|value| selector::parse(value).unwrap()).collect();
+        sites(&targets).ok().map(|sites| json!(sites))
+    }
+
+    #[test]
+    fn released_selectors_give_the_same_spec() {
+        assert_eq!(spec_sites("*"), Some(json!({})));
+        assert_eq!(spec_sites("kind=ship,ring="), Some(json!({ "matchLabels": { "kind": "ship", "ring": "" } })));
+    }
+
+    #[test]
+    fn selectors_of_deployments_select_sites_too() {
+        let any =
+            |key, values| Some(json!({ "matchExpressions": [{ "key": key, "operator": "In", "values": values }] }));
+        assert_eq!(spec_sites("label:kind=ship"), spec_sites("kind=ship"));
+        assert_eq!(spec_sites("aurora"), Some(json!({ "matchLabels": { "peat.mesh/site": "aurora" } })));
+        assert_eq!(spec_sites("boreas,aurora"), any("peat.mesh/site", ["aurora", "boreas"]));
+        assert_eq!(spec_sites("kind=ship kind=ferry"), any("kind", ["ferry", "ship"]));
+        assert_eq!(spec_sites("aurora,*"), Some(json!({})));
+    }
+
+    #[test]
+    fn selector_that_a_spec_cannot_express_is_refused() {
+        for values in ["aurora,kind=ship", "label:a=1,label:b=2", "a=1,b=2 a=3", "label:a=1,2", "label:=1", "ship*"] {
+            assert_eq!(spec_sites(values), None, "{values}");
+        }
+    }
+
+    #[test]
+    fn wave_is_a_number_a_share_a_name_or_a_label() {
+        let canary = json!({ "matchLabels": { "ring": "canary" } });
+        for (text, expected) in [
+            ("3", json!({ "count": 3 })),
+            ("25%", json!({ "share": "25%" })),
+            ("ring=canary", canary.clone()),
+            ("label:ring=canary", canary),
+            ("aurora", json!({ "matchLabels": { "peat.mesh/site": "aurora" } })),
+        ] {
+            assert_eq!(json!(wave(text).unwrap()), expected);
+        }
+        for text in ["", "0", "-1", "1.5", "101%", "x%", "*", "none", "=1"] {
+            assert!(wave(text).is_err(), "{text}");
+        }
+    }
+}

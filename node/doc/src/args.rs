@@ -1,0 +1,182 @@
+//! The arguments of `doc`, with their help.
+#![allow(missing_docs, reason = "the help texts say it")]
+
+use crate::output::Program;
+use clap::{Args, Subcommand};
+use peat_cli::hidden;
+
+/// The flags by which a program chooses a node.
+pub trait NodeSelection: Args {
+    /// That program, for the examples in the help.
+    const PROGRAM: Program;
+}
+
+const CONDITIONS: &str = "\
+Conditions (in single quotes, because shells use < and >):
+  state=open          equal. 7 finds the number and the text, \"7\" only the text
+  state!=open         not equal, or without the field
+  price<10            also <=, > and >=. Compares two numbers, texts or times
+  deck in 1,2,upper   equal to one of these
+  tags contains red   a list or a set with this element
+  note exists         has the field; the opposite is `note missing`
+  position.lat>59     a nested field; crew.0.name is in the first element of a list
+  /Sepal.Length>5     a field with a dot in its name, as a JSON Pointer";
+
+/// The end of a help text. `lines`: what follows `doc` in each example.
+fn examples<Node: NodeSelection>(lines: &[&str]) -> String {
+    let mut text = if lines.len() == 1 { "Example:" } else { "Examples:" }.to_owned();
+    for line in lines {
+        text += &format!("\n  {} doc {line}", Node::PROGRAM.name());
+    }
+    text
+}
+
+fn list_help<Node: NodeSelection>() -> String {
+    let lines = [
+        "list tasks --where state=open --where 'due<2026-06-01' --documents",
+        "list stock --order-by price --descending --limit 10",
+    ];
+    format!("{CONDITIONS}\n\n{}", examples::<Node>(&lines))
+}
+
+/// The subcommands of `doc`.
+#[derive(Debug, Subcommand)]
+pub enum DocCommand<Node: NodeSelection> {
+    /// Set fields of a document, and leave the others as they are. Creates the document if there is none
+    ///
+    /// Fields that are `null` are removed (a merge patch, RFC 7396). What other nodes write to other fields meanwhile
+    /// stays. The document is on the node's disk when the command returns.
+    #[command(after_help = examples::<Node>(&["merge ferries aurora '{\"lat\":59.9}'"]))]
+    Merge {
+        #[command(flatten)]
+        args: PutArgs,
+        #[command(flatten)]
+        node: Node,
+    },
+    /// Replace a whole document, or create it. To change some fields, use `merge`
+    ///
+    /// Fields that the new document does not have are removed, also those that others have written since you read it.
+    /// The document is on the node's disk when the command returns.
+    #[command(after_help = examples::<Node>(&["put ferries aurora '{\"name\":\"Aurora\",\"lat\":59.9}'"]))]
+    Put {
+        #[command(flatten)]
+        args: PutArgs,
+        #[command(flatten)]
+        node: Node,
+    },
+    /// Print a document. Exit code 1 if there is none
+    #[command(after_help = examples::<Node>(&["get ferries aurora"]))]
+    Get {
+        #[command(flatten)]
+        args: DocumentArgs,
+        #[command(flatten)]
+        node: Node,
+    },
+    /// Print the ids of the documents in a collection: all in ascending order, or those that the flags select
+    #[command(after_help = list_help::<Node>())]
+    List {
+        #[command(flatten)]
+        args: ListArgs,
+        #[command(flatten)]
+        node: Node,
+    },
+    /// Print the number of documents in a collection, a hash that nodes with the same documents share, and its policy
+    ///
+    /// `mergeKind`: with `full`, concurrent writes merge field by field; with `latest`, the later one replaces the
+    /// whole document. `deletionPolicy` is the policy in force; with `expiresAfterSecs`, documents expire.
+    Digest {
+        /// Name of the collection
+        collection: String,
+        #[command(flatten)]
+        node: Node,
+    },
+    /// Delete a document on all nodes. Succeeds if there is none
+    Delete {
+        #[command(flatten)]
+        args: DocumentArgs,
+        #[command(flatten)]
+        node: Node,
+    },
+    /// Print the stored documents, then every change until the command is interrupted
+    #[command(after_help = examples::<Node>(&["watch --collection ferries --where harbour=Oslo"]))]
+    Watch {
+        #[command(flatten)]
+        args: WatchArgs,
+        #[command(flatten)]
+        node: Node,
+    },
+}
+
+/// Arguments of `doc list`.
+#[derive(Debug, Clone, Args)]
+pub struct ListArgs {
+    /// Name of the collection
+    pub collection: String,
+    /// Only documents that meet this condition, such as `state=open`. If the flag is repeated, all must hold
+    #[arg(long = "where", value_name = "CONDITION")]
+    pub conditions: Vec<String>,
+    /// Only documents whose id begins with this text. The node reads no others
+    #[arg(long, value_name = "TEXT")]
+    pub prefix: Option<String>,
+    /// Sort by this field instead of the id. Documents without the field come last
+    #[arg(long, value_name = "FIELD")]
+    pub order_by: Option<String>,
+    /// Reverse the order
+    #[arg(long)]
+    pub descending: bool,
+    /// Print at most so many documents
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    pub limit: Option<u64>,
+    /// Print each document after its id
+    #[arg(long)]
+    pub documents: bool,
+    /// Say on standard error how many documents the node has read, and by which index
+    #[arg(long)]
+    pub explain: bool,
+}
+
+/// Arguments of `doc merge` and `doc put`.
+#[derive(Debug, Clone, Args)]
+pub struct PutArgs {
+    /// Collection of the document
+    pub collection: String,
+    /// Id of the document
+    pub id: String,
+    /// A JSON object; `-` reads standard input, `@FILE` a file
+    pub json: String,
+    /// Wait until this many peers, or the peer with this endpoint id, have stored the document. Separate several by
+    /// commas, or repeat the flag. Exit code 1 if that takes longer than `--timeout`, although the document is written
+    #[arg(long, value_name = "COUNT|ID")]
+    pub stored_by: Vec<String>,
+    /// Seconds after which the document expires on every node, unless it is written again. 0: as the collection's
+    /// policy says
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = peat_cli::value::seconds)]
+    pub ttl: u64,
+}
+
+/// A document.
+#[derive(Debug, Clone, Args)]
+pub struct DocumentArgs {
+    /// Collection of the document
+    pub collection: String,
+    /// Id of the document
+    pub id: String,
+}
+
+/// Arguments of `doc watch`.
+#[derive(Debug, Clone, Args)]
+pub struct WatchArgs {
+    /// Watch only this collection. Separate several by commas, or repeat the flag
+    #[arg(long, short, value_name = "NAME")]
+    pub collection: Vec<String>,
+    /// Print only documents with this value in a top-level field, JSON or plain text. If the flag is repeated, all
+    /// must match. A printed document that stops matching is reported as `unmatched`
+    #[arg(long, value_name = "FIELD=VALUE")]
+    pub query_eq: Vec<String>,
+    /// Only documents that meet this condition, as for `doc list`. If the flag is repeated, all must hold
+    #[arg(long = "where", value_name = "CONDITION")]
+    pub conditions: Vec<String>,
+    /// The same as --collection
+    #[arg(hide = true, help_heading = hidden::WATCH_DOCUMENTS)]
+    pub collections: Vec<String>,
+}

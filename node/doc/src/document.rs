@@ -1,0 +1,182 @@
+//! The commands for one document: `doc put`, `merge`, `get` and `delete`.
+
+use crate::args::{DocumentArgs, PutArgs};
+use crate::collection;
+use crate::error::DocError;
+use crate::output::{Output, note};
+use connectrpc::ErrorCode;
+use peat_cli::output::printable;
+use peat_client::{CallError, Client};
+use peat_files::text;
+use peat_node_core::docs::Document;
+use peat_node_core::ids::PeerId;
+use peat_proto::sidecar::peat::node::v1 as node;
+use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::Edit;
+use peat_proto::sidecar::peat::sidecar::v1 as proto;
+use serde_json::Value;
+use std::fs::File;
+
+/// Most characters of an argument that an error shows.
+const SHOWN_CHARS: usize = 80;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WriteKind {
+    Put,
+    Merge,
+}
+
+/// A checked `doc put` or `doc merge`.
+#[derive(Debug)]
+pub(crate) struct Write {
+    kind: WriteKind,
+    collection: String,
+    id: String,
+    json: String,
+    /// 0: as the collection's policy says.
+    ttl_secs: u64,
+    concern: Option<node::Concern>,
+}
+
+impl Write {
+    pub(crate) fn parse(args: PutArgs, kind: WriteKind) -> Result<Self, DocError> {
+        let PutArgs { collection, id, json, stored_by, ttl } = args;
+        collection::check_name(&collection)?;
+        let concern = write_concern(&stored_by)?;
+        Ok(Self { kind, collection, id, json: read_json(json)?, ttl_secs: ttl, concern })
+    }
+
+    pub(crate) async fn send(self, client: &Client, output: Output) -> Result<(), DocError> {
+        let Self { kind, collection, id, json, ttl_secs, concern } = self;
+        // A write without --ttl cancels an expiry, which can therefore only be read before it.
+        let lost_ttl = if ttl_secs == 0 { client.ttl_secs(&collection, &id).await.unwrap_or_default() } else { None };
+        let (edit, action) = match kind {
+            WriteKind::Put => (Edit::PutJson(json), "stored"),
+            WriteKind::Merge => (Edit::MergeJson(json), "merged"),
+        };
+        let waits_for_peers = concern.is_some();
+        let result = send_edit(client, node::Edit { ttl_secs, ..edit_of(&collection, &id, edit) }, concern).await?;
+        if let Some(seconds) = lost_ttl {
+            note(&format!("this write cancels the document's expiry: repeat it with --ttl {seconds} to keep that"));
+        }
+        if waits_for_peers && !result.concern_met {
+            return Err(DocError::WriteConcern { stored_by: result.stored_by });
+        }
+        output.done(action, &collection, &id)?;
+        note_surprises(client, &collection, kind == WriteKind::Merge).await;
+        Ok(())
+    }
+}
+
+/// Says what a write does beyond what was asked. It is done, so a call that fails here changes nothing.
+async fn note_surprises(client: &Client, collection: &str, is_merge: bool) {
+    let Ok(settings) = collection::settings(client, collection).await else { return };
+    if is_merge && settings.effective.merge_kind == proto::MergeKind::MERGE_KIND_LATEST {
+        note(&format!(
+            "documents of `{collection}` do not merge by field here: concurrent writes are last-writer-wins"
+        ));
+    }
+    if let Some(seconds) = settings.effective.expires_after_secs.filter(|_| !settings.config.is_set()) {
+        note(&format!("documents of `{collection}` expire after {seconds} s: `peat-node collection set` changes that"));
+    }
+    if !is_merge && client.lacks_documents().await.unwrap_or_default() {
+        note("this node has not finished its initial sync, so this may replace a document that it has not seen");
+    }
+}
+
+/// The write concern of `--stored-by`: peers by endpoint id, and how many peers (the largest number counts).
+fn write_concern(stored_by: &[String]) -> Result<Option<node::Concern>, DocError> {
+    let mut concern = node::Concern::default();
+    for text in stored_by.iter().flat_map(|list| list.split(',')).map(str::trim) {
+        match (text.parse::<u32>(), PeerId::parse(text)) {
+            (Ok(peers), _) => concern.peers = concern.peers.max(peers),
+            (_, Ok(id)) => concern.endpoint_ids.push(id.to_string()),
+            _ => {
+                let message = format!("--stored-by: `{text}` is neither a number nor an endpoint id");
+                return Err(DocError::Usage(message));
+            }
+        }
+    }
+    Ok((!stored_by.is_empty()).then_some(concern))
+}
+
+/// The JSON of the argument, of standard input (`-`) or of a file (`@FILE`). Shells and editors often break JSON, so
+/// that it is checked here, where the error can show it.
+fn read_json(argument: String) -> Result<String, DocError> {
+    let (from, json) = match argument.strip_prefix('@') {
+        Some(path) => (path.to_owned(), File::open(path).and_then(text::read)),
+        None if argument == "-" => ("standard input".to_owned(), text::read(std::io::stdin())),
+        None => {
+            let start: String = argument.chars().take(SHOWN_CHARS).collect();
+            (format!("`{}`", printable(&start)), Ok(argument))
+        }
+    };
+    let json = json.map_err(|source| DocError::Read { from: from.clone(), source })?;
+    match serde_json::from_str::<Value>(&json) {
+        // White space would count against the limit of a request. The node reports what else is wrong.
+        Ok(_) => Ok(Document::parse_exact(&json).map_or(json, |document| document.to_json())),
+        Err(source) => Err(DocError::Json { from, source }),
+    }
+}
+
+pub(crate) async fn get(client: &Client, output: Output, args: DocumentArgs) -> Result<(), DocError> {
+    let DocumentArgs { collection, id } = args;
+    let request =
+        proto::GetDocumentRequest { collection: collection.clone(), doc_id: id.clone(), ..Default::default() };
+    let call = client.sidecar.get_document_with_options(request, client.deadline());
+    let Some(json) = client.call(call).await?.into_owned().json_data else {
+        if client.lacks_documents().await.unwrap_or_default() {
+            note("this node has not finished its initial sync, so the document may yet arrive");
+        }
+        return Err(DocError::NotFound { collection, id });
+    };
+    Ok(output.document(&json)?)
+}
+
+pub(crate) async fn delete(client: &Client, output: Output, args: DocumentArgs) -> Result<(), DocError> {
+    let DocumentArgs { collection, id } = args;
+    // Before the delete, after which the first sync may end.
+    let is_new = client.lacks_documents().await.unwrap_or_default();
+    let result = send_edit(client, edit_of(&collection, &id, Edit::Delete(Box::default())), None).await?;
+    // Only a delete that found a document gives a version.
+    if !result.version.is_empty() {
+        return Ok(output.done("deleted", &collection, &id)?);
+    }
+    if is_new {
+        note(
+            "nothing was deleted: this node has not finished its initial sync. Repeat this after \
+             `peat-node first-sync`",
+        );
+    } else {
+        note("nothing was deleted: this node has no such document");
+    }
+    Ok(output.nothing_deleted(&collection, &id)?)
+}
+
+fn edit_of(collection: &str, id: &str, edit: Edit) -> node::Edit {
+    node::Edit { collection: collection.to_owned(), doc_id: id.to_owned(), edit: Some(edit), ..Default::default() }
+}
+
+/// Makes one edit. With a concern, the node waits for its peers as long as the client's timeout.
+async fn send_edit(
+    client: &Client,
+    edit: node::Edit,
+    concern: Option<node::Concern>,
+) -> Result<node::WriteResult, CallError> {
+    let mut request = node::WriteRequest { edits: vec![edit], ..Default::default() };
+    let options = match concern {
+        Some(concern) => {
+            let (wait, options) = client.wait_options(client.timeout());
+            request.concern = Some(node::Concern { wait: Some(wait).into(), ..concern }).into();
+            options
+        }
+        None => client.deadline(),
+    };
+    let response = client.call(client.node.write_with_options(request, options)).await?.into_owned();
+    let mut result = response.results.into_iter().next().unwrap_or_default();
+    match std::mem::take(&mut result.error).into_option() {
+        Some(node::Error { code, message, .. }) => {
+            Err(CallError { code: code.to_ascii_lowercase().parse().unwrap_or(ErrorCode::Unknown), message })
+        }
+        None => Ok(result),
+    }
+}
