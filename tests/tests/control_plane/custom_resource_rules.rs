@@ -1,4 +1,4 @@
-//! The schemas and CEL rules of PeatMesh and PeatPeer, checked by a real API server without the operator.
+//! The schemas and CEL rules of PeatMesh and PeatPeer, checked by a real API server.
 
 use std::fmt::Debug;
 
@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::core::NamespaceResourceScope;
 use kube::{Client, Resource, ResourceExt};
-use peat_cluster::{Cluster, TestNamespace, or_skip};
+use peat_cluster::{Cluster, EnvtestOptions, TestNamespace, or_skip};
 use peat_crds::{PeatMesh, PeatPeer};
 use peat_tests::envtest::operator::install_definitions;
 use serde::Serialize;
@@ -21,7 +21,16 @@ struct Fixture {
 
 impl Fixture {
     async fn new() -> Result<Self> {
-        let cluster = Cluster::shared_envtest().await?;
+        Self::on(Cluster::shared_envtest().await?).await
+    }
+
+    /// For a test that keeps a PeatPeer whose pod does not exist. The shared operator would delete it.
+    async fn without_operator() -> Result<(Self, Cluster)> {
+        let cluster = Cluster::envtest(EnvtestOptions::default()).await?;
+        Ok((Self::on(&cluster).await?, cluster))
+    }
+
+    async fn on(cluster: &Cluster) -> Result<Self> {
         let client = cluster.client().await?;
         install_definitions(&client).await?;
         Ok(Self { client, namespace: cluster.namespace("rules").await? })
@@ -228,7 +237,7 @@ async fn peer_fields_must_match_its_type() -> Result<()> {
 
 #[tokio::test]
 async fn peer_identity_is_immutable() -> Result<()> {
-    let fixture = Fixture::new().await?;
+    let (fixture, _cluster) = Fixture::without_operator().await?;
     fixture.accepts("PeatPeer", "pod", pod_peer()).await?;
     fixture.accepts("PeatPeer", "external", external_peer()).await?;
     for (name, patch, message) in [
@@ -252,7 +261,7 @@ async fn peer_identity_is_immutable() -> Result<()> {
 
 #[tokio::test]
 async fn endpoint_id_is_write_once() -> Result<()> {
-    let fixture = Fixture::new().await?;
+    let (fixture, _cluster) = Fixture::without_operator().await?;
     fixture.accepts("PeatPeer", "pod", pod_peer()).await?;
     let id = "ab".repeat(32);
     expect_invalid(
@@ -275,7 +284,7 @@ async fn endpoint_id_is_write_once() -> Result<()> {
 
 #[tokio::test]
 async fn field_selectors_find_peers_by_pod_mesh_and_phase() -> Result<()> {
-    let fixture = Fixture::new().await?;
+    let (fixture, _cluster) = Fixture::without_operator().await?;
     fixture.accepts("PeatPeer", "pod", pod_peer()).await?;
     fixture.accepts("PeatPeer", "external", external_peer()).await?;
     fixture.patch_status("pod", json!({ "status": { "phase": "Registered" } })).await?;
