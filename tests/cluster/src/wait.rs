@@ -8,6 +8,9 @@ use tokio::time::Instant;
 
 /// Time between two checks: a cluster takes seconds, a request to a local API server a few milliseconds.
 const INTERVAL: Duration = Duration::from_millis(100);
+/// A check that starts kubectl takes processor time from what it waits for. So the pause after a slow check is longer,
+/// by twice its time but at most by this.
+const MAX_EXTRA_PAUSE: Duration = Duration::from_secs(1);
 
 /// Calls `check` until it returns `Ok`, at most for `timeout`.
 ///
@@ -21,6 +24,7 @@ where
     let deadline = Instant::now() + timeout;
     let mut last = "nothing: the first check did not complete".to_owned();
     loop {
+        let began = Instant::now();
         match tokio::time::timeout_at(deadline, check()).await {
             Ok(Ok(found)) => return Ok(found),
             Ok(Err(state)) => last = state.to_string(),
@@ -29,7 +33,9 @@ where
         if Instant::now() + INTERVAL > deadline {
             bail!("waited {timeout:?} for {what}; last seen: {last}");
         }
-        tokio::time::sleep(INTERVAL).await;
+        // Half of the remaining time is left for further checks.
+        let extra = (2 * began.elapsed()).min(MAX_EXTRA_PAUSE).min((deadline - Instant::now()) / 2);
+        tokio::time::sleep(INTERVAL + extra).await;
     }
 }
 

@@ -8,7 +8,7 @@ use peat_cluster::Retryable;
 use tokio::sync::Semaphore;
 
 use super::{
-    logs::{Logs, Output, with_progress},
+    logs::{self, Logs, Output, with_progress},
     outcome::Outcome,
     programs::Test,
     results::{Failure, Results},
@@ -99,7 +99,9 @@ impl Suite<'_> {
         if let Some(seed) = seed {
             command.env("PEAT_SEED", seed);
         }
-        let output = self.logs.run_test(stage, &test.name(), &command, self.scheduler.timeout).await?;
+        // A test in the background may get almost no processor time until all others have ended.
+        let timeout = if stage.is_background() { logs::TIMEOUT } else { self.scheduler.timeout };
+        let output = self.logs.run_test(stage, &test.name(), &command, timeout).await?;
         match Outcome::of(output.exit, &output.text) {
             Outcome::Failed => eprintln!("      {stage}: {} FAILED", test.name()),
             Outcome::Unfinished { cause, .. } => eprintln!("      {stage}: {} {cause}", test.name()),
