@@ -12,7 +12,7 @@ use crate::mesh::controller::Controller;
 use crate::mesh::documents;
 use crate::mesh::issue::spec_fields;
 use crate::mesh::key_file::KeyFile;
-use peat_agent_core::command::{Command, DESIRED};
+use peat_agent_core::command::{Command, DESIRED, is_target};
 use peat_agent_core::fleet::deployment::{ChangeError, DEPLOYMENT, Deployment, Revision, Rollout};
 use peat_agent_core::fleet::view::View;
 use peat_agent_core::id::WorkloadId;
@@ -49,17 +49,31 @@ pub(super) async fn deploy(args: DeployArgs) -> Result<(), CommandError> {
         if !view.revisions.contains_key(&id) {
             headquarters.write(Command::desired(id, &fields.into())).await?;
         }
-        if !view.reporting().any(|(agent, _, heartbeat)| deployment.selects(agent, &heartbeat.labels)) {
-            warn(format_args!("{name}: the node knows no machine for --to yet; `peat-agent fleet` lists them"));
-        } else if let Some(wave) = deployment.waves.iter().find(|wave| rollout::is_empty(wave, &deployment, &view)) {
-            warn(format_args!("{name}: the wave {wave} selects no machine, and the rollout waits for one"));
-        }
+        warn_of_empty_selections(&name, &deployment, &view);
         let pause = if deployment.is_paused { ", but is paused until `peat-agent rollout resume`" } else { "" };
         let text = format!("rolls out revision {} to {}{pause}", workload.revision_id, deployment.selector.join(", "));
         store(&headquarters, &view, &name, &deployment, &text).await?;
     }
     let names: Vec<_> = workloads.iter().map(name_of).collect();
     follow(&headquarters, &names, args.wait).await
+}
+
+/// These are no errors, because a machine may join later. But more often they are typing mistakes.
+fn warn_of_empty_selections(name: &str, deployment: &Deployment, view: &View) {
+    let mut has_members = false;
+    for target in &deployment.selector {
+        if view.reporting().any(|(agent, _, heartbeat)| is_target(target, agent, &heartbeat.labels)) {
+            has_members = true;
+        } else {
+            let target = one_line(target);
+            warn(format_args!(
+                "{name}: the node knows no machine for --to {target} yet; `peat-agent fleet` lists them"
+            ));
+        }
+    }
+    if has_members && let Some(wave) = deployment.waves.iter().find(|wave| rollout::is_empty(wave, deployment, view)) {
+        warn(format_args!("{name}: the wave {wave} selects no machine, and the rollout waits for one"));
+    }
 }
 
 /// After a change: waits for its rollouts if that was asked for, and otherwise only for the controller to take it up.

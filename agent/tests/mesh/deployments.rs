@@ -91,6 +91,9 @@ async fn verbs_and_selectors_of_kubectl_do_what_the_earlier_ones_do() {
     for revision in ["r1", "r2"] {
         headquarters.deploy(&manifest(revision), "--to=env=test --waves=env=test --soak=0s --wait").await.unwrap();
     }
+    let output = headquarters.deploy(&manifest("r2"), "--to=env=test --to=boraes --wait").await.unwrap();
+    assert!(output.contains("knows no machine for --to boraes") && !output.contains("--to label:env"), "{output}");
+    headquarters.deploy(&manifest("r2"), "--to=env=test --wait").await.unwrap();
     for (new, old, text) in [
         ("deployment get", "rollout status", "web r2 label:env=test complete"),
         ("deployment get web", "rollout status", "web r2 label:env=test complete"),

@@ -42,8 +42,14 @@ pub struct Label {
 pub fn parse(text: &str) -> Result<Selector, &'static str> {
     let mut selector = Selector::new();
     let mut follows_plain_label = false;
-    for part in split(text)? {
+    let parts = split(text)?;
+    let has_prefix = parts.iter().any(|part| part.starts_with(LABEL_PREFIX));
+    for part in parts {
         let is_plain_label = part.contains('=') && !part.starts_with(LABEL_PREFIX);
+        if is_plain_label && has_prefix {
+            // Between plain labels a comma means "and", and between those with the prefix it means "or".
+            return Err("write all labels with `label:`, or none");
+        }
         if is_plain_label {
             let label = plain_label(&part)?;
             match selector.last_mut() {
@@ -56,6 +62,8 @@ pub fn parse(text: &str) -> Result<Selector, &'static str> {
             selector.push(Target::Labels(vec![Label { name: name.to_owned(), value: value.to_owned() }]));
         } else if part == "*" {
             selector.push(Target::All);
+        } else if is_set_requirement(&part) {
+            return Err("`in`, `notin` and `!` are not supported: list the names, or repeat --to for each NAME=VALUE");
         } else {
             selector.push(Target::Name(part));
         }
@@ -87,11 +95,18 @@ pub fn split(text: &str) -> Result<Vec<String>, &'static str> {
     Ok(parts)
 }
 
-/// Parses `NAME=VALUE`. kubectl's `!=` and `==` are refused, because they would select nothing without a word.
+/// Whether a part begins one of kubectl's `!ring`, `kind in (a,b)` and `name notin (a,b,c)`. Taken as names, the last
+/// would select `b`, which it excludes.
+fn is_set_requirement(part: &str) -> bool {
+    let operator = part.split_once('(').and_then(|(before, _)| before.split_whitespace().nth(1));
+    part.starts_with('!') || matches!(operator, Some("in" | "notin"))
+}
+
+/// Parses `NAME=VALUE`. kubectl's `!=` and `==`, and two labels without a comma, would select nothing, and are refused.
 fn plain_label(text: &str) -> Result<Label, &'static str> {
     let (name, value) = text.split_once('=').unwrap_or_default();
     let name = name.trim();
-    if name.is_empty() || name.ends_with('!') || value.starts_with('=') {
+    if name.is_empty() || name.ends_with('!') || value.contains('=') {
         return Err("write a label as NAME=VALUE");
     }
     Ok(Label { name: name.to_owned(), value: value.trim().to_owned() })
@@ -130,8 +145,16 @@ mod tests {
 
     #[test]
     fn doubtful_values_are_refused() {
-        for text in ["", "a,", "=1", "a!=1", "a==1", "label:a", "label:a=1,b=2"] {
+        for text in ["", "a,", "=1", "a!=1", "a==1", "label:a", "label:a=1,b=2", "a=1,label:b=2", "a=1 b=2"] {
             assert!(parse(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn sets_of_kubectl_are_not_taken_for_names() {
+        for text in ["name notin (a,b,c)", "kind in(ship,buoy)", "a,!ring"] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+        assert_eq!(parse("Aurora (spare)").unwrap(), [name("Aurora (spare)")]);
     }
 }
