@@ -60,7 +60,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     durable::create_folder(&folder, DEFAULT_FOLDER_MODE)
         .map_err(|error| error.source)
         .with_context(|| format!("--state-path: create {}", folder.display()))?;
-    let node_id = node_id(&config.agent)?;
+    let node_id = node_id(&config.agent, config.mesh.node_api.is_some())?;
     info!(node_id, version = env!("CARGO_PKG_VERSION"), "peat-agent starts");
 
     let metrics = Arc::new(Metrics::default());
@@ -181,14 +181,20 @@ fn runtimes(
 }
 
 /// The configured name of this machine, or that of its first start: workloads are found again by it.
-fn node_id(config: &AgentConfig) -> anyhow::Result<String> {
+fn node_id(config: &AgentConfig, is_in_mesh: bool) -> anyhow::Result<String> {
     // `auto` is a value of the older agent.
     if let Some(node_id) = config.node_id.as_ref().filter(|node_id| *node_id != "auto") {
         return Ok(node_id.clone());
     }
     let path = config.data_dir().join("node-id");
-    if let Ok(node_id) = fs::read_to_string(&path) {
-        return Ok(node_id.trim().to_owned());
+    match fs::read_to_string(&path) {
+        // A power cut could leave the file of an earlier release empty, and an agent without a name cannot join a mesh.
+        // The name is derived as it was then. Outside a mesh the agent has run since, and its workloads have no name.
+        Ok(text) if text.is_empty() && is_in_mesh => {}
+        Ok(text) => return Ok(text.trim().to_owned()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+        // With another name, the agent would not find its workloads.
+        Err(error) => return Err(error).with_context(|| format!("read {}", path.display())),
     }
     let host = fs::read_to_string("/proc/sys/kernel/hostname").context("read the host name")?;
     let machine = fs::read_to_string("/etc/machine-id").unwrap_or_default();

@@ -29,14 +29,18 @@ pub(super) fn run(InitArgs { invitation, issuer: mut lines, node_config, dir }: 
             "the agent needs a node: run `peat-node init` first, or name its file by --node-config".into(),
         )
     })?;
-    // The invitation of the node may name an issuer that was removed since.
-    let is_new = !folders.config.join(ISSUERS).exists();
-    let learns_issuers = is_new || invitation.is_some();
+    let is_invited = invitation.is_some();
     let invitation = invitation.or_else(|| of_node("join-file").map(PathBuf::from));
     let invitation = invitation.as_deref().map(read_invitation).transpose()?;
+    // Two first runs would each create a signing key, and one would print a key that the other replaces.
+    let _lock = folders.lock().map_err(failed)?;
+    let is_new = !folders.config.join(ISSUERS).exists();
+    // The invitation of the node may name an issuer that was removed since.
+    let learns_issuers = is_new || is_invited;
     let state = folders.setting("state-path").map_or_else(|| folders.state.join("state.db"), PathBuf::from);
     // Workloads are found by the name of their agent.
     let earlier = fs::read_to_string(state.with_file_name("node-id")).ok().map(|name| name.trim().to_owned());
+    let earlier = earlier.filter(|name| !name.is_empty());
     let name = match (folders.setting("node-id").or(earlier), &invitation) {
         (Some(name), _) => name,
         (None, Some(invitation)) => invitation.name.clone(),
@@ -82,11 +86,16 @@ pub(super) fn run(InitArgs { invitation, issuer: mut lines, node_config, dir }: 
             "\nIts node holds the documents of all machines. To spare its link: peat-node init --hold '*:{name},*:all'"
         );
     }
-    let follows = match add_issuers(&folders, &lines)?.join(", ") {
-        nobody if nobody.is_empty() => {
+    let own_file = folders.setting("mesh-issuers").filter(|file| Path::new(file) != folders.config.join(ISSUERS));
+    let follows = match (add_issuers(&folders, &lines)?.join(", "), own_file) {
+        (_, Some(file)) => format!(
+            "It follows only the signers in {file}. To follow those in {}, remove `mesh-issuers` and run this again.",
+            path(ISSUERS)
+        ),
+        (nobody, None) if nobody.is_empty() => {
             "It refuses all orders until you add a trusted signer with `peat-agent init --issuer`.".into()
         }
-        issuers => format!("It follows orders to {name} that one of these has signed: {issuers}."),
+        (issuers, None) => format!("It follows orders to {name} that one of these has signed: {issuers}."),
     };
     for key in folders.configure(&settings).map_err(failed)? {
         warn(format_args!("{} has its own value for `{key}`, which stays", folders.file().display()));

@@ -61,6 +61,50 @@ async fn agent_answers_until_sigterm() {
     assert!(status.success() && stopped.elapsed() < Duration::from_secs(5), "{status} after {:?}", stopped.elapsed());
 }
 
+#[tokio::test]
+async fn agent_in_a_mesh_gets_its_name_again_if_a_power_cut_left_the_file_empty() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("data/node-id");
+    fs::create_dir(folder.path().join("data")).unwrap();
+    fs::write(&path, "").unwrap();
+    let node = format!("--node-api=unix://{}/node.sock", folder.path().display());
+    let _agent = program(folder.path()).args(["--tls-enabled=false", &node]).spawn().unwrap();
+    let socket = folder.path().join("agent.sock");
+    wait_for("the agent", async || Client::unix(&socket).workloads.health_check(HealthCheckRequest::default()).await)
+        .await;
+    let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+    assert!(fs::read_to_string(path).unwrap().starts_with(host.trim()));
+}
+
+fn init(folder: &Path) -> Command {
+    fs::write(folder.join("node.yaml"), format!("listen: unix://{}/node.sock", folder.display())).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_peat-agent"));
+    command.env_clear().current_dir(folder).args(["init", "--dir=agent", "--node-config=node.yaml"]);
+    command
+}
+
+#[tokio::test]
+async fn simultaneous_runs_of_init_create_one_signing_key() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut commands = [(); 8].map(|()| init(folder.path()));
+    let outputs = futures::future::join_all(commands.iter_mut().map(output)).await;
+    assert!(outputs.iter().all(|output| output.status.success()), "{outputs:?}");
+    let keys: Vec<_> = outputs.iter().filter_map(|output| text(&output.stdout).split_once("--issuer '")).collect();
+    assert_eq!(keys.len(), 1, "{keys:?}");
+    let (_, printed) = keys[0];
+    let issuers = fs::read_to_string(folder.path().join("agent/issuers")).unwrap();
+    assert!(printed.starts_with(issuers.trim()), "{printed} {issuers}");
+}
+
+#[tokio::test]
+async fn init_names_the_signers_that_the_agent_follows() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::create_dir(folder.path().join("agent")).unwrap();
+    fs::write(folder.path().join("agent/config.yaml"), "mesh-issuers: mine\n").unwrap();
+    let output = output(&mut init(folder.path())).await;
+    assert!(text(&output.stdout).contains("It follows only the signers in mine."), "{output:?}");
+}
+
 /// A power cut keeps only what was synced, so the order of these calls decides whether a key can be found empty.
 #[tokio::test]
 async fn key_is_on_the_disk_before_it_is_named_and_published() {

@@ -74,6 +74,18 @@ impl Folders {
         self.setting(foreign).map(refusal).map_or(Ok(()), Err)
     }
 
+    /// Waits until no other process sets up these folders, and keeps others waiting until the result is dropped.
+    ///
+    /// # Errors
+    /// Of the file system.
+    pub fn lock(&self) -> io::Result<File> {
+        durable::create_folder(&self.config, 0o755)?;
+        let folder = File::open(&self.config)?;
+        // A file system without locks must not prevent the set-up.
+        let _ = folder.lock();
+        Ok(folder)
+    }
+
     /// Creates or replaces a file in the folder of the configuration. Returns its path.
     ///
     /// # Errors
