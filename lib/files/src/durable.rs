@@ -178,6 +178,11 @@ impl NewFile {
             Some(name) if !path.as_os_str().as_encoded_bytes().ends_with(b"/") => name,
             _ => return Err(failed(path)(ErrorKind::IsADirectory.into())),
         };
+        if is_temporary(name) {
+            // The next writer would take the finished file for an abandoned one, and remove it.
+            let reason = format!("names that begin with {TEMPORARY} are reserved for temporary files");
+            return Err(failed(path)(io::Error::new(ErrorKind::InvalidFilename, reason)));
+        }
         let (Mode::Masked(bits) | Mode::Exact(bits)) = mode;
         let (temporary, file) = create_temporary(&folder, bits).map_err(failed(path))?;
         let new = Self { folder, file, temporary, name: name.to_owned(), path: path.to_owned() };

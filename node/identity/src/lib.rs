@@ -117,6 +117,13 @@ impl Identity {
         if path.exists() {
             return Err(IdentityError::Exists { path });
         }
+        // It may lead to a secret that is not mounted yet.
+        if path.is_symlink() {
+            return Err(IdentityError::Write {
+                path,
+                source: io::Error::other("it is a link to a file that is missing"),
+            });
+        }
         let identity = Self(SecretKey::generate());
         let mut text = hex::encode(identity.0.to_bytes());
         text.push('\n');
@@ -200,6 +207,14 @@ mod tests {
         assert!(matches!(Identity::generate(&folder), Err(IdentityError::Exists { .. })));
         let mode = fs::metadata(folder.join(KEY_FILE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
+    }
+
+    #[test]
+    fn link_to_a_missing_key_stays() {
+        let folder = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("not-mounted", folder.path().join(KEY_FILE)).unwrap();
+        assert!(matches!(Identity::load_or_generate(folder.path()), Err(IdentityError::Write { .. })));
+        assert!(folder.path().join(KEY_FILE).is_symlink());
     }
 
     #[test]

@@ -158,3 +158,11 @@ fn file_is_written_to_a_folder_that_may_not_be_read() {
     new.replace().unwrap();
     assert_eq!(fs::read(path).unwrap(), b"whole");
 }
+
+#[test]
+fn name_of_a_temporary_file_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let error = replace(&folder.path().join(".peat-new.0"), Mode::DEFAULT, b"mine").unwrap_err();
+    assert_eq!(error.source.kind(), ErrorKind::InvalidFilename);
+    assert!(names(folder.path()).is_empty());
+}

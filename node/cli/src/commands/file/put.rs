@@ -11,6 +11,7 @@ use peat_cli::value::list;
 use peat_client::files::{FileInfo, PutOptions};
 use peat_client::{CallError, Client};
 use peat_content::names_node;
+use peat_files::durable;
 use peat_node_core::hold::Hold;
 use peat_node_core::ids::Key;
 use peat_proto::sidecar::peat::node::v1::Peer;
@@ -183,7 +184,9 @@ fn sources(source: &Path, name: String, failures: &mut Failures) -> Result<Vec<(
         }
         let entries = fs::read_dir(&path).and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(unreadable(&path));
         for entry in failures.check(entries)?.into_iter().flatten() {
-            if entry.file_type().is_ok_and(|kind| kind.is_file() || kind.is_dir()) {
+            if durable::is_temporary(entry.file_name()) {
+                let _ = writeln!(io::stderr(), "skipped {}: an unfinished download or backup", entry.path().display());
+            } else if entry.file_type().is_ok_and(|kind| kind.is_file() || kind.is_dir()) {
                 let name =
                     last_part(&entry.path()).and_then(|part| checked(&format!("{name}/{part}")).map(str::to_owned));
                 rest.extend(failures.check(name)?.map(|name| (entry.path(), name)));
