@@ -45,7 +45,7 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
         ("rows", "Documents that are synced with neighbours, tombstones included", stats.rows as u64),
         ("peers_connected", "Authenticated peers with a live connection", stats.connected_peers as u64),
         ("peers_known", "Known peers, connected or not", view.as_ref().map_or(0, |view| view.peers.len() as u64)),
-        ("backlog_documents", "Documents in the outboxes of all neighbours", stats.backlog as u64),
+        ("backlog_documents", "Documents in the send queues of all neighbours", stats.backlog as u64),
         (
             "unsent_documents",
             "Documents written on this node that no peer has confirmed",
