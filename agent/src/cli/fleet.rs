@@ -49,6 +49,10 @@ pub(super) async fn show(args: FleetArgs) -> Result<(), CommandError> {
     let machines: Vec<_> =
         view.reporting().filter(|(id, _, it)| args.targets.is_empty() || is_wanted(id, it)).collect();
     if machines.is_empty() && !args.targets.is_empty() {
+        // A machine may well have the labels of a selector that `deploy` refuses.
+        if let Some(reason) = args.targets.iter().find_map(|target| targets(target).err()) {
+            return Err(CommandError::Failed(reason.to_owned()));
+        }
         return Err(CommandError::Failed(format!("the node knows no agent for {}", args.targets.join(", "))));
     }
     for target in args.targets.iter().filter(|to| !machines.iter().any(|(id, _, it)| selects(to, id, it))) {

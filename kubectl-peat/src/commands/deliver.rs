@@ -6,8 +6,10 @@ use std::io;
 
 use jiff::Timestamp;
 use kube::ResourceExt as _;
-use kube::api::PostParams;
+use kube::api::{ListParams, PostParams};
 use peat_cli::output::printable;
+use peat_cli::selector::Target;
+use peat_crds::PeatPeer;
 use peat_crds::delivery::{self, PeatDelivery, PeatDeliverySpec, Wave};
 use peat_delivery::Name;
 use peat_files::text;
@@ -62,7 +64,29 @@ pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs
         }
         api.create(&PostParams::default(), &object).await.map_err(refused(&args.name))?;
     }
+    for target in args.to.iter().flatten() {
+        note_if_unknown(cluster, target).await;
+    }
     follow(cluster, format, &args.name, args.wait).await
+}
+
+/// It is no error, because a site may join later. But more often it is a typing mistake.
+async fn note_if_unknown(cluster: &Cluster, target: &Target) {
+    let (text, params) = match target {
+        Target::All => return,
+        Target::Name(name) => (name.clone(), ListParams::default().fields(&format!("metadata.name={name}"))),
+        Target::Labels(labels) => {
+            let labels: Vec<_> = labels.iter().map(|label| format!("{}={}", label.name, label.value)).collect();
+            let text = labels.join(",");
+            let params = ListParams::default().labels(&text);
+            (text, params)
+        }
+    };
+    // A user who may deliver does not need the permission to list PeatPeers.
+    let Ok(peers) = cluster.within::<PeatPeer>(&cluster.namespace).list_metadata(&params).await else { return };
+    if peers.items.is_empty() {
+        output::note(&format!("no PeatPeer matches --to {text} yet; `kubectl peat sites` lists the sites"));
+    }
 }
 
 async fn new(cluster: &Cluster, args: &DeliverArgs) -> Result<PeatDelivery, Error> {

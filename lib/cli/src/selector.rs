@@ -53,7 +53,12 @@ pub fn parse(text: &str) -> Result<Selector, &'static str> {
         if is_plain_label {
             let label = plain_label(&part)?;
             match selector.last_mut() {
-                Some(Target::Labels(labels)) if follows_plain_label => labels.push(label),
+                Some(Target::Labels(labels)) if follows_plain_label => {
+                    if labels.iter().any(|other| other.name == label.name && other.value != label.value) {
+                        return Err("a label has only one value: repeat --to for each");
+                    }
+                    labels.push(label);
+                }
                 _ => selector.push(Target::Labels(vec![label])),
             }
         } else if let Some(label) = part.strip_prefix(LABEL_PREFIX) {
@@ -145,7 +150,8 @@ mod tests {
 
     #[test]
     fn doubtful_values_are_refused() {
-        for text in ["", "a,", "=1", "a!=1", "a==1", "label:a", "label:a=1,b=2", "a=1,label:b=2", "a=1 b=2"] {
+        for text in ["", "a,", "=1", "a!=1", "a==1", "label:a", "label:a=1,b=2", "a=1,label:b=2", "a=1 b=2", "a=1,a=2"]
+        {
             assert!(parse(text).is_err(), "{text}");
         }
     }

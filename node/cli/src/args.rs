@@ -123,9 +123,7 @@ pub enum Command {
     Salvage(SalvageArgs),
     /// Print what to change in a command line and environment of peat-node 0.4.15. Exit code 1 if this node does not
     /// start with them
-    #[command(
-        after_help = "Example:\n  peat-node migrate-check --shared-key \"$KEY\" --agent-addr http://127.0.0.1:8080"
-    )]
+    #[command(after_help = "Example:\n  peat-node migrate-check --shared-key \"$KEY\"")]
     MigrateCheck {
         /// The flags of the node. Environment variables and the file of `--config` are checked too
         #[arg(value_name = "FLAGS", trailing_var_arg = true, allow_hyphen_values = true)]

@@ -91,6 +91,14 @@ async fn write_that_cancels_an_expiry_says_so() {
 }
 
 #[test]
+fn init_reports_a_key_with_which_the_node_would_not_start() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("key"), "").unwrap();
+    let (is_done, note) = errors(peat_node(&["init", "--dir", "."]).current_dir(dir.path()));
+    assert!(!is_done && note.contains("has no key"), "{note}");
+}
+
+#[test]
 fn init_refuses_an_expired_invitation() {
     let hub = Hub { lineage: Lineage::new(SecretKey::from_seed(&[1; 32]).unwrap().key()), ..Hub::default() };
     let dir = tempfile::tempdir().unwrap();

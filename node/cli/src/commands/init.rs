@@ -66,7 +66,8 @@ pub(super) fn run(InitArgs { invitation, shared_key_file, hold, dir }: InitArgs)
                     let advice = "to change it, see docs/security.md#change-the-shared-key";
                     return Err(CommandError::Failed(format!("{} has another key: {advice}", path.display())));
                 }
-                _ if has(KEY) => {}
+                // The node would refuse to start with a damaged key.
+                _ if has(KEY) => drop(read_key(&path.to_string_lossy())?),
                 key => drop(folders.write(KEY, 0o600, &key.unwrap_or_else(SharedKey::random_line)).map_err(failed)?),
             }
             settings.push(("shared-key-file", path.display().to_string(), "The key of the mesh."));

@@ -116,12 +116,23 @@ impl<'a> Place<'a> {
 
     /// Runs `kubectl peat`. The error has its standard error.
     pub(super) async fn peat(&self, args: &[&str]) -> Result<String> {
+        let [out, _] = self.run_plugin(args).await?;
+        Ok(out)
+    }
+
+    /// The same, and returns what it has written to standard error.
+    pub(super) async fn notes(&self, args: &[&str]) -> Result<String> {
+        let [_, error] = self.run_plugin(args).await?;
+        Ok(error)
+    }
+
+    async fn run_plugin(&self, args: &[&str]) -> Result<[String; 2]> {
         let mut command = Command::new(program("kubectl-peat"));
         command.env("KUBECONFIG", self.cluster.kubeconfig()).args(["-n", self.namespace.name()]).args(args);
         let output = command.output().await?;
         let [out, error] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         ensure!(output.status.success(), "{}: {out}{error}", output.status);
-        Ok(out)
+        Ok([out, error])
     }
 
     /// Runs `kubectl peat join` with the text of an invitation.

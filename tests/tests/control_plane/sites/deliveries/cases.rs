@@ -198,6 +198,9 @@ async fn verbs_and_selectors_of_deployments_work_for_deliveries() -> Result<()> 
 
     assert!(hub.peat("delivery delete app --wait --timeout=2m").await?.contains("Withdrawn"));
     assert_eq!(hub.pull(&aurora, "app:current"), [""]);
+
+    let notes = hub.place.notes(&["deliver", "app", "app:1", "--to=aurora,boraes"]).await?;
+    assert!(notes.contains("no PeatPeer matches --to boraes") && !notes.contains("--to aurora"), "{notes}");
     for place in [aurora.place, boreas.place, hub.place] {
         place.namespace.delete().await?;
     }
