@@ -4,7 +4,7 @@
 demo: ## two real clusters and a machine that share documents through an outage
 	@sh xtask/src/prerequisites.sh demo
 	@echo "Two real Kubernetes clusters on this machine and a node outside, which share documents through an outage."
-	@echo "The first run compiles Peat, and without micromamba Kubernetes too: up to 20 minutes on two cores. Later runs take two or three."
+	@echo "The first run compiles Peat, and without micromamba Kubernetes too, which takes minutes. Later runs are much shorter."
 	@cargo xtask demo
 
 demo-down: ## takes the demo's clusters down again

@@ -55,7 +55,7 @@ pub(crate) async fn down() -> Result<()> {
 async fn show() -> Result<()> {
     let flavor = choose_flavor()?;
     headline(
-        "1 of 3: get Kubernetes; compile operator, node and plugin (up to 20 minutes on two cores; seconds if nothing changed)",
+        "1 of 3: get Kubernetes; compile operator, node and plugin (minutes at first; seconds if nothing changed)",
     )?;
     // Together, because each has long steps that use one core only.
     let build = async {
