@@ -66,12 +66,19 @@ impl Summary {
     }
 
     fn write_slowest(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut costs: Vec<_> = self.0.iter().flat_map(|report| &report.results.costs).collect();
-        costs.sort_by_key(|(_, cost)| Reverse(cost.elapsed));
+        let mut costs = Vec::new();
+        for report in &self.0 {
+            for (name, cost) in &report.results.costs {
+                // The time of a test in the background shows only how busy the others were.
+                let rank = if report.stage.is_background() { cost.cpu } else { cost.elapsed };
+                costs.push((Reverse(rank), name, cost));
+            }
+        }
+        costs.sort_by_key(|(rank, ..)| *rank);
         if !costs.is_empty() {
             writeln!(f, "\n   time      cpu  slowest tests (times.tsv beside the logs has all)")?;
         }
-        for (name, cost) in costs.iter().take(SLOWEST) {
+        for (_, name, cost) in costs.iter().take(SLOWEST) {
             writeln!(f, "{:>5.0} s {:>6.0} s  {name}", cost.elapsed.as_secs_f64(), cost.cpu.as_secs_f64())?;
         }
         Ok(())
