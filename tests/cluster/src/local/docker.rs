@@ -15,7 +15,8 @@ use crate::{docker, files};
 
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Nodes mount `/lib/modules`, which Docker would create on a machine without it.
+/// Nodes mount `/lib/modules`, which Docker would create on a machine without it. The routes of their pods need a
+/// whole /24, so the default bridge, which nothing uses, stays outside the pool.
 const DOCKERD: &str = r#"
 if [ ! -e /lib/modules ]; then
   mount -n -t tmpfs tmpfs /mnt
@@ -25,7 +26,7 @@ fi
 ip route delete default
 echo {} > daemon.json
 PATH=$1 exec dockerd --config-file=daemon.json --data-root="$PWD/docker" --host="$2" --cgroup-parent="/$3" \
-  --exec-opt=native.cgroupdriver=cgroupfs --default-address-pool="base=$4,size=25"
+  --exec-opt=native.cgroupdriver=cgroupfs --bip=172.17.0.1/16 --default-address-pool="base=$4,size=24"
 "#;
 
 /// The addresses of both ends of the link between this machine and the daemon.
