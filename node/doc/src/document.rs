@@ -75,7 +75,9 @@ async fn note_surprises(client: &Client, collection: &str, is_merge: bool) {
             "documents of `{collection}` do not merge by field here: concurrent writes are last-writer-wins"
         ));
     }
-    if let Some(seconds) = settings.effective.expires_after_secs.filter(|_| !settings.config.is_set()) {
+    if !settings.config.is_set()
+        && let Some(seconds) = settings.effective.expires_after_secs
+    {
         note(&format!("documents of `{collection}` expire after {seconds} s: `peat-node collection set` changes that"));
     }
     if !is_merge && client.lacks_documents().await.unwrap_or_default() {

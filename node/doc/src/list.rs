@@ -176,7 +176,8 @@ async fn note_texts(client: &Client, range: &ListRequest, conditions: &[Conditio
     for Condition { path, .. } in conditions.iter().filter(|it| it.kind == Kind::Number) {
         let request = ListRequest { query: condition::is_text(path).into(), page_size: 1, ..range.clone() };
         if let Some(found) = call(client, request).await?.documents.first() {
-            let (id, path) = (printable(&found.doc_id), printable(path));
+            let id = printable(&found.doc_id);
+            let path = printable(path);
             writeln!(io::stderr(), "note: {id} has a text in {path}, and no text is more or less than a number")?;
         }
     }

@@ -61,7 +61,8 @@ async fn each_write_is_synced_before_it_is_acknowledged() {
     let Some(mut strace) = api.node.strace(&flags).await else { return };
     let mut client = JsonClient::unix(&api).await;
     for write in 0..WRITES {
-        let (id, json) = (id(write), json!({ "write": write }).to_string());
+        let id = id(write);
+        let json = json!({ "write": write }).to_string();
         let (method, request) = match write % 4 {
             1 => ("Write", json!({ "edits": [{ "collection": "log", "docId": id, "mergeJson": json }] })),
             2 => ("DeleteDocument", json!({ "collection": "log", "docId": id })),

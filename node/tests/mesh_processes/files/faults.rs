@@ -19,7 +19,8 @@ fn bytes_here(node: &Node) -> usize {
 
 #[tokio::test]
 async fn transfer_continues_after_each_node_was_killed() {
-    let (size, admin) = (40 * CHUNK, free_address());
+    let size = 40 * CHUNK;
+    let admin = free_address();
     let mut sender = node("wanted", &[], &["--admin-listen", &admin.to_string()]).await;
     let mut between = node("wanted", &[&sender], &["--files-rate", "1MB"]).await;
     let mut receiver = node("wanted", &[&between], &["--node-id", "receiver"]).await;
