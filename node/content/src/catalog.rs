@@ -1,4 +1,8 @@
-//! Which contents a node knows, has and needs, and which give way when space runs out. No I/O.
+//! Which contents a node knows, has and needs. No I/O.
+
+mod space;
+
+pub(crate) use space::{Eviction, Space};
 
 use crate::description::{Priority, file_key};
 use crate::disk::Origin;
@@ -14,18 +18,6 @@ pub(crate) const ORPHAN_TIME: Duration = Duration::from_secs(3600);
 
 /// How long a node waits after its disk failed, before it fetches that content again.
 const DISK_PAUSE: Duration = Duration::from_secs(60);
-
-/// Keepers verify up to this many bytes more than an eviction needs, so that a put does not wait for each chunk.
-const VERIFY_AHEAD: u64 = 64 << 20;
-
-/// The result of [`Catalog::make_room`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Space {
-    Free,
-    /// It can be freed once a keeper has verified its copies.
-    Pending,
-    Lacking,
-}
 
 /// Which files a node fetches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,8 +88,8 @@ pub(crate) struct Content {
     pub(crate) must_verify: bool,
     /// Whether this may be the only copy, because it needs a receipt and has none.
     pub(crate) is_unconfirmed: bool,
-    /// Whether its space is needed, and a keeper must verify its copy first.
-    pub(crate) awaits_eviction: bool,
+    /// Set if its space is needed, and a keeper must verify its copy first.
+    pub(crate) eviction: Option<Eviction>,
     /// The present connection that has given a receipt.
     pub(crate) confirmed_by: Option<ConnId>,
     /// What is reported to the engine.
@@ -173,7 +165,7 @@ impl Content {
         self.origin = origin;
         self.is_unconfirmed = origin == Origin::Put;
         self.confirmed_by = None;
-        self.awaits_eviction = false;
+        self.eviction = None;
     }
 
     pub(crate) fn is_whole(&self) -> bool {
@@ -264,7 +256,7 @@ pub(crate) struct Catalog {
     /// Whether damage may have cost descriptions. Content without one then stays until its space is needed.
     may_lack_descriptions: bool,
     /// Whether a neighbour keeps all files, and its receipts count.
-    pub(crate) has_keeper: bool,
+    has_keeper: bool,
     /// Contents that were whole, and are being checked, lack pieces or cannot be read now.
     pub(crate) damaged: BTreeSet<Id>,
     /// Contents that releases claim no longer, and that are not discarded yet.
@@ -329,7 +321,9 @@ impl Catalog {
     pub(crate) fn update(&mut self, id: Id, change: impl FnOnce(&mut Content)) {
         let Some(content) = self.contents.get_mut(&id) else { return };
         let bytes = |content: &Content| if content.held.is_some() { disk_bytes(content.spec.size) } else { 0 };
-        let (before, could_give_way, was_whole) = (bytes(content), content.may_give_way(self.mode), content.is_whole());
+        let before = bytes(content);
+        let was_freeable = content.is_freeable(self.mode, self.has_keeper);
+        let was_whole = content.is_whole();
         change(content);
         if was_whole != content.is_whole() {
             self.flipped.insert(id);
@@ -345,7 +339,7 @@ impl Catalog {
         if content.is_whole() {
             (content.is_requested, content.obstacle) = (false, None);
         }
-        if !could_give_way && content.may_give_way(self.mode) {
+        if !was_freeable && content.is_freeable(self.mode, self.has_keeper) {
             self.freeable = u64::MAX;
         }
         if content.held.is_none() && content.leases == 0 && content.is_orphan() {
@@ -364,7 +358,7 @@ impl Catalog {
             base: None,
             must_verify: false,
             is_unconfirmed: false,
-            awaits_eviction: false,
+            eviction: None,
             confirmed_by: None,
             copy: FileCopy::NotNeeded,
             leftovers: 0,
@@ -422,9 +416,7 @@ impl Catalog {
         self.describe(RELEASES, claims, now);
         self.awaits_releases = false;
         for id in if discards { std::mem::take(&mut self.released) } else { BTreeSet::new() } {
-            if self.get(id).is_some_and(|content| content.may_give_way(self.mode)) {
-                self.remove(id);
-            }
+            self.discard(id);
         }
     }
 
@@ -508,84 +500,6 @@ impl Catalog {
         self.names.keys().map(|name| &**name).filter(|name| *name != RELEASES)
     }
 
-    /// Bytes that are free, or can be freed.
-    pub(crate) fn room(&mut self) -> u64 {
-        let bytes = |counts: fn(&Content, Mode) -> bool| {
-            let contents =
-                self.contents.values().filter(|content| content.held.is_some() && counts(content, self.mode));
-            contents.map(|content| disk_bytes(content.spec.size)).sum()
-        };
-        (self.freeable, self.kept) = (bytes(Content::may_give_way), bytes(Content::is_kept));
-        self.capacity.saturating_add(self.freeable).saturating_sub(self.used)
-    }
-
-    /// Whether a content that waits for space gets it without a delete.
-    pub(crate) const fn will_fit(&self, spec: &Spec) -> bool {
-        self.kept + disk_bytes(spec.size) <= self.capacity
-    }
-
-    /// Frees space until `bytes` more fit: first content without a description, then the least recently used copies.
-    /// Frees nothing if that is not enough.
-    pub(crate) fn make_room(&mut self, bytes: u64) -> Space {
-        if self.lacking(bytes) == 0 {
-            return Space::Free;
-        }
-        if self.awaits_releases || self.lacking(bytes) > self.freeable || self.room() < bytes {
-            return Space::Lacking;
-        }
-        self.evict(bytes);
-        if self.lacking(bytes) == 0 { Space::Free } else { Space::Pending }
-    }
-
-    const fn lacking(&self, bytes: u64) -> u64 {
-        (self.used + bytes).saturating_sub(self.capacity)
-    }
-
-    /// Frees space until `bytes` more fit, or nothing is left that may give way. A content that was put here stays until a
-    /// later call if a keeper can verify its copy first.
-    pub(crate) fn evict(&mut self, bytes: u64) {
-        let needed = self.lacking(bytes);
-        if needed == 0 || self.awaits_releases {
-            return;
-        }
-        let contents = self.contents.iter().filter(|(_, content)| content.may_give_way(self.mode));
-        let mut order: Vec<_> = contents.map(|(id, found)| (!found.is_orphan(), found.touched, *id)).collect();
-        order.sort_unstable();
-        let mut chosen = 0;
-        for (.., id) in order {
-            if chosen >= needed + VERIFY_AHEAD.min(self.capacity / 16) {
-                break;
-            }
-            let Some(content) = self.get(id) else { continue };
-            let size = disk_bytes(content.spec.size);
-            if self.has_keeper && content.origin == Origin::Confirmed && content.is_described() && content.is_whole() {
-                self.update(id, |content| content.awaits_eviction = true);
-            } else if chosen < needed {
-                self.remove(id);
-            }
-            chosen += size;
-        }
-    }
-
-    /// Bytes on disk or reserved, and those of them that do not give way.
-    pub(crate) fn usage(&mut self) -> (u64, u64) {
-        self.room();
-        (self.used, self.used.saturating_sub(self.freeable))
-    }
-
-    /// Reserves the space for a content that is about to arrive.
-    pub(crate) fn admit(&mut self, id: Id) -> bool {
-        let Some(spec) = self.get(id).filter(|content| content.held.is_none()).map(|content| content.spec) else {
-            return true;
-        };
-        let fits = self.make_room(disk_bytes(spec.size)) == Space::Free;
-        self.update(id, |content| {
-            content.held = fits.then(|| Held::Partial((0..spec.pieces()).collect()));
-            content.obstacle = (!fits).then_some(Obstacle::Space);
-        });
-        fits
-    }
-
     pub(crate) fn pause(&mut self, id: Id, now: Duration) {
         self.update(id, |content| content.obstacle = Some(Obstacle::Disk(now + DISK_PAUSE)));
     }
@@ -607,6 +521,7 @@ impl Catalog {
         }
         // Documents may have taken the disk, or the limit is lower than at the last start.
         self.evict(0);
+        self.evict_idle_puts(now);
         let room = self.room();
         let is_over = |content: &Content| match content.obstacle {
             Some(Obstacle::Space) => disk_bytes(content.spec.size) <= room,

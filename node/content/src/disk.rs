@@ -7,6 +7,7 @@
 
 pub(crate) mod backup;
 mod base;
+mod keepers;
 mod repair;
 mod verified;
 mod versions;

@@ -10,6 +10,7 @@
 mod deltas;
 mod download;
 mod eviction;
+mod keepers;
 mod needs;
 mod receipts;
 mod status;
@@ -19,10 +20,11 @@ use crate::spec::Id;
 use crate::wire::{Frame, Get, Have};
 use deltas::Delta;
 use download::{Downloads, Requests};
+use keepers::Keepers;
 use needs::{Need, Needs};
 use peat_node_core::DrainFor;
 use peat_node_core::access::Permission;
-use peat_node_core::ids::{ConnId, FILE_COLLECTION};
+use peat_node_core::ids::{ConnId, FILE_COLLECTION, PeerId};
 use peat_node_core::sync::terms::Access;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -48,6 +50,8 @@ pub struct Violation(pub(crate) &'static str);
 /// What the rest of the node knows about a neighbour.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Conditions {
+    /// Its endpoint ID.
+    pub peer: Option<PeerId>,
     /// The descriptions that it holds and may read or write. Content follows them. None: no files pass.
     pub access: Option<Access>,
     /// Whether the link is slow or metered.
@@ -127,6 +131,7 @@ pub(crate) struct Exchange {
     drains: Vec<DrainFor>,
     /// Since when contents have waited for a keeper to verify its copy, so that they can be evicted.
     evictions: BTreeMap<Id, Duration>,
+    pub(crate) keepers: Keepers,
     /// For the shell: contents to check, contents whose origin has changed, and bases to read.
     pub(crate) unchecked: BTreeSet<Id>,
     pub(crate) new_origins: Vec<Id>,
@@ -143,6 +148,7 @@ impl Exchange {
             deltas: BTreeMap::new(),
             drains: Vec::new(),
             evictions: BTreeMap::new(),
+            keepers: Keepers::default(),
             unchecked: BTreeSet::new(),
             new_origins: Vec::new(),
             preparations: Vec::new(),
@@ -219,7 +225,11 @@ impl Exchange {
         let Some(neighbour) = self.neighbours.get_mut(&conn) else { return Ok(None) };
         match frame {
             Frame::Hello { keeps_all, has_deltas, .. } => {
-                (neighbour.keeps_all, neighbour.has_deltas) = (keeps_all, has_deltas);
+                neighbour.keeps_all = keeps_all;
+                neighbour.has_deltas = has_deltas;
+                if !keeps_all && let Some(peer) = neighbour.conditions.peer {
+                    self.on_neighbour_that_is_no_keeper(peer);
+                }
                 self.refresh(conn);
                 self.check_for_loss(conn);
             }

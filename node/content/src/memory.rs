@@ -33,7 +33,9 @@ impl MemoryContents {
 
     /// Forgets all but the disk.
     pub fn restart(&mut self) {
+        let keepers = std::mem::take(&mut self.exchange.keepers);
         self.exchange = Self::new(self.exchange.catalog.mode).exchange;
+        self.exchange.keepers = keepers;
         for (spec, origin) in self.disk.values() {
             self.exchange.catalog.upsert(*spec, self.now, |content| {
                 content.held = Some(Held::Whole);

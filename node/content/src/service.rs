@@ -79,7 +79,7 @@ struct Shared {
     config: Config,
     disk: Disk,
     state: Mutex<State>,
-    /// Locked while an origin is written.
+    /// Locked while an origin or the keepers are written.
     origins: Mutex<()>,
     /// Locked while a version is written.
     versions: Mutex<()>,
@@ -105,6 +105,13 @@ impl Shared {
         let origin = state.exchange.catalog.get(id).filter(|content| content.is_whole()).map(|content| content.origin);
         drop(state);
         origin.map_or(Ok(()), |origin| self.disk.set_origin(id, origin))
+    }
+
+    /// The same for the keepers.
+    fn save_keepers(&self) -> io::Result<()> {
+        let _order = self.origins.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.state.lock().unwrap_or_else(PoisonError::into_inner).exchange.keepers.peers.clone();
+        self.disk.save_keepers(&peers)
     }
 
     /// Saves the complete version of `name`, or of any name, if it has changed. Returns whether it had.
@@ -177,9 +184,11 @@ impl Contents {
             disk.record_mode(keeps_all, &mut found)?;
             let versions = disk.versions()?;
             let unreadable = disk.unreadable(&found)?;
-            Ok::<_, OpenError>((disk, found, unreadable, versions))
+            let keepers = disk.keepers();
+            Ok::<_, OpenError>((disk, found, unreadable, versions, keepers))
         };
-        let (disk, found, unreadable, saved) = tokio::task::spawn_blocking(open).await.map_err(io::Error::other)??;
+        let (disk, found, unreadable, saved, keepers) =
+            tokio::task::spawn_blocking(open).await.map_err(io::Error::other)??;
         let mut catalog = Catalog::new(config.mode, 0);
         catalog.damaged = unreadable;
         for Found { spec, is_whole, origin } in found {
@@ -198,7 +207,9 @@ impl Contents {
             Rules { platforms, protects_tags: config.protects_tags, is_hub, is_site: config.role == Some(Role::Site) };
         let (library, (is_saving, wakers, checking)) =
             (Library::new(holder, rules, saved, &mut catalog), Default::default());
-        let state = State { library, is_saving, exchange: Exchange::new(catalog), wakers, checking };
+        let mut exchange = Exchange::new(catalog);
+        exchange.keepers.peers = keepers;
+        let state = State { library, is_saving, exchange, wakers, checking };
         let (state, started, runtime) = (Mutex::new(state), Instant::now(), Handle::current());
         let (origins, versions, arrivals, reports, sent, received) = Default::default();
         let contents = Self(Arc::new(Shared {
@@ -412,9 +423,20 @@ impl Contents {
                 Err(error) => warn!(%id, %error, "cannot remove the content of a file"),
             }
         }
-        if !exchange.new_origins.is_empty() {
-            let (shared, ids) = (Arc::clone(&self.0), std::mem::take(&mut exchange.new_origins));
-            self.0.runtime.spawn_blocking(move || ids.into_iter().for_each(|id| drop(shared.save_origin(id))));
+        let ids = std::mem::take(&mut exchange.new_origins);
+        let has_new_keepers = std::mem::take(&mut exchange.keepers.has_changed);
+        if !ids.is_empty() || has_new_keepers {
+            let shared = Arc::clone(&self.0);
+            // If this fails, a restart gives an old count of unsent files. An eviction asks a keeper in any case.
+            self.0.runtime.spawn_blocking(move || {
+                for id in ids {
+                    let _ = shared.save_origin(id);
+                }
+                // Last, so that a keeper is not forgotten before its confirmations are void.
+                if has_new_keepers {
+                    let _ = shared.save_keepers();
+                }
+            });
         }
         while checking.len() < MAX_CHECKS
             && let Some(id) = exchange.unchecked.pop_first()

@@ -90,7 +90,9 @@ async fn received(node: &Node) -> usize {
 /// The files of the contents of a node.
 fn stored(node: &Node) -> Vec<PathBuf> {
     let paths = fs::read_dir(node.data().join("files")).unwrap().map(|entry| entry.unwrap().path());
-    paths.filter(|path| !["seal", "keeps-all", "versions", "put"].iter().any(|other| path.ends_with(other))).collect()
+    paths
+        .filter(|path| !["seal", "keeps-all", "keepers", "versions", "put"].iter().any(|other| path.ends_with(other)))
+        .collect()
 }
 
 #[tokio::test]

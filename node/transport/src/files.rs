@@ -32,11 +32,6 @@ pub struct Files {
 }
 
 impl Files {
-    /// See [`Contents::watch_for_loss`].
-    pub(super) async fn watch_for_loss(&self, streams: &Streams) {
-        self.contents.watch_for_loss(&SharedLink { files: self, streams }).await;
-    }
-
     /// Returns when the stream has ended.
     pub(super) async fn serve(&self, streams: &Streams, direction: Direction) {
         let connection = &streams.connection;
@@ -67,7 +62,8 @@ impl Link for SharedLink<'_> {
         let is_thin = connection.meter.estimate().link(*is_metered).is_thin();
         let is_lasting = peer.is_some_and(|peer| peer.is_lasting);
         let has_lost_data = peer.is_some_and(|peer| peer.has_lost_data);
-        Conditions { access: peer.and_then(|peer| peer.access.clone()), is_thin, is_lasting, has_lost_data }
+        let access = peer.and_then(|peer| peer.access.clone());
+        Conditions { peer: Some(connection.peer), access, is_thin, is_lasting, has_lost_data }
     }
 
     async fn room(&self) -> usize {

@@ -138,7 +138,7 @@ impl Shared {
             let files = async {
                 match &self.files {
                     Some(files) if capabilities.has(Capability::Files) => files.serve(&streams, direction).await,
-                    Some(files) => files.watch_for_loss(&streams).await,
+                    Some(files) => files.contents.on_neighbour_without_files(connection.peer),
                     None => {}
                 }
                 std::future::pending().await

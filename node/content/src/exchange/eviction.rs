@@ -1,11 +1,10 @@
 //! Has a keeper verify its copy before this node evicts a content that was put here.
 //!
-//! The receipt for the put may be months old. So the content is handed off once more, and only then becomes a cached
-//! copy. If no keeper is in reach, the old receipt counts: otherwise a node that is offline would refuse new files, which
-//! have no copy at all.
+//! The receipt for the put may be months old. So the content is handed off once more, and goes only when a keeper has
+//! answered that. Without such an answer it stays, also if new files are then refused: their callers still have them.
 
 use super::Exchange;
-use crate::catalog::Content;
+use crate::catalog::{Content, Eviction};
 use crate::disk::Origin;
 use crate::spec::Id;
 use std::time::Duration;
@@ -17,39 +16,72 @@ const ANSWER_TIME: Duration = Duration::from_secs(10);
 const VERIFY_TIME: Duration = Duration::from_secs(30);
 const VERIFY_RATE: u64 = 8 << 20;
 
+/// The best answer of the keepers to the handoff of a content. The worst comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Answer {
+    /// No connected keeper holds the content's partition.
+    NoKeeper,
+    Silence,
+    /// It is reading its copy, or lacks it.
+    NotYet,
+    Verified,
+}
+
 impl Exchange {
     pub(super) fn look_for_keeper(&mut self) {
-        self.catalog.has_keeper = self.neighbours.values().any(|it| it.keeps_all && it.conditions.is_lasting);
+        let has_keeper = self.neighbours.values().any(|it| it.keeps_all && it.conditions.is_lasting);
+        self.catalog.set_has_keeper(has_keeper);
     }
 
     /// Ends the wait of a content for its eviction, if the answers of the keepers allow that.
     pub(super) fn update_eviction(&mut self, id: Id, now: Duration) {
-        let Some(content) = self.catalog.get(id).filter(|content| content.awaits_eviction) else {
+        let Some(content) = self.catalog.get(id).filter(|content| content.eviction.is_some()) else {
             self.evictions.remove(&id);
             return;
         };
-        let since = *self.evictions.entry(id).or_insert(now);
-        if let Some(origin) = self.origin_after_wait(id, content, now.saturating_sub(since)) {
-            self.change_origin(id, origin);
+        if !self.evictions.contains_key(&id) && self.has_unverified_answer(id) {
+            // It would be taken for the answer to the handoff. The next search for space chooses the content again.
+            self.catalog.update(id, |content| content.eviction = None);
+            return;
+        }
+        let answer = self.best_answer(id, content);
+        let since = self.evictions.entry(id).or_insert(now);
+        if answer == Answer::NoKeeper {
+            *since = now;
+        }
+        let waited = now.saturating_sub(*since);
+        let verify_time = VERIFY_TIME + Duration::from_secs(content.spec.size / VERIFY_RATE);
+        let eviction = match answer {
+            Answer::Verified if content.may_give_way(self.catalog.mode) => return self.catalog.remove(id),
+            // Somebody has begun to use it.
+            Answer::Verified => None,
+            Answer::NotYet if waited >= verify_time => return self.change_origin(id, Origin::Put),
+            Answer::NotYet => Some(Eviction::Verifying),
+            Answer::Silence if waited < ANSWER_TIME => Some(Eviction::Verifying),
+            Answer::Silence | Answer::NoKeeper => Some(Eviction::Unanswered),
+        };
+        if content.eviction != eviction {
+            self.catalog.update(id, |content| content.eviction = eviction);
         }
     }
 
-    /// `Fetched` lets the content go, and `Put` keeps it until there is a new receipt. None: it waits on.
-    fn origin_after_wait(&self, id: Id, content: &Content, waited: Duration) -> Option<Origin> {
-        let mut has_keeper = false;
-        let mut has_answer = false;
-        for keeper in self.neighbours.values().filter(|it| it.keeps_all && it.can_confirm(content)) {
+    /// Whether a want is still open that was no handoff.
+    fn has_unverified_answer(&self, id: Id) -> bool {
+        self.neighbours.values().any(|it| it.asked.get(&id).is_some_and(|asked| !asked.is_handoff))
+    }
+
+    fn best_answer(&self, id: Id, content: &Content) -> Answer {
+        let keepers = self.neighbours.values().filter(|it| it.keeps_all && it.can_confirm(content));
+        let answers = keepers.map(|keeper| {
             let have = keeper.have(id);
             if have.distance == Some(0) || have.is_kept {
-                return Some(Origin::Fetched);
+                Answer::Verified
+            } else if keeper.asked.get(&id).is_some_and(|asked| asked.has_answered) {
+                Answer::NotYet
+            } else {
+                Answer::Silence
             }
-            has_keeper = true;
-            has_answer |= keeper.asked.get(&id).is_some_and(|asked| asked.has_answered);
-        }
-        if has_answer {
-            let limit = VERIFY_TIME + Duration::from_secs(content.spec.size / VERIFY_RATE);
-            return (waited >= limit).then_some(Origin::Put);
-        }
-        (!has_keeper || waited >= ANSWER_TIME).then_some(Origin::Fetched)
+        });
+        answers.max().unwrap_or(Answer::NoKeeper)
     }
 }

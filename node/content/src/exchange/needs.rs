@@ -33,7 +33,7 @@ impl Need {
         let priority = Reverse(content.priority()?);
         if content.is_whole() {
             let lacks_receipt = content.is_unconfirmed && content.confirmed_by.is_none();
-            return (lacks_receipt || content.awaits_eviction).then_some(Self::Confirmation);
+            return (lacks_receipt || content.eviction.is_some()).then_some(Self::Confirmation);
         }
         let need = Self::Content { priority, is_unasked: !content.is_asked_for(), size: content.spec.size };
         (content.is_wanted(mode) && content.obstacle.is_none()).then_some(need)

@@ -40,14 +40,14 @@ impl Exchange {
 
     pub(super) fn is_handoff(&self, content: &Content) -> bool {
         content.is_stored()
-            && (self.drains.contains(&DrainFor::Client) || content.leftovers > 0 || content.awaits_eviction)
+            && (self.drains.contains(&DrainFor::Client) || content.leftovers > 0 || content.eviction.is_some())
     }
 
     /// Whether `neighbour` is asked for a receipt. The other neighbours are those in `self`.
     pub(super) fn asks_for_receipt(&self, content: &Content, neighbour: &Neighbour) -> bool {
         let has_no_keeper = || !self.neighbours.values().any(|other| other.keeps_all && other.can_confirm(content));
         let may_be_any = || match self.catalog.mode {
-            _ if content.awaits_eviction => false,
+            _ if content.eviction.is_some() => false,
             // Others would rely on this node again as soon as they have taken the content.
             Mode::All => false,
             Mode::Wanted if self.is_handoff(content) => has_no_keeper(),
@@ -77,36 +77,6 @@ impl Exchange {
         // It lacks a content that was confirmed, so it may have lost its disk.
         if is_confirmed && neighbour.keeps_all && !is_keeper {
             self.reset_confirmations(conn);
-        }
-    }
-
-    /// A neighbour that has lost data may lack what it has confirmed, even if it has no space to fetch that again.
-    pub(super) fn check_for_loss(&mut self, conn: ConnId) {
-        let Some(neighbour) = self.neighbours.get(&conn) else { return };
-        // It may have kept all files before. If another neighbour does, that one has them or sends wants.
-        if neighbour.conditions.has_lost_data && (neighbour.keeps_all || !self.catalog.has_keeper) {
-            self.reset_confirmations(conn);
-        }
-    }
-
-    /// The same for a neighbour that exchanges no files now. It may have lost its settings with its disk.
-    pub(crate) fn on_loss_without_files(&mut self) {
-        if !self.catalog.has_keeper {
-            self.unconfirm_puts();
-        }
-    }
-
-    /// Nothing records who has confirmed a put, so all of them need a new receipt. Once for each connection.
-    fn reset_confirmations(&mut self, conn: ConnId) {
-        let Some(neighbour) = self.neighbours.get_mut(&conn) else { return };
-        if !std::mem::replace(&mut neighbour.has_reset_confirmations, true) {
-            self.unconfirm_puts();
-        }
-    }
-
-    fn unconfirm_puts(&mut self) {
-        for id in self.catalog.ids(|content| content.is_whole() && content.origin == Origin::Confirmed) {
-            self.change_origin(id, Origin::Put);
         }
     }
 
@@ -158,6 +128,9 @@ impl Exchange {
             if is_at_keeper && origin == Origin::Put {
                 origin = Origin::Confirmed;
                 self.new_origins.push(id);
+                if let Some(peer) = found.and_then(|(_, keeper)| keeper.conditions.peer) {
+                    self.keepers.add(peer);
+                }
             }
         }
         let copy = match confirmed_by {

@@ -16,6 +16,7 @@ const STEP: Duration = Duration::from_millis(100);
 
 fn with(permissions: Permissions) -> Conditions {
     Conditions {
+        peer: None,
         access: Some(Access::new(permissions.into(), Permissions::ALL.into())),
         is_thin: false,
         is_lasting: true,
@@ -66,8 +67,9 @@ impl World {
         for (from, to) in [(a, b), (b, a)] {
             let hello =
                 Frame::Hello { keeps_all: self.nodes[from].0.catalog.mode == Mode::All, has_deltas: true, rate: 0 };
+            let peer = Some(PeerId([to as u8; 32]));
             self.pipes.insert((from, to), Pipe { frames: [hello].into(), answer: None });
-            self.nodes[from].0.set_conditions(conn(to), conditions.clone());
+            self.nodes[from].0.set_conditions(conn(to), Conditions { peer, ..conditions.clone() });
         }
     }
 
@@ -500,13 +502,13 @@ fn lose(world: &mut World, file: Spec) {
 
 #[test]
 fn put_counts_again_if_its_keeper_has_lost_data_and_fetches_nothing() {
-    for mode in [Mode::All, Mode::Wanted] {
+    for (mode, has_lost_data) in [(Mode::All, true), (Mode::Wanted, true), (Mode::Wanted, false)] {
         let file = spec(1, 5);
         let mut world = confirmed(file);
         world.cut(0, 1);
         lose(&mut world, file);
         world.nodes[1].0.catalog.mode = mode;
-        world.connect(0, 1, Conditions { has_lost_data: true, ..with(Permissions::ALL) });
+        world.connect(0, 1, Conditions { has_lost_data, ..with(Permissions::ALL) });
         world.run(5);
         assert_eq!(world.nodes[0].0.catalog.totals().unconfirmed, 1, "{mode:?}");
     }
@@ -530,17 +532,58 @@ fn put_is_evicted_only_after_a_connected_keeper_has_verified_its_copy() {
 }
 
 #[test]
-fn confirmed_put_gives_way_if_no_keeper_is_in_reach() {
+fn neighbour_that_never_was_a_keeper_voids_no_confirmation() {
+    let mut world = World::new(&[Mode::Wanted, Mode::All, Mode::Wanted], &[(0, 1)]);
+    world.put(spec(1, 5), Priority::Routine, &[0]);
+    world.run(5);
+    world.cut(0, 1);
+    world.connect(0, 2, Conditions { has_lost_data: true, ..with(Permissions::ALL) });
+    world.run(5);
+    assert_eq!(world.nodes[0].0.catalog.totals().unconfirmed, 0);
+}
+
+#[test]
+fn confirmed_put_stays_until_a_keeper_is_in_reach() {
     for has_noticed in [true, false] {
-        let mut world = confirmed(spec(1, 5));
+        let file = spec(1, 5);
+        let mut world = confirmed(file);
         world.nodes[0].0.catalog.capacity = world.nodes[0].0.catalog.used;
         if has_noticed {
             world.cut(0, 1);
         } else {
             world.pipes.clear();
             assert_eq!(world.nodes[0].0.catalog.make_room(1), Space::Pending);
-            world.run(11);
         }
-        assert_eq!(world.nodes[0].0.catalog.make_room(1), Space::Free);
+        world.run(60);
+        let catalog = &mut world.nodes[0].0.catalog;
+        assert_eq!((catalog.make_room(1), catalog.room()), (Space::Lacking, 0));
+        catalog.discard(file.id());
+        catalog.capacity = 0;
+        catalog.evict(0);
+        assert_eq!((catalog.is_whole(&file), catalog.totals().unconfirmed), (true, 0));
+
+        world.cut(0, 1);
+        world.connect(0, 1, with(Permissions::ALL));
+        world.run(1);
+        world.nodes[0].0.catalog.evict(0);
+        world.run(1);
+        assert!(!world.nodes[0].0.catalog.is_whole(&file));
+    }
+}
+
+#[test]
+fn idle_puts_leave_half_of_the_space_for_an_outage() {
+    let mut world = World::new(&[Mode::Wanted, Mode::All], &[(0, 1)]);
+    let files = [1, 2, 3, 4].map(|number| spec(number, 5));
+    for file in files {
+        world.put(file, Priority::Routine, &[0]);
+        world.run(2);
+    }
+    world.nodes[0].0.catalog.capacity = world.nodes[0].0.catalog.used;
+    for (hours, expected) in [(0, [true; 4]), (1, [false, false, true, true]), (9, [false, false, true, true])] {
+        world.now += Duration::from_secs(3600 * hours);
+        world.nodes[0].0.catalog.sweep(world.now);
+        world.run(1);
+        assert_eq!(files.map(|file| world.nodes[0].0.catalog.is_whole(&file)), expected, "{hours}");
     }
 }

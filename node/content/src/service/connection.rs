@@ -6,7 +6,7 @@ use crate::delta;
 use crate::exchange::{Conditions, Violation};
 use crate::wire::{Frame, Get, MAX_BODY_BYTES};
 use bytes::{Bytes, BytesMut};
-use peat_node_core::ids::ConnId;
+use peat_node_core::ids::{ConnId, PeerId};
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
@@ -73,12 +73,9 @@ impl<L, W> Drop for Connection<'_, L, W> {
 }
 
 impl Contents {
-    /// Follows a neighbour that exchanges no files. Returns once it has lost data, which may have been copies of files.
-    pub async fn watch_for_loss(&self, link: &impl Link) {
-        while !link.conditions().has_lost_data {
-            sleep(TICK).await;
-        }
-        self.step(|exchange, _| exchange.on_loss_without_files());
+    /// A neighbour has connected that exchanges no files.
+    pub fn on_neighbour_without_files(&self, peer: PeerId) {
+        self.step(|exchange, _| exchange.on_neighbour_that_is_no_keeper(peer));
     }
 
     /// Exchanges content with a neighbour until the stream ends or this future is dropped.

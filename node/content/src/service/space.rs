@@ -64,13 +64,8 @@ impl Contents {
         Ok(fits)
     }
 
-    /// Removes a content now, if it would give way to another.
+    /// Removes a content now, if it is only a cached copy.
     pub fn discard(&self, spec: &Spec) {
-        self.step(|exchange, _| {
-            let (catalog, id) = (&mut exchange.catalog, spec.id());
-            if catalog.get(id).is_some_and(|content| content.may_give_way(catalog.mode)) {
-                catalog.remove(id);
-            }
-        });
+        self.step(|exchange, _| exchange.catalog.discard(spec.id()));
     }
 }

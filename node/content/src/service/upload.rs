@@ -20,7 +20,8 @@ pub enum PutError {
     /// The node has this many bytes for it.
     #[error(
         "the node has room for {0} more bytes of files: delete files, free its disk, or raise --disk-limit-bytes (or \
-         --files-max-bytes, if set). A file that was put here stays until a neighbour with `--files all` has it"
+         --files-max-bytes, if set). A file that was put here gives way only while a neighbour with `--files all` is \
+         connected and has it"
     )]
     NoSpace(u64),
     /// It has this hash, and the caller expected another.

@@ -151,7 +151,8 @@ impl World {
             let other = self.nodes.iter().position(|other| other.me == view.peer && other.files.is_some())?;
             let (access, is_lasting) = if sync_active { (view.access, view.is_lasting) } else { (None, false) };
             let is_thin = self.link(node, other).is_thin();
-            let conditions = Conditions { access, is_thin, is_lasting, has_lost_data: view.has_lost_data };
+            let conditions =
+                Conditions { peer: Some(view.peer), access, is_thin, is_lasting, has_lost_data: view.has_lost_data };
             Some((view.connected?, (other, self.is_cut(other, node), conditions)))
         });
         let streams: BTreeMap<ConnId, (Node, bool, Conditions)> = streams.collect();

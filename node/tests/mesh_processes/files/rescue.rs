@@ -154,3 +154,26 @@ async fn file_is_unsent_again_if_its_keeper_returns_empty_and_without_files() {
     hub.start(&[]).await;
     wait_until("the loss", async || is_unconfirmed()).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn file_stays_and_is_unsent_again_if_its_keeper_has_lost_only_its_files() {
+    let mut ship = node("wanted", &[], &["--files-max-bytes", "1.5MiB"]).await;
+    let mut hub = Node::prepare(&["--shared-key", KEY]);
+    hub.start(&["--files", "all"]).await;
+    ship.connect(&hub).await.unwrap();
+    let photo = content(4 * CHUNK, 1);
+    put(&ship, "photo", &photo, &[]);
+    wait_until("the record of the keeper", async || ship.data().join("files/keepers").exists()).await;
+    hub.kill();
+    ship.kill();
+    fs::remove_dir_all(hub.data().join("files")).unwrap();
+
+    ship.start(&[]).await;
+    fs::write(ship.dir().join("next"), content(4 * CHUNK, 2)).unwrap();
+    let error = refusal(file(&ship, &["put", "next", "next"]));
+    assert!(error.contains("gives way only while a neighbour"), "{error}");
+    hub.start(&["--files", "wanted"]).await;
+    ship.connect(&hub).await.unwrap();
+    wait_until("the loss", async || run(&mut file(&ship, &["list"])).contains("unconfirmed")).await;
+    assert!(get(&ship, "photo").await == photo);
+}
