@@ -98,9 +98,9 @@ impl Neighbour {
     pub(super) fn may_be_behind(&self, local: &Local) -> bool {
         let Some(theirs) = self.clocks.theirs.map(|theirs| theirs.advanced_to(local.uptime)) else { return false };
         let ours = local.replica.clock().report();
-        // Both clocks may be ahead. The peer keeps its documents because a third node has disputed its time.
-        let may_both_be_ahead = is_later(theirs.time, ours.time) && !ours.is_confirmed;
-        (theirs.has_doubts && !theirs.is_confirmed) || is_later(ours.time, theirs.time) || may_both_be_ahead
+        // A peer with a later time keeps a document that is due here only if it doubts the age, as after a dispute.
+        let is_apart = is_later(ours.time, theirs.time) || is_later(theirs.time, ours.time);
+        (theirs.has_doubts && !theirs.is_confirmed) || is_apart
     }
 
     /// See [`PeerView::clock_offset`](crate::PeerView::clock_offset).

@@ -464,3 +464,18 @@ fn new_node_expires_nothing_of_a_peer_that_is_even_further_ahead() {
     exchange(&mut ship, &mut new, 20);
     assert_eq!(ship.read("a").as_deref(), Some(r#"{"new":1,"old":1}"#));
 }
+
+#[test]
+fn right_clock_expires_nothing_that_a_fast_one_relays_from_a_slow_one() {
+    let [mut hub, mut relay, mut ship] = [1, 2, 3].map(TestNode::new);
+    hub.is_synchronised = true;
+    set_clock(&mut relay, 6);
+    set_clock(&mut ship, -24);
+    put(&mut ship, "a", r#"{"old":1}"#, 86_400);
+    sync_once(&mut ship, &mut relay);
+    assert!(relay.read("a").is_some());
+    exchange(&mut relay, &mut hub, 20);
+    hub.merge("a", r#"{"new":1}"#);
+    exchange(&mut relay, &mut hub, 20);
+    assert_eq!(relay.read("a").as_deref(), Some(r#"{"new":1,"old":1}"#));
+}
