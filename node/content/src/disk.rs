@@ -8,6 +8,7 @@
 pub(crate) mod backup;
 mod base;
 mod keepers;
+mod marks;
 mod repair;
 mod verified;
 mod versions;
@@ -45,9 +46,11 @@ const HEADER_BYTES: usize = SPEC_AT + Spec::BYTES;
 const SEAL: &str = "seal";
 /// Exists if the last process kept all files.
 const KEEPS_ALL: &str = "keeps-all";
+const KEEPERS: &str = "keepers";
 const VERSIONS: &str = "versions";
-/// A folder with an empty file for each content that was put here. Without it, a lost one would look as never fetched.
+/// The folders of the [`marks`].
 const PUT: &str = "put";
+const EVICTED: &str = "evicted";
 const TEMPORARY: &str = "new-";
 /// Begins the name of a content whose header is in an unreadable sector.
 const QUARANTINED: &str = "set-aside-";
@@ -253,13 +256,8 @@ impl Disk {
         open.retain(|(other, _)| *other != id);
         drop((open, replaced));
         durable::sync_folder(&self.folder)?;
-        // It serves only to name a loss, so it need not be durable.
-        let _ = fs::create_dir_all(self.folder.join(PUT)).and_then(|()| File::create(self.put_mark(id)));
+        self.mark_as_put(id);
         Ok(())
-    }
-
-    fn put_mark(&self, id: Id) -> PathBuf {
-        self.folder.join(PUT).join(hex::encode(id.0))
     }
 
     /// Removes the name. The space is free when the result is dropped, which may take long.
@@ -268,7 +266,7 @@ impl Disk {
         let file = File::open(self.path(id)).ok();
         self.verified.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
         open.retain(|(other, _)| *other != id);
-        fs::remove_file(self.put_mark(id)).or_else(absent)?;
+        self.mark_as_evicted(id)?;
         fs::remove_file(self.path(id)).or_else(absent).map(|()| file)
     }
 
@@ -492,7 +490,9 @@ pub fn has_content(folder: &Path) -> bool {
 
 fn is_content(name: &str) -> bool {
     !durable::is_temporary(name)
-        && ![SEAL, KEEPS_ALL, VERSIONS, PUT, TEMPORARY, QUARANTINED].iter().any(|other| name.starts_with(other))
+        && ![SEAL, KEEPS_ALL, KEEPERS, VERSIONS, PUT, EVICTED, TEMPORARY, QUARANTINED]
+            .iter()
+            .any(|other| name.starts_with(other))
 }
 
 /// Opens the file of a content, for reading only if the disk takes no writes.

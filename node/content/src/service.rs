@@ -14,7 +14,7 @@ pub use reader::Reader;
 pub use releases::Progress;
 pub use upload::{PutError, Upload};
 
-use crate::catalog::{Catalog, Content, Held, Mode, Totals};
+use crate::catalog::{Catalog, Content, Held, Mode, ORPHAN_TIME, Totals};
 use crate::description::Description;
 use crate::disk::{Checked, Disk, Found, OpenError, Origin};
 use crate::exchange::{Exchange, Status};
@@ -235,6 +235,7 @@ impl Contents {
     /// Does what time brings: searches, the removal of old content, and the watch over the disk. Never resolves.
     pub async fn run(&self) {
         let mut was_short = false;
+        let mut next_cleaning = Instant::now();
         loop {
             for _ in 0..SWEEP_TICKS {
                 sleep(TICK).await;
@@ -246,6 +247,17 @@ impl Contents {
                 library.sweep(&mut exchange.catalog, now);
                 exchange.catalog.sweep(now);
             });
+            if next_cleaning <= Instant::now() {
+                next_cleaning = Instant::now() + ORPHAN_TIME;
+                let contents = self.clone();
+                let is_known = move |id| contents.step(|exchange, _| exchange.catalog.get(id).is_some());
+                let _ = self
+                    .blocking(move |disk| {
+                        disk.remove_eviction_marks(is_known);
+                        Ok(())
+                    })
+                    .await;
+            }
             let files = self.totals().without_space;
             if !std::mem::replace(&mut was_short, files > 0) && files > 0 {
                 warn!(
@@ -468,10 +480,17 @@ impl Contents {
             checked => Ok(checked),
         };
         let checked = self.blocking(check).await;
+        let was_put = matches!(checked, Ok(Checked::Whole))
+            && self.blocking(move |disk| Ok(disk.take_eviction_mark(spec.id()))).await.unwrap_or(false);
         self.with_state(|State { exchange, checking, .. }, now| {
             checking.remove(&lease.id);
             match checked {
-                Ok(checked) => exchange.checked(lease.id, checked),
+                Ok(checked) => {
+                    exchange.checked(lease.id, checked);
+                    if was_put {
+                        exchange.on_put_returned(lease.id);
+                    }
+                }
                 Err(error) => {
                     error!(sha256 = %spec.sha256, %error, "cannot check the content of a file; the node tries again later");
                     if is_handoff {

@@ -91,7 +91,9 @@ async fn received(node: &Node) -> usize {
 fn stored(node: &Node) -> Vec<PathBuf> {
     let paths = fs::read_dir(node.data().join("files")).unwrap().map(|entry| entry.unwrap().path());
     paths
-        .filter(|path| !["seal", "keeps-all", "keepers", "versions", "put"].iter().any(|other| path.ends_with(other)))
+        .filter(|path| {
+            !["seal", "keeps-all", "keepers", "versions", "put", "evicted"].iter().any(|other| path.ends_with(other))
+        })
         .collect()
 }
 

@@ -1,11 +1,9 @@
 //! The file with the keepers that have confirmed puts: [`MAGIC`], and then their endpoint IDs.
 
-use super::Disk;
+use super::{Disk, KEEPERS};
 use peat_files::durable::{self, Mode};
 use peat_node_core::ids::PeerId;
 use std::{fs, io};
-
-const KEEPERS: &str = "keepers";
 
 /// The last byte is the number of the format.
 const MAGIC: &[u8] = b"PEATKEEP\x01";

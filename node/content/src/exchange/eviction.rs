@@ -22,7 +22,9 @@ enum Answer {
     /// No connected keeper holds the content's partition.
     NoKeeper,
     Silence,
-    /// It is reading its copy, or lacks it.
+    /// It shows nothing of the content. It lacks it, has stopped syncing, or may not tell this node what it is doing.
+    Nothing,
+    /// It is reading its copy, or fetching it.
     NotYet,
     Verified,
 }
@@ -55,10 +57,10 @@ impl Exchange {
             Answer::Verified if content.may_give_way(self.catalog.mode) => return self.catalog.remove(id),
             // Somebody has begun to use it.
             Answer::Verified => None,
-            Answer::NotYet if waited >= verify_time => return self.change_origin(id, Origin::Put),
+            Answer::Nothing | Answer::NotYet if waited >= verify_time => return self.change_origin(id, Origin::Put),
             Answer::NotYet => Some(Eviction::Verifying),
-            Answer::Silence if waited < ANSWER_TIME => Some(Eviction::Verifying),
-            Answer::Silence | Answer::NoKeeper => Some(Eviction::Unanswered),
+            Answer::Silence | Answer::Nothing if waited < ANSWER_TIME => Some(Eviction::Verifying),
+            Answer::NoKeeper | Answer::Silence | Answer::Nothing => Some(Eviction::Unanswered),
         };
         if content.eviction != eviction {
             self.catalog.update(id, |content| content.eviction = eviction);
@@ -76,8 +78,10 @@ impl Exchange {
             let have = keeper.have(id);
             if have.distance == Some(0) || have.is_kept {
                 Answer::Verified
-            } else if keeper.asked.get(&id).is_some_and(|asked| asked.has_answered) {
+            } else if have.distance.is_some() || have.pieces > 0 {
                 Answer::NotYet
+            } else if keeper.asked.get(&id).is_some_and(|asked| asked.has_answered) {
+                Answer::Nothing
             } else {
                 Answer::Silence
             }

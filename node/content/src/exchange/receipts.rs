@@ -80,6 +80,13 @@ impl Exchange {
         }
     }
 
+    /// A content that was put here and evicted is whole again. It is no mere cached copy.
+    pub(crate) fn on_put_returned(&mut self, id: Id) {
+        if self.catalog.get(id).is_some_and(|content| content.is_whole() && content.origin == Origin::Fetched) {
+            self.change_origin(id, Origin::Confirmed);
+        }
+    }
+
     pub(super) fn change_origin(&mut self, id: Id, origin: Origin) {
         self.catalog.update(id, |content| content.set_origin(origin));
         self.new_origins.push(id);

@@ -21,7 +21,7 @@ pub enum PutError {
     #[error(
         "the node has room for {0} more bytes of files: delete files, free its disk, or raise --disk-limit-bytes (or \
          --files-max-bytes, if set). A file that was put here gives way only while a neighbour with `--files all` is \
-         connected and has it"
+         connected, syncs, and has it"
     )]
     NoSpace(u64),
     /// It has this hash, and the caller expected another.

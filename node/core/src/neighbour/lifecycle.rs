@@ -16,6 +16,7 @@ use crate::sync::frame::{HubReport, Stage, fingerprint};
 use crate::sync::recent::Recent;
 use crate::sync::send_queue::{Classes, SendQueue, Since};
 use crate::sync::terms::Terms;
+use crate::unsent::Obstacle;
 use std::time::Duration;
 
 /// The connection.
@@ -101,7 +102,7 @@ impl Neighbour {
             unacknowledged: self.unacknowledged(),
             has_lost_data: local.custody.has_lost_commits(&self.connection.peer()),
             lacks_memory: self.lacks_memory(),
-            is_lasting: local.custody.is_lasting(&self.connection.peer()),
+            is_lasting: local.custody.is_lasting(&self.connection.peer()) && self.obstacle() != Some(Obstacle::SyncOff),
             is_up_to_date: self.is_up_to_date(local),
             disk_fault: self.status.disk_fault(),
             clock_offset: self.clock_offset(local),
@@ -176,10 +177,9 @@ impl Neighbour {
         self.prepare_flow(local);
     }
 
-    /// Builds the digests for comparisons with a peer that does not share everything.
+    /// Applies the terms of both sides, once they are known.
     fn prepare_flow(&mut self, local: &mut Local) {
         if !self.connection.awaits_terms() {
-            local.replica.index.build_partial_trees(self.flow().scopes());
             let terms = fingerprint(self.flow().ours()).rotate_left(1) ^ fingerprint(self.flow().theirs());
             local.custody.set_terms(&self.connection.peer(), terms, self.flow());
             self.offer_unsent(local);

@@ -177,3 +177,20 @@ async fn file_stays_and_is_unsent_again_if_its_keeper_has_lost_only_its_files() 
     wait_until("the loss", async || run(&mut file(&ship, &["list"])).contains("unconfirmed")).await;
     assert!(get(&ship, "photo").await == photo);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn put_that_was_evicted_and_read_again_is_no_mere_cached_copy() {
+    let mut hub = node("all", &[], &[]).await;
+    let mut ship = node("wanted", &[&hub], &["--files-max-bytes", "1.5MiB"]).await;
+    let photo = content(4 * CHUNK, 1);
+    for (name, bytes) in [("photo", &photo), ("next", &content(4 * CHUNK, 2))] {
+        put(&ship, name, bytes, &[]);
+        wait_until("the receipt", async || !run(&mut file(&ship, &["list"])).contains("unconfirmed")).await;
+    }
+    ship.kill();
+    ship.start(&[]).await;
+    assert!(get(&ship, "photo").await == photo);
+    hub.kill();
+    assert!(refusal(file(&ship, &["put", "in", "third"])).contains("gives way only while"));
+    assert!(get(&ship, "photo").await == photo);
+}

@@ -5,6 +5,7 @@ use super::{Failures, about, below, checked};
 use crate::commands::output::{Printer, note, plural};
 use crate::commands::{CommandError, connect};
 use crate::{ClientArgs, Format};
+use connectrpc::ErrorCode;
 use peat_cli::output::size;
 use peat_client::Client;
 use peat_client::files::{Download, Fetched, Missing};
@@ -165,9 +166,18 @@ impl Getter {
     /// Waits until the node has the file.
     async fn open(&self, name: &str, resume: Option<(&str, u64)>) -> Result<Download, CommandError> {
         let mut progress = Progress::new(name);
+        let mut retries = 0;
         loop {
             let wait = self.end.map_or(POLL, |end| POLL.min(end.saturating_duration_since(Instant::now())));
-            match self.fetch(name, wait, resume).await? {
+            let fetched = match self.fetch(name, wait, resume).await {
+                // If the first chunk is damaged, the node may break off before the headers have left.
+                Err(CommandError::Call(error)) if error.code == ErrorCode::Unavailable && retries < RETRIES => {
+                    retries += 1;
+                    continue;
+                }
+                fetched => fetched?,
+            };
+            match fetched {
                 Fetched::Here(download) => return Ok(download),
                 Fetched::Missing(Missing { message, .. }) if wait < POLL => return Err(late(name, &message)),
                 Fetched::Missing(Missing { state, bytes_here, size, .. }) => {
