@@ -64,7 +64,7 @@ class Node:
         self.wait_until(lambda status: "firstSync" in status)
 
     def wait_until(self, holds: Callable[[dict[str, Any]], bool]) -> None:
-        end = time.monotonic() + 600
+        end = time.monotonic() + 7200
         while self.process.poll() is None and time.monotonic() < end:
             with suppress(OSError, http.client.HTTPException):
                 if holds(self.call("Peers")):
@@ -91,6 +91,9 @@ class Node:
         kib = {line.split(":")[0]: int(line.split()[1]) for line in lines if line.endswith("kB")}
         return f"{(kib['VmHWM'] - kib['RssFile']) // 1024} MiB"
 
+    def disk(self) -> str:
+        return subprocess.run(["du", "-sm", self.folder], capture_output=True, text=True).stdout.split()[0] + " MiB"
+
 
 @contextmanager
 def limited_node(program: Path, mebibytes: int) -> Generator[Node]:
@@ -111,16 +114,12 @@ def is_synced(status: dict[str, Any]) -> bool:
     return status.get("firstSync") == "FIRST_SYNC_DONE"
 
 
-def fill(node: Node, most: int) -> int:
-    """Writes documents of 150 bytes in 5,000 partitions, until the node refuses one."""
-    count = 0
-    while count < most:
-        names = [f"site{number % 5000:04}:order-{number:09}" for number in range(count, count + BATCH)]
-        accepted = node.write("orders", {name: {"text": random.randbytes(70).hex()} for name in names})
-        count += accepted
-        if accepted < BATCH:
-            break
-    return count
+def fill(node: Node, numbers: range) -> None:
+    """Writes documents of 150 bytes in 5,000 partitions."""
+    for first in numbers[::BATCH]:
+        names = [f"site{number % 5000:04}:order-{number:09}" for number in range(first, first + BATCH)]
+        if node.write("orders", {name: {"text": random.randbytes(70).hex()} for name in names}) < BATCH:
+            raise SystemExit(f"a write was refused after {first} documents")
 
 
 def documents(program: Path, mebibytes: int) -> None:
@@ -141,13 +140,17 @@ def documents(program: Path, mebibytes: int) -> None:
             print(f"writer {writer.peak()}, peer {peer.peak()}", *peer.call("Peers").get("oversized", []), flush=True)
 
 
-def keys(program: Path, mebibytes: int) -> None:
-    """Fills a node, kills it, and has a new replica fetch everything."""
+def keys(program: Path, mebibytes: int, count: int) -> None:
+    """Fills a node, kills it after a tenth and at the end, and has a new replica fetch everything."""
     with limited_node(program, mebibytes) as hub, limited_node(program, mebibytes) as replica:
-        print(f"refused after {fill(hub, 10_000_000)} documents: {hub.peak()}", flush=True)
-        began = time.monotonic()
-        hub.restart()
-        print(f"start after a kill: {time.monotonic() - began:.1f} s, {hub.peak()}", flush=True)
+        for numbers in [range(count // 10), range(count // 10, count)]:
+            began = time.monotonic()
+            fill(hub, numbers)
+            rate = len(numbers) / (time.monotonic() - began)
+            print(f"{numbers.stop} documents: {rate:.0f} a second, {hub.peak()}, {hub.disk()} on disk", flush=True)
+            began = time.monotonic()
+            hub.restart()
+            print(f"start after a kill: {time.monotonic() - began:.1f} s, {hub.peak()}", flush=True)
         began = time.monotonic()
         replica.restart(hub.as_peer)
         replica.wait_until(lambda status: is_synced(status) or hub.process.poll() is not None)
@@ -166,7 +169,7 @@ def catch_up(program: Path, mebibytes: int) -> None:
         return (time.perf_counter() - began) * 1000
 
     with limited_node(program, mebibytes) as hub, limited_node(program, mebibytes) as site:
-        fill(hub, 100_000)
+        fill(hub, range(100_000))
         site.restart(hub.as_peer)
         began = time.monotonic()
         busy = [timed_write()]
@@ -181,10 +184,15 @@ def catch_up(program: Path, mebibytes: int) -> None:
 
 
 def main() -> None:
-    cases = {"documents": documents, "keys": keys, "catch-up": catch_up}
+    cases: dict[str, Callable[[Path, int], None]] = {
+        "documents": documents,
+        "keys": lambda program, mebibytes: keys(program, mebibytes, arguments.count),
+        "catch-up": catch_up,
+    }
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--node", type=Path, required=True, help="the binary")
     parser.add_argument("--limit", type=int, default=256, help="MiB for each node")
+    parser.add_argument("--count", type=int, default=1_000_000, help="documents for the case keys")
     parser.add_argument("cases", nargs="+", choices=cases)
     arguments = parser.parse_args()
     random.seed(1)

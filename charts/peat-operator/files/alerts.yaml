@@ -163,7 +163,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A Peat node refuses documents for lack of memory
+          summary: A Peat node refuses files or documents for lack of memory
           description: "{{ $labels.namespace }}/{{ $labels.pod }} needs a higher memory limit. peat-node status has the details."
           runbook: docs/operate/alerts.md#peatmemoryfull
       - alert: PeatStoreDamaged

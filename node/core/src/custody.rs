@@ -1,11 +1,13 @@
 //! Custody: which rows of this node are stored on another disk.
 //!
-//! Only a [`Receipt`] proves a copy. Sending, silence and an empty send queue prove nothing. The unsent count, write
+//! Only a receipt proves a copy. It holds while the disk of its peer has the commit that the peer has named last.
+//! Sending, silence and an empty send queue prove nothing. The unsent count, write
 //! concerns, handoff and the verdict of a drain all follow from receipts, and no other module judges a copy. This module
 //! knows no frames: `neighbour/confirm.rs` turns the answers of neighbours into receipts.
 //!
 //! Custody keeps one entry for each unconfirmed write and each waiting caller, never one for each row and peer.
-//! - `ledger` commits those entries together with their rows, so the next process continues the counts.
+//! - `waiting` has those entries in the ledger, and `sweep` changes many of them.
+//! - `save` and `restore` let the next process continue the counts.
 //! - `disks` remembers the last commit of each peer, and voids the receipts of a disk that has lost it.
 //! - `hub` counts what the hub of a site lacks.
 
@@ -15,13 +17,18 @@ mod disks;
 mod files;
 mod handoff;
 mod hub;
-mod ledger;
+mod records;
+mod restore;
+mod save;
+mod sweep;
 mod unconfirmed;
 mod verdict;
+mod waiting;
 
 pub(crate) use cover::Answers;
 pub(crate) use disks::Findings;
-pub use ledger::EarlierCounts;
+pub use restore::EarlierCounts;
+pub(crate) use sweep::{Proof, Receipt, RowFilter};
 pub(crate) use unconfirmed::Unconfirmed;
 pub use verdict::{Copies, DrainFor, Pending, Verdict};
 
@@ -29,6 +36,8 @@ use crate::disk_history::DiskHistory;
 use crate::event::{FileReport, Outputs, WriteConcern};
 use crate::hold::Hold;
 use crate::ids::{ConnId, Key, PeerId, RequestId};
+use crate::ledger::Ledger;
+use crate::replica::Replica;
 use crate::sync::flow::Flow;
 use crate::sync::scope::Scope;
 use crate::unsent::{Mark, Obstacle};
@@ -37,27 +46,13 @@ use disks::{Doubt, PeerDisks};
 use files::Files;
 use handoff::Handoff;
 use hub::HubCount;
-use ledger::Ledger;
-use std::collections::{BTreeMap, BTreeSet};
+use save::Saved;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Proof that the disk of a peer has some rows, as they were at the mark `as_of`. It holds while that disk
-/// has the commit that the peer has named last.
-pub(crate) struct Receipt<'a> {
-    pub(crate) peer: PeerId,
-    pub(crate) extent: Extent<'a>,
-    pub(crate) as_of: Mark,
-}
-
-/// The rows of a [`Receipt`].
-#[derive(Clone, Copy)]
-pub(crate) enum Extent<'a> {
-    /// One row. The flag says whether it is a leftover that the peer may write here, so that it can come back.
-    Key(&'a Key, bool),
-    /// The rows of a scope, or of all scopes, for which the function is true.
-    Scope(Option<&'a Scope>, &'a dyn Fn(&Key) -> bool),
-}
+use sweep::{Recount, Sweep, Work};
+use unconfirmed::Notes;
+use waiting::{Count, Waiting, WaitingRows};
 
 /// What the receipts of a connected peer are worth.
 #[derive(Debug, Clone, Copy)]
@@ -109,11 +104,11 @@ pub(crate) struct Custody {
     mark: Mark,
     /// The commits of this node.
     history: DiskHistory,
-    /// Writes that no peer has confirmed.
-    unsent: Unconfirmed,
-    /// Writes that only pods without a volume have confirmed, while this node has one. They are unsent again when such a
-    /// pod goes.
-    only_in_pods: Unconfirmed,
+    waiting: WaitingRows,
+    /// By [`Count`].
+    notes: [Notes; 3],
+    sweeps: VecDeque<Sweep>,
+    page_rows: usize,
     /// None unless this node belongs to a site.
     hub: Option<HubCount>,
     replication: Replication,
@@ -127,18 +122,21 @@ pub(crate) struct Custody {
     handoff: Handoff,
     files: Files,
     ledger: Ledger,
+    saved: Saved,
     /// The row for which the last drain found no copy. The next search begins with it.
     uncovered: Option<Key>,
 }
 
 impl Custody {
     /// `run`: random for each process. `has_content`: see [`Config`](crate::Config).
-    pub(crate) fn new(run: u32, has_content: bool) -> Self {
+    pub(crate) fn new(run: u32, has_content: bool, ledger: Ledger, most_listed: usize) -> Self {
         Self {
             mark: 0,
             history: DiskHistory::new(run),
-            unsent: Unconfirmed::default(),
-            only_in_pods: Unconfirmed::default(),
+            waiting: WaitingRows::new(ledger.clone(), most_listed),
+            notes: Default::default(),
+            sweeps: VecDeque::new(),
+            page_rows: sweep::PAGE_ROWS,
             hub: None,
             replication: Replication::default(),
             connected: BTreeMap::new(),
@@ -148,7 +146,8 @@ impl Custody {
             concerns: Concerns::default(),
             handoff: Handoff::default(),
             files: Files::new(has_content),
-            ledger: Ledger::default(),
+            ledger,
+            saved: Saved::default(),
             uncovered: None,
         }
     }
@@ -157,34 +156,28 @@ impl Custody {
         &self.history
     }
 
-    pub(crate) const fn unsent(&self) -> &Unconfirmed {
-        &self.unsent
+    /// Writes that no peer has confirmed.
+    pub(crate) const fn unsent(&self) -> Unconfirmed<'_> {
+        self.unconfirmed(Count::Unsent)
+    }
+
+    const fn unconfirmed(&self, count: Count) -> Unconfirmed<'_> {
+        Unconfirmed { rows: &self.waiting, count, notes: &self.notes[count as usize] }
     }
 
     pub(crate) const fn concerns(&self) -> &Concerns {
         &self.concerns
     }
 
-    /// The rows that lack a receipt, of a lasting disk or of the hub. A key may come twice.
-    pub(crate) fn unconfirmed_keys(&self) -> impl Iterator<Item = &Key> + Clone {
-        self.counts().flat_map(Unconfirmed::keys)
-    }
-
-    /// The number of entries in all counts.
-    pub(crate) fn entries(&self) -> usize {
-        self.counts().map(Unconfirmed::len).sum()
-    }
-
-    fn counts(&self) -> impl Iterator<Item = &Unconfirmed> + Clone {
-        [&self.unsent, &self.only_in_pods].into_iter().chain(self.not_at_hub())
+    /// The rows that lack a receipt, of a lasting disk or of the hub. They are read when they are needed.
+    pub(crate) fn unconfirmed_keys(&self) -> impl Iterator<Item = Key> + use<> {
+        self.waiting.keys()
     }
 
     /// Names a write that every neighbour refuses, and one that the hub does.
     pub(crate) fn set_refused(&mut self, by_all: Option<(Key, Obstacle)>, by_hub: Option<(Key, Obstacle)>) {
-        self.unsent.set_refused(by_all);
-        if let Some(hub) = &mut self.hub {
-            hub.missing.set_refused(by_hub);
-        }
+        self.notes[Count::Unsent as usize].refused = by_all;
+        self.notes[Count::NotAtHub as usize].refused = by_hub;
     }
 
     /// A caller waits for receipts of `key` until `deadline`. Returns whether it needs any.
@@ -233,80 +226,80 @@ impl Custody {
     /// `key` was written at this wall time, and this node may have the only copy.
     pub(crate) fn record_write(&mut self, key: &Key, written: Duration) {
         let mark = self.next_mark();
-        if self.unsent.add(key, written, mark) {
-            self.ledger.on_added(key);
-        }
+        self.waiting.add(Count::Unsent, key, written, mark);
     }
 
     /// The tombstone of `key` was collected. If it is an expiry, a comparison of deletes that began earlier may lack it.
     pub(crate) fn record_collection(&mut self, key: &Key) {
         let mark = self.next_mark();
-        self.unsent.renew(key, mark);
-        self.only_in_pods.renew(key, mark);
-        if let Some(hub) = &mut self.hub {
-            hub.missing.renew(key, mark);
-        }
+        self.waiting.update(key, |waiting| waiting.renew(mark));
     }
 
     /// There is nothing left to deliver of `key`.
     pub(crate) fn forget(&mut self, key: &Key) {
         self.files.remove(key);
-        let mut was_counted = self.unsent.remove(key);
-        was_counted |= self.only_in_pods.remove(key);
-        if let Some(hub) = &mut self.hub {
-            was_counted |= !hub.confirm(Extent::Key(key, false), Mark::MAX).is_empty();
-        }
-        if was_counted {
-            self.ledger.on_confirmed([key.clone()]);
+        self.waiting.update(key, |waiting| *waiting = Waiting::default());
+    }
+
+    /// Applies a receipt for many rows.
+    pub(crate) fn accept(&mut self, receipt: Receipt, replica: &Replica) {
+        if !self.is_leaving(&receipt.peer) && Count::ALL.into_iter().any(|count| !self.unconfirmed(count).is_empty()) {
+            self.sweep(Work::Confirm(receipt), replica);
         }
     }
 
-    /// Applies a receipt. That of a peer that shuts down counts for nothing, because its disk may go with it.
-    pub(crate) fn accept(&mut self, receipt: &Receipt<'_>, outputs: &mut Outputs) {
-        let Receipt { peer, extent, as_of } = *receipt;
-        let Some(connection) = self.connected.get(&peer) else { return };
-        let ConnectedPeer { is_hub, is_weaker, has_volume, .. } = connection.peer;
-        if self.is_leaving(&peer) {
-            return;
+    /// The disk of `peer` has `key` as it was at the mark `as_of`. `is_leftover`: whether this node holds it no longer,
+    /// and the peer may write it here, so that it can come back.
+    pub(crate) fn accept_key(
+        &mut self,
+        peer: PeerId,
+        key: &Key,
+        as_of: Mark,
+        is_leftover: bool,
+        outputs: &mut Outputs,
+    ) {
+        let Some(connected) = self.confirm(&peer, key, as_of) else { return };
+        self.concerns.acknowledged(peer, connected.has_volume, key, as_of, outputs);
+        if is_leftover && self.is_lasting(&peer) && self.files.is_safe(key, |conn| self.lasts(conn)) {
+            self.handoff.release(key);
         }
-        let is_kept = |key: &Key| connection.keeps_only.as_ref().is_none_or(|hold| hold.has(key));
-        let is_stored_and_kept;
-        let extent = match extent {
-            Extent::Key(key, _) if !is_kept(key) => return,
-            Extent::Key(..) => extent,
-            Extent::Scope(scope, is_stored) => {
-                is_stored_and_kept = move |key: &Key| is_stored(key) && is_kept(key);
-                Extent::Scope(scope, &is_stored_and_kept)
+    }
+
+    /// Applies a receipt to the counts. Returns None if it is worth nothing.
+    fn confirm(&mut self, peer: &PeerId, key: &Key, as_of: Mark) -> Option<ConnectedPeer> {
+        let connection = self.connected.get(peer)?;
+        // The disk of a peer that shuts down may go with it.
+        if self.is_leaving(peer) || connection.keeps_only.as_ref().is_some_and(|hold| !hold.has(key)) {
+            return None;
+        }
+        let connected = connection.peer;
+        if self.ledger.is_full() {
+            return Some(connected);
+        }
+        let mut is_relied_on = false;
+        let mut is_sent = true;
+        self.waiting.update(key, |waiting| {
+            if connected.is_weaker {
+                waiting.confirm_in_pod(as_of);
+            } else {
+                is_relied_on |= waiting.confirm(Count::OnlyInPods, as_of);
+                is_relied_on |= waiting.confirm(Count::Unsent, as_of);
             }
-        };
-        let mut confirmed = Vec::new();
-        if is_weaker {
-            self.only_in_pods.copy_from(&self.unsent, extent, as_of);
-            self.unsent.confirm(extent, as_of);
-        } else {
-            confirmed.extend(self.only_in_pods.confirm(extent, as_of));
-            confirmed.extend(self.unsent.confirm(extent, as_of));
-        }
-        // A peer also confirms rows that it gets only from other nodes. Its terms do not say which those are.
-        let are_sent = connection.sent.as_ref().is_none_or(|sent| confirmed.iter().all(|key| sent.has(key)));
-        if is_hub && let Some(hub) = &mut self.hub {
-            confirmed.extend(hub.confirm(extent, as_of));
-        }
-        if !confirmed.is_empty() {
-            self.disks.on_receipt(peer, if are_sent { connection.terms } else { None });
-            self.ledger.on_confirmed(confirmed);
-        }
-        if let Extent::Key(key, is_leftover) = extent {
-            self.concerns.acknowledged(peer, has_volume, key, as_of, outputs);
-            if is_leftover && self.is_lasting(&peer) && self.files.is_safe(key, |conn| self.lasts(conn)) {
-                self.handoff.release(key);
+            // A peer also confirms rows that it gets only from other nodes. Its terms do not say which those are.
+            is_sent = !is_relied_on || connection.sent.as_ref().is_none_or(|sent| sent.has(key));
+            if connected.is_hub {
+                is_relied_on |= waiting.confirm(Count::NotAtHub, as_of);
             }
+        });
+        if is_relied_on {
+            self.disks.on_receipt(*peer, if is_sent { connection.terms } else { None });
         }
+        Some(connected)
     }
 
     /// The receipts of `peer` cover every row that it can be asked about, and it may have all of them.
     pub(crate) fn record_complete_copy(&mut self, peer: &PeerId) {
-        if self.is_leaving(peer) || !self.unsent.is_empty() {
+        if self.is_leaving(peer) || !self.unsent().is_empty() {
             return;
         }
         self.replication = Replication::Replicated;
@@ -377,6 +370,7 @@ impl Custody {
 
     /// The terms of the connection to `peer` now have this hash, and this `flow`.
     pub(crate) fn set_terms(&mut self, peer: &PeerId, terms: u64, flow: &Flow) {
+        self.cancel_receipts(|receipt| receipt.peer == *peer);
         if let Some(connection) = self.connected.get_mut(peer) {
             connection.terms = Some(terms);
             connection.sent = flow.sent().cloned();
@@ -385,8 +379,9 @@ impl Custody {
     }
 
     /// The connection to `peer` has ended. A doubt about it must be [resolved](Custody::resolve_doubt) before.
-    pub(crate) fn disconnect(&mut self, peer: &PeerId) {
+    pub(crate) fn disconnect(&mut self, peer: &PeerId, replica: &Replica) {
         let Some(connection) = self.connected.remove(peer) else { return };
+        self.cancel_receipts(|receipt| receipt.peer == *peer);
         self.disks.on_disconnect(peer, self.mark);
         if connection.peer.is_hub {
             self.announce_losses_of_hub();
@@ -395,7 +390,7 @@ impl Custody {
             self.disks.remove(peer);
         }
         if connection.peer.is_weaker {
-            self.void_receipts_of_pods();
+            self.void_receipts_of_pods(replica);
         }
         // The complete copy may have ended with that pod.
         if !connection.peer.has_volume && connection.complete_at.is_some() && self.last_complete_copy().is_none() {
@@ -404,10 +399,19 @@ impl Custody {
     }
 
     /// A pod may have had the only other copies. Those that are still there confirm the rows again.
-    fn void_receipts_of_pods(&mut self) {
-        // Pods come and go all the time. What another peer had already needs no new receipt.
-        let complete_at = self.last_complete_copy();
-        self.unsent.move_from(&mut self.only_in_pods, complete_at);
+    fn void_receipts_of_pods(&mut self, replica: &Replica) {
+        match self.last_complete_copy() {
+            _ if self.waiting.len(Count::OnlyInPods) == 0 => {}
+            // Pods come and go all the time. What another peer had already needs no new receipt.
+            Some(complete_at) => self.sweep(Work::VoidPods(complete_at), replica),
+            None => self.waiting.void_pods(),
+        }
+    }
+
+    /// The receipts for these rows are void. `is_loss`: see [`Recount`].
+    fn recount(&mut self, count: Count, rows: RowFilter, is_loss: bool, replica: &Replica) {
+        let recount = Recount { count, rows, is_loss, since: replica.clock().time(), mark: self.next_mark() };
+        self.sweep(Work::Recount(recount), replica);
     }
 
     /// The last mark at which a connected peer that stays had every row.
@@ -424,5 +428,20 @@ impl Custody {
     /// How many files have no copy that lasts, if that is known, and whether a neighbour will fetch them.
     pub(crate) fn files_without_copy(&self) -> (Option<usize>, bool) {
         (self.files.without_copy(|conn| self.lasts(conn)), self.files.has_keeper())
+    }
+}
+
+/// What only the simulator may see or change.
+#[cfg(feature = "sim")]
+impl Custody {
+    pub(crate) const fn set_limits(&mut self, most_listed: usize, page_rows: usize) {
+        self.waiting.most_listed = most_listed;
+        self.page_rows = page_rows;
+    }
+
+    /// Whether `key` counts as unsent, or as not at the hub.
+    pub(crate) fn counts(&self, key: &Key, is_for_hub: bool, replica: &Replica) -> bool {
+        let count = if is_for_hub { Count::NotAtHub } else { Count::Unsent };
+        self.waiting.has(count, key) || self.will_count(count, key, replica)
     }
 }

@@ -13,6 +13,7 @@ mod hub;
 #[cfg(feature = "sim")]
 mod inspect;
 mod leftovers;
+mod load;
 mod memory;
 mod neighbours;
 mod receive;
@@ -32,13 +33,14 @@ use crate::event::{
 };
 use crate::hold::Hold;
 use crate::ids::{ConnId, Key, PeerId, RequestId};
+use crate::ledger::Ledger;
 use crate::local::{Counters, Local};
 use crate::memory::MemoryBudget;
 use crate::neighbour::{Neighbour, PeerConnection};
 use crate::peers::PeerTable;
 use crate::peers::peer_table::Admission;
-use crate::replica::{Changed, MAX_CONTENT, Replica, ReplicaError, Settings, StoredKeys};
-use crate::rows::{ReadError, Rows};
+use crate::replica::{Changed, MAX_CONTENT, Replica, ReplicaError, Settings};
+use crate::rows::{Rows, StoredLedger};
 use crate::sync::absent::Absent;
 use crate::sync::broadcast::FirstSenders;
 use crate::sync::frame::Stage;
@@ -50,6 +52,7 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -135,6 +138,7 @@ const MAX_WRITTEN_ALONE: usize = 1 << 16;
 #[derive(Debug)]
 pub struct MeshEngine {
     local: Local,
+    ledger: Ledger,
     peers: PeerTable,
     neighbours: BTreeMap<PeerId, Neighbour>,
     sync_active: bool,
@@ -162,8 +166,8 @@ pub struct MeshEngine {
 }
 
 impl MeshEngine {
-    /// A node without documents or peers.
-    pub fn new(config: Config) -> Self {
+    /// A node without documents or peers, until it is [restored](MeshEngine::restore).
+    pub fn new(config: Config, store: Rc<dyn StoredLedger>) -> Self {
         let Config {
             me,
             actor,
@@ -185,14 +189,15 @@ impl MeshEngine {
             has_operator,
             has_content,
         } = config;
+        let ledger = Ledger::new(store);
         let clock = WallClock::new(machine, clock_checkpoint);
         let settings = Settings { me, actor, cache_bytes, memory, tombstone_ttl, clock, compaction, kinds };
         let first_sync = first_sync::State::new(first_sync);
         let run = u32::from_be_bytes([actor[12], actor[13], actor[14], actor[15]]);
         let local = Local {
             me,
-            replica: Replica::new(settings),
-            custody: Custody::new(run, has_content),
+            replica: Replica::new(settings, ledger.clone()),
+            custody: Custody::new(run, has_content, ledger.clone(), memory.listed_keys()),
             border: Border::default(),
             stage: first_sync.committed,
             is_leaving: false,
@@ -206,6 +211,7 @@ impl MeshEngine {
         };
         Self {
             local,
+            ledger,
             peers: PeerTable::new(me).metered(is_metered).partial(!hold.is_all()),
             neighbours: BTreeMap::new(),
             sync_active,
@@ -225,30 +231,6 @@ impl MeshEngine {
             classes: Classes::default(),
             first_senders: FirstSenders::default(),
         }
-    }
-
-    /// Loads the stored rows. Call once, before the first [`MeshEngine::handle`].
-    ///
-    /// # Errors
-    /// The ledger in `store` cannot be read.
-    pub fn restore(&mut self, rows: StoredKeys, store: &dyn Rows, now: Now) -> Result<(), ReadError> {
-        if rows.is_empty() {
-            self.first_sync = first_sync::State::new(FirstSync::Waiting);
-            self.local.stage = Stage::New;
-        }
-        let mut earlier = std::mem::take(&mut self.earlier);
-        let set_back = self.local.replica.start_clock(&rows, now);
-        if set_back.as_secs() > 0 {
-            // Writes after the checkpoint may be dated before it.
-            earlier.unsent_since = None;
-            earlier.not_at_hub_since = None;
-        }
-        self.local.newest = Newest::of(rows.newest());
-        self.local.custody.restore(&earlier, rows, &mut self.local.replica, store)?;
-        self.local.custody.begin_handoff(self.unheld_rows());
-        self.set_time(now);
-        self.count_memory();
-        Ok(())
     }
 
     /// What this node holds.
@@ -281,6 +263,8 @@ impl MeshEngine {
         self.local.replica.expire_due(batch);
         match input {
             Input::Tick => {}
+            // Without its ledger, the engine cannot tell a new document from a stored one.
+            Input::Frame { .. } | Input::Expire { .. } | Input::CollectEarly { .. } if self.ledger.has_failed() => {}
             Input::AwaitPeers { begins } => {
                 self.draining_callers =
                     if begins { self.draining_callers + 1 } else { self.draining_callers.saturating_sub(1) };
@@ -383,8 +367,9 @@ impl MeshEngine {
                         self.peers.set_partial(peer, capabilities.has(Capability::Partial));
                         self.keep_unfinished(peer, uptime);
                         let unfinished = self.absent.take(&peer, uptime);
+                        let most_queued = self.local.replica.budget().queued_documents();
                         let connection = PeerConnection::new(peer, conn, origin, version, capabilities, link);
-                        self.attach(peer, Neighbour::new(connection, unfinished));
+                        self.attach(peer, Neighbour::new(connection, unfinished, most_queued));
                     }
                 }
             }
@@ -458,7 +443,8 @@ impl MeshEngine {
 
     /// The changes of the ledger in the last batch were not stored. A later batch repeats them.
     pub fn revert_ledger(&mut self) {
-        self.local.custody.revert_ledger();
+        self.ledger.revert_batch();
+        self.local.custody.on_unsaved();
     }
 
     /// Releases `bytes` of a neighbour's window, because frames of [`NetworkAction::Send`] were sent or dropped.
@@ -470,6 +456,9 @@ impl MeshEngine {
 
     /// Uptime at which [`Input::Tick`] is due.
     pub fn deadline(&self) -> Option<Duration> {
+        if self.ledger.has_failed() {
+            return self.peers.deadline().into_iter().chain(self.local.custody.concerns().deadline()).min();
+        }
         let neighbours = self.neighbours.values().map(Neighbour::deadline);
         let sync = if self.sync_active {
             neighbours.chain(self.first_sync_deadline()).chain(self.hub.deadline()).min()
@@ -478,9 +467,10 @@ impl MeshEngine {
         };
         let expiry = self.local.replica.next_expiry();
         let correction = self.local.replica.next_correction();
-        let drops = self.local.custody.handoff().has_released().then_some(self.local.uptime);
+        let has_work = self.local.custody.handoff().has_released() || self.local.custody.has_sweeps();
+        let work = has_work.then_some(self.local.uptime);
         let ledger = if self.local.disk_fault.is_none() { self.local.custody.ledger_deadline() } else { None };
-        [self.peers.deadline(), sync, self.local.custody.concerns().deadline(), expiry, correction, drops, ledger]
+        [self.peers.deadline(), sync, self.local.custody.concerns().deadline(), expiry, correction, work, ledger]
             .into_iter()
             .flatten()
             .min()

@@ -245,7 +245,7 @@ pub enum StorageFault {
     DiskFull,
     /// Any other failure.
     Failed,
-    /// The keys take all the memory that they may.
+    /// The catalog of files takes all the memory that it may.
     MemoryFull,
 }
 
@@ -303,8 +303,7 @@ pub struct Write {
     pub visible: bool,
 }
 
-/// Changes of the ledger, which records the rows that have no receipt: values by name. None removes a record.
-pub type LedgerChanges = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+pub use crate::ledger::LedgerChanges;
 
 /// Work for the driver, which may collect the outputs of many inputs first (group commit). It persists `writes`, then
 /// performs `actions`, then returns `answers`: in that order, in one place.
@@ -313,7 +312,7 @@ pub struct Outputs {
     /// Rows by key: one atomic batch, durable before anything else here happens.
     pub writes: BTreeMap<Key, Write>,
     /// Part of the same batch. It may have these without a row, but no row without these.
-    pub ledger: LedgerChanges,
+    pub ledger: std::sync::Arc<LedgerChanges>,
     /// Actions on the network: frames to send, peers to dial, connections to close.
     pub actions: Vec<NetworkAction>,
     /// Answers to callers. If `writes` cannot be committed, [`crate::MeshEngine::abort`] turns some into errors.
@@ -432,10 +431,10 @@ pub enum RequestError {
     /// A quota that the driver enforces. The text names it and says what to do.
     #[error("{0}")]
     Quota(String),
-    /// The keys take all the memory that they may.
+    /// The catalog of files takes all the memory that it may.
     #[error(
-        "the memory is full: the keys of documents, deletes and files take their share of the limit of {} MiB, so no \
-         new one is accepted. Use --hold, or {REMEDY}",
+        "the memory is full: the list of files takes its share of the limit of {} MiB, so no new file is \
+         accepted. Delete files, use --hold, or {REMEDY}",
         limit >> 20
     )]
     MemoryFull { limit: usize },

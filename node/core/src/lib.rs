@@ -18,6 +18,7 @@
 //!
 //! # The other modules
 //! - [`event`] lists all inputs and outputs, and [`ids`] the names of peers, connections and documents.
+//! - `ledger` has the records that are committed with the rows: the index of their keys, and the receipts that they lack.
 //! - `custody` decides from receipts which rows are stored on another disk, which [`disk_history`] names.
 //! - [`wall_clock`] decides how far the clock of the machine can be trusted.
 //! - [`peers`] is the peer table, which decides whom to dial.
@@ -27,6 +28,7 @@
 #![warn(clippy::wildcard_enum_match_arm, clippy::iter_over_hash_type)]
 
 pub mod access;
+pub mod ages;
 mod batch;
 pub mod capability;
 mod custody;
@@ -36,6 +38,7 @@ mod engine;
 pub mod event;
 pub mod hold;
 pub mod ids;
+mod ledger;
 pub mod link;
 mod local;
 pub mod memory;
@@ -52,7 +55,6 @@ pub mod wall_clock;
 pub use custody::{Copies, DrainFor, EarlierCounts, Pending, Replication, Verdict};
 pub use engine::{Config, FirstSync, MeshEngine, PeerState, PeerView, Stats};
 pub use event::{Input, NetworkAction, Outputs};
-pub use replica::{RowSummary, StoredKeys};
-pub use rows::{ReadError, Rows};
+pub use rows::{ReadError, RowSummary, Rows};
 pub use timestamp::Now;
 pub use unsent::{Obstacle, UnsentWrites};

@@ -75,11 +75,6 @@ impl Local {
         self.is_disk_full || self.is_memory_exhausted()
     }
 
-    /// Whether even a delete of `key` would take memory that this node lacks.
-    pub(crate) fn lacks_memory_for(&self, key: &Key) -> bool {
-        self.is_memory_exhausted() && self.replica.index.version(key).is_none()
-    }
-
     /// Records that the row of `key` has changed: by a local write, or by a merge.
     pub(crate) fn record_change(&mut self, key: &Key, sender: Option<Sender>, batch: &PendingRows<'_>) {
         // A peer that holds less may hold even less after its next start.

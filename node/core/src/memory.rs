@@ -31,12 +31,32 @@ impl MemoryBudget {
         self.limit / 16
     }
 
-    /// Bytes for the keys of all rows. Peers pause when they are used up.
+    /// Bytes for the catalog of files, and for [`Self::key_caches`]. Peers pause when they are used up.
     pub(crate) const fn keys(self) -> usize {
         self.limit / 16 * 7
     }
 
-    /// The use of [`Self::keys`] from which applications cannot create documents. The rest is for peers, so that all
+    /// Bytes for all that is cached of the keys in the ledger.
+    pub(crate) const fn key_caches(self) -> usize {
+        self.limit / 8
+    }
+
+    /// Those of them for the parts that neighbours have of the index, and of the deletes. Without a limit, these caches
+    /// stay as for 4 GiB.
+    pub(crate) fn index_cache(self) -> usize {
+        self.limit.min(4 << 30) / 16
+    }
+
+    pub(crate) fn deletes_cache(self) -> usize {
+        self.index_cache() / 2
+    }
+
+    /// How many keys each count of unconfirmed rows has in memory.
+    pub(crate) fn listed_keys(self) -> usize {
+        self.limit.min(1 << 30) >> 13
+    }
+
+    /// The use of [`Self::keys`] from which applications cannot create files. The rest is for peers, so that all
     /// copies of what was acknowledged become equal.
     pub const fn own_keys(self) -> usize {
         self.keys() - self.keys() / 16
@@ -61,7 +81,7 @@ pub enum MemoryPressure {
     Normal = 0,
     /// At least that.
     NearlyFull = 1,
-    /// All of it: applications cannot create documents.
+    /// All of it: applications cannot create files.
     Full = 2,
     /// Also the reserve: peers pause.
     Exhausted = 3,

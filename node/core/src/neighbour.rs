@@ -91,6 +91,8 @@ pub(crate) struct Neighbour {
 
     // Documents.
     queue: SendQueue,
+    /// How many documents a comparison puts into the queue at a time.
+    most_queued: usize,
     wants: Wants,
     /// How changes are pushed to the peer, and by it.
     push: PushState,
@@ -114,7 +116,7 @@ pub(crate) struct Neighbour {
 
 impl Neighbour {
     /// `unfinished`: what is left of an earlier connection.
-    pub(crate) fn new(connection: PeerConnection, mut unfinished: Unfinished) -> Self {
+    pub(crate) fn new(connection: PeerConnection, mut unfinished: Unfinished, most_queued: usize) -> Self {
         if connection.has(Capability::Pieces) {
             for assembly in &mut unfinished.assemblies {
                 assembly.reconnected();
@@ -132,6 +134,7 @@ impl Neighbour {
             streams: SendStreams::default(),
             pending,
             queue: unfinished.queue,
+            most_queued,
             wants: Wants::default(),
             push: PushState::new(),
             assemblies: unfinished.assemblies,

@@ -5,7 +5,6 @@
 
 use crate::docs::Document;
 use crate::ids::POLICY_COLLECTION;
-use crate::timestamp::Timestamp;
 use serde_json::{Map, Value};
 use std::time::Duration;
 
@@ -36,15 +35,26 @@ pub enum PriorityClass {
     Bulk,
 }
 
+/// The collections that are not `Bulk` by default.
+pub(crate) const BUILT_IN_CLASSES: [(&str, PriorityClass); 12] = [
+    (POLICY_COLLECTION, PriorityClass::Urgent),
+    ("commands", PriorityClass::Urgent),
+    ("contact_reports", PriorityClass::Urgent),
+    ("contact-reports", PriorityClass::Urgent),
+    ("alerts", PriorityClass::Urgent),
+    ("cells", PriorityClass::High),
+    ("nodes", PriorityClass::High),
+    ("platforms", PriorityClass::High),
+    ("audit_logs", PriorityClass::High),
+    ("audit-logs", PriorityClass::High),
+    ("beacons", PriorityClass::Normal),
+    ("tracks", PriorityClass::Normal),
+];
+
 impl PriorityClass {
     /// The class of a collection whose policy sets none.
     pub fn built_in(collection: &str) -> Self {
-        match collection {
-            POLICY_COLLECTION | "commands" | "contact_reports" | "contact-reports" | "alerts" => Self::Urgent,
-            "cells" | "nodes" | "platforms" | "audit_logs" | "audit-logs" => Self::High,
-            "beacons" | "tracks" => Self::Normal,
-            _ => Self::Bulk,
-        }
+        BUILT_IN_CLASSES.iter().find(|(name, _)| *name == collection).map_or(Self::Bulk, |(_, class)| *class)
     }
 }
 
@@ -99,12 +109,12 @@ impl Policy {
         seconds.filter(|seconds| *seconds > 0).map_or(default, Duration::from_secs)
     }
 
-    /// Wall time at which a tombstone with this timestamp may be collected: the end of its lifetime, rounded up to a
+    /// Wall time at which a tombstone that was `written` then may be collected: the end of its lifetime, rounded up to a
     /// whole step.
-    pub fn tombstone_deadline(&self, timestamp: Timestamp, default: Duration) -> Duration {
+    pub fn tombstone_deadline(&self, written: Duration, default: Duration) -> Duration {
         let lifetime = self.tombstone_lifetime(default);
         let step = (lifetime / STEPS).clamp(Duration::from_secs(1), MAX_STEP).as_secs();
-        let end = timestamp.wall().saturating_add(lifetime).as_secs();
+        let end = written.saturating_add(lifetime).as_secs();
         Duration::from_secs((end / step).saturating_add(1).saturating_mul(step))
     }
 
@@ -207,7 +217,7 @@ mod tests {
     fn longest_ttl_does_not_overflow() {
         let lifetime = Policy::new(Deletion::ImplicitTtl, Some(u64::MAX), None).document_lifetime().unwrap();
         assert!(lifetime > Duration::from_secs(100 * 365 * 86_400));
-        assert!(Timestamp(u64::MAX).wall().checked_add(lifetime).is_some());
+        assert!(crate::timestamp::Timestamp(u64::MAX).wall().checked_add(lifetime).is_some());
     }
 
     #[test]

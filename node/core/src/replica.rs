@@ -1,4 +1,4 @@
-//! The replica: this node's copy of all documents, as rows in the store and an index in memory.
+//! The replica: this node's copy of all documents, as rows in the store and their keys in the ledger.
 //!
 //! Local edits come in through `write`, documents of peers through `merge`. Both end in `save`, which keeps index,
 //! cache and pending writes consistent with each other.
@@ -12,15 +12,14 @@ mod cache;
 mod contains;
 mod deadlines;
 mod defaults;
-mod deletes;
 mod expiry;
 mod history;
+mod keys;
 mod load;
 mod loaded;
 mod merge;
 mod redate;
 mod save;
-mod summary;
 mod tombstones;
 mod write;
 
@@ -28,14 +27,15 @@ use crate::batch::PendingRows;
 use crate::docs::compaction::CompactionLimits;
 use crate::docs::full::{Encoding, FullError};
 use crate::docs::generation::Generation;
-use crate::docs::row::{RowError, RowView, State, Version};
+use crate::docs::row::{RowError, Version};
 use crate::docs::rules::Rules;
 use crate::docs::{Kinds, author};
 use crate::ids::{Key, POLICY_COLLECTION, PeerId};
+use crate::ledger::Ledger;
 use crate::memory::{MemoryBudget, OverBudget};
 use crate::policy::PriorityClass;
-use crate::rows::{ReadError, Rows};
-use crate::sync::digest::{Bucket, Index};
+use crate::rows::ReadError;
+use crate::sync::digest::{Deletes, Index};
 use crate::sync::frame::MAX_FRAME_BYTES;
 use crate::sync::send_queue::Since;
 use crate::timestamp::{Clock, Now, Timestamp};
@@ -44,13 +44,11 @@ use budget::Account;
 pub(crate) use budget::Oversized;
 use cache::Cache;
 pub(crate) use contains::{Containment, rank};
-use deletes::{Deletes, deleted_at};
+use expiry::Expiry;
 pub(crate) use expiry::LastWrite;
-use expiry::{Expiry, RETRY_AFTER, deadline};
 use redate::Redating;
 use std::collections::BTreeSet;
 use std::time::Duration;
-pub use summary::{RowSummary, StoredKeys};
 
 /// Largest change or value, so that each fits into a frame with its key.
 pub(crate) const MAX_CONTENT: usize = MAX_FRAME_BYTES - (256 << 10);
@@ -170,8 +168,13 @@ pub(crate) struct Replica {
     /// The replicated rows: all but collected tombstones.
     pub(crate) index: Index,
     pub(crate) deletes: Deletes,
-    /// Whether the store contains collected tombstones.
-    has_collected: bool,
+    ledger: Ledger,
+    /// How many replicated rows describe files.
+    files: usize,
+    /// How many are tombstones.
+    tombstones: usize,
+    /// Rows of a failed commit that could not be read since.
+    unreadable: BTreeSet<Key>,
     account: Account,
     cache: Cache,
     /// Histories of older generations, as far as neighbours have sent them.
@@ -188,7 +191,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    pub(crate) fn new(settings: Settings) -> Self {
+    pub(crate) fn new(settings: Settings, ledger: Ledger) -> Self {
         let Settings { me, actor, cache_bytes, memory, tombstone_ttl, clock, compaction, kinds } = settings;
         Self {
             me,
@@ -197,13 +200,16 @@ impl Replica {
             timestamps: Clock::default(),
             uptime: Duration::ZERO,
             redating: Redating::default(),
-            expiry: Expiry::new(tombstone_ttl),
+            expiry: Expiry::new(tombstone_ttl, ledger.clone()),
             compaction,
             kinds,
             corrects_merges: true,
-            index: Index::default(),
-            deletes: Deletes::default(),
-            has_collected: false,
+            index: Index::new(ledger.clone(), memory.index_cache()),
+            deletes: Deletes::new(ledger.clone(), memory.deletes_cache()),
+            ledger,
+            files: 0,
+            tombstones: 0,
+            unreadable: BTreeSet::new(),
             cache: Cache::new(cache_bytes),
             account: Account::new(memory),
             older: Cache::new(OLDER_CACHE.min(memory.cache())),
@@ -216,45 +222,9 @@ impl Replica {
         }
     }
 
-    /// Reads the clock for the first time. Returns how far the time has gone back since the checkpoint.
-    pub(crate) fn start_clock(&mut self, stored: &StoredKeys, now: Now) -> Duration {
-        self.clock.restore(stored.times(), now.wall);
-        let expected = self.clock.time();
-        self.set_time(now);
-        expected.saturating_sub(self.clock.time())
-    }
-
     /// See [`WallClock::on_peer_met`].
     pub(crate) const fn on_peer_met(&mut self) {
         self.clock.on_peer_met();
-    }
-
-    /// Loads the keys of the stored rows at the start. Passes each to `count`, with the wall time of its last write.
-    pub(crate) fn restore(&mut self, stored: StoredKeys, mut count: impl FnMut(&Key, Duration)) {
-        let StoredKeys { mut indexed, deletes, .. } = stored;
-        self.deletes = deletes;
-        while let Some(row) = indexed.pop() {
-            // The index grows into the memory that this frees, so a start takes no more than the running node.
-            if indexed.len().is_multiple_of(1 << 14) {
-                indexed.shrink_to_fit();
-            }
-            self.timestamps.observe(row.newest, self.clock.time());
-            self.index.set(&row.key, Some(row.version));
-            self.expiry.deadlines.set(&row.key, row.deadline());
-            if is_policy(&row.key) {
-                self.changed_policies.insert(row.key.doc_id().to_owned());
-            }
-            count(&row.key, row.written.wall());
-        }
-        for record in self.deletes.below(Bucket::ROOT, None) {
-            if let Some(key) = record.key()
-                && self.index.version(&key).is_none()
-            {
-                self.has_collected = true;
-                self.timestamps.observe(record.deleted, self.clock.time());
-                count(&key, record.deleted.wall());
-            }
-        }
     }
 
     /// The priorities of the collections whose policies have changed. One that cannot be read is reported later.
@@ -287,56 +257,6 @@ impl Replica {
 
     pub(crate) const fn clock(&self) -> &WallClock {
         &self.clock
-    }
-
-    /// Forgets a document whose row was damaged and is gone from the store.
-    pub(crate) fn discard(&mut self, key: &Key) {
-        self.uncache(key);
-        self.renew_actor();
-        self.expiry.deadlines.set(key, None);
-        self.index.set(key, None);
-        self.deletes.set(key, None);
-    }
-
-    /// Reverts `key` to its stored state after a failed commit. Returns false if that cannot be read.
-    pub(crate) fn revert(&mut self, key: &Key, rows: &dyn Rows) -> bool {
-        self.uncache(key);
-        self.redating.revert(key, self.uptime);
-        let Ok(stored) = rows.read(key) else {
-            // The row gets a version that no other node has. So it is not acknowledged, neighbours are asked for the
-            // document, and the next write does not create it anew.
-            let unknown = self.me.0.first_chunk().copied();
-            self.expiry.deadlines.set(key, None);
-            self.index.set(key, unknown);
-            self.deletes.set(key, None);
-            return false;
-        };
-        let view = stored.as_ref().and_then(|row| RowView::parse(row).ok());
-        // An expired document may have been part of the failed batch. A failing disk must not be retried without a
-        // pause.
-        let earliest = self.expiry.now + RETRY_AFTER;
-        let deadline = view.as_ref().and_then(|view| deadline(&view.revision, view.is_live()));
-        self.expiry.deadlines.set(key, deadline.map(|deadline| deadline.max(earliest)));
-        self.deletes.set(key, view.as_ref().and_then(|view| deleted_at(&view.revision, view.is_live())));
-        let replicated = view.filter(|view| view.state != State::Collected);
-        self.index.set(key, replicated.map(|view| view.version));
-        true
-    }
-
-    /// Whether only the set of deletes has `key`, because its tombstone is collected.
-    pub(crate) fn is_collected(&self, key: &Key) -> bool {
-        self.index.version(key).is_none() && self.deletes.has(key)
-    }
-
-    /// The key of every row, also of collected tombstones.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = Key> {
-        let deletes = self.deletes.below(Bucket::ROOT, None).filter_map(|record| record.key());
-        self.index.keys().cloned().chain(deletes.filter(|key| self.index.version(key).is_none()))
-    }
-
-    /// Whether there is no document and no delete.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.index.count(Bucket::ROOT) == 0 && self.deletes.is_empty()
     }
 
     /// Documents whose damaged history was replaced by their text, since start.

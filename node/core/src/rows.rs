@@ -1,14 +1,18 @@
 //! Read access to the store of the driver. The engine never writes: writes are outputs.
 
+use crate::docs::row::{RowError, RowView, State, Version};
 use crate::ids::Key;
+use crate::timestamp::Timestamp;
+use std::ops::ControlFlow;
+use std::time::Duration;
 
 #[cfg(any(test, feature = "sim"))]
 mod memory;
 #[cfg(any(test, feature = "sim"))]
 pub use memory::{MemoryRows, Unreadable};
 
-/// Gets the rest of a record's name, and its value.
-pub type LedgerVisitor<'a> = dyn FnMut(&[u8], &[u8]) + 'a;
+/// Gets the name and the value of each record, until it breaks.
+pub type LedgerVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// The committed rows of the store.
 pub trait Rows {
@@ -28,15 +32,77 @@ pub trait Rows {
     fn abandon_history(&self, key: &Key) {
         let _ = key;
     }
+}
 
-    /// Passes each record of the [ledger](crate::event::LedgerChanges) whose name begins with `prefix` to `visit`. Blocks.
+/// The committed records of the [ledger](crate::event::LedgerChanges). All calls block.
+pub trait StoredLedger {
+    /// The value of a record.
     ///
     /// # Errors
-    /// As [`Rows::read`].
-    fn read_ledger(&self, prefix: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), ReadError>;
+    /// [`ReadError`] if the store fails: see [`MeshEngine::check_ledger`](crate::MeshEngine::check_ledger).
+    fn record(&self, name: &[u8]) -> Result<Option<Vec<u8>>, ReadError>;
 
-    /// Whether the ledger belongs to these rows: none was written without it, and none was lost.
+    /// Visits the records from the name `first` on and before `end`, in order.
+    ///
+    /// # Errors
+    /// The same.
+    fn records(&self, first: &[u8], end: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), ReadError>;
+}
+
+/// What an engine needs of the store to load its ledger, or to build it again. All calls block.
+pub trait Loader {
+    /// Whether the ledger belongs to the rows: none was written without it, and none was lost.
     fn is_ledger_current(&self) -> bool;
+
+    /// About `most` of the rows that were written last.
+    ///
+    /// # Errors
+    /// [`ReadError`] if the store fails.
+    fn recent_rows(&self, most: usize) -> Result<Vec<RowSummary>, ReadError>;
+
+    /// The next rows in the order of their keys, and none at the end. The first call begins with the first row.
+    ///
+    /// # Errors
+    /// The same.
+    fn next_rows(&mut self) -> Result<Vec<RowSummary>, ReadError>;
+
+    /// Commits a part of a new ledger. Returns false if the disk has refused it.
+    fn commit(&mut self, changes: &crate::ledger::LedgerChanges) -> bool;
+}
+
+/// What the ledger has of a stored row.
+#[derive(Debug, Clone)]
+pub struct RowSummary {
+    pub(crate) key: Key,
+    pub(crate) version: Version,
+    pub(crate) state: State,
+    pub(crate) newest: Timestamp,
+    /// The wall time of its last write. The timestamp of a default does not show that.
+    pub(crate) written: Duration,
+    pub(crate) deadline: Option<Duration>,
+}
+
+impl RowSummary {
+    /// Reads the header of the row of `key`.
+    ///
+    /// # Errors
+    /// [`RowError`] if the row is damaged. The store quarantines it, and a neighbour sends the document again.
+    pub fn read(key: Key, row: &[u8]) -> Result<Self, RowError> {
+        let view = RowView::parse(row)?;
+        Ok(Self {
+            key,
+            version: view.version,
+            state: view.state,
+            newest: view.revision.newest(),
+            written: view.revision.written(),
+            deadline: view.revision.deadline(view.is_live()),
+        })
+    }
+
+    /// Its key and its newest timestamp, unless it is a collected tombstone.
+    pub(crate) fn replicated(&self) -> Option<(&Key, Timestamp)> {
+        (self.state != State::Collected).then_some((&self.key, self.newest))
+    }
 }
 
 /// A failure of the store.

@@ -130,13 +130,23 @@ impl WallClock {
         }
     }
 
+    /// Whether [`WallClock::restore`] takes a row that was written at `time` into account.
+    pub(crate) fn believes(&self, time: Duration, wall: Duration) -> bool {
+        if self.has_checkpoint {
+            !is_later(time, self.known.time)
+        } else {
+            !is_unset(time) && (is_unset(wall) || !is_later(time, wall))
+        }
+    }
+
     /// Takes the times of the stored rows into account, before the first reading.
     pub(crate) fn restore(&mut self, stored: impl Iterator<Item = Duration>, wall: Duration) {
+        let newest = stored.filter(|time| self.believes(*time, wall)).max();
         if self.has_checkpoint {
             if self.known.run_since.is_none() {
                 // A power cut leaves a checkpoint that is some minutes older than the last writes.
                 let checkpoint = self.known.time;
-                self.known.time = stored.filter(|time| !is_later(*time, checkpoint)).fold(checkpoint, Duration::max);
+                self.known.time = checkpoint.max(newest.unwrap_or_default());
                 if self.known.confirmed_until == Some(checkpoint) {
                     self.known.confirmed_until = Some(self.known.time);
                 }
@@ -144,8 +154,7 @@ impl WallClock {
             return;
         }
         // Without a checkpoint, as after a restore, the newest row stands for it.
-        let plausible = stored.filter(|time| !is_unset(*time) && (is_unset(wall) || !is_later(*time, wall)));
-        let Some(newest) = plausible.max() else { return };
+        let Some(newest) = newest else { return };
         if is_unset(wall) || (!self.has_lost_checkpoint && wall > newest + MAX_STORE_AGE) {
             self.known = ClockCheckpoint::at(newest).after_reboot();
             self.has_checkpoint = true;

@@ -32,9 +32,11 @@ use peat_store::{Seq, Store, StoreError};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use storage::Storage;
+pub(crate) use storage::StoreLedger;
+use storage::{Storage, StoreLoader};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{info, warn};
 use uptime::Uptime;
@@ -106,7 +108,7 @@ pub enum DriverError {
     Thread(#[from] io::Error),
 }
 
-/// Starts the driver's thread, and returns once the engine has loaded every stored row.
+/// Starts the driver's thread, and returns once the engine has loaded its ledger.
 ///
 /// # Errors
 /// [`DriverError`]; then no thread is left.
@@ -157,7 +159,7 @@ impl<N: Network> Driver<N> {
         let Setup { mut config, quotas, budget, store, indexes, network, messages: queue, view, metrics } = setup;
         let storage = Storage::new(store, indexes, Arc::clone(&metrics))?;
         let loading = Uptime::start();
-        let rows = storage.load()?;
+        storage.load()?;
         if let Some(clock) = &mut config.clock_checkpoint {
             clock.advance(loading.elapsed());
         }
@@ -165,7 +167,7 @@ impl<N: Network> Driver<N> {
         let mut quotas = Quotas::new(quotas, MAX_BATCH, now, Arc::clone(metrics.quotas()));
         quotas.update(storage.store.usage(), now);
         let mut driver = Self {
-            engine: MeshEngine::new(config),
+            engine: MeshEngine::new(config, Rc::new(StoreLedger(Arc::clone(&storage.store)))),
             storage,
             network,
             quotas,
@@ -183,7 +185,7 @@ impl<N: Network> Driver<N> {
             runtime: tokio::runtime::Builder::new_current_thread().enable_time().build()?,
             metrics,
         };
-        driver.engine.restore(rows, &driver.storage.rows(), driver.now())?;
+        driver.engine.restore(&mut StoreLoader::new(&*driver.storage.store), driver.now())?;
         driver.publish_view();
         info!(rows = driver.engine.stats().rows, "the store is open");
         Ok(driver)
@@ -322,7 +324,11 @@ impl<N: Network> Driver<N> {
         self.metrics.health().set_pending_calls(self.callers.len());
         let has_writes = !outputs.writes.is_empty();
         let began = Instant::now();
-        if let Err(failure) =
+        if let Err(error) = self.engine.check_ledger() {
+            let now = self.now();
+            self.storage.on_ledger_failure(&error, &mut self.engine, now, &mut outputs);
+            must_publish = true;
+        } else if let Err(failure) =
             self.storage.commit(std::mem::take(&mut outputs.writes), &outputs.ledger, &mut self.engine)
         {
             self.engine.abort(&mut outputs, &failure);

@@ -1,23 +1,27 @@
 //! Finds documents that have expired, and tombstones that are due for garbage collection.
 //!
-//! The engine keeps no list of its documents by age, which would cost memory for each. So this task reads collections
-//! from time to time and names the keys that may be due to the engine, which checks them again and decides.
+//! The ledger has no list of documents by age, which each write would have to change. So this task reads the index from
+//! time to time, and names the keys that may be due to the engine, which checks them again and decides. The index has no
+//! collected tombstones, so what has expired earlier costs nothing.
 
 use crate::changes;
+use crate::driver::StoreLedger;
 use futures::future::ready;
-use futures::stream::{Stream, StreamExt as _, TryStreamExt as _};
+use futures::stream::{StreamExt as _, TryStreamExt as _};
 use peat_node_core::Input;
+use peat_node_core::ages::{Age, Search};
 use peat_node_core::docs::row::{RowView, State};
 use peat_node_core::ids::POLICY_COLLECTION;
 use peat_node_core::ids::{Collection, Key};
 use peat_node_core::policy::{DEFAULT_POLICIES, Policy};
 use peat_node_messages::{Message, fresh_view};
-use peat_store::{Position, Row, Store, StoreError};
+use peat_store::{Position, Store, StoreError};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -29,7 +33,7 @@ const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time between two looks at the collections' policies.
 const MAX_POLICY_AGE: Duration = Duration::from_secs(10);
 
-/// Scanning all rows for tombstones takes at most one fiftieth of the time.
+/// Scanning the index for tombstones takes at most one fiftieth of the time.
 const TOMBSTONE_SCAN_SHARE: u32 = 50;
 
 /// Most tombstones that are collected early at a time.
@@ -54,7 +58,7 @@ pub async fn run(store: Arc<dyn Store>, messages: mpsc::Sender<Message>, config:
         loop {
             // This also has an idle engine read the clock, so that it notices a jump.
             let Some(view) = fresh_view(&scanner.messages).await else { return };
-            let pause = match scanner.scan(view.clock.time()).await {
+            let pause = match scanner.scan(view.clock.time(), view.stats.tombstones > 0).await {
                 Ok(pause) => pause,
                 Err(ScanError::DriverEnded) => return,
                 Err(ScanError::Store(error)) => {
@@ -70,38 +74,31 @@ pub async fn run(store: Arc<dyn Store>, messages: mpsc::Sender<Message>, config:
 
 /// Has the engine collect all tombstones that have a history, whatever their age.
 pub(crate) async fn collect_early(store: &Arc<dyn Store>, messages: &mpsc::Sender<Message>) {
-    let has_history = |_: &Key, view: &RowView<'_>| view.state == State::Deleted && view.layout.records > 0;
-    let rows = changes::rows(Arc::clone(store), Position::first());
-    // Fails only when the driver has ended.
-    let _ = send_keys(rows, has_history, EARLY_BATCH, messages, |keys| Input::CollectEarly { keys }).await;
-}
-
-/// Sends the engine the keys of the `rows` that are selected. An error of the store is only logged: an unreadable
-/// collection must not delay the others.
-async fn send_keys(
-    rows: impl Stream<Item = Result<(Key, Row), StoreError>>,
-    selects: impl Fn(&Key, &RowView<'_>) -> bool,
-    batch: usize,
-    messages: &mpsc::Sender<Message>,
-    input: fn(Vec<Key>) -> Input,
-) -> Result<(), ScanError> {
-    let keys = rows.try_filter_map(move |(key, row)| {
+    let keys = changes::rows(Arc::clone(store), Position::first()).try_filter_map(|(key, row)| {
         // Corrupt rows are skipped: the next read of them reports them.
-        let is_selected = RowView::parse(&row.bytes).is_ok_and(|view| selects(&key, &view));
-        ready(Ok(is_selected.then_some(key)))
+        let has_history =
+            RowView::parse(&row.bytes).is_ok_and(|view| view.state == State::Deleted && view.layout.records > 0);
+        ready(Ok(has_history.then_some(key)))
     });
-    let mut batches = pin!(keys.ready_chunks(batch));
+    let mut batches = pin!(keys.ready_chunks(EARLY_BATCH));
     while let Some(keys) = batches.next().await {
-        let Ok(keys) = keys.into_iter().collect::<Result<Vec<Key>, StoreError>>().inspect_err(log) else { break };
-        // Waits for the driver. Reading is faster than writing, and all waiting keys would become one batch in memory.
-        messages.send(Message::Event(input(keys))).await.map_err(|_| ScanError::DriverEnded)?;
-        fresh_view(messages).await.ok_or(ScanError::DriverEnded)?;
+        let Ok(keys) = keys.into_iter().collect::<Result<Vec<Key>, StoreError>>().inspect_err(|error| log(error))
+        else {
+            return;
+        };
+        if send(messages, Input::CollectEarly { keys }).await.is_err() {
+            return;
+        }
     }
-    Ok(())
 }
 
-fn log(error: &StoreError) {
-    let cause: &dyn std::error::Error = error;
+/// Waits for the driver. Reading is faster than writing, and all waiting keys would become one batch in memory.
+async fn send(messages: &mpsc::Sender<Message>, input: Input) -> Result<(), ScanError> {
+    messages.send(Message::Event(input)).await.map_err(|_| ScanError::DriverEnded)?;
+    fresh_view(messages).await.map(drop).ok_or(ScanError::DriverEnded)
+}
+
+fn log(cause: &(dyn std::error::Error + 'static)) {
     warn!(cause, "the scan for expired documents could not read the store; it is repeated later");
 }
 
@@ -133,7 +130,7 @@ struct LastScan {
 
 impl Scanner {
     /// Scans every collection that is due. `now`: the time of the node. Returns the time until the next call.
-    async fn scan(&mut self, now: Duration) -> Result<Duration, ScanError> {
+    async fn scan(&mut self, now: Duration, has_tombstones: bool) -> Result<Duration, ScanError> {
         let policies = policies(&self.store).await?;
         let mut pause = MAX_POLICY_AGE.min(self.config.interval);
         for (collection, lifetime) in lifetimes(&policies) {
@@ -141,37 +138,56 @@ impl Scanner {
             pause = pause.min(interval);
             let is_recent = |last: &LastScan| last.lifetime == lifetime && last.at.elapsed() < interval;
             if !self.scanned.get(&collection).is_some_and(is_recent) {
-                let expiry =
-                    move |_: &Key, view: &RowView<'_>| view.is_live().then(|| view.revision.newest().wall() + lifetime);
-                self.send_due(Position::in_collection(&collection), now, expiry).await?;
+                self.send_due(Some(collection.clone()), move |age| !age.is_tombstone && age.written + lifetime <= now)
+                    .await?;
                 self.scanned.insert(collection, LastScan { at: Instant::now(), lifetime });
             }
         }
         let started = Instant::now();
         if started >= self.next_tombstone_scan {
             let default = self.config.tombstone_ttl;
-            let policy = move |name: &str| policies.get(name).copied().unwrap_or_default();
-            let expiry = move |key: &Key, view: &RowView<'_>| {
-                let is_tombstone = view.state == State::Deleted;
-                is_tombstone.then(|| policy(key.collection()).tombstone_deadline(view.revision.newest(), default))
+            let is_due = move |age: &Age<'_>| {
+                let policy = || policies.get(age.collection()).copied().unwrap_or_default();
+                age.is_tombstone && policy().tombstone_deadline(age.written, default) <= now
             };
-            self.send_due(Position::first(), now, expiry).await?;
+            if has_tombstones {
+                self.send_due(None, is_due).await?;
+            }
             let interval = self.config.interval.max(started.elapsed() * TOMBSTONE_SCAN_SHARE);
             self.next_tombstone_scan = Instant::now() + interval;
         }
         Ok(pause)
     }
 
-    /// Sends the engine the keys from `position` on whose `expiry` has passed.
+    /// Sends the engine the keys of a collection, or of all, whose rows are due.
     async fn send_due(
         &self,
-        position: Position,
-        now: Duration,
-        expiry: impl Fn(&Key, &RowView<'_>) -> Option<Duration> + Send,
+        collection: Option<Collection>,
+        is_due: impl Fn(&Age<'_>) -> bool + Send + Sync + 'static,
     ) -> Result<(), ScanError> {
-        let is_due = move |key: &Key, view: &RowView<'_>| expiry(key, view).is_some_and(|at| at <= now);
-        let rows = changes::rows(Arc::clone(&self.store), position);
-        send_keys(rows, is_due, self.config.batch, &self.messages, |keys| Input::Expire { keys }).await
+        let is_due = Arc::new(is_due);
+        let mut rest = Some(Search::new(collection.as_ref()));
+        while let Some(search) = rest.take() {
+            let ledger = StoreLedger(Arc::clone(&self.store));
+            let is_due = Arc::clone(&is_due);
+            let most = self.config.batch;
+            let keys = match spawn_blocking(move || search.next_page(&ledger, &*is_due, most)).await {
+                Ok(Ok((keys, next))) => {
+                    rest = next;
+                    keys
+                }
+                // An unreadable collection must not delay the others.
+                Ok(Err(error)) => {
+                    log(&error);
+                    break;
+                }
+                Err(_) => return Err(ScanError::DriverEnded),
+            };
+            if !keys.is_empty() {
+                send(&self.messages, Input::Expire { keys }).await?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -199,67 +215,4 @@ fn lifetimes(policies: &BTreeMap<String, Policy>) -> Vec<(Collection, Duration)>
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use peat_node_core::docs::row::{HistoryLayout, Revision, encode};
-    use peat_node_core::event::Write;
-    use peat_node_core::ids::PeerId;
-    use peat_node_core::timestamp::Timestamp;
-    use peat_store::{MemoryStore, PAGE_ROWS};
-
-    const HOUR: Duration = Duration::from_secs(3600);
-
-    async fn scan(store: MemoryStore, messages: mpsc::Sender<Message>, config: GcConfig) {
-        let mut scanner = Scanner {
-            store: Arc::new(store),
-            messages,
-            config,
-            scanned: BTreeMap::new(),
-            next_tombstone_scan: Instant::now(),
-        };
-        assert!(scanner.scan(HOUR * 24).await.is_ok());
-    }
-
-    /// Stores a document with an old timestamp.
-    fn put_old(store: &MemoryStore, collection: &Collection, id: &str, json: &str) {
-        let have = Revision::Latest { timestamp: Timestamp(1), writer: PeerId([1; 32]), ttl: None };
-        let write = Write { row: encode(&have, HistoryLayout::default(), Some(json)), history: None, visible: true };
-        store.commit(&[(Key::new(collection, id).unwrap(), write)].into()).unwrap();
-    }
-
-    #[tokio::test]
-    async fn unreadable_collection_does_not_delay_others() {
-        let store = MemoryStore::default();
-        let [policies, beacons, zones] =
-            [POLICY_COLLECTION, "beacons", "zones"].map(|name| Collection::parse(name).unwrap());
-        put_old(&store, &policies, "zones", &DEFAULT_POLICIES[0].1.to_document().to_json());
-        put_old(&store, &beacons, "one", "{}");
-        put_old(&store, &zones, "one", "{}");
-        store.fail_pages(Position::in_collection(&beacons));
-        let (messages, mut inbox) = mpsc::channel(64);
-        let config = GcConfig { tombstone_ttl: HOUR, interval: HOUR, batch: 1000 };
-        let scanner = scan(store, messages, config);
-        let driver = async {
-            let Some(Message::Event(Input::Expire { keys })) = inbox.recv().await else { panic!("no key was sent") };
-            assert_eq!(keys, [Key::new(&zones, "one").unwrap()]);
-        };
-        tokio::select! { () = scanner => panic!("the scanner ended before its driver"), () = driver => {} }
-    }
-
-    #[tokio::test]
-    async fn keys_are_sent_in_batches_that_the_driver_has_handled() {
-        let store = MemoryStore::default();
-        let beacons = Collection::parse("beacons").unwrap();
-        (0..3 * PAGE_ROWS).for_each(|id| put_old(&store, &beacons, &id.to_string(), "{}"));
-        let (messages, mut inbox) = mpsc::channel(64);
-        let config = GcConfig { tombstone_ttl: HOUR, interval: HOUR, batch: 1000 };
-        let scanner = scan(store, messages, config);
-        let driver = async {
-            let Some(Message::Event(Input::Expire { keys })) = inbox.recv().await else { panic!("no key was sent") };
-            assert!((1..=config.batch).contains(&keys.len()), "{}", keys.len());
-            let Some(Message::View(_done)) = inbox.recv().await else { panic!("the scanner does not wait") };
-            assert!(inbox.try_recv().is_err(), "it waits for the answer");
-        };
-        tokio::select! { () = scanner => panic!("the scanner ended before its driver"), () = driver => {} }
-    }
-}
+mod tests;

@@ -179,6 +179,12 @@ pub enum Problem {
         /// The document or file.
         what: String,
     },
+    /// The stored index differs from the one that the rows give.
+    #[error("the ledger of node {node:?} does not match its rows")]
+    WrongLedger {
+        /// The node.
+        node: PeerId,
+    },
     /// The count of unsent writes is too low.
     #[error("node {node:?} does not count its write of {key}, which no other disk has and {losses} have lost")]
     Uncounted {

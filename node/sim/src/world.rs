@@ -18,6 +18,7 @@ mod files;
 mod flow;
 mod gossip;
 mod interruptions;
+mod ledgers;
 mod links;
 mod losses;
 mod parts;
@@ -220,6 +221,8 @@ pub(super) struct World {
     third_rng: ChaCha8Rng,
     /// For the features that only combined runs have.
     mix_rng: ChaCha8Rng,
+    /// For failed reads of ledgers.
+    ledger_rng: ChaCha8Rng,
     /// For what nodes hold. None: they hold everything.
     parts_rng: Option<ChaCha8Rng>,
     /// The scenario. Some of its faults end before the others.
@@ -388,10 +391,12 @@ impl World {
     /// Drives a node as the real driver does: all inputs of the moment as one batch, then the disk.
     fn drive(&mut self, node: Node) {
         let uptime = self.uptime;
+        let is_unreadable = self.is_ledger_unreadable(node);
         let SimNode { core, disk, inbox, sent_names, writing, clock, boot, .. } = &mut self.nodes[node];
         let Some(core) = core.as_mut().filter(|_| !*writing && !inbox.is_empty()) else { return };
         let mut outputs = Outputs::default();
         let now = clock.read(uptime);
+        disk.set_ledger_unreadable(is_unreadable);
         for input in sent_names.drain(..).chain(inbox.drain(..)) {
             self.in_flight.note_input(node, &input);
             let write =
@@ -409,6 +414,10 @@ impl World {
             }
         }
         core.flush(now, disk, &mut outputs);
+        disk.set_ledger_unreadable(false);
+        if core.check_ledger().is_err() {
+            return self.reload_ledger(node, now, outputs);
+        }
         let boot = *boot;
         let idle = outputs.ledger.is_empty();
         *writing = !idle;

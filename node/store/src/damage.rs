@@ -138,7 +138,7 @@ pub(crate) fn needs_rebuild(folder: &Path) -> bool {
 }
 
 /// Assumes so if the file system does not tell.
-fn has_space_for_copy(folder: &Path) -> bool {
+pub(crate) fn has_space_for_copy(folder: &Path) -> bool {
     let has_space =
         || -> io::Result<bool> { Ok(free_bytes(folder)? > allocated_bytes(folder.to_owned())? + COPY_OVERHEAD) };
     has_space().unwrap_or(true)

@@ -24,6 +24,7 @@ use crate::fjall_files::{self, Batches, Space, journal};
 use crate::format::{self, Format};
 use crate::{Position, Row, RowScanner, Seq, StoreError, StoreId, Usage, high_water};
 use error::{BatchSkipped, EnginePanicked};
+use fjall::compaction::Leveled;
 use fjall::config::{BlockSizePolicy, CompressionPolicy, PartitioningPolicy};
 use fjall::{
     AbstractTree as _, CompressionType, Database, Guard, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode,
@@ -36,6 +37,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::error;
 
@@ -47,6 +49,9 @@ const ROWS_MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Smaller in proportion: a log entry is a tenth of a row.
 const LOG_MEMTABLE_BYTES: u64 = 1024 * 1024;
+
+/// The first level has four such tables, and each compaction of four memtables may rewrite all of it.
+const TABLE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// A read takes a whole block. Histories are read rarely, and larger blocks compress better.
 const BLOCK_BYTES: u32 = 4 * 1024;
@@ -60,7 +65,7 @@ const JOURNAL_BYTES: u64 = 64 * 1024 * 1024;
 const WORKERS: usize = 2;
 
 /// Open files kept for reuse.
-const OPEN_FILES: usize = 64;
+const OPEN_FILES: usize = 256;
 
 /// Rows in one batch of a copy, and about how many bytes.
 const COPY_BATCH_ROWS: usize = 1024;
@@ -95,7 +100,7 @@ pub(crate) struct FjallStore {
 }
 
 impl FjallStore {
-    /// As [`Self::open`], but reads all tables first to find their damage.
+    /// As [`Self::open`], but verifies the tables first.
     pub(crate) fn verify_and_open(folder: &Path, keys: &StoreKeys) -> Result<Self, OpenError> {
         // The files of another release would look damaged.
         format::check(folder).map_err(OpenError::Fatal)?;
@@ -158,6 +163,7 @@ impl FjallStore {
             // read it again.
             let options = options.index_block_partitioning_policy(PartitioningPolicy::all(true));
             let options = options.filter_block_partitioning_policy(PartitioningPolicy::all(true));
+            let options = options.compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)));
             let block_bytes = if space == Space::History { HISTORY_BLOCK_BYTES } else { BLOCK_BYTES };
             database
                 .keyspace(space.name(), || options.data_block_size_policy(BlockSizePolicy::all(block_bytes)))
@@ -171,7 +177,7 @@ impl FjallStore {
             rows: keyspace(Space::Rows, ROWS_MEMTABLE_BYTES)?,
             history: keyspace(Space::History, ROWS_MEMTABLE_BYTES)?,
             log: keyspace(Space::Log, LOG_MEMTABLE_BYTES)?,
-            meta: keyspace(Space::Meta, LOG_MEMTABLE_BYTES)?,
+            meta: keyspace(Space::Meta, ROWS_MEMTABLE_BYTES)?,
             quarantine: keyspace(Space::Quarantine, LOG_MEMTABLE_BYTES)?,
             database,
         };
@@ -227,6 +233,14 @@ impl FjallStore {
         id
     }
 
+    /// Whether an earlier release has created it, with options that fjall cannot change, and it has become so large that
+    /// they slow it down. A store that is not compressed stays, because its release could not open a copy.
+    pub(crate) fn has_outgrown_its_options(&self) -> bool {
+        let is_partitioned =
+            self.rows.config.index_block_partitioning_policy.iter().all(|is_partitioned| *is_partitioned);
+        self.format.is_compressed && !is_partitioned && self.rows.disk_space() > 2 * TABLE_BYTES
+    }
+
     /// Whether fjall refuses writes after a failed one. There is no other way to ask than to persist nothing.
     pub(crate) fn is_poisoned(&self) -> bool {
         matches!(self.database.persist(PersistMode::Buffer), Err(fjall::Error::Poisoned))
@@ -266,10 +280,11 @@ impl FjallStore {
         Ok(before.max(at_least))
     }
 
-    /// Writes all rows in one synced batch; numbers them from `last + 1`.
+    /// Writes all rows in one synced batch; numbers them from `last + 1`. `usage`: that of the store before.
     pub(crate) fn write(
         &self,
         last: Seq,
+        usage: Usage,
         writes: &BTreeMap<Key, Write>,
         ledger: &LedgerChanges,
         damaged: &DamagedRecords,
@@ -308,7 +323,7 @@ impl FjallStore {
         if has_removed {
             batch.insert(&self.meta, META_LAST, last.to_be_bytes());
         }
-        self.write_ledger(&mut batch, ledger, incarnations.own, last);
+        self.write_ledger(&mut batch, ledger, incarnations.own, last, usage.replaced(removed, added));
         reach(FailPoint::BeforeJournal);
         batch.commit()?;
         reach(FailPoint::BeforeSync);
@@ -352,6 +367,14 @@ impl FjallStore {
             }
         }
         Ok(entries)
+    }
+
+    pub(crate) fn last_written(&self, limit: usize) -> fjall::Result<Vec<Key>> {
+        let mut keys = Vec::new();
+        for guard in self.log.iter().rev().take(limit) {
+            keys.extend(Key::decode(&guard.value()?));
+        }
+        Ok(keys)
     }
 
     fn usage(&self, key: &[u8], value: &[u8]) -> Usage {

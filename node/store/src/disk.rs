@@ -6,7 +6,7 @@
 
 mod backup_readers;
 
-use crate::damage::{DamagedParts, DamagedRecords, MarkedForRepair, needs_rebuild};
+use crate::damage::{DamagedParts, DamagedRecords, MarkedForRepair, has_space_for_copy, needs_rebuild};
 use crate::db::{FjallStore, Incarnations, OpenError, Written, history, is_damage, is_disk_failure, ledger};
 use crate::disk_space::probe_write;
 use crate::encryption::at_rest::StoreKeys;
@@ -227,11 +227,51 @@ impl DiskStore {
         self.replace_engine(&mut engine, rebuilt)
     }
 
+    /// Copies a store that has [outgrown its options](FjallStore::has_outgrown_its_options), if the disk allows that.
+    fn renew_options(&self) -> Result<(), StoreError> {
+        let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);
+        let Some(old) =
+            engine.as_ref().filter(|old| old.has_outgrown_its_options() && has_space_for_copy(&self.folder))
+        else {
+            return Ok(());
+        };
+        if let Err(error) = rebuild::copy_with_new_options(old, &self.folder, &self.keys) {
+            let error: &dyn std::error::Error = &error;
+            warn!(error, "the store could not be copied: it stays as it is, and the next start tries again");
+            return Ok(());
+        }
+        *engine = None;
+        let copy = rebuild::replace_by_copy(&self.folder, &self.keys).inspect_err(|_| self.set_id(None))?;
+        self.replace_engine(&mut engine, copy)
+    }
+
+    fn sealed_usage(&self) -> Option<Usage> {
+        self.with(|engine| Ok(engine.sealed_usage(self.last_seq()))).ok()?
+    }
+
+    /// See [`FjallStore::verify`].
+    fn verify_rows(&self, visit: &RowVisitor<'_>) -> Result<(Vec<KvPair>, Usage), StoreError> {
+        match self.with(|engine| Ok(engine.verify(visit)))? {
+            Ok(found) => Ok(found),
+            // One failed read is no reason to replace the store. The next start reads each sector several times.
+            Err(source) if !is_damage(&source) => Err(StoreError::read(source)),
+            Err(source) => {
+                self.rebuild(&source)?;
+                // Visits rows again.
+                self.with(|engine| engine.verify(visit).map_err(StoreError::read))
+            }
+        }
+    }
+
     fn replace_engine(&self, engine: &mut Option<FjallStore>, new: FjallStore) -> Result<(), StoreError> {
         let last = new.last_seq().map_err(StoreError::read)?;
         // Never lower: a reader may have seen the number.
         self.last.fetch_max(last, Ordering::AcqRel);
         self.incarnations.reload(&new);
+        // The disk may have kept a batch that has failed.
+        if let Some(usage) = new.sealed_usage(self.last_seq()) {
+            self.usage.set(usage);
+        }
         self.set_id(Some(new.id));
         *engine = Some(new);
         Ok(())
@@ -296,13 +336,18 @@ impl Store for DiskStore {
         self.with(|engine| history::read(engine, key, count, &self.damaged_records).map_err(StoreError::read))
     }
 
-    fn read_ledger(&self, prefix: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), StoreError> {
-        self.with(|engine| engine.read_ledger(prefix, visit).map_err(StoreError::read))
+    fn ledger_record(&self, name: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.with(|engine| {
+            Ok(engine.meta.get(ledger::key(name)).map_err(StoreError::read)?.map(|value| value.to_vec()))
+        })
+    }
+
+    fn ledger_records(&self, first: &[u8], end: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), StoreError> {
+        self.with(|engine| engine.ledger_records(first, end, visit).map_err(StoreError::read))
     }
 
     fn is_ledger_current(&self) -> bool {
-        let is_sealed = self.with(|engine| Ok(ledger::is_sealed(|name| engine.meta.get(name).ok()?, self.last_seq())));
-        is_sealed.unwrap_or(false)
+        self.sealed_usage().is_some()
     }
 
     fn commit_with_ledger(&self, writes: &BTreeMap<Key, Write>, ledger: &LedgerChanges) -> Result<Seq, StoreError> {
@@ -320,7 +365,8 @@ impl Store for DiskStore {
         self.backup_readers.end_abandoned(Instant::now());
         let before = self.last_seq();
         let written = self.with(|engine| {
-            let written = engine.write(before, writes, ledger, &self.damaged_records, &self.incarnations);
+            let written =
+                engine.write(before, self.usage.read(), writes, ledger, &self.damaged_records, &self.incarnations);
             written.map_err(|source| failed(Box::new(source)))
         });
         if written.is_err() && self.needs_reopening() {
@@ -354,6 +400,10 @@ impl Store for DiskStore {
         self.with(|engine| engine.log(after, until, limit).map_err(StoreError::read))
     }
 
+    fn last_written(&self, limit: usize) -> Result<Vec<Key>, StoreError> {
+        self.with(|engine| engine.last_written(limit).map_err(StoreError::read))
+    }
+
     fn load(&self, visit: &RowVisitor<'_>) -> Result<(), StoreError> {
         if needs_rebuild(&self.folder)
             && let Err(error) = self.rebuild(&MarkedForRepair)
@@ -363,15 +413,10 @@ impl Store for DiskStore {
             finish_interrupted(&self.folder)?;
             self.reopen()?;
         }
-        let (corrupt, usage) = match self.with(|engine| Ok(engine.verify(visit)))? {
-            Ok(found) => found,
-            // One failed read is no reason to replace the store. The next start reads each sector several times.
-            Err(source) if !is_damage(&source) => return Err(StoreError::read(source)),
-            Err(source) => {
-                self.rebuild(&source)?;
-                // Visits rows again.
-                self.with(|engine| engine.verify(visit).map_err(StoreError::read))?
-            }
+        self.renew_options()?;
+        let (corrupt, usage) = match self.sealed_usage() {
+            Some(usage) => (Vec::new(), usage),
+            None => self.verify_rows(visit)?,
         };
         self.usage.set(usage);
         self.losses.load(|key| matches!(self.read(key), Ok(Some(_))));

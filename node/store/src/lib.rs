@@ -155,7 +155,7 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// # Errors
     /// [`StoreError::Commit`]. The outcome is then unknown, as after a crash: a later start may find the rows.
     fn commit(&self, writes: &BTreeMap<Key, Write>) -> Result<Seq, StoreError> {
-        self.commit_with_ledger(writes, &LedgerChanges::new())
+        self.commit_with_ledger(writes, &LedgerChanges::default())
     }
 
     /// As [`Store::commit`], with changes of the engine's ledger in the same batch.
@@ -164,13 +164,20 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// The same.
     fn commit_with_ledger(&self, writes: &BTreeMap<Key, Write>, ledger: &LedgerChanges) -> Result<Seq, StoreError>;
 
-    /// See [`Rows::read_ledger`](peat_node_core::Rows::read_ledger). Backups and repaired stores have no ledger.
+    /// See [`StoredLedger::record`](peat_node_core::rows::StoredLedger::record). Backups and repaired stores have no
+    /// ledger.
     ///
     /// # Errors
     /// [`StoreError::Read`].
-    fn read_ledger(&self, prefix: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), StoreError>;
+    fn ledger_record(&self, name: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// See [`Rows::is_ledger_current`](peat_node_core::Rows::is_ledger_current).
+    /// See [`StoredLedger::records`](peat_node_core::rows::StoredLedger::records).
+    ///
+    /// # Errors
+    /// [`StoreError::Read`].
+    fn ledger_records(&self, first: &[u8], end: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), StoreError>;
+
+    /// See [`Loader::is_ledger_current`](peat_node_core::rows::Loader::is_ledger_current).
     fn is_ledger_current(&self) -> bool;
 
     /// Passes the rows from `position` to `visit` without copying them, as they were when the scan began. Commits go on
@@ -205,8 +212,16 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// [`StoreError::Read`].
     fn log(&self, after: Seq, until: Seq, limit: usize) -> Result<Vec<(Seq, Key)>, StoreError>;
 
-    /// Loads the store, once, at the start: calls `visit` for every row with a right checksum, in any order and from
-    /// any thread. Rows may be visited twice if damage is found. Rows that are corrupt, or for which `visit` returns
+    /// The keys of the last `limit` log entries, the newest first.
+    ///
+    /// # Errors
+    /// [`StoreError::Read`].
+    fn last_written(&self, limit: usize) -> Result<Vec<Key>, StoreError>;
+
+    /// Loads the store, once, at the start. Unless its ledger is current, this calls `visit` for every row with a right
+    /// checksum, in any order and from any thread.
+    ///
+    /// Rows may be visited twice if damage is found. Rows that are corrupt, or for which `visit` returns
     /// false, are quarantined: no read finds them, and `peat-node salvage` does.
     ///
     /// # Errors

@@ -20,10 +20,20 @@ struct Tables {
     log: BTreeMap<Seq, Key>,
     last: Seq,
     quarantine: BTreeMap<Key, Row>,
+    ledger: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// Whether the last commit had records of the ledger.
+    is_sealed: bool,
 }
 
 impl Tables {
-    fn write(&mut self, writes: &BTreeMap<Key, Write>) -> Seq {
+    fn write(&mut self, writes: &BTreeMap<Key, Write>, ledger: &LedgerChanges) -> Seq {
+        self.is_sealed = !ledger.is_empty();
+        for (name, value) in ledger.iter() {
+            match value {
+                Some(value) => self.ledger.insert(name.to_vec(), value.to_vec()),
+                None => self.ledger.remove(name),
+            };
+        }
         for (key, write) in writes {
             let old = self.rows.get(key).map_or(0, |row| row.seq);
             let seq = if write.visible { self.last + 1 } else { old };
@@ -68,8 +78,8 @@ pub struct MemoryStore {
     gate: Gate,
     commits: AtomicUsize,
     log_reads: AtomicUsize,
-    /// The range whose pages cannot be read.
-    unreadable: Mutex<Option<Position>>,
+    /// How the names end at which the ledger cannot be read.
+    unreadable: Mutex<Option<Vec<u8>>>,
 }
 
 /// Holds commits back while it is closed.
@@ -109,6 +119,20 @@ impl Default for MemoryStore {
 struct Injected;
 
 impl MemoryStore {
+    /// Makes reads of the ledger fail whose first name ends like this. None: all work again.
+    pub fn fail_ledger_reads(&self, end: Option<&[u8]>) {
+        *self.unreadable.lock().unwrap_or_else(PoisonError::into_inner) = end.map(<[u8]>::to_vec);
+    }
+
+    fn check_ledger(&self, name: &[u8]) -> Result<(), StoreError> {
+        let unreadable = self.unreadable.lock().unwrap_or_else(PoisonError::into_inner);
+        if unreadable.as_ref().is_some_and(|end| name.ends_with(end)) {
+            Err(StoreError::read(Injected))
+        } else {
+            Ok(())
+        }
+    }
+
     /// Makes all following commits fail, or succeed again.
     pub fn fail_commits(&self, fail: bool) {
         self.fails_commits.store(fail, Ordering::Release);
@@ -133,11 +157,6 @@ impl MemoryStore {
     /// Number of successful commits.
     pub fn commits(&self) -> usize {
         self.commits.load(Ordering::Acquire)
-    }
-
-    /// Makes [`Store::page`] fail at this position.
-    pub fn fail_pages(&self, range: Position) {
-        *self.unreadable.lock().unwrap_or_else(PoisonError::into_inner) = Some(range);
     }
 
     /// Number of calls of [`Store::log`].
@@ -187,31 +206,38 @@ impl Store for MemoryStore {
         Ok(records.collect::<Option<Vec<_>>>().map(|records| records.concat()))
     }
 
-    // No later process reads this store, so it keeps no ledger.
-    fn read_ledger(&self, _: &[u8], _: &mut LedgerVisitor<'_>) -> Result<(), StoreError> {
+    fn ledger_record(&self, name: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.check_ledger(name)?;
+        Ok(self.tables().ledger.get(name).cloned())
+    }
+
+    fn ledger_records(&self, first: &[u8], end: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), StoreError> {
+        self.check_ledger(first)?;
+        for (name, value) in self.tables().ledger.range::<[u8], _>((Bound::Included(first), Bound::Excluded(end))) {
+            if visit(name, value).is_break() {
+                break;
+            }
+        }
         Ok(())
     }
 
     fn is_ledger_current(&self) -> bool {
-        false
+        self.tables().is_sealed
     }
 
-    fn commit_with_ledger(&self, writes: &BTreeMap<Key, Write>, _: &LedgerChanges) -> Result<Seq, StoreError> {
+    fn commit_with_ledger(&self, writes: &BTreeMap<Key, Write>, ledger: &LedgerChanges) -> Result<Seq, StoreError> {
         if self.fails_commits.load(Ordering::Acquire) {
             if self.keeps_failed_commits.load(Ordering::Acquire) {
-                self.tables().write(writes);
+                self.tables().write(writes, ledger);
             }
             return Err(StoreError::Commit { rows: writes.len(), source: Box::new(Injected) });
         }
         self.gate.pass();
         self.commits.fetch_add(1, Ordering::AcqRel);
-        Ok(self.tables().write(writes))
+        Ok(self.tables().write(writes, ledger))
     }
 
     fn scan(&self, position: &Position, visit: &mut RowScanner<'_>) -> Result<Option<Position>, StoreError> {
-        if self.unreadable.lock().unwrap_or_else(PoisonError::into_inner).as_ref() == Some(position) {
-            return Err(StoreError::read(Injected));
-        }
         let (tables, bounds) = (self.tables(), position.bounds());
         let mut rows: Vec<_> =
             tables.rows.iter().filter(|(key, _)| bounds.contains(&key.as_bytes().to_vec())).collect();
@@ -232,11 +258,16 @@ impl Store for MemoryStore {
         Ok(entries.take(limit).map(|(seq, key)| (*seq, key.clone())).collect())
     }
 
+    fn last_written(&self, limit: usize) -> Result<Vec<Key>, StoreError> {
+        Ok(self.tables().log.values().rev().take(limit).cloned().collect())
+    }
+
     fn load(&self, visit: &RowVisitor<'_>) -> Result<(), StoreError> {
         let mut guard = self.tables();
         let tables = &mut *guard;
         let rejected = tables.rows.extract_if(.., |key, row| !visit(key.clone(), &row.bytes));
         for (key, row) in rejected {
+            tables.is_sealed = false;
             tables.log.remove(&row.seq);
             tables.quarantine.insert(key, row);
         }

@@ -77,8 +77,8 @@ struct ReadOnlyStore {
 /// What [`Store::load`] has found.
 #[derive(Default)]
 struct Loaded {
-    /// Made from the rows, since the stored log may be damaged.
-    log: BTreeMap<Seq, Key>,
+    /// Made from the rows, if the stored log may not match them.
+    log: Option<BTreeMap<Seq, Key>>,
     /// Rows that a store with a working disk would quarantine.
     corrupt: BTreeSet<Vec<u8>>,
     usage: Usage,
@@ -127,6 +127,32 @@ impl ReadOnlyStore {
             Retry::At(due) => Instant::now() >= due,
         };
         is_due && probe_write(&self.folder).is_ok()
+    }
+
+    /// Whether damage has cost no row, and no record about one.
+    fn is_intact(&self) -> bool {
+        let files = &self.recovered.files;
+        files.has_all_journal_entries()
+            && [Space::Rows, Space::Log, Space::Meta].into_iter().all(|it| files.has_all_blocks(it))
+    }
+
+    fn sealed_usage(&self) -> Option<Usage> {
+        let meta = |name: &str| self.recovered.files.get(Space::Meta, name.as_bytes()).ok()?;
+        ledger::sealed_usage(meta, self.recovered.last_seq).filter(|_| self.is_intact())
+    }
+
+    fn stored_log(
+        &self,
+        bounds: &(Bound<Vec<u8>>, Bound<Vec<u8>>),
+        is_descending: bool,
+        limit: usize,
+    ) -> Result<Vec<(Seq, Key)>, StoreError> {
+        let mut entries = Vec::new();
+        for entry in self.recovered.files.range(Space::Log, bounds, is_descending).take(limit) {
+            let (raw, value) = entry.map_err(StoreError::read)?;
+            entries.extend(crate::codec::unchecked_seq(&raw).zip(Key::decode(&value).ok()));
+        }
+        Ok(entries)
     }
 
     /// None for a row that must not be used.
@@ -200,25 +226,24 @@ impl Store for ReadOnlyStore {
         self.recovered.history(key, count).map_err(StoreError::read)
     }
 
-    fn read_ledger(&self, prefix: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), StoreError> {
-        let prefix = ledger::key(prefix);
-        for entry in
-            self.recovered.files.range(Space::Meta, &(Bound::Included(prefix.clone()), Bound::Unbounded), false)
-        {
-            let (name, value) = entry.map_err(StoreError::read)?;
-            let Some(rest) = name.strip_prefix(prefix.as_slice()) else { break };
-            visit(rest, &value);
+    fn ledger_record(&self, name: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let value = self.recovered.files.get(Space::Meta, &ledger::key(name)).map_err(StoreError::read)?;
+        Ok(value.map(|value| value.to_vec()))
+    }
+
+    fn ledger_records(&self, first: &[u8], end: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), StoreError> {
+        let bounds = (Bound::Included(ledger::key(first)), Bound::Excluded(ledger::key(end)));
+        for entry in self.recovered.files.range(Space::Meta, &bounds, false) {
+            let (key, value) = entry.map_err(StoreError::read)?;
+            if visit(ledger::name_of(&key), &value).is_break() {
+                break;
+            }
         }
         Ok(())
     }
 
     fn is_ledger_current(&self) -> bool {
-        let files = &self.recovered.files;
-        files.has_all_journal_entries()
-            && files.has_all_blocks(Space::Rows)
-            && files.has_all_blocks(Space::Meta)
-            && self.loaded.get().is_some_and(|loaded| loaded.corrupt.is_empty())
-            && ledger::is_sealed(|name| files.get(Space::Meta, name.as_bytes()).ok()?, self.last_seq())
+        self.sealed_usage().is_some()
     }
 
     fn commit_with_ledger(&self, writes: &BTreeMap<Key, Write>, _: &LedgerChanges) -> Result<Seq, StoreError> {
@@ -240,20 +265,37 @@ impl Store for ReadOnlyStore {
     }
 
     fn log(&self, after: Seq, until: Seq, limit: usize) -> Result<Vec<(Seq, Key)>, StoreError> {
-        let log = &self.loaded.get().ok_or(StoreError::Closed)?.log;
+        let Some(log) = &self.loaded.get().ok_or(StoreError::Closed)?.log else {
+            let bounds = (Bound::Excluded(after.to_be_bytes().to_vec()), Bound::Included(until.to_be_bytes().to_vec()));
+            return self.stored_log(&bounds, false, limit);
+        };
         let entries = log.range((Bound::Excluded(after), Bound::Unbounded)).take_while(|(seq, _)| **seq <= until);
         Ok(entries.take(limit).map(|(seq, key)| (*seq, key.clone())).collect())
     }
 
+    fn last_written(&self, limit: usize) -> Result<Vec<Key>, StoreError> {
+        let entries = self.stored_log(&(Bound::Unbounded, Bound::Unbounded), true, limit)?;
+        Ok(entries.into_iter().map(|(_, key)| key).collect())
+    }
+
     fn load(&self, visit: &RowVisitor<'_>) -> Result<(), StoreError> {
         let mut loaded = Loaded::default();
+        if let Some(usage) = self.sealed_usage() {
+            self.loaded.get_or_init(|| Loaded { usage, ..loaded });
+            return Ok(());
+        }
+        if !self.is_intact() {
+            loaded.log = Some(BTreeMap::new());
+        }
         for entry in self.recovered.entries(Space::Rows) {
             let (raw, value) = entry.map_err(StoreError::read)?;
             if let (Ok(key), Some(row)) = (Key::decode(&raw), self.decode(&raw, &value))
                 && visit(key.clone(), &row.bytes)
             {
                 loaded.usage.add(Usage::of_row(&row.bytes));
-                loaded.log.insert(row.seq, key);
+                if let Some(log) = &mut loaded.log {
+                    log.insert(row.seq, key);
+                }
             } else {
                 loaded.corrupt.insert(raw.to_vec());
             }

@@ -1,4 +1,5 @@
-//! Replaces a store by a copy: a damaged one by its readable rows, a plain one by an encrypted one.
+//! Replaces a store by a copy: a damaged one by its readable rows, a plain one by an encrypted one, an old one by one
+//! with the present options.
 //!
 //! A damaged store is renamed and never deleted. Whenever the process ends, either the store or its complete copy
 //! exists; [`finish_interrupted`] gives the copy the store's name if need be.
@@ -28,21 +29,22 @@ pub(crate) const QUARANTINED: &str = "set-aside-";
 const COPIED: [Space; 3] = [Space::Quarantine, Space::History, Space::Rows];
 
 /// Extensions of the store's folder: a temporary copy of an earlier release, an unfinished copy, a complete one that
-/// does not have the store's name yet, and the plain store that an encrypted one replaced.
+/// does not have the store's name yet, and a sound store that its copy has replaced.
 const READABLE: &str = "replica";
 const UNFINISHED: &str = "copy";
 const COMPLETE: &str = "ready";
-const PLAIN: &str = "clear";
+const REPLACED: &str = "clear";
 
 /// Before a store is opened: finishes the renames of a process that was killed.
 pub(crate) fn finish_interrupted(folder: &Path) -> Result<(), StoreError> {
-    let (complete, plain) = (folder.with_extension(COMPLETE), folder.with_extension(PLAIN));
+    let complete = folder.with_extension(COMPLETE);
+    let replaced = folder.with_extension(REPLACED);
     let failed = |source: io::Error| StoreError::open(folder, source);
     if !folder.exists() && complete.exists() {
         rename(&complete, folder)?;
     }
-    if folder.exists() && plain.exists() {
-        fs::remove_dir_all(&plain).map_err(failed)?;
+    if folder.exists() && replaced.exists() {
+        fs::remove_dir_all(&replaced).map_err(failed)?;
     }
     Ok(())
 }
@@ -113,10 +115,26 @@ pub(crate) fn encrypt(plain: FjallStore, folder: &Path, keys: &StoreKeys) -> Res
         to.set_last_seq(plain.last_seq()?)
     })?;
     drop(plain);
-    rename(folder, &folder.with_extension(PLAIN))?;
-    let encrypted = open_complete_copy(folder, keys)?;
+    replace_by_copy(folder, keys)
+}
+
+/// Makes a complete copy with the options of a new store, for [`replace_by_copy`].
+pub(crate) fn copy_with_new_options(old: &FjallStore, folder: &Path, keys: &StoreKeys) -> Result<(), StoreError> {
+    info!("copying the store once, because an earlier release has created it with options for small stores");
+    make_copy(folder, keys, old.wrapped_data_keys().first(), &Losses::read(folder), |to| {
+        for space in COPIED.into_iter().chain([Space::Meta]) {
+            copy_entries(old.keyspace(space).iter().map(Guard::into_inner), to, space)?;
+        }
+        to.set_last_seq(old.last_seq()?)
+    })
+}
+
+/// Gives the complete copy the name of a closed store, and removes that.
+pub(crate) fn replace_by_copy(folder: &Path, keys: &StoreKeys) -> Result<FjallStore, StoreError> {
+    rename(folder, &folder.with_extension(REPLACED))?;
+    let copy = open_complete_copy(folder, keys)?;
     finish_interrupted(folder)?;
-    Ok(encrypted)
+    Ok(copy)
 }
 
 /// Makes a new store beside `folder`, lets `fill` write to it, and names it as the complete copy.
@@ -156,7 +174,9 @@ fn copy_entries(
     let mut size = BatchSize::default();
     for entry in entries {
         let (key, value) = entry?;
-        let encrypted = to.codec.upgrade(&key, &value).map_err(io::Error::other)?;
+        // The values of `meta` are not encoded.
+        let encrypted =
+            if space == Space::Meta { None } else { to.codec.upgrade(&key, &value).map_err(io::Error::other)? };
         let value = encrypted.map_or(value, Into::into);
         let is_full = size.add(key.len() + value.len());
         if space == Space::Rows {

@@ -1,7 +1,7 @@
 //! How much is stored: the figures behind quotas, without a scan.
 //!
-//! Everything is counted once at the start; from then on each commit adds what it wrote and subtracts what it replaced.
-//! After a failed write that reached the disk nevertheless, the count is off until the next start.
+//! Each commit adds what it wrote and subtracts what it replaced, and stores the result in the seal of the ledger. A store
+//! without a valid seal is counted at its start.
 
 use crate::codec;
 use peat_node_core::docs::row;
@@ -46,6 +46,25 @@ impl Usage {
         usage
     }
 
+    /// What is left after a commit.
+    pub(crate) const fn replaced(self, removed: Self, added: Self) -> Self {
+        Self {
+            documents: (self.documents + added.documents).saturating_sub(removed.documents),
+            bytes: (self.bytes + added.bytes).saturating_sub(removed.bytes),
+            deleted_bytes: (self.deleted_bytes + added.deleted_bytes).saturating_sub(removed.deleted_bytes),
+        }
+    }
+
+    pub(crate) fn encode(self) -> Vec<u8> {
+        [self.documents, self.bytes, self.deleted_bytes].map(u64::to_be_bytes).concat()
+    }
+
+    pub(crate) fn decode(value: &[u8]) -> Option<Self> {
+        let ([documents, bytes, deleted_bytes], []) = value.as_chunks() else { return None };
+        let [documents, bytes, deleted_bytes] = [*documents, *bytes, *deleted_bytes].map(u64::from_be_bytes);
+        Some(Self { documents, bytes, deleted_bytes })
+    }
+
     pub(crate) const fn add(&mut self, other: Self) {
         self.documents += other.documents;
         self.bytes += other.bytes;
@@ -68,8 +87,6 @@ impl UsageCounter {
 
     pub(crate) fn replace(&self, removed: Usage, added: Usage) {
         let mut usage = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        usage.documents = (usage.documents + added.documents).saturating_sub(removed.documents);
-        usage.bytes = (usage.bytes + added.bytes).saturating_sub(removed.bytes);
-        usage.deleted_bytes = (usage.deleted_bytes + added.deleted_bytes).saturating_sub(removed.deleted_bytes);
+        *usage = usage.replaced(removed, added);
     }
 }

@@ -139,7 +139,7 @@ fn memory(peers: &node::PeersResponse) -> Option<String> {
     let &node::PeersResponse {
         memory_limit_bytes: limit, memory_budget_bytes: budget, memory_used_bytes: used, ..
     } = peers;
-    let state = if used >= budget { "full, so new documents are refused: " } else { "" };
+    let state = if used >= budget { "full, so new files are refused: " } else { "" };
     (limit > 0)
         .then(|| format!("{state}keys take {} of {}; the limit is {} MiB", size(used), size(budget), limit >> 20))
 }

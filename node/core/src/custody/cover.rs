@@ -46,8 +46,8 @@ impl Custody {
         }
         let is_uncovered =
             |key: &Key| key.collection() != ADDRESS_COLLECTION && done.iter().all(|it| it.gap(key, replica).is_some());
-        let last = self.uncovered.take().filter(|key| replica.index.version(key).is_some() || replica.deletes.has(key));
-        self.uncovered = last.into_iter().chain(replica.keys()).find(is_uncovered);
+        let last = self.uncovered.take().filter(|key| replica.has_row(key));
+        self.uncovered = last.into_iter().chain(replica.keys(None)).find(is_uncovered);
         let Some(key) = &self.uncovered else { return Ok(()) };
         // A peer that does not hold the row has the least interesting reason.
         let gap = || done.iter().filter_map(|it| it.gap(key, replica)).find(|gap| *gap != Pending::NotCovered);

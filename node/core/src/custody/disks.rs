@@ -5,6 +5,8 @@
 //! then finds the rows that it lacks. If the comparison cannot finish, every row that the peer may have confirmed counts.
 
 use super::Custody;
+use super::sweep::RowFilter;
+use super::waiting::Count;
 use crate::access::Border;
 use crate::disk_history::{Commit, DiskHistory};
 use crate::ids::{Key, PeerId};
@@ -85,6 +87,10 @@ impl PeerDisks {
 
     pub(super) fn mark_changed(&mut self, peer: PeerId) {
         self.changed.insert(peer);
+    }
+
+    pub(super) fn mark_all_changed(&mut self) {
+        self.changed.extend(self.known.keys());
     }
 
     /// Whether so many records are outdated that they should not wait for a write.
@@ -211,12 +217,14 @@ impl Custody {
         if !self.doubts.contains_key(peer) || !self.relies_on(peer) {
             return;
         }
+        // An earlier receipt that is still being applied would remove them from the count.
+        self.cancel_receipts(|receipt| receipt.peer == *peer);
         for key in keys {
-            if !self.unsent.has(key) {
+            if !self.unsent().has(key) {
                 self.record_write(key, now);
             }
         }
-        if !self.unsent.is_empty() {
+        if !self.unsent().is_empty() {
             self.void_complete_copy();
         }
     }
@@ -252,26 +260,26 @@ impl Custody {
             return;
         }
 
-        let now = replica.clock().time();
-        let mark = self.next_mark();
-        for key in replica.keys() {
+        let is_incomplete = findings == Findings::Incomplete;
+        let sent = flow.sent().cloned();
+        let may_lack = move |key: &Key| {
             // No comparison includes a row that the peer could confirm only under its earlier terms.
-            let is_sent = flow.sends(&key);
-            let may_lack = if is_sent { findings == Findings::Incomplete } else { !has_same_terms };
-            if may_lack && relies_on_it {
-                self.unsent.add(&key, now, mark);
-                self.void_complete_copy();
-            }
-            // A hub should also have the rows that this site may only read.
-            if (may_lack || findings == Findings::Incomplete && flow.confirms(&key))
-                && connected.is_hub
-                && border.sends(key.collection())
-                && let Some(hub) = &mut self.hub
-            {
-                hub.void(&key, now, mark);
-            }
+            if sent.as_ref().is_none_or(|sent| sent.has(key)) { is_incomplete } else { !has_same_terms }
+        };
+        if relies_on_it {
+            let may_lack = may_lack.clone();
+            self.recount(Count::Unsent, RowFilter::new(move |key, _| may_lack(key)), false, replica);
         }
-        self.ledger.rewrite_all();
+        if connected.is_hub && self.hub.is_some() {
+            let confirmable = flow.confirmable_there().cloned();
+            let border = border.clone();
+            let rows = RowFilter::new(move |key, _| {
+                // A hub should also have the rows that this site may only read.
+                let may_read = confirmable.as_ref().is_none_or(|confirmable| confirmable.has(key));
+                (may_lack(key) || is_incomplete && may_read) && border.sends(key.collection())
+            });
+            self.recount(Count::NotAtHub, rows, true, replica);
+        }
     }
 
     /// Whether the disk of `peer` may have lost the only lasting copy of some rows.

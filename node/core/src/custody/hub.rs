@@ -3,21 +3,20 @@
 //! Each node counts the changes that it has made or got from its site. Only receipts of the hub remove them, and only
 //! some nodes have a connection to it. The others get those receipts at second hand, from their siblings.
 
-use super::{Custody, Extent, Unconfirmed};
+use super::sweep::{Proof, Receipt, RowFilter, Work};
+use super::waiting::Count;
+use super::{Custody, Unconfirmed};
 use crate::access::{Border, Place};
-use crate::ids::Key;
+use crate::ids::{Key, PeerId};
 use crate::replica::Replica;
 use crate::sync::scope::Scope;
-use crate::unsent::{MAX_HUB_LOSSES, Mark};
+use crate::unsent::MAX_HUB_LOSSES;
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(super) struct HubCount {
-    pub(super) missing: Unconfirmed,
-    /// Those of them that the hub had confirmed before, while siblings may still rely on that receipt.
-    pub(super) lost: BTreeSet<Key>,
     /// A hash of the collections whose writes are counted. None: all of them.
     pub(super) collections: Option<NonZeroU64>,
     /// A number for each time that a node of this site found the hub to have lost rows, and could not send them again.
@@ -26,23 +25,6 @@ pub(super) struct HubCount {
 }
 
 impl HubCount {
-    /// See [`Unconfirmed::confirm`].
-    pub(super) fn confirm(&mut self, extent: Extent<'_>, as_of: Mark) -> Vec<Key> {
-        let keys = self.missing.confirm(extent, as_of);
-        for key in &keys {
-            self.lost.remove(key);
-        }
-        keys
-    }
-
-    /// The hub may have lost `key`, whichever node has its receipt.
-    pub(super) fn void(&mut self, key: &Key, now: Duration, mark: Mark) {
-        self.missing.add(key, now, mark);
-        if self.missing.has(key) {
-            self.lost.insert(key.clone());
-        }
-    }
-
     /// Adds a loss with a higher number than all known ones. `run` keeps it apart from one of another node.
     pub(super) fn add_own_loss(&mut self, run: u32) {
         let highest = self.losses.last().map_or(0, |loss| loss >> 32);
@@ -61,17 +43,15 @@ impl HubCount {
 
 impl Custody {
     /// None unless this node belongs to a site.
-    pub(crate) fn not_at_hub(&self) -> Option<&Unconfirmed> {
-        self.hub.as_ref().map(|hub| &hub.missing)
+    pub(crate) fn not_at_hub(&self) -> Option<Unconfirmed<'_>> {
+        self.hub.as_ref().map(|_| self.unconfirmed(Count::NotAtHub))
     }
 
     /// `key` has changed, and the hub may lack the change.
     pub(crate) fn record_for_hub(&mut self, key: &Key, written: Duration) {
         let mark = self.next_mark();
-        if let Some(hub) = &mut self.hub
-            && hub.missing.add(key, written, mark)
-        {
-            self.ledger.on_added(key);
+        if self.hub.is_some() {
+            self.waiting.add(Count::NotAtHub, key, written, mark);
         }
     }
 
@@ -79,64 +59,69 @@ impl Custody {
     pub(crate) fn set_border(&mut self, before: &Border, border: &Border, replica: &Replica) {
         if !matches!(border.place, Some(Place::Site(_))) {
             // Only a site has a hub.
-            if let Some(hub) = self.hub.take() {
-                self.ledger.on_confirmed(hub.missing.keys().cloned());
+            if self.hub.take().is_some() {
+                self.forget_for_hub(RowFilter::all(), replica);
             }
             return;
         }
         let has_counted = self.hub.is_some();
         let hub = self.hub.get_or_insert_default();
-
-        // The hub need not have a collection that stays in the site.
-        self.ledger.on_confirmed(hub.confirm(Extent::Scope(None, &|key| !border.sends(key.collection())), Mark::MAX));
-
-        let counted_before = std::mem::replace(&mut hub.collections, NonZeroU64::new(border.sent_hash()));
-        if has_counted && (counted_before.is_none() || counted_before == hub.collections) {
+        let collections = NonZeroU64::new(border.sent_hash());
+        let counted_before = std::mem::replace(&mut hub.collections, collections);
+        if !border.sends_all() {
+            // The hub need not have a collection that stays in the site.
+            let border = border.clone();
+            self.forget_for_hub(RowFilter::new(move |key, _| !border.sends(key.collection())), replica);
+        }
+        if has_counted && (counted_before.is_none() || counted_before == collections) {
             // All collections were counted, or the same ones, so none is new.
             return;
         }
         // The first border of a process replaces one that sends everything. Of the collections that the previous
         // process counted, only the hash is known, so any of them may be new.
-        let knows_counted = has_counted && !before.sends_all();
-        self.count_for_hub(replica, |collection| {
-            let was_counted = knows_counted && before.sends(collection);
-            border.sends(collection) && !was_counted
-        });
+        let counted = (has_counted && !before.sends_all()).then(|| before.clone());
+        self.count_for_hub(border, counted, replica);
     }
 
-    /// Counts all rows of the collections that it `includes`.
-    fn count_for_hub(&mut self, replica: &Replica, includes: impl Fn(&str) -> bool) {
-        let mark = self.next_mark();
-        let Some(hub) = &mut self.hub else { return };
-        for key in replica.keys() {
-            if includes(key.collection()) && hub.missing.add(&key, replica.clock().time(), mark) {
-                self.ledger.rewrite_all();
-            }
-        }
+    fn forget_for_hub(&mut self, rows: RowFilter, replica: &Replica) {
+        self.sweep(Work::Forget { count: Count::NotAtHub, rows, as_of: self.mark }, replica);
+    }
+
+    /// Counts all rows of the collections that `border` sends, except those that are `counted` already.
+    fn count_for_hub(&mut self, border: &Border, counted: Option<Border>, replica: &Replica) {
+        let border = border.clone();
+        let rows = RowFilter::new(move |key, _| {
+            let was_counted = counted.as_ref().is_some_and(|counted| counted.sends(key.collection()));
+            border.sends(key.collection()) && !was_counted
+        });
+        self.recount(Count::NotAtHub, rows, false, replica);
     }
 
     /// The hub has shown that it lacks the present state of these rows.
     pub(super) fn on_missing_at_hub(&mut self, keys: &[Key], now: Duration) {
         let mark = self.next_mark();
-        let Some(hub) = &mut self.hub else { return };
+        if self.hub.is_none() {
+            return;
+        }
+        self.cancel_receipts(|receipt| receipt.proof == Proof::HubReport);
         for key in keys {
-            if !hub.missing.has(key) {
-                hub.void(key, now, mark);
-                self.ledger.on_added(key);
+            if !self.waiting.has(Count::NotAtHub, key) {
+                self.waiting.add_loss(key, now, mark);
             }
         }
     }
 
+    /// Whether the hub lacks rows that it had confirmed, while siblings may still rely on that receipt.
     pub(super) fn has_hub_lost_rows(&self) -> bool {
-        self.hub.as_ref().is_some_and(|hub| !hub.lost.is_empty())
+        self.hub.is_some() && (self.waiting.has_losses() || self.recounts().any(|recount| recount.is_loss))
     }
 
     /// The connection to the hub has ended. Until now, siblings have shown the count of this node.
     pub(super) fn announce_losses_of_hub(&mut self) {
-        if let Some(hub) = &mut self.hub
-            && !hub.lost.is_empty()
+        if self.has_hub_lost_rows()
+            && let Some(hub) = &mut self.hub
         {
-            hub.lost.clear();
+            self.waiting.forget_losses();
             hub.add_own_loss(self.history.present().run);
         }
     }
@@ -154,18 +139,25 @@ impl Custody {
             is_news |= hub.add_loss(*loss);
         }
         if is_news {
-            self.count_for_hub(replica, |collection| border.sends(collection));
+            self.count_for_hub(border, None, replica);
         }
     }
 
-    /// A sibling has the same rows in `scope`, and a receipt of the hub for each that `is_stored`.
-    pub(crate) fn accept_from_sibling(&mut self, scope: Option<&Scope>, is_stored: impl Fn(&Key) -> bool) {
+    /// `sibling` has the same rows in `scope`, and a receipt of the hub for these `rows`.
+    pub(crate) fn accept_from_sibling(
+        &mut self,
+        sibling: PeerId,
+        scope: Option<Scope>,
+        rows: RowFilter,
+        replica: &Replica,
+    ) {
         // The hub may have lost what it has confirmed to the sibling.
-        if self.doubts.keys().any(|peer| self.has_gone_back(peer) && self.is_hub(peer)) {
+        if self.hub.is_none() || self.doubts.keys().any(|peer| self.has_gone_back(peer) && self.is_hub(peer)) {
             return;
         }
-        let Some(HubCount { missing, lost, .. }) = &mut self.hub else { return };
-        let extent = Extent::Scope(scope, &|key| is_stored(key) && !lost.contains(key));
-        self.ledger.on_confirmed(missing.confirm(extent, Mark::MAX));
+        self.sweep(
+            Work::Confirm(Receipt { peer: sibling, proof: Proof::HubReport, scope, rows, as_of: self.mark }),
+            replica,
+        );
     }
 }

@@ -125,6 +125,13 @@ impl Revision {
         inverted.map_or_else(|| self.newest(), |bytes| Timestamp(!u64::from_be_bytes(bytes))).wall()
     }
 
+    /// Wall time at which the document expires because its writer set a time to live.
+    pub(crate) fn deadline(&self, is_live: bool) -> Option<Duration> {
+        // That of most defaults is not worth a record.
+        let ttl = self.ttl().filter(|ttl| is_live && *ttl != Ttl::LONGEST)?;
+        Some(self.newest().wall() + ttl.duration())
+    }
+
     /// The node that made the last write. Only a `latest` row names it.
     pub(crate) const fn writer(&self) -> Option<PeerId> {
         match self {
@@ -171,6 +178,13 @@ pub struct HistoryLayout {
     pub saved: u32,
     /// Bytes of all changes since.
     pub appended: u32,
+}
+
+impl HistoryLayout {
+    /// One with so many appended bytes that the next change saves the whole document.
+    pub(crate) const fn with_full_save(self) -> Self {
+        Self { appended: u32::MAX, ..self }
+    }
 }
 
 /// A row with a valid header.

@@ -27,7 +27,9 @@ impl MeshEngine {
 
     /// Other documents may flow on some connections now.
     pub(super) fn on_new_flows(&mut self) {
-        self.local.replica.index.drop_unused_trees(|| self.neighbours.values().flat_map(|it| it.flow().scopes()));
+        let in_use = || self.neighbours.values().flat_map(|it| it.flow().scopes());
+        self.local.replica.index.drop_unused_parts(in_use);
+        self.local.replica.deletes.drop_unused_parts(in_use);
         self.next_review = Duration::ZERO;
     }
 }

@@ -53,7 +53,7 @@ impl MeshEngine {
     /// Begins the corrections that follow from a new judgement, and reports that to the neighbours.
     fn follow_clock(&mut self) {
         self.clock_changes = self.local.replica.clock().changes();
-        self.local.replica.on_clock_change(self.local.custody.unconfirmed_keys());
+        self.local.replica.on_clock_change(|| self.local.custody.unconfirmed_keys());
         for neighbour in self.neighbours.values_mut() {
             neighbour.on_clock_change(&self.local);
         }

@@ -24,6 +24,10 @@ impl MeshEngine {
         let [staying, lasting, leaving] = covers;
         let candidates: Vec<PeerView> = self.peers.views().filter(|peer| !peer.sources.is_empty()).collect();
         let staying_candidates = || candidates.iter().filter(|view| !self.local.custody.is_leaving(&view.peer));
+        // A search that a failed read has ended shows nothing.
+        if self.ledger.has_failed() {
+            return None;
+        }
         Some(Copies {
             sync_active: self.sync_active,
             is_empty: self.local.replica.is_empty(),

@@ -9,10 +9,13 @@ use crate::timestamp::Now;
 
 impl MeshEngine {
     /// Makes frames of what neighbours lack, as far as their windows allow. Call once for each batch, after the last
-    /// [`MeshEngine::handle`].
+    /// [`MeshEngine::handle`], and then call [`MeshEngine::check_ledger`].
     pub fn flush(&mut self, now: Now, rows: &dyn Rows, outputs: &mut Outputs) {
         let batch = &mut PendingRows { rows, outputs };
         self.set_time(now);
+        if self.ledger.has_failed() {
+            return;
+        }
         self.correct_dates(batch);
         self.local.replica.reset_expiry_limit();
         for key in self.local.replica.repair_damaged(batch) {
@@ -23,6 +26,7 @@ impl MeshEngine {
         self.apply_priorities(batch);
         self.advance_first_sync(now.uptime);
         self.review_doubts();
+        self.local.custody.advance_sweeps(&self.local.replica);
         self.review_refusals(None);
         self.count_memory();
         self.local.custody.number_commit(batch.outputs);
@@ -35,11 +39,13 @@ impl MeshEngine {
         let is_due = self.local.custody.is_ledger_due(now.uptime, self.local.is_leaving);
         // A failed commit drops the frames of its batch, and a node whose disk fails must still send its rows.
         if !outputs.writes.is_empty() || (is_due && self.local.disk_fault.is_none()) {
-            self.local.custody.write_ledger(outputs);
+            self.local.replica.save_keys();
+            self.local.custody.save();
+            outputs.ledger = self.ledger.take_batch();
         }
     }
 
-    /// Sorts pending documents anew if a policy has changed the priority of a collection.
+    /// Sorts pending documents again if a policy has changed the priority of a collection.
     fn apply_priorities(&mut self, batch: &PendingRows<'_>) {
         let changed = self.local.replica.take_priorities(batch);
         if !changed.is_empty() {

@@ -5,13 +5,14 @@
 
 use super::MeshEngine;
 use crate::access::{Border, Place};
-use crate::custody::Unconfirmed;
+use crate::custody::{RowFilter, Unconfirmed};
 use crate::ids::{Key, PeerId};
 use crate::local::Local;
 use crate::neighbour::Neighbour;
 use crate::sync::digest::{Bucket, Digest};
 use crate::sync::frame::{HubReport, MissingRows};
-use crate::unsent::{Mark, Obstacle, UnsentWrites};
+use crate::unsent::{Obstacle, UnsentWrites};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Shortest time between two reports, and the time after which an unchanged one is repeated.
@@ -148,10 +149,12 @@ impl MeshEngine {
         }
         // The report rests on earlier receipts, which a restored hub may have disproved. So what the hub has refused
         // stays counted.
-        let hubs: Vec<&Neighbour> = self.neighbours.values().filter(|neighbour| neighbour.is_hub()).collect();
-        self.local.custody.accept_from_sibling(sibling.flow().shared(), |key| {
-            hashes.binary_search(&key.short_hash()).is_err() && !hubs.iter().any(|hub| hub.has_refused_by_policy(key))
-        });
+        let hubs = self.neighbours.values().filter(|neighbour| neighbour.is_hub());
+        let refused: BTreeSet<Key> = hubs.flat_map(Neighbour::refused_by_policy).cloned().collect();
+        let hashes = hashes.to_vec();
+        let rows =
+            RowFilter::new(move |key, _| hashes.binary_search(&key.short_hash()).is_err() && !refused.contains(key));
+        self.local.custody.accept_from_sibling(*peer, sibling.flow().shared().cloned(), rows, &self.local.replica);
     }
 
     /// Applies the reports of the other nodes in the site, and queues new ones, if that is due.
@@ -231,7 +234,7 @@ impl MeshEngine {
 
 /// A digest of all that a report to or from `neighbour` is about. The root alone leaves out collected deletes.
 fn subject(local: &Local, neighbour: &Neighbour) -> Digest {
-    let (deletes, _) = local.replica.deletes.summary(Bucket::ROOT, neighbour.flow().shared());
+    let deletes = local.replica.deletes.view(neighbour.flow().shared()).short_digest(Bucket::ROOT);
     neighbour.shared_root(local) ^ Digest::from(deletes ^ local.border.sent_hash())
 }
 
@@ -246,22 +249,23 @@ fn named_rows<'a>(report: &'a HubReport, losses: &[u64]) -> Option<&'a [u32]> {
     }
 }
 
-fn missing_rows(local: &Local, not_at_hub: &Unconfirmed, sibling: &Neighbour) -> MissingRows {
+fn missing_rows(local: &Local, not_at_hub: Unconfirmed<'_>, sibling: &Neighbour) -> MissingRows {
     let count = count_shared(not_at_hub, sibling);
     let most = if sibling.has_thin_link() { MAX_NAMED_THIN } else { MAX_NAMED };
     let mut missing = MissingRows { count, losses: local.custody.hub_losses(), hashes: None };
-    if count <= ALWAYS_NAMED || (count <= most && counts_more(local, sibling, count)) {
-        let keys = not_at_hub.within(sibling.flow().shared(), Mark::MAX);
+    if (count <= ALWAYS_NAMED || (count <= most && counts_more(local, sibling, count)))
+        && let Some(keys) = not_at_hub.all_within(sibling.flow().shared())
+    {
         missing.hashes.insert(keys.map(Key::short_hash).collect()).sort_unstable();
     }
     missing
 }
 
-/// How many of the counted rows `sibling` shares with this node.
-fn count_shared(not_at_hub: &Unconfirmed, sibling: &Neighbour) -> usize {
+/// How many of the counted rows `sibling` shares with this node. Of very many, it may share fewer.
+fn count_shared(not_at_hub: Unconfirmed<'_>, sibling: &Neighbour) -> usize {
     match sibling.flow().shared() {
         None => not_at_hub.len(),
-        scope => not_at_hub.within(scope, Mark::MAX).count(),
+        scope => not_at_hub.all_within(scope).map_or(not_at_hub.len(), Iterator::count),
     }
 }
 

@@ -4,15 +4,28 @@ use super::MeshEngine;
 use crate::batch::PendingRows;
 use crate::disk_history::Commit;
 use crate::docs::row::Revision;
-use crate::event::Outputs;
+use crate::event::{LedgerChanges, Outputs};
 use crate::ids::{ConnId, Key, PeerId};
 use crate::replica::Containment;
 use crate::rows::Rows;
+use std::sync::Arc;
 
 impl MeshEngine {
     /// Makes this node merge as release `4a55359` does: without corrections and merge rules.
     pub const fn merge_as_released(&mut self) {
         self.local.replica.corrects_merges = false;
+    }
+
+    /// Makes this node treat a few unconfirmed rows as it treats very many: `most_listed` of them are in memory, and a
+    /// batch visits `page_rows`.
+    pub const fn limit_unconfirmed(&mut self, most_listed: usize, page_rows: usize) {
+        self.local.custody.set_limits(most_listed, page_rows);
+    }
+
+    /// The records that the next batch would commit if no row changed.
+    pub fn unsaved_ledger(&mut self) -> Arc<LedgerChanges> {
+        self.local.replica.save_keys();
+        self.ledger.take_batch()
     }
 
     /// Whether `conn` is the present connection to `peer`.
@@ -42,12 +55,12 @@ impl MeshEngine {
 
     /// Whether `key` counts as unsent.
     pub fn is_unsent(&self, key: &Key) -> bool {
-        self.local.custody.unsent().has(key)
+        self.local.custody.counts(key, false, &self.local.replica)
     }
 
     /// Whether `key` counts as not at the hub.
     pub fn is_missing_at_hub(&self, key: &Key) -> bool {
-        self.local.custody.not_at_hub().is_some_and(|missing| missing.has(key))
+        self.local.custody.not_at_hub().is_some() && self.local.custody.counts(key, true, &self.local.replica)
     }
 
     /// Whether the terms of this node say that it has leftovers.

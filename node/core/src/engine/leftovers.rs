@@ -18,7 +18,7 @@ impl MeshEngine {
     }
 
     pub(super) fn unheld_rows(&self) -> usize {
-        if self.hold.is_all() { 0 } else { self.local.replica.keys().filter(|key| !self.hold.has(key)).count() }
+        if self.hold.is_all() { 0 } else { self.local.replica.keys(None).filter(|key| !self.hold.has(key)).count() }
     }
 
     /// Receipts for descriptions are not remembered while their content has none, so they are requested again.

@@ -2,7 +2,7 @@
 
 use super::MeshEngine;
 use crate::event::{Edit, RequestError};
-use crate::ids::{Key, is_essential};
+use crate::ids::{FILE_COLLECTION, Key};
 use crate::memory::{MemoryPressure, OverBudget};
 
 impl MeshEngine {
@@ -16,12 +16,12 @@ impl MeshEngine {
         self.local.replica.oversized()
     }
 
-    /// Refuses a new key if the keys have used their share. Existing documents can still be changed and deleted.
+    /// Refuses a new file if the catalog has used its share. Existing ones can still be changed and deleted.
     pub(super) fn check_memory(&self, key: &Key, edit: &Edit) -> Result<(), RequestError> {
         let memory = self.local.replica.memory();
         if memory.pressure < MemoryPressure::Full
             || matches!(edit, Edit::Delete)
-            || is_essential(key.collection())
+            || key.collection() != FILE_COLLECTION
             || self.local.replica.index.version(key).is_some()
         {
             return Ok(());
@@ -32,7 +32,7 @@ impl MeshEngine {
     /// Ends a batch. Neighbours are notified if they must pause, or may resume.
     pub(super) fn count_memory(&mut self) {
         let was_exhausted = self.local.is_memory_exhausted();
-        self.local.replica.count_memory(self.local.custody.entries());
+        self.local.replica.count_memory();
         if self.local.is_memory_exhausted() != was_exhausted {
             self.report_disk();
         }

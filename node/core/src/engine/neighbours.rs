@@ -35,7 +35,7 @@ impl MeshEngine {
     /// Every connection ends here.
     fn remove_neighbour(&mut self, peer: &PeerId) -> Option<Neighbour> {
         self.resolve_doubt(peer, Findings::Incomplete);
-        self.local.custody.disconnect(peer);
+        self.local.custody.disconnect(peer, &self.local.replica);
         let neighbour = self.neighbours.remove(peer)?;
         if self.neighbours.is_empty() {
             self.local.replica.on_alone();

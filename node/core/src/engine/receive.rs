@@ -2,6 +2,7 @@
 
 use super::MeshEngine;
 use crate::batch::PendingRows;
+use crate::custody::Findings;
 use crate::event::CloseReason;
 use crate::ids::{ConnId, PeerId};
 use crate::neighbour::Event;
@@ -24,6 +25,11 @@ impl MeshEngine {
                 Event::Bulk => self.first_sync.bulk = self.local.uptime,
                 Event::Refused(key) => self.on_refusal(&peer, &key),
                 Event::Lacks(keys) => self.local.custody.on_missing_rows(&peer, &keys, &self.local.replica),
+                Event::LacksMost => {
+                    // They are too many to be named.
+                    self.local.custody.on_new_store(&peer);
+                    self.resolve_doubt(&peer, Findings::Incomplete);
+                }
                 Event::NewFlow => self.on_new_flows(),
                 Event::HubReport => self.on_hub_report(&peer),
                 Event::Clock => self.on_clock_report(&peer),

@@ -5,7 +5,6 @@ use super::first_sync::FirstSync;
 use crate::custody::Replication;
 use crate::memory::MemoryUse;
 use crate::neighbour::Neighbour;
-use crate::sync::digest::Bucket;
 use crate::unsent::UnsentWrites;
 use crate::wall_clock::ClockState;
 
@@ -14,6 +13,8 @@ use crate::wall_clock::ClockState;
 pub struct Stats {
     /// Rows, including tombstones that are not collected.
     pub rows: usize,
+    /// Those tombstones.
+    pub tombstones: usize,
     /// Peers with a live connection.
     pub connected_peers: usize,
     /// Documents that wait to be sent, over all neighbours.
@@ -78,7 +79,8 @@ impl MeshEngine {
     pub fn stats(&self) -> Stats {
         let (cache_hits, cache_misses) = self.local.replica.hits_and_misses();
         Stats {
-            rows: self.local.replica.index.count(Bucket::ROOT),
+            rows: self.local.replica.index.len(),
+            tombstones: self.local.replica.tombstones(),
             connected_peers: self.neighbours.len(),
             backlog: self.neighbours.values().map(|neighbour| neighbour.backlog(self.local.uptime)).sum(),
             sync_active: self.sync_active,

@@ -76,7 +76,7 @@ impl MeshEngine {
 
 /// Looks for one of the `unconfirmed` writes that all of `peers` refuse: only at `changed` if that is given.
 fn find_refused<'a>(
-    unconfirmed: &Unconfirmed,
+    unconfirmed: Unconfirmed<'_>,
     changed: Option<&Key>,
     peers: impl Iterator<Item = &'a Neighbour> + Clone,
 ) -> Option<(Key, Obstacle)> {

@@ -2,9 +2,9 @@
 
 use super::{MAX_LISTED, Neighbour};
 use crate::batch::PendingRows;
-use crate::custody::{Extent, Receipt};
+use crate::custody::Proof;
 use crate::docs::row::Revision;
-use crate::event::{Outputs, Priority};
+use crate::event::Priority;
 use crate::ids::{Key, is_essential};
 use crate::local::Local;
 use crate::replica::{Containment, ReplicaError};
@@ -12,6 +12,7 @@ use crate::sync::digest::Bucket;
 use crate::sync::frame::ProbeOutcome;
 use crate::sync::scope::Scope;
 use crate::unsent::{Mark, Obstacle};
+use std::collections::BTreeSet;
 
 impl Neighbour {
     /// A neighbour asks whether `theirs` is stored here.
@@ -73,13 +74,7 @@ impl Neighbour {
 
     /// A neighbour asks about buckets that flow from there to here only. If everything is shared, or the probe
     /// `is_of_all`, it asks about all that flows to here.
-    pub(super) fn on_probe(
-        &mut self,
-        local: &mut Local,
-        buckets: Vec<(Bucket, u64)>,
-        is_of_all: bool,
-        outputs: &mut Outputs,
-    ) {
+    pub(super) fn on_probe(&mut self, local: &mut Local, buckets: Vec<(Bucket, u64)>, is_of_all: bool) {
         if self.connection.awaits_terms() {
             return;
         }
@@ -102,17 +97,15 @@ impl Neighbour {
             if outcome == ProbeOutcome::Differs && !sends_deletes && view.is_listable(bucket, MAX_LISTED) {
                 // The only way to learn of tombstones that an earlier release has collected is to request the
                 // documents, as far as it may read them.
-                for (key, _) in view.below(bucket, None) {
-                    self.wants.add_if_visible(key, flow);
+                for key in view.keys(bucket, None) {
+                    self.wants.add_if_visible(&key, flow);
                 }
             }
             self.replies.queue_probe_result(bucket, theirs, outcome);
         }
         if has_equal_rows {
             // The question itself shows that the peer has the rows of the index, which has no collected tombstones.
-            let extent = Extent::Scope(scope, &|key| !local.replica.is_collected(key));
-            let receipt = Receipt { peer: self.connection.peer(), extent, as_of: local.custody.mark() };
-            local.custody.accept(&receipt, outputs);
+            self.accept_indexed(local, Proof::ItsProbe, scope, BTreeSet::new());
         }
     }
 }

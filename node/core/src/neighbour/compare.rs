@@ -5,10 +5,10 @@ use super::pending::Signal;
 use super::{Event, Neighbour};
 use crate::batch::PendingRows;
 use crate::capability::Capability;
-use crate::event::{Outputs, StorageFault};
+use crate::event::StorageFault;
 use crate::ids::Key;
 use crate::local::Local;
-use crate::sync::digest::{Bucket, Digest, FAN_OUT, Index, VersionPrefix, version_prefix};
+use crate::sync::digest::{Bucket, Digest, FAN_OUT, VersionPrefix, tree_order, version_prefix};
 use crate::sync::frame::{Frame, Stage, fingerprint};
 use crate::sync::newest::{STEP, Sampled};
 use crate::sync::send_queue::Since;
@@ -19,6 +19,10 @@ use std::time::Duration;
 impl Neighbour {
     /// The root digest of what is shared with the peer.
     pub(crate) fn shared_root(&self, local: &Local) -> Digest {
+        // Until the terms have come, the flow is a guess, whose keys are not worth reading.
+        if self.connection.awaits_terms() && !self.flow().is_all() {
+            return 0;
+        }
         local.replica.index.view(self.flow().shared()).root()
     }
 
@@ -75,7 +79,7 @@ impl Neighbour {
     }
 
     /// The peer sent its root. `known`: the fingerprint of the terms that it takes for those of this node.
-    pub(super) fn on_root(&mut self, local: &mut Local, known: u64, theirs: Digest, outputs: &mut Outputs) {
+    pub(super) fn on_root(&mut self, local: &mut Local, known: u64, theirs: Digest) {
         if !self.connection.can_compare() {
             return;
         }
@@ -85,7 +89,7 @@ impl Neighbour {
             return;
         }
         if self.shared_root(local) == theirs {
-            self.on_equal_roots(local, outputs);
+            self.on_equal_roots(local);
             return;
         }
         if self.waits_for_sample(local) {
@@ -100,7 +104,7 @@ impl Neighbour {
     }
 
     /// The peer has shown that it has exactly the shared rows of the index.
-    fn on_equal_roots(&mut self, local: &mut Local, outputs: &mut Outputs) {
+    fn on_equal_roots(&mut self, local: &mut Local) {
         let is_first = !self.comparison.was_equal();
         self.comparison.on_equal_roots();
         // The peer learns that only from an answer, so the first equal root gets one.
@@ -111,7 +115,7 @@ impl Neighbour {
             catch_up.on_equal_roots();
         }
         self.receipts.on_equal_roots(is_first, self.connection.link());
-        self.accept_shared_rows(local, outputs);
+        self.accept_shared_rows(local);
     }
 
     /// The peer sent the digests of the children of some buckets.
@@ -155,31 +159,46 @@ impl Neighbour {
         after: Option<&Key>,
         upto: Option<&Key>,
         theirs: &[(Key, VersionPrefix)],
-    ) -> Option<Event> {
+    ) -> Vec<Event> {
         let index = &local.replica.index;
         let listed: BTreeMap<&Key, VersionPrefix> = theirs.iter().map(|(key, version)| (key, *version)).collect();
-        let shared = self.flow().shared().cloned();
-        let most_queued = local.replica.budget().queued_documents();
+        let scope = self.flow().shared().cloned();
+        let shared = index.view(scope.as_ref());
         if after.is_none() {
             self.comparison.unqueued.forget(bucket);
         }
+        // A peer lists such a bucket only if it has next to nothing of it.
+        let is_bulk =
+            after.is_none() && upto.is_none() && shared.count(bucket) > listed.len() * 8 + self.most_queued / 8;
+        let mut events = Vec::new();
         let mut missing = Vec::new();
-        for (key, version) in index.view(shared.as_ref()).below(bucket, after) {
-            if upto.is_some_and(|upto| Index::order(key) > Index::order(upto)) {
+        for (visited, key) in shared.keys(bucket, after).enumerate() {
+            if upto.is_some_and(|upto| tree_order(&key) > tree_order(upto)) {
                 break;
             }
-            // The peer is asked about such a document instead, and requests it once it has the memory.
-            let is_oversized = self.confirmation.is_oversized(key);
-            if !listed.contains_key(key)
-                && !is_oversized
-                && !self.is_on_its_way(key, Some(*version), None, local.uptime)
-            {
-                if self.queue.len() < most_queued || self.queue.is_preferred(key) {
-                    self.enqueue(key, Since::Start);
+            if is_bulk && self.queue.len() >= self.most_queued {
+                let has_preferred = self.enqueue_preferred(local, bucket, &key);
+                self.comparison.unqueued.add_rest(
+                    bucket,
+                    key,
+                    shared.count(bucket).saturating_sub(visited),
+                    has_preferred,
+                );
+                events.push(Event::LacksMost);
+                break;
+            }
+            // The peer is asked about an oversized document instead, and requests it once it has the memory.
+            if listed.contains_key(&key) || self.confirmation.is_oversized(&key) {
+                continue;
+            }
+            let ours = if self.recent.has_sent(&key) { index.version(&key) } else { None };
+            if !self.is_on_its_way(&key, ours, None, local.uptime) {
+                if self.queue.len() < self.most_queued || self.queue.is_preferred(&key) {
+                    self.enqueue(&key, Since::Start);
                 } else {
-                    self.comparison.unqueued.add(bucket, key);
+                    self.comparison.unqueued.add(bucket, &key);
                 }
-                missing.push(key.clone());
+                missing.push(key);
             }
         }
         let mut differing = Vec::new();
@@ -195,7 +214,18 @@ impl Neighbour {
         if let Some(catch_up) = self.first_sync.catch_up_mut() {
             catch_up.on_keys(bucket, (after, upto), differing.into_iter(), local.uptime);
         }
-        Event::lacks(missing)
+        Event::lacks(missing).into_iter().chain(events).collect()
+    }
+
+    /// Queues the preferred documents of a bucket from `first` on. Returns false if they are too many.
+    fn enqueue_preferred(&mut self, local: &Local, bucket: Bucket, first: &Key) -> bool {
+        let mut preferred = local.replica.index.members_in(self.queue.preferred_collections());
+        for (key, _) in preferred.by_ref().take(self.most_queued) {
+            if bucket.contains(&key) && tree_order(&key) >= tree_order(first) && self.flow().shares(&key) {
+                self.enqueue(&key, Since::Start);
+            }
+        }
+        preferred.next().is_none()
     }
 
     /// Removes the tombstones from the peer's list that are collected here. They are reported to the peer, and not

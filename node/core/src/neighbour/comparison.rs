@@ -270,13 +270,13 @@ impl Comparison {
         let mut size = 0;
         let mut rows: Vec<(Key, VersionPrefix)> = Vec::new();
         let mut upto = None;
-        for (key, version) in shared.below(bucket, after.as_ref()) {
+        for (key, indexed) in shared.members(bucket, after.as_ref()) {
             if size > frame_bytes {
                 upto = rows.last().map(|(key, _)| key.clone());
                 break;
             }
             size += key.as_bytes().len() + size_of::<VersionPrefix>();
-            rows.push((key.clone(), version_prefix(version)));
+            rows.push((key, version_prefix(&indexed.version)));
         }
         if let Some(last) = &upto {
             self.key_lists.insert(bucket, Some(last.clone()));

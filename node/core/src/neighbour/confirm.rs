@@ -2,15 +2,17 @@
 
 use super::{Event, Neighbour};
 use crate::batch::PendingRows;
-use crate::custody::{Answers, Extent, Pending, Receipt, Unconfirmed};
+use crate::custody::{Answers, Pending, Proof, Receipt, RowFilter, Unconfirmed};
 use crate::event::Outputs;
 use crate::ids::Key;
 use crate::local::Local;
 use crate::replica::Replica;
 use crate::sync::digest::Bucket;
 use crate::sync::frame::{Frame, ProbeOutcome, Stage};
+use crate::sync::scope::Scope;
 use crate::sync::send_queue::Since;
 use crate::unsent::{Mark, Obstacle};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Most overdue documents that a neighbour is asked about at a time: on a thin link, and on any other.
@@ -123,12 +125,15 @@ impl Neighbour {
         let questions = self.confirmation.questions();
         let most = if self.connection.link().is_thin() { MAX_OVERDUE_THIN } else { MAX_OVERDUE };
         let room = most.saturating_sub(questions.pending_count());
-        let keys = self.unconfirmed(local).within(self.flow().confirmable_there(), as_of);
-        keys.filter(|key| !questions.awaits_ack(key) && includes(key)).take(room).cloned().collect()
+        let unconfirmed = self.unconfirmed(local);
+        let keys = unconfirmed.search(self.flow().confirmable_there());
+        keys.filter(|key| !questions.awaits_ack(key) && includes(key) && unconfirmed.is_due(key, as_of))
+            .take(room)
+            .collect()
     }
 
     /// The writes that wait for a receipt of the peer.
-    fn unconfirmed<'a>(&self, local: &'a Local) -> &'a Unconfirmed {
+    fn unconfirmed<'a>(&self, local: &'a Local) -> Unconfirmed<'a> {
         match local.custody.not_at_hub() {
             Some(not_at_hub) if self.is_hub() => not_at_hub,
             Some(_) | None => local.custody.unsent(),
@@ -144,7 +149,7 @@ impl Neighbour {
             self.confirmation.on_ack(&key, number);
             self.accept_key(local, &key, number, outputs);
         }
-        self.check_complete(local, outputs);
+        self.check_complete(local);
     }
 
     /// The peer answers a request for a receipt. It is asked about each document that the receipt does not confirm.
@@ -164,7 +169,7 @@ impl Neighbour {
         for (key, _) in &findings.doubtful {
             self.ask_about(key);
         }
-        self.check_complete(local, outputs);
+        self.check_complete(local);
     }
 
     /// The peer answers for buckets that it was asked about.
@@ -177,7 +182,7 @@ impl Neighbour {
         self.status.on_probe_result();
         let findings = self.confirmation.on_probe_results(results, &self.connection, &mut self.queue, local);
         self.accept_leftovers(local, &findings.stored, outputs);
-        self.check_complete(local, outputs);
+        self.check_complete(local);
         Event::lacks(findings.missing)
     }
 
@@ -203,7 +208,7 @@ impl Neighbour {
                 self.ask_about(&key);
             }
         }
-        self.check_complete(local, batch.outputs);
+        self.check_complete(local);
     }
 
     /// The peer has shown that it has the version of `key` that is here, so nothing of it is pending.
@@ -225,8 +230,18 @@ impl Neighbour {
         let may_hand_over = self.is_leftover(key) && self.flow().may_take_over(key);
         // Any other answer may come from the peer's memory. The probes confirm the row again, unless it is collected.
         let is_verified = || self.status.has_verified_store() || local.replica.is_collected(key);
-        let extent = Extent::Key(key, may_hand_over && is_verified());
-        local.custody.accept(&Receipt { peer: self.connection.peer(), extent, as_of }, outputs);
+        let is_leftover = may_hand_over && is_verified();
+        local.custody.accept_key(self.connection.peer(), key, as_of, is_leftover, outputs);
+    }
+
+    /// The peer has the rows of the index in `scope`, as they are now, but for some. The index has no collected tombstones.
+    pub(super) fn accept_indexed(&self, local: &mut Local, proof: Proof, scope: Option<&Scope>, except: BTreeSet<Key>) {
+        let rows = RowFilter::new(move |key, replica| !except.contains(key) && !replica.is_collected(key));
+        let as_of = local.custody.mark();
+        local.custody.accept(
+            Receipt { peer: self.connection.peer(), proof, scope: scope.cloned(), rows, as_of },
+            &local.replica,
+        );
     }
 
     /// The peer has stored the leftovers among `keys`. A leftover is never written, so the receipt is for its present
@@ -245,11 +260,10 @@ impl Neighbour {
     }
 
     /// The roots are equal. That proves nothing about collected tombstones, because the index does not have them.
-    pub(super) fn accept_shared_rows(&mut self, local: &mut Local, outputs: &mut Outputs) {
+    pub(super) fn accept_shared_rows(&mut self, local: &mut Local) {
         let flow = self.connection.flow();
         self.confirmation.on_equal_rows(|key| flow.shares(key) && !local.replica.is_collected(key));
-        let extent = Extent::Scope(flow.shared(), &|key| !local.replica.is_collected(key));
-        local.custody.accept(&Receipt { peer: self.connection.peer(), extent, as_of: local.custody.mark() }, outputs);
+        self.accept_indexed(local, Proof::EqualRoots, flow.shared(), BTreeSet::new());
         // Leftovers are not shared, so the roots say nothing about them.
         if local.custody.handoff().count() == 0 {
             self.record_complete_copy(local);
@@ -257,7 +271,7 @@ impl Neighbour {
     }
 
     /// A neighbour that has answered every probe has all rows that it was asked about and has not refused.
-    pub(super) fn check_complete(&self, local: &mut Local, outputs: &mut Outputs) {
+    pub(super) fn check_complete(&self, local: &mut Local) {
         let questions = self.confirmation.questions();
         if !questions.is_complete() || self.unacknowledged() > 0 {
             return;
@@ -267,9 +281,8 @@ impl Neighbour {
         if scope.is_some_and(|scope| scope.is_empty()) {
             return;
         }
-        // A refused document still awaits its acknowledgement, and probes do not cover collected tombstones.
-        let extent = Extent::Scope(scope, &|key| !questions.awaits_ack(key) && !local.replica.is_collected(key));
-        local.custody.accept(&Receipt { peer: self.connection.peer(), extent, as_of: local.custody.mark() }, outputs);
+        // A refused document still awaits its acknowledgement.
+        self.accept_indexed(local, Proof::Answers, scope, questions.awaited().cloned().collect());
         if is_of_all && !questions.has_refusals() {
             self.record_complete_copy(local);
         }
@@ -319,6 +332,11 @@ impl Neighbour {
 
     pub(crate) fn has_refused_by_policy(&self, key: &Key) -> bool {
         self.confirmation.questions().refusal(key) == Some(Obstacle::Policy)
+    }
+
+    pub(crate) fn refused_by_policy(&self) -> impl Iterator<Item = &Key> {
+        let refusals = self.confirmation.questions().refusals();
+        refusals.filter(|(_, obstacle)| *obstacle == Obstacle::Policy).map(|(key, _)| key)
     }
 
     /// See [`PeerView::lacks_memory`](crate::PeerView::lacks_memory).

@@ -18,7 +18,7 @@ use crate::ids::Key;
 use crate::link::Link;
 use crate::local::Local;
 use crate::sync::ack_requests::AckRequests;
-use crate::sync::digest::{Bucket, Index, IndexView};
+use crate::sync::digest::{Bucket, DEPTH, Index, IndexView};
 use crate::sync::flow::Flow;
 use crate::sync::frame::{Frame, ProbeOutcome};
 use crate::sync::one_way::OneWay;
@@ -136,6 +136,15 @@ impl Confirmation {
         }
     }
 
+    /// The peer lacks a change that is not queued, so earlier answers about buckets do not show that it has everything.
+    pub(super) fn on_change_skipped(&mut self, key: &Key, connection: &PeerConnection) {
+        if self.must_ack_everything(connection) && !connection.can_probe_all() {
+            self.must_list_all = true;
+        } else if self.scope(connection).is_none_or(|scope| scope.has(key)) {
+            self.questions.retry_bucket_later(Bucket::ROOT);
+        }
+    }
+
     /// `key` may have left the send queue, so its acknowledgement can be requested.
     pub(super) fn on_dequeued(&mut self, key: &Key, queue: &SendQueue) {
         self.requests.release(key, || queue.priority(key));
@@ -177,8 +186,8 @@ impl Confirmation {
     /// Asks about every document that flows to the peer.
     pub(super) fn list_all(&mut self, index: &Index, connection: &PeerConnection, queue: &SendQueue) {
         self.must_list_all = false;
-        for (key, _) in index.view(connection.flow().sent()).below(Bucket::ROOT, None) {
-            self.ask_about(key, connection, queue);
+        for key in index.view(connection.flow().sent()).keys(Bucket::ROOT, None) {
+            self.ask_about(&key, connection, queue);
         }
     }
 
@@ -344,35 +353,31 @@ impl Confirmation {
         local: &Local,
     ) -> ProbeFindings {
         let view = local.replica.index.view(self.scope(connection));
+        let most_keys = local.replica.budget().queued_documents();
         let mut findings = ProbeFindings::default();
         for (bucket, digest, outcome) in results {
             if !self.questions.probe_answered(bucket, digest) {
                 continue;
             }
+            let is_busy = queue.len().max(self.questions.pending_keys()) >= most_keys;
+            let is_large = bucket.level < DEPTH && view.count(bucket) > most_keys / 2;
             match outcome {
+                // Its keys would not fit into memory now.
+                ProbeOutcome::Differs | ProbeOutcome::Empty if is_busy => self.questions.retry_bucket_later(bucket),
+                ProbeOutcome::Empty if is_large => self.probe_children(bucket, view),
                 ProbeOutcome::Same => {
                     // Only a handoff needs a receipt for each row.
                     if local.custody.handoff().count() > 0 {
-                        findings.stored.extend(view.below(bucket, None).map(|(key, _)| key.clone()));
+                        findings.stored.extend(view.keys(bucket, None));
                     }
                 }
                 ProbeOutcome::Differs if view.is_listable(bucket, MAX_LISTED) => {
                     self.ask_about_each(bucket, view, connection, queue);
                 }
-                ProbeOutcome::Differs => {
-                    for child in bucket.children() {
-                        if view.count(child) > 0 {
-                            self.questions.probe_bucket(child);
-                        }
-                    }
-                }
+                ProbeOutcome::Differs => self.probe_children(bucket, view),
                 ProbeOutcome::Empty => {
                     let first = findings.missing.len();
-                    for (key, _) in view.below(bucket, None) {
-                        if connection.flow().sends(key) {
-                            findings.missing.push(key.clone());
-                        }
-                    }
+                    findings.missing.extend(view.keys(bucket, None).filter(|key| connection.flow().sends(key)));
                     if local.custody.is_leaving(&connection.peer()) {
                         // A node that shuts down accepts no documents.
                         self.questions.retry_bucket_later(bucket);
@@ -383,6 +388,14 @@ impl Confirmation {
             }
         }
         findings
+    }
+
+    fn probe_children(&mut self, bucket: Bucket, view: IndexView<'_>) {
+        for child in bucket.children() {
+            if view.count(child) > 0 {
+                self.questions.probe_bucket(child);
+            }
+        }
     }
 
     /// The peer has no row of `bucket`. `missing`: those that flow to it.
@@ -412,8 +425,8 @@ impl Confirmation {
     }
 
     fn ask_about_each(&mut self, bucket: Bucket, view: IndexView<'_>, connection: &PeerConnection, queue: &SendQueue) {
-        for (key, _) in view.below(bucket, None) {
-            self.ask_at_least_once(key, connection, queue);
+        for key in view.keys(bucket, None) {
+            self.ask_at_least_once(&key, connection, queue);
         }
     }
 }

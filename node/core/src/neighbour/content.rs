@@ -24,6 +24,10 @@ impl Neighbour {
     pub(crate) fn push_change(&mut self, key: &Key, since: &Since, author: Option<Author>, uptime: Duration) {
         // The writer of a change has it already, and may be behind a thin link.
         let is_author = author.is_some_and(|author| self.connection.peer().0.starts_with(&author));
+        let owed = self.push.unannounced(uptime).max(self.confirmation.questions().pending_keys());
+        if self.flow().sends(key) && !self.admits(key, owed) {
+            return;
+        }
         // A document that is queued anyway leaves with this change too.
         if (self.push.is_eager() && !is_author) || self.queue.contains(key) {
             self.enqueue(key, since.clone());
@@ -41,7 +45,7 @@ impl Neighbour {
     /// Queues the changes of `key` after `since`, if it flows to the peer. An earlier entry stays, unless the whole
     /// document is queued now.
     pub(crate) fn enqueue(&mut self, key: &Key, since: Since) {
-        if self.flow().sends(key) {
+        if self.flow().sends(key) && self.admits(key, self.queue.len()) {
             self.confirmation.on_change(key, &self.connection);
             self.queue.add(key, since);
         }
@@ -49,10 +53,26 @@ impl Neighbour {
 
     /// Queues exactly these changes, whatever was queued before.
     pub(super) fn enqueue_exactly(&mut self, key: &Key, since: Since) {
-        if self.flow().sends(key) {
+        if self.flow().sends(key) && self.admits(key, self.queue.len()) {
             self.confirmation.on_change(key, &self.connection);
             self.queue.set(key, since);
         }
+    }
+
+    /// Whether there is memory for `key` beside so many `others` that the peer is owed. If not, the peer gets it after
+    /// the next comparison or probe.
+    fn admits(&mut self, key: &Key, others: usize) -> bool {
+        // A comparison fills only a part of the queue, so that new writes and preferred documents pass its backlog.
+        if others < 2 * self.most_queued
+            || (others < 3 * self.most_queued && self.queue.is_preferred(key))
+            || self.queue.contains(key)
+        {
+            return true;
+        }
+        self.comparison.on_changes_skipped();
+        self.comparison.compare_again();
+        self.confirmation.on_change_skipped(key, &self.connection);
+        false
     }
 
     /// Whether a peer that has `theirs` of `key` gets `ours` from what is sent or queued already.
@@ -80,11 +100,10 @@ impl Neighbour {
         local: &mut Local,
         batch: &PendingRows<'_>,
     ) -> Option<Frame> {
-        let most_queued = local.replica.budget().queued_documents();
         // Many at once, because the queue sorts them into the order of the store.
-        if self.queue.len() <= most_queued / 4 {
+        if self.queue.len() <= self.most_queued / 4 {
             let shared = local.replica.index.view(self.connection.flow().shared());
-            self.comparison.unqueued.refill(&mut self.queue, most_queued, shared);
+            self.comparison.unqueued.refill(&mut self.queue, self.most_queued, shared);
         }
         if self.streams.is_turn_of_piece(priority)
             && let Some(piece) = self.piece_frame(priority, local)

@@ -107,7 +107,8 @@ impl DeleteProbes {
 
     /// Takes the next buckets to ask about. None if there is no delete in `scope`: then the probes are complete.
     pub(super) fn probe_frame(&mut self, scope: Option<&Scope>, local: &Local) -> Option<Frame> {
-        let probes = self.questions.take_probes(MAX_BUCKETS, |bucket| local.replica.deletes.summary(bucket, scope).0);
+        let deletes = local.replica.deletes.view(scope);
+        let probes = self.questions.take_probes(MAX_BUCKETS, |bucket| deletes.short_digest(bucket));
         if let Some(&(Bucket::ROOT, digest)) = probes.first() {
             self.as_of = local.custody.mark();
             if digest == 0 {
@@ -125,20 +126,19 @@ impl DeleteProbes {
         frame_bytes: usize,
         local: &mut Local,
     ) -> DeletesToSend {
-        let deletes = &local.replica.deletes;
+        let deletes = local.replica.deletes.view(scope);
         let most = (frame_bytes / TOMBSTONE_BYTES).clamp(MAX_LISTED, MAX_TOMBSTONES);
         let mut taken = DeletesToSend::default();
         while taken.keys.len() < most && taken.buckets.len() < MAX_BUCKETS {
             let Some(bucket) = self.to_send.pop_last() else { break };
-            let (_, count) = deletes.summary(bucket, scope);
-            if count > most && bucket.level < DEPTH {
+            if deletes.count(bucket) > most && bucket.level < DEPTH {
                 self.questions.forget_bucket(bucket);
                 for child in bucket.children() {
                     self.send_later(child);
                 }
                 continue;
             }
-            taken.keys.extend(deletes.below(bucket, scope).filter_map(|record| record.key()));
+            taken.keys.extend(deletes.keys(bucket, None));
             let number = local.custody.next_mark();
             self.questions.bucket_sent(bucket, number);
             taken.buckets.push((bucket, number));
@@ -154,7 +154,7 @@ impl DeleteProbes {
         scope: Option<&Scope>,
         local: &Local,
     ) -> Option<Vec<Key>> {
-        let deletes = &local.replica.deletes;
+        let deletes = local.replica.deletes.view(scope);
         let mut stored = Vec::new();
         let mut has_answer = false;
         for (bucket, digest, outcome) in results {
@@ -166,13 +166,12 @@ impl DeleteProbes {
                 ProbeOutcome::Same => {
                     // Only a handoff needs a receipt for each row.
                     if local.custody.handoff().count() > 0 {
-                        stored.extend(deletes.below(bucket, scope).filter_map(|record| record.key()));
+                        stored.extend(deletes.keys(bucket, None));
                     }
                 }
-                ProbeOutcome::Differs if bucket.level < DEPTH && deletes.summary(bucket, scope).1 > MAX_LISTED => {
+                ProbeOutcome::Differs if bucket.level < DEPTH && deletes.count(bucket) > MAX_LISTED => {
                     for child in bucket.children() {
-                        let (_, count) = deletes.summary(child, scope);
-                        if count > 0 {
+                        if deletes.count(child) > 0 {
                             self.questions.probe_bucket(child);
                         }
                     }

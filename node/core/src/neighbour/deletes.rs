@@ -1,21 +1,22 @@
 //! Passes on deletes whose tombstones are collected.
 //!
 //! Once for each connection, and for each drain, a node asks its neighbour about the
-//! [set of deletes](crate::replica::Replica::deletes) from the root down, as it does for documents that flow one way.
+//! [set of deletes](crate::sync::digest::Deletes) from the root down, as it does for documents that flow one way.
 //! It sends the collected tombstones of the buckets that differ. Equal sets cost one question and one answer. A node
 //! that gets a new delete in this way asks its other neighbours again.
 
 use super::{Event, Neighbour};
 use crate::batch::PendingRows;
-use crate::custody::{Extent, Receipt};
+use crate::custody::{Proof, Receipt, RowFilter};
 use crate::docs::row::Revision;
-use crate::event::{Outputs, StorageFault};
+use crate::event::Outputs;
 use crate::ids::Key;
 use crate::local::Local;
 use crate::replica::{Containment, Replica, ReplicaError};
 use crate::sync::digest::Bucket;
 use crate::sync::frame::{Frame, Payload, ProbeOutcome};
 use crate::sync::send_queue::Since;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 impl Neighbour {
@@ -28,10 +29,6 @@ impl Neighbour {
 
     /// Whether to ask about deletes now. The comparison of documents comes first, because it finds recent deletes too.
     pub(super) fn may_probe_deletes(&self, uptime: Duration) -> bool {
-        if self.status.disk_fault() == Some(StorageFault::MemoryFull) {
-            // Deletes take memory too.
-            return false;
-        }
         let questions = self.confirmation.questions();
         let has_documents = if self.must_ack_everything() {
             questions.is_complete()
@@ -80,9 +77,10 @@ impl Neighbour {
         }
         // It has had the documents of this node, or waits for that. So the probes of this node need not wait either.
         self.deletes.wait_until(Duration::ZERO);
+        let view = local.replica.deletes.view(self.connection.flow().confirmable_here());
         for (bucket, theirs) in buckets {
-            let (ours, count) = local.replica.deletes.summary(bucket, self.flow().confirmable_here());
-            self.replies.queue_deletes_result(bucket, theirs, ProbeOutcome::of(ours, count, theirs));
+            let outcome = ProbeOutcome::of(view.short_digest(bucket), view.count(bucket), theirs);
+            self.replies.queue_deletes_result(bucket, theirs, outcome);
         }
     }
 
@@ -96,14 +94,20 @@ impl Neighbour {
         let scope = self.connection.flow().confirmable_there();
         if let Some(mut stored) = self.deletes.on_results(results, scope, local) {
             if self.deletes.questions().is_complete() {
-                let extent = Extent::Scope(scope, &|key| self.is_confirmed_by_bucket(key, &local.replica));
-                let receipt = Receipt { peer: self.connection.peer(), extent, as_of: self.deletes.as_of() };
-                local.custody.accept(&receipt, outputs);
+                let awaited: BTreeSet<Key> = self.confirmation.questions().awaited().cloned().collect();
+                let receipt = Receipt {
+                    peer: self.connection.peer(),
+                    proof: Proof::Deletes,
+                    scope: scope.cloned(),
+                    rows: RowFilter::new(move |key, replica| replica.is_collected(key) && !awaited.contains(key)),
+                    as_of: self.deletes.as_of(),
+                };
+                local.custody.accept(receipt, &local.replica);
             }
             stored.retain(|key| self.is_confirmed_by_bucket(key, &local.replica));
             self.accept_leftovers(local, &stored, outputs);
         }
-        self.check_complete(local, outputs);
+        self.check_complete(local);
     }
 
     /// Whether the answer for a bucket of deletes confirms `key`. Only collected tombstones are sent with their bucket,
@@ -151,7 +155,7 @@ impl Neighbour {
         let Some(revision) = tombstone(&payload) else { return Ok(false) };
         let is_known = local.replica.containment(key, &revision, batch)? == Containment::Contains;
         // A node that shuts down accepts no deletes.
-        if is_known || local.is_leaving || local.lacks_memory_for(key) {
+        if is_known || local.is_leaving {
             return Ok(is_known);
         }
         let changed = local.replica.merge_collected(key, payload, batch)?;

@@ -23,7 +23,7 @@ pub(super) enum Share {
 pub(super) fn admit(local: &Local, key: &Key, payload: Payload) -> Option<Payload> {
     match payload {
         payload if !local.is_full() || is_essential(key.collection()) => Some(payload),
-        payload if payload.is_live() || local.lacks_memory_for(key) => None,
+        payload if payload.is_live() => None,
         Payload::Changes { lifecycle, .. } => Some(Payload::Changes { lifecycle, changes: Vec::new() }),
         value @ Payload::Value { .. } => Some(value),
     }

@@ -14,7 +14,6 @@ use crate::docs::row::Version;
 use crate::ids::Key;
 use crate::local::Local;
 use crate::replica::Changed;
-use crate::sync::digest::Bucket;
 use crate::sync::frame::{Frame, FrameError, fingerprint};
 use crate::wall_clock::ClockReport;
 use bytes::Bytes;
@@ -37,6 +36,8 @@ pub(crate) enum Event {
     Refused(Key),
     /// The peer has shown that it lacks the present state of these rows.
     Lacks(Vec<Key>),
+    /// It lacks nearly all rows of a large bucket.
+    LacksMost,
     /// Other documents flow now.
     NewFlow,
     /// The peer sent a report about the hub.
@@ -102,11 +103,11 @@ impl Neighbour {
                 events.push(Event::Malformed);
             }
             Ok(frame) => {
-                let rows_before = local.replica.index.count(Bucket::ROOT);
+                let rows_before = local.replica.index.len();
                 let frame = filter(frame, self.connection.flow(), &mut self.queue, local, batch);
                 self.dispatch(local, frame, batch, &mut events);
                 let bulk_bytes = if self.connection.link().is_thin() { THIN_BULK_BYTES } else { BULK_BYTES };
-                if length >= bulk_bytes && local.replica.index.count(Bucket::ROOT) > rows_before {
+                if length >= bulk_bytes && local.replica.index.len() > rows_before {
                     events.push(Event::Bulk);
                 }
             }
@@ -126,11 +127,11 @@ impl Neighbour {
             // The sender of a digest of all rows permits everything, and assumes that this node does.
             Frame::Root(theirs) => {
                 events.extend(self.on_terms(local, Permissions::ALL.into()));
-                self.on_root(local, fingerprint(&Permissions::ALL.into()), theirs, batch.outputs);
+                self.on_root(local, fingerprint(&Permissions::ALL.into()), theirs);
             }
             Frame::PartialRoot(known, theirs) => {
                 self.pending.queue(Signal::KnownTerms);
-                self.on_root(local, known, theirs, batch.outputs);
+                self.on_root(local, known, theirs);
             }
             Frame::Permissions(permissions) => events.extend(self.on_terms(local, permissions.into())),
             Frame::Terms(terms) => events.extend(self.on_terms(local, terms)),
@@ -144,8 +145,8 @@ impl Neighbour {
                 self.on_clock_report(local, theirs);
                 events.push(Event::Clock);
             }
-            Frame::Probe(buckets) => self.on_probe(local, buckets, false, batch.outputs),
-            Frame::ProbeAll(buckets) => self.on_probe(local, buckets, true, batch.outputs),
+            Frame::Probe(buckets) => self.on_probe(local, buckets, false),
+            Frame::ProbeAll(buckets) => self.on_probe(local, buckets, true),
             Frame::ProbeResult(results) => events.extend(self.on_probe_results(local, results, batch.outputs)),
             Frame::ProbeDeletes(buckets) => self.on_probe_deletes(local, buckets),
             Frame::DeletesResult(results) => self.on_deletes_results(local, results, batch.outputs),

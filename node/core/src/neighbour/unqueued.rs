@@ -8,12 +8,21 @@ use crate::sync::digest::{Bucket, IndexView};
 use crate::sync::send_queue::{SendQueue, Since};
 use std::collections::BTreeMap;
 
-/// The rest of a bucket. It may include the few rows that the neighbour has there, which it then gets again.
+/// The rest of a bucket.
 #[derive(Debug)]
 struct Rest {
     first: Key,
     /// How many of its rows the neighbour lacks.
     count: usize,
+    lacks: Lacks,
+}
+
+#[derive(Debug)]
+enum Lacks {
+    /// The rows with these short hashes.
+    Some(Vec<u32>),
+    /// All but a few, which it then gets again. The preferred ones may be queued already.
+    All { has_preferred: bool },
 }
 
 #[derive(Debug, Default)]
@@ -30,25 +39,45 @@ impl Unqueued {
 
     /// The neighbour lacks `key`. The keys of a bucket come in the order of the tree.
     pub(super) fn add(&mut self, bucket: Bucket, key: &Key) {
-        self.0.entry(bucket).or_insert_with(|| Rest { first: key.clone(), count: 0 }).count += 1;
+        let rest = self.0.entry(bucket).or_insert_with(|| Rest {
+            first: key.clone(),
+            count: 0,
+            lacks: Lacks::Some(Vec::new()),
+        });
+        rest.count += 1;
+        if let Lacks::Some(hashes) = &mut rest.lacks {
+            hashes.push(key.short_hash());
+        }
     }
 
-    /// The neighbour lists `bucket` anew.
+    /// The neighbour lacks the `count` rows of a bucket from `first` on.
+    pub(super) fn add_rest(&mut self, bucket: Bucket, first: Key, count: usize, has_preferred: bool) {
+        self.0.insert(bucket, Rest { first, count, lacks: Lacks::All { has_preferred } });
+    }
+
+    /// The neighbour lists `bucket` again.
     pub(super) fn forget(&mut self, bucket: Bucket) {
         self.0.remove(&bucket);
     }
 
-    /// Moves documents to `queue` until that has `most`. Preferred ones were queued at once.
+    /// Moves documents to `queue` until that has `most`.
     pub(super) fn refill(&mut self, queue: &mut SendQueue, most: usize, shared: IndexView<'_>) {
-        while let Some((bucket, Rest { first, mut count })) = self.0.pop_first() {
-            let later = shared.below(bucket, Some(&first)).map(|(key, _)| key);
-            for key in std::iter::once(&first).chain(later) {
+        while let Some((bucket, Rest { first, mut count, mut lacks })) = self.0.pop_first() {
+            if let Lacks::Some(hashes) = &mut lacks {
+                hashes.sort_unstable();
+            }
+            let later = shared.keys(bucket, Some(&first));
+            for key in std::iter::once(first).chain(later) {
                 if queue.len() >= most {
-                    self.0.insert(bucket, Rest { first: key.clone(), count });
+                    self.0.insert(bucket, Rest { first: key, count, lacks });
                     return;
                 }
-                if !queue.is_preferred(key) {
-                    queue.add(key, Since::Start);
+                let is_due = match &lacks {
+                    Lacks::Some(hashes) => hashes.binary_search(&key.short_hash()).is_ok(),
+                    Lacks::All { has_preferred } => !(*has_preferred && queue.is_preferred(&key)),
+                };
+                if is_due {
+                    queue.add(&key, Since::Start);
                     count = count.saturating_sub(1);
                 }
             }

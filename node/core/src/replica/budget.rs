@@ -12,17 +12,12 @@ use crate::docs::row::Version;
 use crate::docs::weight::Weight;
 use crate::ids::Key;
 use crate::memory::{JsonShape, MemoryBudget, MemoryUse, OverBudget};
-use crate::sync::digest::Bucket;
 use crate::sync::frame::Payload;
 use crate::timestamp::Timestamp;
 use std::collections::BTreeMap;
 
-/// Bytes of a row in the index, besides the text of its key.
-const INDEX_ENTRY: usize = 88;
-/// Bytes of a row in one of custody's counts.
-const UNCONFIRMED_ENTRY: usize = 88;
-/// Bytes of a deadline.
-const DEADLINE_ENTRY: usize = 140;
+/// Bytes of a row in the caches of keys, until those are full.
+const CACHED_KEY: usize = 200;
 /// Bytes of a file in the catalog and the library.
 const FILE_ENTRY: usize = 2400;
 
@@ -91,16 +86,10 @@ impl Account {
 }
 
 impl Replica {
-    /// Ends a batch. `unconfirmed`: the number of entries that custody has.
-    pub(crate) fn count_memory(&mut self, unconfirmed: usize) {
-        let rows = self.index.count(Bucket::ROOT);
-        // Every row may lose its receipt, as when the only peer returns empty.
-        let used = self.index.key_bytes()
-            + rows * INDEX_ENTRY
-            + rows.max(unconfirmed) * UNCONFIRMED_ENTRY
-            + self.expiry.deadlines.len() * DEADLINE_ENTRY
-            + self.index.files() * FILE_ENTRY
-            + self.deletes.bytes();
+    /// Ends a batch.
+    pub(crate) fn count_memory(&mut self) {
+        let cached = (self.most_rows() * CACHED_KEY).min(self.account.budget.key_caches());
+        let used = cached + self.files * FILE_ENTRY;
         let account = &mut self.account;
         account.usage = account.usage.after(account.budget, used, account.oversized.len());
         account.batch_bytes = 0;

@@ -15,6 +15,7 @@ use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{Revision, RowView};
 use crate::docs::rules::Rules;
 use crate::ids::{Collection, Key, POLICY_COLLECTION};
+use crate::ledger::Ledger;
 use crate::policy::Policy;
 use crate::sync::digest::Index;
 use crate::sync::frame::Payload;
@@ -58,12 +59,6 @@ pub(super) fn lifetime(policy: &Policy, ttl: Option<Ttl>) -> Option<Duration> {
     ttl.map(Ttl::duration).or_else(|| policy.document_lifetime())
 }
 
-/// Wall time at which a document expires because its writer set a time to live.
-pub(super) fn deadline(revision: &Revision, is_live: bool) -> Option<Duration> {
-    // That of most defaults is not worth its memory.
-    revision.ttl().filter(|ttl| is_live && *ttl != Ttl::LONGEST).map(|ttl| revision.newest().wall() + ttl.duration())
-}
-
 /// Policies and deadlines of all documents.
 #[derive(Debug)]
 pub(super) struct Expiry {
@@ -81,13 +76,13 @@ pub(super) struct Expiry {
 }
 
 impl Expiry {
-    pub(super) fn new(tombstone_ttl: Duration) -> Self {
+    pub(super) fn new(tombstone_ttl: Duration, ledger: Ledger) -> Self {
         Self {
             now: Duration::ZERO,
             gaps: Gaps::default(),
             tombstone_ttl,
             policies: BTreeMap::new(),
-            deadlines: Deadlines::default(),
+            deadlines: Deadlines::new(ledger, None),
             expired: 0,
         }
     }

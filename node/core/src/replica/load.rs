@@ -12,6 +12,7 @@ use crate::ids::Key;
 use crate::rows::ReadError;
 use crate::sync::frame::Payload;
 use crate::sync::send_queue::Since;
+use crate::timestamp::Timestamp;
 use bytes::Bytes;
 
 impl Replica {
@@ -72,7 +73,7 @@ impl Replica {
 
     /// The version of the collected tombstone of `key`, if there is a readable one.
     pub(crate) fn collected_version(&self, key: &Key, batch: &PendingRows<'_>) -> Option<Version> {
-        if !self.has_collected || self.index.version(key).is_some() {
+        if !self.is_collected(key) {
             return None;
         }
         let row = batch.read(key).ok()??;
@@ -81,7 +82,7 @@ impl Replica {
 
     /// The row of `key`. Does not ask the store where there can be none.
     pub(super) fn row(&self, key: &Key, batch: &PendingRows<'_>) -> Result<Option<Vec<u8>>, ReadError> {
-        if self.has_collected || self.index.version(key).is_some() { batch.read(key) } else { Ok(None) }
+        if self.has_row(key) { batch.read(key) } else { Ok(None) }
     }
 
     /// Whether the document contains all of `heads`.
@@ -176,6 +177,10 @@ impl Replica {
                 self.load(key, batch)
             }
             Err(ReplicaError::Memory(excess)) => {
+                // An expired document returns if its time to live is raised, so its history must stay.
+                if self.deletes.get(key).is_none_or(Timestamp::is_expiry) {
+                    return Err(excess.into());
+                }
                 let version = self.collect_early(key, batch)?.ok_or(excess)?;
                 self.account.on_loaded(key, version);
                 self.load(key, batch)

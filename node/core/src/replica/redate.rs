@@ -18,7 +18,8 @@ use crate::sync::send_queue::Since;
 use crate::timestamp::{MAX_DRIFT, Timestamp, is_later, is_unset};
 use crate::wall_clock::Correction;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 /// Most documents in [`Redating::undated`]. The others are found by their timestamps.
@@ -50,12 +51,50 @@ enum Delivery {
 struct Job {
     correction: Correction,
     undated: BTreeMap<Key, Undated>,
-    waiting: BTreeMap<Key, Delivery>,
-    /// Those of the last batch, whose commit may fail.
-    uncommitted: BTreeMap<Key, Delivery>,
+    /// The sorted [hashes](hash) of the rows that were unsent when it began.
+    unsent: Vec<u64>,
+    progress: Progress,
+    /// The hashes of the rows that were corrected out of their turn.
+    corrected_early: BTreeSet<u64>,
+    /// The rows of the last batch, whose commit may fail, and those of batches that have failed.
+    uncommitted: BTreeSet<Key>,
+    reverted: BTreeSet<Key>,
+}
+
+/// How far a job has come through the keys. The least comes first.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Progress {
+    After(Option<Key>),
+    End,
+}
+
+/// Stands for a key, at a tenth of its memory.
+fn hash(key: &Key) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(key.as_bytes())
 }
 
 impl Job {
+    fn is_done(&self) -> bool {
+        self.progress == Progress::End && self.reverted.is_empty()
+    }
+
+    fn waits_for(&self, key: &Key) -> bool {
+        let is_ahead = matches!(&self.progress, Progress::After(last) if last.as_ref() < Some(key));
+        self.reverted.contains(key) || (is_ahead && !self.corrected_early.contains(&hash(key)))
+    }
+
+    fn delivery(&self, key: &Key) -> Delivery {
+        // A peer that did not know the time either may have confirmed an undated row.
+        let is_unsent = self.undated.contains_key(key) || self.unsent.binary_search(&hash(key)).is_ok();
+        if is_unsent { Delivery::Unsent } else { Delivery::Sent }
+    }
+
+    /// It has corrected all rows up to `key`.
+    fn advance_to(&mut self, key: &Key) {
+        self.corrected_early.remove(&hash(key));
+        self.progress = self.progress.clone().max(Progress::After(Some(key.clone())));
+    }
+
     /// The true timestamp of a write of `key` that this node dated `stamp`. None unless that is later.
     fn corrected(&self, key: &Key, stamp: Timestamp) -> Option<Timestamp> {
         let Correction::WasBehind { since, until, by, .. } = self.correction else { return None };
@@ -111,23 +150,31 @@ pub(super) struct Redating {
 impl Redating {
     /// The uptime at which more rows are corrected. None if none waits.
     pub(super) fn deadline(&self) -> Option<Duration> {
-        self.jobs.iter().any(|job| !job.waiting.is_empty()).then_some(self.paused_until)
+        self.jobs.iter().any(|job| !job.is_done()).then_some(self.paused_until)
     }
 
     /// The correction of `key` was not committed.
     pub(super) fn revert(&mut self, key: &Key, uptime: Duration) {
         for job in &mut self.jobs {
-            if let Some(delivery) = job.uncommitted.remove(key) {
-                job.waiting.insert(key.clone(), delivery);
+            if job.uncommitted.remove(key) {
+                job.reverted.insert(key.clone());
                 self.paused_until = uptime + RETRY_AFTER;
             }
+        }
+    }
+
+    /// Nothing of the last batch counts, not even that a row needed no correction.
+    pub(super) fn revert_batch(&mut self) {
+        self.changed.clear();
+        for job in &mut self.jobs {
+            job.reverted.append(&mut job.uncommitted);
         }
     }
 
     /// If a new batch has begun, what was not reverted of the last one is committed.
     fn forget_committed(&mut self) {
         if std::mem::take(&mut self.has_batch_ended) {
-            self.jobs.retain(|job| !job.waiting.is_empty());
+            self.jobs.retain(|job| !job.is_done());
             for job in &mut self.jobs {
                 job.uncommitted.clear();
             }
@@ -151,7 +198,7 @@ impl Replica {
     }
 
     /// The judgement of the clock has changed. `unsent`: the rows that no peer has confirmed, or that the hub has not.
-    pub(crate) fn on_clock_change<'a>(&mut self, unsent: impl Iterator<Item = &'a Key> + Clone) {
+    pub(crate) fn on_clock_change<I: Iterator<Item = Key>>(&mut self, unsent: impl Fn() -> I) {
         self.expiry.deadlines.reconsider_postponed();
         for correction in self.clock.take_corrections() {
             let newest = self.timestamps.last();
@@ -166,20 +213,25 @@ impl Replica {
                 // As after an ordinary reboot.
                 continue;
             }
-            // A copy at a peer has the same wrong date, so it would expire too.
-            let mut waiting: BTreeMap<Key, Delivery> =
-                self.index.keys().map(|key| (key.clone(), Delivery::Sent)).collect();
             let mut undated = BTreeMap::new();
             if let Correction::WasBehind { by, .. } = correction {
                 undated.clone_from(&self.redating.undated);
-                for (key, write) in &mut self.redating.undated {
-                    // A peer that did not know the time either may have confirmed it.
-                    waiting.insert(key.clone(), Delivery::Unsent);
+                for write in self.redating.undated.values_mut() {
                     write.time += by;
                 }
             }
-            waiting.extend(unsent.clone().map(|key| (key.clone(), Delivery::Unsent)));
-            self.redating.jobs.push(Job { correction, undated, waiting, uncommitted: BTreeMap::new() });
+            let mut unsent: Vec<u64> = unsent().map(|key| hash(&key)).collect();
+            unsent.sort_unstable();
+            // It visits all rows: a copy at a peer has the same wrong date, so it would expire too.
+            self.redating.jobs.push(Job {
+                correction,
+                undated,
+                unsent,
+                progress: if self.is_empty() { Progress::End } else { Progress::After(None) },
+                corrected_early: BTreeSet::new(),
+                uncommitted: BTreeSet::new(),
+                reverted: BTreeSet::new(),
+            });
         }
         if !self.clock.is_lower_bound() {
             self.redating.undated.clear();
@@ -194,19 +246,44 @@ impl Replica {
     /// Ends a batch by correcting some rows. Returns all that it has changed.
     pub(crate) fn correct_some(&mut self, batch: &mut PendingRows<'_>) -> Vec<(Key, Since)> {
         self.redating.forget_committed();
-        let mut bytes = 0;
-        for _ in 0..BATCH_ROWS {
-            if bytes >= BATCH_BYTES || self.uptime < self.redating.paused_until {
-                break;
-            }
-            let Some(key) = self.redating.jobs.iter().find_map(|job| job.waiting.keys().next()).cloned() else { break };
-            if self.correct_date(&key, batch).is_err() {
-                self.redating.paused_until = self.uptime + RETRY_AFTER;
-            }
-            bytes += batch.outputs.writes.get(&key).map_or(0, |write| write.row.len());
+        if self.uptime >= self.redating.paused_until && self.correct_next_rows(batch).is_err() {
+            self.redating.paused_until = self.uptime + RETRY_AFTER;
         }
         self.redating.has_batch_ended = true;
         std::mem::take(&mut self.redating.changed)
+    }
+
+    /// Goes on with the job that is furthest behind. The others follow when it reaches them.
+    fn correct_next_rows(&mut self, batch: &mut PendingRows<'_>) -> Result<(), ReplicaError> {
+        let reverted = self.redating.jobs.iter().flat_map(|job| &job.reverted);
+        let mut keys: Vec<Key> = reverted.take(BATCH_ROWS).cloned().collect();
+        let is_in_turn = keys.is_empty();
+        if is_in_turn {
+            let Some(Progress::After(last)) = self.redating.jobs.iter().map(|job| &job.progress).min() else {
+                return Ok(());
+            };
+            keys.extend(self.keys(last.as_ref()).take(BATCH_ROWS));
+        }
+        self.ledger.check()?;
+        let mut bytes = 0;
+        for key in &keys {
+            if bytes >= BATCH_BYTES {
+                return Ok(());
+            }
+            self.correct_date(key, batch)?;
+            bytes += batch.outputs.writes.get(key).map_or(0, |write| write.row.len());
+            if is_in_turn {
+                for job in &mut self.redating.jobs {
+                    job.advance_to(key);
+                }
+            }
+        }
+        if is_in_turn && keys.len() < BATCH_ROWS {
+            for job in &mut self.redating.jobs {
+                job.progress = Progress::End;
+            }
+        }
+        Ok(())
     }
 
     /// Applies the corrections that `key` waits for. If it cannot be read, it goes on waiting.
@@ -215,8 +292,10 @@ impl Replica {
         let mut jobs = std::mem::take(&mut self.redating.jobs);
         let mut result = Ok(());
         for job in &mut jobs {
-            let Some(&delivery) = job.waiting.get(key) else { continue };
-            match self.apply_correction(job, key, delivery, batch) {
+            if !job.waits_for(key) {
+                continue;
+            }
+            match self.apply_correction(job, key, job.delivery(key), batch) {
                 Ok(Some(since)) => self.redating.changed.push((key.clone(), since)),
                 Err(error @ ReplicaError::Read(_)) => {
                     result = Err(error);
@@ -225,8 +304,10 @@ impl Replica {
                 // Any other error would come again.
                 Ok(None) | Err(_) => {}
             }
-            job.waiting.remove(key);
-            job.uncommitted.insert(key.clone(), delivery);
+            if !job.reverted.remove(key) {
+                job.corrected_early.insert(hash(key));
+            }
+            job.uncommitted.insert(key.clone());
         }
         self.redating.jobs = jobs;
         result

@@ -1,8 +1,6 @@
 //! Turns changed documents into rows and history records, and updates index, cache and deadlines with them.
 
 use super::Replica;
-use super::deletes::deleted_at;
-use super::expiry::deadline;
 use super::loaded::{Full, Latest, Loaded};
 use crate::batch::PendingRows;
 use crate::docs::initial_change::InitialChange;
@@ -37,7 +35,7 @@ impl Replica {
         let mut layout = full.layout;
         if !added.is_empty() && self.afford(full.doc.weight().to_apply()).is_err() {
             // Appended changes take more memory to load than a saved document, so it is saved again.
-            layout.appended = u32::MAX;
+            layout = layout.with_full_save();
         }
         let row = FullRow { revision: full.revision(), layout, text, visible };
         self.save_row(key, row, added, |_| full.doc.save(), batch);
@@ -106,12 +104,11 @@ impl Replica {
         batch.outputs.writes.insert(key.clone(), Write { row, history, visible });
     }
 
-    /// Updates all that the replica keeps in memory of a row with so many `bytes`.
+    /// Updates all that the replica knows of a row with so many `bytes`.
     fn record_row(&mut self, key: &Key, revision: &Revision, is_live: bool, bytes: usize) {
-        self.index.set(key, Some(revision.version()));
-        self.deletes.set(key, deleted_at(revision, is_live));
-        self.expiry.deadlines.set(key, deadline(revision, is_live));
-        self.account.on_saved(key, bytes, deleted_at(revision, is_live));
+        self.set_row(key, revision, is_live);
+        self.unreadable.remove(key);
+        self.account.on_saved(key, bytes, if is_live { None } else { Some(revision.newest()) });
     }
 
     /// Removes the history of `loaded`, if it has one, because a row of another kind replaces it.

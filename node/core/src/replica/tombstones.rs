@@ -1,13 +1,13 @@
 //! Expires documents, and garbage-collects tombstones.
 //!
-//! A tombstone costs memory, and bytes in every comparison with a peer, for as long as it is replicated: for a time
+//! A tombstone costs its history, and bytes in every comparison with a peer, for as long as it is replicated: for a time
 //! that the policy of its collection sets. Then it is *collected*: the index forgets it, its history is dropped, and
-//! only a short row stays in the store, with its key in the [set of deletes](super::deletes). A node that still has the document, however long it was away, learns of the
-//! delete when it shows the document to a node with that row. So nothing comes back; and since the row rejects only
-//! edits from before the delete, no edit is lost that the delete has not seen. That holds at any age, so a node whose disk
-//! runs short collects early.
+//! only a short row stays in the store, with its key in the [set of deletes](crate::sync::digest::Deletes). A node that
+//! still has the document, however long it was away, learns of the delete when it shows the document to a node with that
+//! row. So nothing comes back; and since the row rejects only edits from before the delete, no edit is lost that the
+//! delete has not seen. That holds at any age, so a node whose disk runs short collects early.
 
-use super::expiry::{LastWrite, RETRY_AFTER, deadline, lifetime};
+use super::expiry::{LastWrite, RETRY_AFTER, lifetime};
 use super::loaded::Latest;
 use super::save::FullRow;
 use super::{Changed, Replica, ReplicaError};
@@ -32,18 +32,19 @@ impl Replica {
         let view = RowView::parse(&row)?;
         let newest = view.revision.newest();
         let Some(lifetime) = lifetime(&policy, view.revision.ttl()).filter(|_| view.is_live()) else {
-            let is_due =
-                || self.expiry.reached_since(newest) >= policy.tombstone_deadline(newest, self.expiry.tombstone_ttl);
+            let is_due = || {
+                self.expiry.reached_since(newest) >= policy.tombstone_deadline(newest.wall(), self.expiry.tombstone_ttl)
+            };
             if view.state == State::Deleted && is_due() {
                 self.collect(key, &view, batch);
             }
             return Ok(());
         };
         if !self.expiry.is_due(newest, lifetime) {
-            if deadline(&view.revision, true).is_some() {
+            if let Some(deadline) = view.revision.deadline(true) {
                 // Its deadline may have come by time that is not confirmed.
                 let left = (newest.wall() + lifetime).saturating_sub(self.expiry.reached_since(newest));
-                self.expiry.deadlines.postpone(key, self.expiry.now + left);
+                self.expiry.deadlines.postpone(deadline, self.expiry.now + left, self.expiry.now);
             }
             return Ok(());
         }
@@ -74,11 +75,14 @@ impl Replica {
 
     /// Expires documents whose writers set a time to live, up to a limit for each batch.
     pub(crate) fn expire_due(&mut self, batch: &mut PendingRows<'_>) {
-        while self.expiry.expired < MAX_EXPIRED {
-            let Some(key) = self.expiry.deadlines.pop(self.expiry.now) else { return };
+        if self.expiry.expired >= MAX_EXPIRED || self.ledger.has_failed() {
+            return;
+        }
+        let now = self.expiry.now;
+        for (deadline, key) in self.expiry.deadlines.take_due(now, MAX_EXPIRED - self.expiry.expired) {
             self.expiry.expired += 1;
             if self.expire(&key, batch).is_err() {
-                self.expiry.deadlines.set(&key, Some(self.expiry.now + RETRY_AFTER));
+                self.expiry.deadlines.postpone(deadline, now + RETRY_AFTER, now);
             }
         }
     }
@@ -167,20 +171,16 @@ impl Replica {
 
     fn collect(&mut self, key: &Key, view: &RowView<'_>, batch: &mut PendingRows<'_>) {
         self.cache.take(key);
-        self.index.set(key, None);
-        self.has_collected = true;
+        self.set_indexed(key, None);
         replace_without_history(key, view, row::encode_collected(&view.revision), batch);
     }
 
     /// Removes a row that this node holds no longer, with its history. Returns whether there was one.
     pub(crate) fn drop_row(&mut self, key: &Key, batch: &mut PendingRows<'_>) -> Result<bool, ReplicaError> {
-        let is_known = self.index.version(key).is_some() || self.deletes.has(key);
-        let Some(row) = is_known.then(|| batch.read(key)).transpose()?.flatten() else { return Ok(false) };
+        let Some(row) = self.row(key, batch)? else { return Ok(false) };
         replace_without_history(key, &RowView::parse(&row)?, Vec::new(), batch);
         self.uncache(key);
-        self.expiry.deadlines.set(key, None);
-        self.index.set(key, None);
-        self.deletes.set(key, None);
+        self.remove_row(key);
         Ok(true)
     }
 }

@@ -107,8 +107,9 @@ impl Replica {
         let version = match condition {
             Condition::Always => return Ok(()),
             Condition::Absent | Condition::Initial | Condition::Default | Condition::Version(_) => {
-                let is_live = self.document(key, batch)?.is_some();
-                self.index.version(key).filter(|_| is_live)
+                let row = self.row(key, batch)?;
+                let view = row.as_deref().map(RowView::parse).transpose()?;
+                view.filter(RowView::is_live).map(|view| view.version)
             }
         };
         let wanted = match condition {

@@ -1,31 +1,149 @@
 //! An in-memory store for the simulator and for tests of the core.
 
-use super::{LedgerVisitor, ReadError, Rows};
+use super::{LedgerVisitor, Loader, ReadError, RowSummary, Rows, StoredLedger};
 use crate::event::{History, LedgerChanges, Write};
 use crate::ids::Key;
+use crate::ledger::Table;
+use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::rc::Rc;
+
+/// Small, so that tests have several pages.
+const PAGE_ROWS: usize = 16;
 
 /// The rows and history records of one node.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 pub struct MemoryRows {
     /// Encoded rows.
     pub rows: BTreeMap<Key, Vec<u8>>,
     /// History records by document and number.
     pub history: BTreeMap<(Key, u16), Vec<u8>>,
-    /// The records of the ledger.
-    pub ledger: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// See [`Rows::is_ledger_current`].
+    /// See [`Loader::is_ledger_current`].
     pub is_ledger_current: bool,
+    records: Rc<Records>,
+}
+
+/// A copy of the disk, which shares nothing with it.
+impl Clone for MemoryRows {
+    fn clone(&self) -> Self {
+        Self {
+            rows: self.rows.clone(),
+            history: self.history.clone(),
+            is_ledger_current: self.is_ledger_current,
+            records: Rc::new(Records::clone(&self.records)),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+struct Records {
+    values: RefCell<BTreeMap<Vec<u8>, Vec<u8>>>,
+    is_unreadable: Cell<bool>,
+    reads: Cell<usize>,
+}
+
+impl Records {
+    fn count_read(&self) -> Result<(), ReadError> {
+        self.reads.set(self.reads.get() + 1);
+        if self.is_unreadable.get() { Err(ReadError("no answer".into())) } else { Ok(()) }
+    }
+}
+
+impl StoredLedger for Records {
+    fn record(&self, name: &[u8]) -> Result<Option<Vec<u8>>, ReadError> {
+        self.count_read()?;
+        Ok(self.values.borrow().get(name).cloned())
+    }
+
+    fn records(&self, first: &[u8], end: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), ReadError> {
+        self.count_read()?;
+        for (name, value) in self.values.borrow().range::<[u8], _>((Included(first), Excluded(end))) {
+            self.count_read()?;
+            if visit(name, value).is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Loads an engine from [`MemoryRows`].
+struct MemoryLoader<'a> {
+    disk: &'a mut MemoryRows,
+    after: Option<Key>,
+}
+
+fn summaries<'a>(rows: impl Iterator<Item = (&'a Key, &'a Vec<u8>)>) -> Result<Vec<RowSummary>, ReadError> {
+    rows.map(|(key, row)| RowSummary::read(key.clone(), row).map_err(|error| ReadError(error.into()))).collect()
+}
+
+impl Loader for MemoryLoader<'_> {
+    fn is_ledger_current(&self) -> bool {
+        self.disk.is_ledger_current
+    }
+
+    fn recent_rows(&self, most: usize) -> Result<Vec<RowSummary>, ReadError> {
+        let mut rows = summaries(self.disk.rows.iter())?;
+        rows.sort_by_key(|row| Reverse(row.written));
+        rows.truncate(most);
+        Ok(rows)
+    }
+
+    fn next_rows(&mut self) -> Result<Vec<RowSummary>, ReadError> {
+        let first = self.after.as_ref().map_or(Unbounded, Excluded);
+        let rows = summaries(self.disk.rows.range::<Key, _>((first, Unbounded)).take(PAGE_ROWS))?;
+        self.after = rows.last().map(|row| row.key.clone()).or(self.after.take());
+        Ok(rows)
+    }
+
+    fn commit(&mut self, changes: &LedgerChanges) -> bool {
+        self.disk.commit_ledger(changes);
+        true
+    }
 }
 
 impl MemoryRows {
+    /// The ledger, for a new engine.
+    pub fn ledger(&self) -> Rc<dyn StoredLedger> {
+        self.records.clone()
+    }
+
+    /// What loads such an engine.
+    pub fn loader(&mut self) -> impl Loader {
+        MemoryLoader { disk: self, after: None }
+    }
+
+    /// The records that follow from the rows alone. None unless they are valid.
+    pub fn key_records(&self) -> Option<BTreeMap<Vec<u8>, Vec<u8>>> {
+        use Table::{Deadlines, DeleteTotals, Deletes, DeletesByLeaf, RowTotals, Rows, RowsByLeaf, Summary};
+        let tables =
+            [Rows, RowsByLeaf, RowTotals, Deletes, DeletesByLeaf, DeleteTotals, Deadlines].map(|table| table as u8);
+        let mut values = self.records.values.borrow().clone();
+        let is_valid = self.is_ledger_current && values.contains_key(&[Summary as u8][..]);
+        values.retain(|name, _| tables.contains(&name[0]));
+        is_valid.then_some(values)
+    }
+
+    /// Makes reads of the ledger fail, or work again.
+    pub fn set_ledger_unreadable(&self, is_unreadable: bool) {
+        self.records.is_unreadable.set(is_unreadable);
+    }
+
+    /// How many records were read or searched for.
+    pub fn ledger_reads(&self) -> usize {
+        self.records.reads.get()
+    }
+
     /// Commits the records of a batch.
-    pub fn commit_ledger(&mut self, changes: LedgerChanges) {
-        for (name, value) in changes {
+    pub fn commit_ledger(&mut self, changes: &LedgerChanges) {
+        let mut values = self.records.values.borrow_mut();
+        for (name, value) in changes.iter() {
             self.is_ledger_current = true;
             match value {
-                Some(value) => self.ledger.insert(name, value),
-                None => self.ledger.remove(&name),
+                Some(value) => values.insert(name.to_vec(), value.to_vec()),
+                None => values.remove(name),
             };
         }
     }
@@ -67,19 +185,6 @@ impl Rows for MemoryRows {
         let records = (0..count).map(|number| self.history.get(&(key.clone(), number)).map(Vec::as_slice));
         Ok(records.collect::<Option<Vec<_>>>().map(|records| records.concat()))
     }
-
-    fn read_ledger(&self, prefix: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), ReadError> {
-        for (name, value) in &self.ledger {
-            if let Some(rest) = name.strip_prefix(prefix) {
-                visit(rest, value);
-            }
-        }
-        Ok(())
-    }
-
-    fn is_ledger_current(&self) -> bool {
-        self.is_ledger_current
-    }
 }
 
 /// A store that cannot be read.
@@ -89,14 +194,6 @@ pub struct Unreadable;
 impl Rows for Unreadable {
     fn read(&self, _: &Key) -> Result<Option<Vec<u8>>, ReadError> {
         Err(ReadError("no answer".into()))
-    }
-
-    fn read_ledger(&self, _: &[u8], _: &mut LedgerVisitor<'_>) -> Result<(), ReadError> {
-        Err(ReadError("no answer".into()))
-    }
-
-    fn is_ledger_current(&self) -> bool {
-        false
     }
 
     fn history(&self, _: &Key, _: u16) -> Result<Option<Vec<u8>>, ReadError> {

@@ -89,7 +89,7 @@ impl CatchUp {
         self.open.extend(std::mem::take(&mut self.awaited).iter().map(|key| Bucket::of(key.leaf(), DEPTH)));
         let asks_for_root = self.asks_for_root || self.open.contains(&Bucket::ROOT);
         (self.asked, self.fruitless, self.asks_for_root) = (uptime, self.fruitless.saturating_add(1), !asks_for_root);
-        (self.open.is_empty() || !asks_for_root).then(|| self.open.iter().map(|open| open.parent().0).collect())
+        (self.open.is_empty() || !asks_for_root).then(|| self.open.iter().map(|open| open.parent()).collect())
     }
 
     /// The neighbour has the same rows as this node.

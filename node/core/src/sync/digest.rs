@@ -5,19 +5,22 @@
 //! exclusive or of its rows' hashes, so a changed row touches five numbers. Peers are authenticated members and a row's
 //! hash is 128 bits of SHA-256, so accidental collisions are no concern; a malicious member has easier ways to do harm.
 //!
+//! The keys are in the [ledger](crate::ledger). Memory has the digests, and a bounded cache.
+//!
 //! Source: Merkle trees, as in Dynamo (SOSP 2007), section 4.7.
 
-mod partial;
+mod key_set;
+mod members;
+mod parts;
 mod tree;
+mod view;
 
-pub(crate) use partial::IndexView;
+pub(crate) use key_set::Member;
+pub(crate) use members::{Deletes, Index, IndexView, Indexed};
 
 use crate::docs::row::Version;
-use crate::ids::{FILE_COLLECTION, Key};
-use partial::PartialTrees;
-use sha2::{Digest as _, Sha256};
+use crate::ids::Key;
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 /// Levels below the root. Each has sixteen times as many buckets as the one above.
@@ -71,10 +74,14 @@ impl Bucket {
         (first as u16, (first + ((1 << shift) - 1)) as u16)
     }
 
-    /// The bucket above, and the position among its children. Not for the root.
-    pub(crate) const fn parent(self) -> (Self, usize) {
-        let above = Self { level: self.level - 1, index: self.index >> FAN_OUT_BITS };
-        (above, (self.index as usize) % FAN_OUT)
+    /// The bucket above. Not for the root.
+    pub(crate) const fn parent(self) -> Self {
+        Self { level: self.level - 1, index: self.index >> FAN_OUT_BITS }
+    }
+
+    pub(crate) fn contains(self, key: &Key) -> bool {
+        let (first, last) = self.leaves();
+        (first..=last).contains(&key.leaf())
     }
 
     /// The keys behind `after`, or from the first of the bucket on.
@@ -82,16 +89,7 @@ impl Bucket {
         let first = || Bound::Included(TreeKey(Key::lowest(self.leaves().0)));
         (after.map_or_else(first, |key| Bound::Excluded(TreeKey(key.clone()))), Bound::Unbounded)
     }
-
-    fn slot(self) -> usize {
-        // Levels are stored one after the other: 1, 16, 256, … buckets.
-        const STARTS: [usize; DEPTH as usize + 1] = [0, 1, 17, 273, 4369];
-        STARTS[usize::from(self.level)] + usize::from(self.index)
-    }
 }
-
-/// Buckets of the whole tree.
-const BUCKETS: usize = 4369 + 65_536;
 
 /// The first eight bytes of `version`.
 pub fn version_prefix(version: &Version) -> VersionPrefix {
@@ -104,7 +102,7 @@ struct TreeKey(Key);
 
 impl Ord for TreeKey {
     fn cmp(&self, other: &Self) -> Ordering {
-        Index::order(&self.0).cmp(&Index::order(&other.0))
+        tree_order(&self.0).cmp(&tree_order(&other.0))
     }
 }
 
@@ -114,195 +112,10 @@ impl PartialOrd for TreeKey {
     }
 }
 
-/// Versions of all rows, and the tree over them. Takes about 1.4 MB when empty.
-#[derive(Debug)]
-pub struct Index {
-    rows: BTreeMap<TreeKey, Version>,
-    key_bytes: usize,
-    files: usize,
-    digests: Vec<Digest>,
-    counts: Vec<u32>,
-    partial_trees: PartialTrees,
-}
-
-impl Default for Index {
-    fn default() -> Self {
-        Self {
-            rows: BTreeMap::new(),
-            key_bytes: 0,
-            files: 0,
-            digests: vec![0; BUCKETS],
-            counts: vec![0; BUCKETS],
-            partial_trees: PartialTrees::default(),
-        }
-    }
-}
-
-impl Index {
-    /// Bytes of the texts of all keys.
-    pub(crate) const fn key_bytes(&self) -> usize {
-        self.key_bytes
-    }
-
-    /// How many rows describe files.
-    pub(crate) const fn files(&self) -> usize {
-        self.files
-    }
-
-    /// The version of a row, if there is one.
-    pub fn version(&self, key: &Key) -> Option<Version> {
-        self.rows.get(&TreeKey(key.clone())).copied()
-    }
-
-    /// An equal key that shares its memory with that of the row, if there is one.
-    pub(crate) fn shared_key(&self, key: &Key) -> Option<Key> {
-        self.rows.get_key_value(&TreeKey(key.clone())).map(|(stored, _)| stored.0.clone())
-    }
-
-    /// Sets or removes the version of a row.
-    pub fn set(&mut self, key: &Key, version: Option<Version>) {
-        let (leaf, entry) = (key.leaf(), TreeKey(key.clone()));
-        let old = match version {
-            Some(version) => self.rows.insert(entry, version),
-            None => self.rows.remove(&entry),
-        };
-        let files = usize::from(key.collection() == FILE_COLLECTION);
-        if version.is_some() {
-            self.key_bytes += key.as_bytes().len();
-            self.files += files;
-        }
-        if old.is_some() {
-            self.key_bytes -= key.as_bytes().len();
-            self.files -= files;
-        }
-        let delta = old.map_or(0, |old| entry_hash(key, &old)) ^ version.map_or(0, |new| entry_hash(key, &new));
-        self.change_partial_trees(key, delta, [version.is_some().into(), old.is_some().into()]);
-        for level in 0..=DEPTH {
-            let slot = Bucket::of(leaf, level).slot();
-            self.digests[slot] ^= delta;
-            self.counts[slot] += u32::from(version.is_some());
-            self.counts[slot] -= u32::from(old.is_some());
-        }
-    }
-
-    /// Digest of all rows.
-    pub fn root(&self) -> Digest {
-        self.digest(Bucket::ROOT)
-    }
-
-    /// Digest of a bucket.
-    pub fn digest(&self, bucket: Bucket) -> Digest {
-        self.digests[bucket.slot()]
-    }
-
-    /// Short digests of all children of a bucket.
-    pub fn children(&self, bucket: Bucket) -> [u64; FAN_OUT] {
-        let mut digests = [0; FAN_OUT];
-        digests.iter_mut().zip(bucket.children()).for_each(|(digest, child)| *digest = self.short_digest(child));
-        digests
-    }
-
-    /// The lower half of a bucket's digest.
-    pub fn short_digest(&self, bucket: Bucket) -> u64 {
-        self.digest(bucket) as u64
-    }
-
-    /// Number of rows in a bucket.
-    pub fn count(&self, bucket: Bucket) -> usize {
-        self.counts[bucket.slot()] as usize
-    }
-
-    /// Keys and versions in a bucket, in tree order, starting behind `after`.
-    pub fn below(&self, bucket: Bucket, after: Option<&Key>) -> impl Iterator<Item = (&Key, &Version)> + use<'_> {
-        let (rows, (_, last)) = (self.rows.range(bucket.start(after)), bucket.leaves());
-        rows.take_while(move |(TreeKey(key), _)| key.leaf() <= last).map(|(TreeKey(key), version)| (key, version))
-    }
-
-    /// Whether `key` is in a bucket.
-    pub fn contains(bucket: Bucket, key: &Key) -> bool {
-        let (first, last) = bucket.leaves();
-        (first..=last).contains(&key.leaf())
-    }
-
-    /// The sort key of [`Index::below`].
-    pub const fn order(key: &Key) -> (u16, &Key) {
-        (key.leaf(), key)
-    }
-
-    /// All keys, in tree order.
-    pub fn keys(&self) -> impl Iterator<Item = &Key> {
-        self.rows.keys().map(|TreeKey(key)| key)
-    }
-}
-
-fn entry_hash(key: &Key, version: &Version) -> Digest {
-    let mut hash = Sha256::new();
-    hash.update(version);
-    hash.update(key.as_bytes());
-    let hash = hash.finalize();
-    let mut digest = [0; 16];
-    digest.copy_from_slice(&hash[..16]);
-    Digest::from_be_bytes(digest)
+/// The order of the keys in a bucket.
+pub(crate) const fn tree_order(key: &Key) -> (u16, &Key) {
+    (key.leaf(), key)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::ids::Collection;
-
-    fn key(number: u32) -> Key {
-        Key::new(&Collection::parse("c").unwrap(), &number.to_string()).unwrap()
-    }
-
-    fn filled(numbers: impl Iterator<Item = u32>) -> Index {
-        let mut index = Index::default();
-        numbers.for_each(|number| index.set(&key(number), Some([1; 16])));
-        index
-    }
-
-    #[test]
-    fn equal_rows_have_equal_roots_however_they_were_added() {
-        let up = filled(0..500);
-        let mut down = filled((0..600).rev());
-        assert_ne!(up.root(), down.root());
-        (500..600).for_each(|number| down.set(&key(number), None));
-        down.set(&key(7), Some([2; 16]));
-        assert_ne!(up.root(), down.root());
-        down.set(&key(7), Some([1; 16]));
-        assert_eq!(up.root(), down.root());
-        assert_eq!(down.count(Bucket::ROOT), 500);
-        assert_eq!(up.key_bytes(), down.key_bytes());
-    }
-
-    #[test]
-    fn comparing_children_leads_to_the_differing_row() {
-        let (left, mut right) = (filled(0..1000), filled(0..1000));
-        right.set(&key(123), Some([9; 16]));
-        let mut bucket = Bucket::ROOT;
-        while bucket.level < DEPTH {
-            let differing: Vec<_> = bucket.children().filter(|p| left.digest(*p) != right.digest(*p)).collect();
-            assert_eq!(differing.len(), 1);
-            bucket = differing[0];
-        }
-        assert!(left.below(bucket, None).any(|(found, _)| *found == key(123)));
-        assert!(Index::contains(bucket, &key(123)));
-    }
-
-    #[test]
-    fn children_contain_all_rows_of_their_parent() {
-        let index = filled(0..300);
-        let by_children: usize = Bucket::ROOT.children().map(|bucket| index.below(bucket, None).count()).sum();
-        assert_eq!(by_children, 300);
-        let all: Vec<_> = index.below(Bucket::ROOT, None).map(|(key, _)| key.clone()).collect();
-        let rest: Vec<_> = index.below(Bucket::ROOT, Some(&all[99])).map(|(key, _)| key.clone()).collect();
-        assert_eq!(rest, all[100..]);
-    }
-
-    #[test]
-    fn buckets_outside_the_tree_are_rejected() {
-        assert!(Bucket::new(0, 1).is_none());
-        assert!(Bucket::new(5, 0).is_none());
-        assert!(Bucket::new(3, 4095).is_some() && Bucket::new(3, 4096).is_none());
-        assert_eq!(Bucket::new(4, 9).unwrap().children().count(), 0);
-    }
-}
+mod tests;

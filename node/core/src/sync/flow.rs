@@ -145,7 +145,7 @@ impl Flow {
         self.is_all || self.confirmable[0].has(key)
     }
 
-    /// The scopes that need partial trees.
+    /// The scopes whose digests are compared.
     pub(crate) fn scopes(&self) -> impl Iterator<Item = &Scope> {
         [&self.shared].into_iter().chain(&self.probed).chain(&self.confirmable).filter(|_| !self.is_all)
     }
@@ -207,7 +207,8 @@ mod tests {
     use crate::access::Permission;
     use crate::hold::Hold;
     use crate::ids::Collection;
-    use crate::sync::digest::{Bucket, Index};
+    use crate::ledger::Ledger;
+    use crate::sync::digest::{Bucket, Index, Indexed};
     use rand::{Rng as _, SeedableRng as _};
     use rand_chacha::ChaCha8Rng;
 
@@ -234,14 +235,13 @@ mod tests {
 
     #[test]
     fn both_sides_derive_the_same_sets_and_their_trees_have_just_those_rows() {
-        let (rng, mut index) = (&mut ChaCha8Rng::seed_from_u64(1), Index::default());
+        let (rng, mut index) = (&mut ChaCha8Rng::seed_from_u64(1), Index::new(Ledger::in_memory(), 1 << 24));
         for round in 0..300 {
             let (here, there) = (random_terms(rng), random_terms(rng));
             let (one, other) =
                 (Flow::new(here.clone(), there.clone(), true), Flow::new(there.clone(), here.clone(), true));
-            index.build_partial_trees(one.scopes());
             for key in &keys() {
-                index.set(key, rng.random_bool(0.8).then_some([round as u8; 16]));
+                index.set(key, rng.random_bool(0.8).then_some(Indexed::of_version([round as u8; 16])));
                 assert_eq!(one.sends(key), here.flow_to(&there, key.collection(), key.partition()));
                 assert_eq!((one.sends(key), one.receives(key)), (other.receives(key), other.sends(key)));
                 assert_eq!(one.shares(key), one.sends(key) && one.receives(key));
@@ -250,14 +250,15 @@ mod tests {
             assert_eq!((one.shared(), one.outbound()), (other.shared(), other.inbound()));
             assert_eq!(one.confirmable_there(), other.confirmable_here());
             for scope in one.scopes().chain(one.sent()) {
-                let mut only = Index::default();
-                keys().iter().filter(|key| scope.has(key)).for_each(|key| only.set(key, index.version(key)));
+                let mut only = Index::new(Ledger::in_memory(), 0);
+                keys().iter().filter(|key| scope.has(key)).for_each(|key| _ = only.set(key, index.get(key)));
+                let only = only.view(None);
                 let view = index.view(Some(scope));
                 assert_eq!((view.root(), view.count(Bucket::ROOT)), (only.root(), only.count(Bucket::ROOT)));
                 assert_eq!(view.children(Bucket::ROOT), only.children(Bucket::ROOT));
-                assert!(view.below(Bucket::ROOT, None).eq(only.below(Bucket::ROOT, None)));
+                assert!(view.members(Bucket::ROOT, None).eq(only.members(Bucket::ROOT, None)));
             }
-            index.drop_unused_trees(|| one.scopes());
+            index.drop_unused_parts(|| one.scopes());
         }
     }
 }

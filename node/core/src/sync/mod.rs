@@ -1,7 +1,8 @@
 //! Synchronisation between two nodes: finds what each lacks, and sends it.
 //!
 //! - **Live replication**: each neighbour has a [`send_queue`] of changed keys, not of messages. A slow neighbour
-//!   costs at most one entry for each document, and gets the latest state when it reads again, by priority.
+//!   costs at most one entry for each document, and gets the latest state when it reads again, by priority. Beyond the
+//!   limit of its queue, a comparison finds the rest.
 //! - **Broadcast tree**: changes are pushed with their content along a tree of eager links, and announced on the others
 //!   ([`broadcast`]).
 //! - **Catch-up**: [`digest`] keeps a hash tree over (key, version). Two nodes compare it from the root down and

@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// Rows that are remembered at least; twice as many at most.
-const REMEMBERED: usize = 1 << 14;
+pub(crate) const REMEMBERED: usize = 1 << 14;
 
 /// A sample skips at most one in this many of the rows before each of its own. That bounds what is sent in vain.
 pub(crate) const STEP: usize = 8;

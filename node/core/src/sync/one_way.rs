@@ -143,6 +143,11 @@ impl OneWay {
         self.keys.contains_key(key) || self.refused.contains_key(key)
     }
 
+    /// All such documents.
+    pub(crate) fn awaited(&self) -> impl Iterator<Item = &Key> {
+        self.keys.keys().chain(self.refused.keys())
+    }
+
     /// Whether to request the acknowledgement of `key` directly after its content.
     pub(crate) fn needs_ack_at_once(&self, key: &Key) -> bool {
         self.keys.get(key).is_some_and(|pending| pending.times < MAX_DIRECT)
@@ -168,6 +173,11 @@ impl OneWay {
     /// Number of buckets and documents to be acknowledged.
     pub(crate) fn pending_count(&self) -> usize {
         self.buckets.len() + self.keys.len()
+    }
+
+    /// The documents among them.
+    pub(crate) fn pending_keys(&self) -> usize {
+        self.keys.len()
     }
 
     /// One of the things that the neighbour has not acknowledged.

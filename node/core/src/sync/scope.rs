@@ -1,6 +1,6 @@
 //! Sets of keys, given by collections and partitions.
 
-use crate::ids::{Key, OTHER};
+use crate::ids::{Key, OTHER, partition_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -13,6 +13,8 @@ pub(crate) struct CollectionSet {
 }
 
 impl CollectionSet {
+    const NONE: Self = Self { rest: false, except: BTreeSet::new() };
+
     /// The collections that `has`, which treats all but `names` as it treats [`OTHER`].
     fn new(names: &BTreeSet<&str>, has: impl Fn(&str) -> bool) -> Self {
         let rest = has(OTHER);
@@ -35,6 +37,25 @@ pub(crate) struct Slice {
     pub(crate) collections: CollectionSet,
     /// Whether its keys are taken out of the other slices of the scope. Otherwise no other slice has them.
     pub(crate) is_subtracted: bool,
+}
+
+impl Slice {
+    /// Its keys, whether they are subtracted or not.
+    pub(crate) fn scope(&self) -> Scope {
+        let slices = vec![Self { is_subtracted: false, ..self.clone() }];
+        let collections = self.collections.clone();
+        Scope(Arc::new(match &self.partition {
+            None => Sets { rest: collections, partitions: BTreeMap::new(), slices },
+            Some(name) => Sets { rest: CollectionSet::NONE, partitions: [(name.clone(), collections)].into(), slices },
+        }))
+    }
+
+    /// The keys that it lacks, if those are the keys of some named collections.
+    pub(crate) fn complement(&self) -> Option<Scope> {
+        let collections = CollectionSet { rest: false, except: self.collections.except.clone() };
+        let others = Self { partition: None, collections, is_subtracted: false };
+        (self.partition.is_none() && self.collections.rest).then(|| others.scope())
+    }
 }
 
 /// A set of keys. Cheap to clone.
@@ -78,6 +99,12 @@ impl Scope {
         Self(Arc::new(Sets { rest, partitions, slices }))
     }
 
+    /// The keys of whole collections.
+    pub(crate) fn of_collections(collections: BTreeSet<&str>) -> Self {
+        let names = Names { collections, ..Names::default() };
+        Self::new(&names, |name, _| names.collections.contains(name))
+    }
+
     /// The keys of two scopes that have none in common. It needs no trees besides theirs.
     pub(crate) fn union(&self, other: &Self, names: &Names<'_>) -> Self {
         if other.is_empty() {
@@ -94,6 +121,22 @@ impl Scope {
 
     pub(crate) fn has_in(&self, collection: &str, partition: &str) -> bool {
         self.0.partitions.get(partition).unwrap_or(&self.0.rest).has(collection)
+    }
+
+    /// For a scan in the order of keys: a text that is behind `key`, and before or at the next key of this scope. None if
+    /// that may be the very next key.
+    pub(crate) fn skip_from(&self, key: &Key) -> Option<String> {
+        let name = key.collection();
+        // Commands and files for everybody have ids with no common start.
+        if self.has(key) || self.has_in(name, OTHER) || self.has_in(name, partition_of(name, "")) {
+            return None;
+        }
+        let partitions = self.0.partitions.iter().filter(|(_, collections)| collections.has(name));
+        let starts =
+            partitions.flat_map(|(partition, _)| [format!("{name}\0{partition}"), format!("{name}\0{partition}:")]);
+        let next = starts.filter(|start| start.as_bytes() > key.as_bytes()).min();
+        // No name of a collection has a control character.
+        Some(next.unwrap_or_else(|| format!("{name}\x01")))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -8,10 +8,11 @@
 //! own, so that small ones pass them.
 
 use super::pieces::Transfer;
+use super::scope::Scope;
 use crate::event::Priority;
 use crate::ids::Key;
 use crate::ids::POLICY_COLLECTION;
-use crate::policy::PriorityClass;
+use crate::policy::{BUILT_IN_CLASSES, PriorityClass};
 use crate::timestamp::Timestamp;
 use automerge::ChangeHash;
 use std::collections::BTreeMap;
@@ -44,7 +45,15 @@ impl Classes {
     }
 
     fn of(&self, key: &Key) -> PriorityClass {
-        self.0.get(key.collection()).copied().unwrap_or_else(|| PriorityClass::built_in(key.collection()))
+        self.of_collection(key.collection())
+    }
+
+    fn of_collection(&self, name: &str) -> PriorityClass {
+        self.0.get(name).copied().unwrap_or_else(|| PriorityClass::built_in(name))
+    }
+
+    fn is_preferred(&self, collection: &str) -> bool {
+        matches!(self.of_collection(collection), PriorityClass::Urgent | PriorityClass::High)
     }
 }
 
@@ -137,7 +146,13 @@ impl SendQueue {
 
     /// Whether `key` is sent before ordinary documents.
     pub(crate) fn is_preferred(&self, key: &Key) -> bool {
-        matches!(self.classes.of(key), PriorityClass::Urgent | PriorityClass::High)
+        self.classes.is_preferred(key.collection())
+    }
+
+    /// All such keys.
+    pub(crate) fn preferred_collections(&self) -> Scope {
+        let named = self.classes.0.keys().map(String::as_str).chain(BUILT_IN_CLASSES.map(|(name, _)| name));
+        Scope::of_collections(named.filter(|name| self.classes.is_preferred(name)).collect())
     }
 
     /// Sorts the pending documents into other classes.

@@ -16,6 +16,7 @@ mod expiry;
 mod first_sync;
 mod full_disk;
 mod invalid_changes;
+mod ledger;
 mod memory;
 mod merge_rules;
 mod merges;

@@ -1,4 +1,4 @@
-//! Nodes that lack the memory for more keys, or for one document.
+//! Nodes that lack the memory for more files, or for one document.
 
 use crate::node::{TestNode, exchange, part, sync};
 use peat_node_core::docs::Document;
@@ -157,11 +157,11 @@ fn document_that_merges_have_made_too_large_can_be_shortened() {
 }
 
 #[test]
-fn full_memory_refuses_new_keys_and_then_pauses_peers() {
+fn full_memory_refuses_new_files_and_then_pauses_peers() {
     let mut hub = limited(1, 1);
-    let id = |number: usize| format!("tracks/{number:0900}");
+    let id = |number: usize| format!("peat.files/{number}");
     let mut pressures = Vec::new();
-    while try_put(&mut hub, &id(pressures.len()), "{}").is_ok() {
+    while pressures.len() < 999 && try_put(&mut hub, &id(pressures.len()), "{}").is_ok() {
         pressures.push(hub.stats().memory.pressure);
     }
     pressures.dedup();
@@ -169,7 +169,8 @@ fn full_memory_refuses_new_keys_and_then_pauses_peers() {
     let used = hub.stats().memory.used;
     hub.restart();
     assert_eq!(hub.stats().memory.used, used);
-    assert!(matches!(try_put(&mut hub, "new", "{}"), Err(RequestError::MemoryFull { .. })));
+    assert!(matches!(try_put(&mut hub, &id(999), "{}"), Err(RequestError::MemoryFull { .. })));
+    hub.put("document", "{}");
     hub.put(&id(0), r#"{"changed":true}"#);
 
     let mut ship = TestNode::new(2);

@@ -17,9 +17,7 @@ use peat_node_core::memory::MemoryBudget;
 use peat_node_core::rows::{MemoryRows, Unreadable};
 use peat_node_core::sync::frame::{Frame, VERSION_4};
 use peat_node_core::wall_clock::ClockCheckpoint;
-use peat_node_core::{
-    Config, DrainFor, Input, MeshEngine, NetworkAction, Now, Outputs, Replication, RowSummary, Stats, Verdict,
-};
+use peat_node_core::{Config, DrainFor, Input, MeshEngine, NetworkAction, Now, Outputs, Replication, Stats, Verdict};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -48,9 +46,9 @@ pub(crate) struct TestNode {
     pub(crate) sent: usize,
     /// Version of the protocol with the peer.
     pub(crate) version: u16,
-    /// The link to the peer.
     /// That of its next process.
     memory: MemoryBudget,
+    /// The link to the peer.
     pub(crate) link: Link,
     /// Where its peer takes it to be, and whether its disk ends with its pod.
     pub(crate) origin: Origin,
@@ -61,6 +59,8 @@ pub(crate) struct TestNode {
     processes: u8,
     /// Writes that changed what readers see.
     pub(crate) events: usize,
+    /// Committed changes of the ledger.
+    pub(crate) ledger_writes: usize,
     /// Counter for the edits of a test.
     pub(crate) edits: usize,
     /// Replies received while nodes exchanged frames, or time passed.
@@ -88,7 +88,7 @@ impl TestNode {
     pub(crate) fn compacting(number: u8) -> Self {
         let node = Self::new(number);
         let compaction = CompactionLimits { changes: 8, settle: Duration::ZERO, ..CompactionLimits::default() };
-        Self { core: MeshEngine::new(Config { compaction, ..config(node.me, number) }), ..node }
+        Self { core: MeshEngine::new(Config { compaction, ..config(node.me, number) }, node.disk.ledger()), ..node }
     }
 
     /// A new process of this node on a copy of its store. `number` makes its actor unique.
@@ -114,7 +114,8 @@ impl TestNode {
 
     pub(crate) fn new(number: u8) -> Self {
         let me = PeerId([number; 32]);
-        let (core, disk) = (MeshEngine::new(config(me, number)), MemoryRows::default());
+        let disk = MemoryRows::default();
+        let core = MeshEngine::new(config(me, number), disk.ledger());
         let (version, replies, ahead, is_unset) = (VERSION_4, Vec::new(), Duration::ZERO, false);
         let (uptime, out) = (Duration::ZERO, Vec::new());
         let (requests, sent, events, edits) = (0, 0, 0, 0);
@@ -138,6 +139,7 @@ impl TestNode {
             memory: MemoryBudget::UNLIMITED,
             processes: 0,
             events,
+            ledger_writes: 0,
             edits,
             replies,
         }
@@ -211,7 +213,8 @@ impl TestNode {
         self.core.flush(now, &self.disk, &mut outputs);
         self.events += outputs.writes.values().filter(|write| write.visible).count();
         self.disk.commit(outputs.writes);
-        self.disk.commit_ledger(outputs.ledger);
+        self.disk.commit_ledger(&outputs.ledger);
+        self.ledger_writes += outputs.ledger.iter().count();
         self.out.extend(outputs.actions);
         outputs.answers
     }
@@ -417,13 +420,13 @@ impl TestNode {
     }
 
     fn start_from(&mut self, number: u8, clock_checkpoint: Option<ClockCheckpoint>) {
-        let rows = self.disk.rows.iter().map(|(key, row)| RowSummary::read(key.clone(), row).unwrap()).collect();
         let mut config =
             Config { clock_checkpoint, hold: self.hold.clone(), memory: self.memory, ..config(self.me, number) };
         self.processes = self.processes.wrapping_add(1);
         config.actor[14] = config.actor[14].wrapping_add(self.processes);
-        self.core = MeshEngine::new(config);
-        self.core.restore(rows, &self.disk, self.now()).unwrap();
+        self.core = MeshEngine::new(config, self.disk.ledger());
+        let now = self.now();
+        self.core.restore(&mut self.disk.loader(), now).unwrap();
         self.out.clear();
     }
 
@@ -441,8 +444,38 @@ impl TestNode {
     pub(crate) fn lose_row(&mut self, id: &str) {
         let key = key(id);
         self.disk.rows.remove(&key);
+        self.disk.is_ledger_current = false;
         self.disk.history.retain(|(of, _), _| *of != key);
         self.core.rows_lost(&[key]);
+    }
+
+    /// How many records of its ledger it has read.
+    pub(crate) fn ledger_reads(&self) -> usize {
+        self.disk.ledger_reads()
+    }
+
+    /// A process of an earlier release has written to the store, and the node restarts.
+    pub(crate) fn lose_ledger(&mut self) {
+        self.disk.is_ledger_current = false;
+        self.restart();
+    }
+
+    /// Puts a document while the ledger cannot be read, and then does what the driver does.
+    pub(crate) fn put_without_ledger(&mut self, id: &str, json: &str) -> Result<Reply, RequestError> {
+        let now = self.now();
+        let mut outputs = Outputs::default();
+        let edit = Edit::Put(Document::parse(json).unwrap());
+        let input = Input::Write { request: RequestId(0), key: key(id), edit, options: Condition::Always.into() };
+        self.disk.set_ledger_unreadable(true);
+        self.core.handle(now, input, &self.disk, &mut outputs);
+        self.core.flush(now, &self.disk, &mut outputs);
+        assert!(self.core.check_ledger().is_err());
+        self.core.revert(&mut std::mem::take(&mut outputs.writes).into_keys().collect(), &self.disk);
+        self.core.abort(&mut outputs, &RequestError::Quota("unreadable".into()));
+        assert!(self.core.reload(&mut self.disk.loader(), now, &mut outputs).is_err());
+        self.disk.set_ledger_unreadable(false);
+        self.core.reload(&mut self.disk.loader(), now, &mut outputs).unwrap();
+        outputs.answers.remove(0).1
     }
 
     /// Loses the history records but not the row, and restarts.

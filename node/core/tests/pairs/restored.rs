@@ -194,14 +194,18 @@ fn count_after_a_crash_is_exact_whatever_the_timestamps_are() {
 fn crash_while_many_void_receipts_are_recorded_forgets_none() {
     let (mut a, _) = pair(Link::FAST, 9000);
     meet_briefly(&mut a, &mut TestNode::empty(2));
-    // The rows that now count for a hub need three batches.
+    // The rows that now count for a hub need many batches.
     a.tell(aurora());
-    for batches in [0, 3, 0] {
+    for batches in [0, 3, 100, 0] {
         a.restart();
         a.tell(aurora());
         assert_eq!((unsent(&a), not_at_hub(&a)), (9000, 9000));
         (0..batches).for_each(|_| a.advance(Duration::ZERO));
     }
+    // The last process has only read what the one before has recorded.
+    let writes = a.ledger_writes;
+    (0..100).for_each(|_| a.advance(Duration::ZERO));
+    assert!(a.ledger_writes - writes < 100);
     assert_ne!(a.deadline(), Some(Duration::ZERO));
 }
 

@@ -22,14 +22,6 @@ struct Fixture {
 struct StoredRows<'a>(&'a MemoryStore);
 
 impl Rows for StoredRows<'_> {
-    fn read_ledger(&self, _: &[u8], _: &mut peat_node_core::rows::LedgerVisitor<'_>) -> Result<(), ReadError> {
-        Ok(())
-    }
-
-    fn is_ledger_current(&self) -> bool {
-        false
-    }
-
     fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, ReadError> {
         self.0.read(key).map(|row| row.map(|row| row.bytes)).map_err(|error| ReadError(Box::new(error)))
     }
@@ -42,7 +34,8 @@ impl Rows for StoredRows<'_> {
 impl Fixture {
     fn new() -> Self {
         let config = Config::new(PeerId([1; 32]), [2; 16], [3; 32], 1 << 20, Duration::from_secs(3600));
-        let (store, node, recent) = (Arc::default(), MeshEngine::new(config), Arc::default());
+        let (store, recent) = (Arc::<MemoryStore>::default(), Arc::default());
+        let node = MeshEngine::new(config, std::rc::Rc::new(crate::driver::StoreLedger(store.clone())));
         Self { store, node, committed: watch::channel(0).0, recent, subscribers: Arc::default() }
     }
 

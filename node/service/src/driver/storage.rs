@@ -6,8 +6,12 @@
 //!
 //! A store that stays closed may still be readable. The node then goes on sending its documents, and can be drained.
 
+mod ledger;
 mod unsaved;
 mod verifier;
+
+pub(crate) use ledger::StoreLedger;
+pub(super) use ledger::StoreLoader;
 
 use super::{CommitState, DriverMetrics};
 use crate::changes::RecentChanges;
@@ -15,12 +19,11 @@ use crate::indexes::Indexes;
 use peat_cli::output::ErrorChain;
 use peat_node_core::event::{LedgerChanges, RequestError, StorageFault, Write};
 use peat_node_core::ids::{Collection, Key};
-use peat_node_core::rows::LedgerVisitor;
 use peat_node_core::sync::frame::Frame;
-use peat_node_core::{Input, MeshEngine, ReadError, RowSummary, Rows, StoredKeys};
+use peat_node_core::{Input, MeshEngine, Now, Outputs, ReadError, RowSummary, Rows};
 use peat_store::{Position, Seq, Store, StoreError};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tracing::{debug, error, info};
@@ -47,6 +50,11 @@ pub(super) struct Storage {
     /// Empty unless the store is closed.
     unsaved: UnsavedWrites,
     verifier: Verifier,
+    /// Whether the engine waits to load its ledger again, and the earliest time for that.
+    has_ledger_failed: bool,
+    next_reload: Option<Instant>,
+    /// Whether it has loaded it from a closed store. Opening that may reveal a batch which the engine has forgotten.
+    has_loaded_closed_store: bool,
 }
 
 struct Outage {
@@ -79,20 +87,57 @@ impl Storage {
             unverified: BTreeSet::new(),
             closed: None,
             outage,
+            has_ledger_failed: false,
+            next_reload: None,
+            has_loaded_closed_store: false,
             unsaved: UnsavedWrites::default(),
         })
     }
 
-    /// Every sound row, for the engine's start. The store quarantines the others.
-    pub(super) fn load(&self) -> Result<StoredKeys, StoreError> {
-        let rows = Mutex::new(StoredKeys::default());
-        self.store.load(&|key, row| {
-            let Ok(summary) = RowSummary::read(key, row) else { return false };
-            rows.lock().unwrap_or_else(PoisonError::into_inner).add(summary);
-            true
-        })?;
+    /// Loads the store. If that reads its rows, it quarantines those that are not sound.
+    pub(super) fn load(&self) -> Result<(), StoreError> {
+        self.store.load(&|key, row| RowSummary::read(key, row).is_ok())?;
         self.indexes.apply(Vec::new());
-        Ok(rows.into_inner().unwrap_or_else(PoisonError::into_inner))
+        Ok(())
+    }
+
+    /// The engine has failed to read its ledger. Aborts the batch, and has the ledger loaded again if that is due.
+    pub(super) fn on_ledger_failure(
+        &mut self,
+        error: &ReadError,
+        engine: &mut MeshEngine,
+        now: Now,
+        outputs: &mut Outputs,
+    ) {
+        let reason = format!("the store cannot read its index of keys: {}", ErrorChain(&*error.0));
+        let failure = RequestError::Storage { fault: StorageFault::Failed, reason };
+        outputs.ledger = Arc::default();
+        let mut keys: BTreeSet<Key> =
+            std::mem::take(&mut outputs.writes).into_keys().chain(self.unsaved.discard()).collect();
+        engine.revert(&mut keys, &self.rows());
+        engine.abort(outputs, &failure);
+        if !std::mem::replace(&mut self.has_ledger_failed, true) {
+            let cause: &dyn std::error::Error = &*error.0;
+            error!(
+                cause,
+                "the store could not read its index of keys: the node reconnects, and refuses writes until it can"
+            );
+        }
+        if self.next_reload.is_none_or(|due| due <= Instant::now()) {
+            self.next_reload = Some(Instant::now() + PROBE_INTERVAL);
+            if engine.reload(&mut StoreLoader::new(&*self.store), now, outputs).is_ok() {
+                info!("the store can read its index of keys again");
+                self.has_ledger_failed = false;
+                self.has_loaded_closed_store = self.store.is_closed();
+            }
+        }
+        if self.outage.is_none() {
+            self.metrics.health().set_commits(if self.has_ledger_failed {
+                CommitState::Failed
+            } else {
+                CommitState::Durable
+            });
+        }
     }
 
     pub(super) fn rows(&self) -> StoredRows<'_> {
@@ -104,9 +149,10 @@ impl Storage {
         self.closed.as_ref()
     }
 
-    /// When the disk is probed next, or a verification may have ended.
+    /// When the disk is probed or the ledger is loaded next, or a verification may have ended.
     pub(super) fn next_probe(&self) -> Option<Instant> {
-        self.outage.iter().map(|outage| outage.next_probe).chain(self.verifier.next_poll()).min()
+        let reload = if self.has_ledger_failed { self.next_reload } else { None };
+        self.outage.iter().map(|outage| outage.next_probe).chain(self.verifier.next_poll()).chain(reload).min()
     }
 
     /// Whether a frame must wait until the store is verified. [`Self::verified_frames`] returns it then.
@@ -254,6 +300,11 @@ impl Storage {
             fault: StorageFault::Failed,
             reason: format!("the store takes no writes until it can be opened again: {}", ErrorChain(failure)),
         });
+        if self.closed.is_none() && std::mem::take(&mut self.has_loaded_closed_store) {
+            engine.invalidate_ledger();
+            self.has_ledger_failed = true;
+            self.next_reload = Some(Instant::now());
+        }
         self.metrics.health().set_commits(match failure.fault() {
             _ if self.closed.is_some() => CommitState::StoreClosed,
             StorageFault::DiskFull => CommitState::DiskFull,
@@ -325,14 +376,6 @@ impl Rows for StoredRows<'_> {
             Some(unsaved) if unsaved.stored_records == 0 => Ok(Some(unsaved.rest.clone())),
             Some(unsaved) => Ok(stored(unsaved.stored_records)?.map(|first| [&first[..], &unsaved.rest].concat())),
         }
-    }
-
-    fn read_ledger(&self, prefix: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), ReadError> {
-        self.store.read_ledger(prefix, visit).map_err(|error| ReadError(Box::new(error)))
-    }
-
-    fn is_ledger_current(&self) -> bool {
-        self.store.is_ledger_current()
     }
 
     fn abandon_history(&self, key: &Key) {

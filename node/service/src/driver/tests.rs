@@ -418,3 +418,25 @@ async fn recent_changes_are_served_without_reading_the_log() {
     first(99).await;
     assert!(fixture.store.log_reads() > 0, "a subscriber that is behind");
 }
+
+#[tokio::test]
+async fn write_is_refused_while_the_ledger_cannot_be_read_and_the_node_recovers() {
+    let fixture = Fixture::start().await;
+    // More than the engine remembers.
+    for id in 0..6000 {
+        fixture.put(&id.to_string(), r#"{"old":1}"#).await.unwrap();
+    }
+    let before = fixture.view().await.stats.digest;
+    fixture.store.fail_ledger_reads(Some(b""));
+    for id in ["0", "1", "new"] {
+        let refusal = fixture.put(id, r#"{"new":1}"#).await.unwrap_err().to_string();
+        assert!(refusal.contains("index of keys"), "{refusal}");
+    }
+    assert_eq!((fixture.store.last_seq(), fixture.metrics.health().last_commit()), (6000, CommitState::Failed));
+
+    fixture.store.fail_ledger_reads(None);
+    fixture.until(|fixture| fixture.metrics.health().last_commit() == CommitState::Durable).await;
+    assert_eq!(fixture.view().await.stats.digest, before);
+    fixture.put("0", r#"{"new":1}"#).await.unwrap();
+    assert_eq!(fixture.view().await.stats.rows, 6000);
+}

@@ -9,6 +9,7 @@ use peat_node_core::event::{LedgerChanges, NetworkAction, Outputs, RequestError,
 use peat_node_core::ids::Key;
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Probability that a commit stalls on a disk that does so at times.
@@ -45,7 +46,7 @@ pub(super) struct Commits {
     pace: Pace,
     /// Rows that become visible when the store is reopened, by the next commit or the next process.
     late: BTreeMap<Key, Write>,
-    late_ledger: LedgerChanges,
+    late_ledger: Arc<LedgerChanges>,
     /// Keys of failed batches of which it is not known yet whether the disk stored them.
     doubtful: BTreeSet<Key>,
     /// Keys of all failed batches.
@@ -56,12 +57,12 @@ pub(super) struct Commits {
 }
 
 impl Commits {
-    pub(super) const fn new(stalls: bool) -> Self {
+    pub(super) fn new(stalls: bool) -> Self {
         let pace = if stalls { Pace::Stalling } else { Pace::Even };
         Self {
             pace,
             late: BTreeMap::new(),
-            late_ledger: LedgerChanges::new(),
+            late_ledger: Arc::default(),
             doubtful: BTreeSet::new(),
             failed: BTreeSet::new(),
             full_until: Duration::ZERO,
@@ -115,14 +116,14 @@ impl World {
             Fate::Durable => {
                 self.dropped += outputs.writes.values().filter(|write| write.row.is_empty()).count();
                 self.nodes[node].disk.commit(std::mem::take(&mut outputs.writes));
-                self.nodes[node].disk.commit_ledger(ledger);
+                self.nodes[node].disk.commit_ledger(&ledger);
                 self.recover(node);
                 return true;
             }
             Fate::Lost => {}
             Fate::Kept => {
                 self.nodes[node].disk.commit(outputs.writes.clone());
-                self.nodes[node].disk.commit_ledger(ledger);
+                self.nodes[node].disk.commit_ledger(&ledger);
             }
             Fate::Late => {
                 self.nodes[node].commits.late.clone_from(&outputs.writes);
@@ -157,7 +158,8 @@ impl World {
         let late = std::mem::take(&mut commits.late);
         let has_revealed = !late.is_empty();
         disk.commit(late);
-        disk.commit_ledger(std::mem::take(&mut commits.late_ledger));
+        let ledger: Arc<LedgerChanges> = std::mem::take(&mut commits.late_ledger);
+        disk.commit_ledger(&ledger);
         has_revealed
     }
 

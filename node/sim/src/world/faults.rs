@@ -2,9 +2,9 @@
 
 use super::bounds::CACHE;
 use super::checkpoint::Checkpoint;
+use super::ledgers::acts_as_large_store;
 use super::links::Cut;
 use super::{Event, Node, SimNode, World};
-use peat_node_core::RowSummary;
 use peat_node_core::event::{Input, Source};
 use peat_node_core::ids::{ConnId, PeerId};
 use peat_node_core::{Config, EarlierCounts, MeshEngine};
@@ -42,6 +42,7 @@ impl World {
         if self.nodes[node].core.take().is_none() {
             return;
         }
+        self.check_ledger(node);
         self.nodes[node].inbox.clear();
         self.nodes[node].sent_names.clear();
         self.nodes[node].local_writes.on_crash();
@@ -98,14 +99,14 @@ impl World {
             hold: hold.clone(),
             ..Config::new(*me, actor, seed, CACHE, self.scenario.tombstone_ttl)
         };
-        let mut fresh = MeshEngine::new(config);
+        let mut fresh = MeshEngine::new(config, disk.ledger());
         if self.scenario.is_mixed && node % 2 == 1 {
             fresh.merge_as_released();
         }
-        let rows =
-            disk.rows.iter().filter_map(|(key, row)| RowSummary::read(key.clone(), row).ok()).collect::<Vec<_>>();
-        assert_eq!(rows.len(), disk.rows.len(), "the simulated disk damages nothing");
-        assert!(fresh.restore(rows.into_iter().collect(), disk, now).is_ok(), "the simulated disk can be read");
+        if acts_as_large_store(&self.scenario) {
+            fresh.limit_unconfirmed(4, 3);
+        }
+        assert!(fresh.restore(&mut disk.loader(), now).is_ok(), "the simulated disk can be read");
         *core = Some(fresh);
         let candidates = peers.into_iter().map(|peer| Input::AddCandidate {
             source: Source::Flag,

@@ -34,6 +34,8 @@ impl World {
         parts_rng.set_stream(3);
         let mut mix_rng = rng.clone();
         mix_rng.set_stream(4);
+        let mut ledger_rng = rng.clone();
+        ledger_rng.set_stream(9);
         let all: Vec<Node> = (0..scenario.nodes).collect();
         let nodes = all
             .iter()
@@ -82,6 +84,7 @@ impl World {
             second_rng,
             third_rng,
             mix_rng,
+            ledger_rng,
             parts_rng: scenario.has_parts.then_some(parts_rng),
             scenario: scenario.clone(),
             uptime: Duration::ZERO,

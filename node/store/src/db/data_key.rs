@@ -58,7 +58,7 @@ impl FjallStore {
         Ok(())
     }
 
-    pub(super) fn wrapped_data_keys(&self) -> Vec<WrappedKey> {
+    pub(crate) fn wrapped_data_keys(&self) -> Vec<WrappedKey> {
         data_key_copies(&self.folder, self.meta.get(META_DATA_KEY).ok().flatten().as_deref())
     }
 

@@ -5,14 +5,14 @@
 
 use super::incarnations::META_INCARNATIONS;
 use super::{FjallStore, META_ID};
-use crate::{Incarnation, Seq};
+use crate::{Incarnation, Seq, Usage};
 use fjall::{OwnedWriteBatch, Slice};
 use peat_node_core::event::LedgerChanges;
 use peat_node_core::rows::LedgerVisitor;
 
 const PREFIX: &[u8] = b"ledger/";
 
-/// The id of the store, the incarnation and the number; the last two are big endian.
+/// The id of the store, the incarnation, the number and the usage. Numbers are big endian.
 const META_SEAL: &str = "sealed";
 
 /// The key of a record in `meta`.
@@ -20,72 +20,107 @@ pub(crate) fn key(name: &[u8]) -> Vec<u8> {
     [PREFIX, name].concat()
 }
 
-/// Whether the last batch of a store had records. `meta` reads a value of that keyspace.
-pub(crate) fn is_sealed(meta: impl Fn(&str) -> Option<Slice>, last: Seq) -> bool {
-    let (Some(seal), Some(id), Some(incarnations)) = (meta(META_SEAL), meta(META_ID), meta(META_INCARNATIONS)) else {
-        return false;
-    };
+/// The name of a record with this key.
+pub(crate) fn name_of(key: &[u8]) -> &[u8] {
+    key.strip_prefix(PREFIX).unwrap_or(key)
+}
+
+/// The usage of a store whose last batch had records, and otherwise none. `meta` reads a value of that keyspace.
+pub(crate) fn sealed_usage(meta: impl Fn(&str) -> Option<Slice>, last: Seq) -> Option<Usage> {
+    let seal = meta(META_SEAL)?;
     // The id changes when rows are quarantined.
-    let Some((incarnation, sealed_last)) = seal.strip_prefix(&*id).and_then(|rest| rest.split_at_checked(8)) else {
-        return false;
-    };
+    let (incarnation, rest) = seal.strip_prefix(&*meta(META_ID)?)?.split_first_chunk::<8>()?;
+    let (sealed_last, usage) = rest.split_first_chunk()?;
     // The first release recorded no incarnation, but its writes have numbers.
-    incarnations.ends_with(incarnation) && crate::codec::unchecked_seq(sealed_last).is_some_and(|sealed| last <= sealed)
+    let is_sealed = meta(META_INCARNATIONS)?.ends_with(incarnation) && last <= Seq::from_be_bytes(*sealed_last);
+    Usage::decode(usage).filter(|_| is_sealed)
 }
 
 impl FjallStore {
+    /// `usage`: that of the store with the batch.
     pub(super) fn write_ledger(
         &self,
         batch: &mut OwnedWriteBatch,
         changes: &LedgerChanges,
         own: Incarnation,
         last: Seq,
+        usage: Usage,
     ) {
         if changes.is_empty() {
             return;
         }
-        for (name, value) in changes {
+        for (name, value) in changes.iter() {
             match value {
                 Some(value) => batch.insert(&self.meta, key(name), value),
                 None => batch.remove(&self.meta, key(name)),
             }
         }
-        batch.insert(&self.meta, META_SEAL, [&self.id[..], &own.to_be_bytes(), &last.to_be_bytes()].concat());
+        batch.insert(
+            &self.meta,
+            META_SEAL,
+            [&self.id[..], &own.to_be_bytes(), &last.to_be_bytes(), &usage.encode()].concat(),
+        );
     }
 
-    pub(crate) fn read_ledger(&self, prefix: &[u8], visit: &mut LedgerVisitor<'_>) -> fjall::Result<()> {
-        let prefix = key(prefix);
-        for guard in self.meta.prefix(&prefix) {
+    pub(crate) fn ledger_records(&self, first: &[u8], end: &[u8], visit: &mut LedgerVisitor<'_>) -> fjall::Result<()> {
+        for guard in self.meta.range(key(first)..key(end)) {
             let (name, value) = guard.into_inner()?;
-            visit(&name[prefix.len()..], &value);
+            if visit(name_of(&name), &value).is_break() {
+                break;
+            }
         }
         Ok(())
+    }
+
+    /// See [`sealed_usage`].
+    pub(crate) fn sealed_usage(&self, last: Seq) -> Option<Usage> {
+        sealed_usage(|name| self.meta.get(name).ok()?, last)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use crate::{DiskStore, Store as _};
-    use peat_node_core::event::Write;
+    use peat_node_core::event::{LedgerChanges, Write};
     use peat_node_core::ids::Key;
     use std::collections::BTreeMap;
+    use std::ops::ControlFlow;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    fn changes(names: &[&str], value: Option<&[u8]>) -> LedgerChanges {
+        let mut changes = LedgerChanges::default();
+        for name in names {
+            changes.set(name.as_bytes(), value);
+        }
+        changes
+    }
 
     #[test]
-    fn ledger_is_current_until_a_process_writes_without_it() {
+    fn ledger_is_current_and_spares_the_scan_until_a_process_writes_without_it() {
         for visible in [false, true] {
             let data = tempfile::tempdir().unwrap();
-            let open = || DiskStore::open(data.path()).unwrap();
-            let rows = [(Key::decode(b"logs\0a").unwrap(), Write { row: vec![1], history: None, visible })].into();
-            let records = [&b"ra"[..], b"rb", b"s"].map(|name| (name.to_vec(), Some(vec![7])));
-            open().commit_with_ledger(&rows, &records.into()).unwrap();
-            open().commit_with_ledger(&BTreeMap::new(), &[(b"ra".to_vec(), None)].into()).unwrap();
+            let visited = AtomicUsize::new(0);
+            let open = || {
+                let store = DiskStore::open(data.path()).unwrap();
+                store.load(&|_, _| visited.fetch_add(1, Ordering::Relaxed) < 9).unwrap();
+                store
+            };
+            let rows = [(Key::decode(b"logs\0a").unwrap(), Write { row: vec![1; 5], history: None, visible })].into();
+            open().commit_with_ledger(&rows, &changes(&["ra", "rb", "s"], Some(&[7]))).unwrap();
+            open().commit_with_ledger(&BTreeMap::new(), &changes(&["ra"], None)).unwrap();
             let mut found = Vec::new();
-            open().read_ledger(b"r", &mut |name, value| found.push([name, value].concat())).unwrap();
-            assert_eq!(found, [b"b\x07"]);
+            let mut keep = |name: &[u8], value: &[u8]| {
+                found.push([name, value].concat());
+                ControlFlow::Continue(())
+            };
+            open().ledger_records(b"r", b"s", &mut keep).unwrap();
+            assert_eq!(found, [b"rb\x07"]);
             assert!(open().is_ledger_current());
+            assert_eq!((open().usage().bytes, visited.load(Ordering::Relaxed)), (5, 0));
 
             open().commit(&rows).unwrap();
             assert!(!open().is_ledger_current(), "{visible}");
+            assert_eq!(visited.load(Ordering::Relaxed), 1);
         }
     }
 }

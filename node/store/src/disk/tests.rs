@@ -587,3 +587,37 @@ fn journal_without_its_acknowledged_end_is_damage_while_open_and_afterwards() {
         assert!(all(&store).is_empty() && store.losses().has_unnamed, "{length}");
     }
 }
+
+#[test]
+fn large_store_with_the_options_of_an_earlier_release_is_copied_whole() {
+    let data = tempfile::tempdir().unwrap();
+    let store = DiskStore::open(data.path()).unwrap();
+    let folder = store.folder.clone();
+    drop(store);
+    fs::remove_dir_all(&folder).unwrap();
+    let earlier = fjall::Database::builder(&folder).open().unwrap();
+    let whole_indexes = fjall::config::PartitioningPolicy::all(false);
+    let options = || fjall::KeyspaceCreateOptions::default().index_block_partitioning_policy(whole_indexes);
+    drop((earlier.keyspace("rows", options).unwrap(), earlier));
+
+    let store = DiskStore::open(data.path()).unwrap();
+    let row: Vec<u8> =
+        (0..1_u32 << 17).flat_map(|n| xxhash_rust::xxh3::xxh3_64(&n.to_be_bytes()).to_be_bytes()).collect();
+    for id in 0..34_u8 {
+        put(&store, &id.to_string(), &row, History::Append { number: 0, record: vec![id] });
+    }
+    let contents = |store: &DiskStore| {
+        (store.id().unwrap(), store.last_seq(), store.log(0, 99, 99).unwrap(), store.history(&key("7"), 1).unwrap())
+    };
+    let is_outgrown = |store: &DiskStore| store.with(|engine| Ok(engine.has_outgrown_its_options())).unwrap();
+    let before = contents(&store);
+    store.close();
+    drop(store);
+
+    let store = DiskStore::open(data.path()).unwrap();
+    assert!(is_outgrown(&store));
+    let rows = all(&store);
+    assert!(rows.len() == 34 && rows.iter().all(|(_, found)| *found == row));
+    assert!(!is_outgrown(&store));
+    assert_eq!(contents(&store), before);
+}

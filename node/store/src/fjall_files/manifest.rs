@@ -19,6 +19,9 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 const CURRENT: &str = "current";
 const TABLES: &str = "tables";
 
+/// Most bytes of tables that a start reads.
+const VERIFIED_AT_START: u64 = 128 << 20;
+
 const BUFFER_BYTES: u64 = 256 * 1024;
 
 /// A table as its list names it.
@@ -44,16 +47,26 @@ impl ListedTable {
 
 /// Compares every list with its checksum. A missing one is damage too: fjall would delete its keyspace.
 pub(super) fn verify(folder: &Path) -> io::Result<()> {
-    verify_with(folder, |_| Ok(true))
+    verify_with(folder, &mut |_| Ok(true))
 }
 
-/// Also compares every table with its checksum. fjall allocates memory by a count in a table before it checks that
-/// count, and finds the damage of a block only when a read needs it.
+/// Also compares tables with their checksums: fjall finds the damage of a block only when a read needs it. Of a large
+/// store, most are left to the scrub, so that its start does not grow with it. But fjall allocates memory by a count in
+/// the contents of a table before it checks that count, so those are always verified.
 pub(crate) fn verify_tables(folder: &Path) -> io::Result<()> {
-    verify_with(folder, ListedTable::is_intact)
+    let mut bytes_left = VERIFIED_AT_START;
+    verify_with(folder, &mut |table| {
+        let file = match SectorFile::open(&table.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+            file => file?,
+        };
+        let Some(left) = bytes_left.checked_sub(file.length()) else { return Ok(!sections::read(&file)?.is_empty()) };
+        bytes_left = left;
+        table.is_intact()
+    })
 }
 
-fn verify_with(folder: &Path, is_intact: fn(&ListedTable) -> io::Result<bool>) -> io::Result<()> {
+fn verify_with(folder: &Path, is_intact: &mut dyn FnMut(&ListedTable) -> io::Result<bool>) -> io::Result<()> {
     if !folder.join(KEYSPACES).exists() && !is_complete(folder) {
         return Ok(());
     }

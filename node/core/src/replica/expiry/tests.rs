@@ -38,7 +38,8 @@ impl TestNode {
             compaction: CompactionLimits::default(),
             kinds: Kinds::default(),
         };
-        let mut node = Self { replica: Replica::new(settings), store: MemoryRows::default() };
+        let mut node =
+            Self { replica: Replica::new(settings, crate::ledger::Ledger::in_memory()), store: MemoryRows::default() };
         node.set_time(Duration::ZERO, Duration::ZERO);
         node
     }

@@ -12,16 +12,19 @@ use std::time::Duration;
 
 /// A replica without room for loaded documents: every edit reads what earlier ones have stored.
 fn replica(number: u8) -> Replica {
-    Replica::new(Settings {
-        me: PeerId([number; 32]),
-        actor: [number; 16],
-        memory: crate::memory::MemoryBudget::UNLIMITED,
-        cache_bytes: 0,
-        tombstone_ttl: Duration::from_secs(3600),
-        clock: crate::wall_clock::WallClock::new(None, None),
-        compaction: CompactionLimits::default(),
-        kinds: Kinds::default(),
-    })
+    Replica::new(
+        Settings {
+            me: PeerId([number; 32]),
+            actor: [number; 16],
+            memory: crate::memory::MemoryBudget::UNLIMITED,
+            cache_bytes: 0,
+            tombstone_ttl: Duration::from_secs(3600),
+            clock: crate::wall_clock::WallClock::new(None, None),
+            compaction: CompactionLimits::default(),
+            kinds: Kinds::default(),
+        },
+        crate::ledger::Ledger::in_memory(),
+    )
 }
 
 fn ship() -> Key {

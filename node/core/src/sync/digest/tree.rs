@@ -1,81 +1,66 @@
-//! Digests and counts of some of the rows of an index.
-//!
-//! A tree stores sixteen siblings together, and only where there are rows: 352 bytes for each such group, so some hundred
-//! bytes a row in a sparse tree, and at most 1.5 MB in total.
+//! The digest and the number of the keys in each bucket.
 
-use super::{Bucket, DEPTH, Digest, FAN_OUT, TreeKey};
-use crate::ids::Key;
-use std::collections::{BTreeMap, BTreeSet};
+use super::{Bucket, DEPTH, Digest};
 
-/// A tree knows its keys up to this number, so that few rows are listed without reading past all others.
-pub(super) const MAX_KEYS: usize = if cfg!(test) { 8 } else { 1 << 14 };
+/// Buckets of the whole tree.
+const BUCKETS: usize = 4369 + 65_536;
 
-/// Digests and counts of the children of one bucket.
-#[derive(Debug, Default)]
-struct Siblings {
-    digests: [Digest; FAN_OUT],
-    counts: [u32; FAN_OUT],
+/// The digest and the number of some keys. The number wraps, so that keys can be taken out in any order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Total {
+    pub(super) digest: Digest,
+    pub(super) count: u32,
 }
 
-#[derive(Debug)]
-pub(super) struct PartialTree {
-    digest: Digest,
-    count: u32,
-    siblings: BTreeMap<Bucket, Box<Siblings>>,
-    /// None once there were more than [`MAX_KEYS`].
-    pub(super) keys: Option<BTreeSet<TreeKey>>,
-}
-
-impl PartialTree {
-    /// A tree of these keys, each with the hash of its row.
-    pub(super) fn of<'a>(rows: impl Iterator<Item = (&'a Key, Digest)>) -> Self {
-        let mut tree = Self { digest: 0, count: 0, siblings: BTreeMap::new(), keys: Some(BTreeSet::new()) };
-        rows.for_each(|(key, hash)| tree.change(key, hash, [1, 0]));
-        tree
+impl Total {
+    /// That of one key with this hash.
+    pub(super) const fn of(hash: Digest) -> Self {
+        Self { digest: hash, count: 1 }
     }
 
-    /// Records a changed row. `delta`: how the digests change. `added` and `removed`: numbers of rows.
-    pub(super) fn change(&mut self, key: &Key, delta: Digest, [added, removed]: [u32; 2]) {
-        self.digest ^= delta;
-        self.count = self.count + added - removed;
-        for level in 1..=DEPTH {
-            let (parent, at) = Bucket::of(key.leaf(), level).parent();
-            let siblings = self.siblings.entry(parent).or_default();
-            siblings.digests[at] ^= delta;
-            siblings.counts[at] = siblings.counts[at] + added - removed;
-            if siblings.counts == [0; FAN_OUT] {
-                self.siblings.remove(&parent);
-            }
-        }
-        if let Some(keys) = self.keys.as_mut().filter(|_| added != removed) {
-            if added > 0 {
-                keys.insert(TreeKey(key.clone()))
-            } else {
-                keys.remove(&TreeKey(key.clone()))
-            };
-        }
-        self.keys.take_if(|keys| keys.len() > MAX_KEYS);
+    pub(super) const fn plus(self, other: Self) -> Self {
+        Self { digest: self.digest ^ other.digest, count: self.count.wrapping_add(other.count) }
     }
 
-    pub(super) fn digest_and_count(&self, bucket: Bucket) -> (Digest, u32) {
-        if bucket == Bucket::ROOT {
-            return (self.digest, self.count);
-        }
-        let (parent, at) = bucket.parent();
-        self.siblings.get(&parent).map_or((0, 0), |siblings| (siblings.digests[at], siblings.counts[at]))
+    /// What takes these keys out of a total.
+    pub(super) const fn negated(self) -> Self {
+        Self { digest: self.digest, count: self.count.wrapping_neg() }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::ids::tests::key;
+/// Two vectors of numbers, because the system then provides their memory only where it is written.
+#[derive(Debug, Clone)]
+pub(super) struct Tree {
+    digests: Vec<Digest>,
+    counts: Vec<u32>,
+}
 
-    #[test]
-    fn emptied_tree_takes_no_memory() {
-        let keys: Vec<Key> = (0..100).map(|n| key(&n.to_string())).collect();
-        let mut tree = PartialTree::of(keys.iter().zip(1..));
-        keys.iter().zip(1..).for_each(|(key, hash)| tree.change(key, hash, [0, 1]));
-        assert!(tree.digest_and_count(Bucket::ROOT) == (0, 0) && tree.siblings.is_empty());
+impl Default for Tree {
+    fn default() -> Self {
+        Self { digests: vec![0; BUCKETS], counts: vec![0; BUCKETS] }
     }
+}
+
+impl Tree {
+    pub(super) const BYTES: usize = BUCKETS * (size_of::<Digest>() + size_of::<u32>());
+
+    pub(super) fn total(&self, bucket: Bucket) -> Total {
+        let slot = slot(bucket);
+        Total { digest: self.digests[slot], count: self.counts[slot] }
+    }
+
+    /// Adds `change` to a leaf and to the buckets above it.
+    pub(super) fn add(&mut self, leaf: u16, change: Total) {
+        for level in 0..=DEPTH {
+            let slot = slot(Bucket::of(leaf, level));
+            self.digests[slot] ^= change.digest;
+            self.counts[slot] = self.counts[slot].wrapping_add(change.count);
+        }
+    }
+}
+
+fn slot(bucket: Bucket) -> usize {
+    // Levels are stored one after the other: 1, 16, 256, … buckets.
+    const STARTS: [usize; DEPTH as usize + 1] = [0, 1, 17, 273, 4369];
+    STARTS[usize::from(bucket.level)] + usize::from(bucket.index)
 }

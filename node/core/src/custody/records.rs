@@ -1,30 +1,21 @@
-//! The records of the ledger, format 1.
+//! The records of custody in the ledger, format 2, besides those of the rows that [wait](super::waiting).
 //!
-//! | name | value |
+//! | table | value |
 //! |---|---|
-//! | `f` | the format, and the [`Header`] |
-//! | `h` | the [history](crate::disk_history::DiskHistory) of this disk, at the first commit of the last process |
-//! | `n` | the number of the last commit: 8 bytes, big endian |
-//! | `p`, and the id of a peer | its [`PeerDisk`] |
-//! | `r`, and the key of a row | since when it is [`Waiting`] |
+//! | `Header` | the format, and the [`Header`] |
+//! | `History` | the [history](crate::disk_history::DiskHistory) of this disk, at the first commit of the last process |
+//! | `Commit` | the number of the last commit: 8 bytes, big endian |
+//! | `Peers`, by their ids | a [`PeerDisk`] |
 //!
-//! Fields stand in the order of their structs. Numbers and flags are LEB128, and times are seconds. An optional field
-//! follows a flag.
+//! Fields stand in the order of their structs. Numbers and flags are LEB128. An optional field follows a flag.
 
 use crate::custody::disks::{ConfirmedUnder, PeerDisk};
 use crate::disk_history::Commit;
 use crate::docs::leb128::{put, take};
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
-use std::time::Duration;
 
-const FORMAT: u64 = 1;
-
-pub(super) const HEADER: &[u8] = b"f";
-pub(super) const HISTORY: &[u8] = b"h";
-pub(super) const NUMBER: &[u8] = b"n";
-pub(super) const PEER: &[u8] = b"p";
-pub(super) const ROW: &[u8] = b"r";
+const FORMAT: u64 = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Header {
@@ -59,7 +50,7 @@ impl Header {
         out
     }
 
-    /// None for the format of a later release.
+    /// None for another format.
     pub(super) fn decode(mut value: &[u8]) -> Option<Self> {
         let input = &mut value;
         if take(input)? != FORMAT {
@@ -74,40 +65,6 @@ impl Header {
             });
         }
         Some(header)
-    }
-}
-
-/// The receipts that a row lacks. The wall times are only shown.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Waiting {
-    pub(super) unsent_since: Option<Duration>,
-    pub(super) not_at_hub_since: Option<Duration>,
-}
-
-impl Waiting {
-    /// None if the row needs no record.
-    pub(super) fn encode(self) -> Option<Vec<u8>> {
-        if self == Self::default() {
-            return None;
-        }
-        let mut out = Vec::new();
-        for since in [self.unsent_since, self.not_at_hub_since] {
-            put(&mut out, since.is_some().into());
-            if let Some(since) = since {
-                put(&mut out, since.as_secs());
-            }
-        }
-        Some(out)
-    }
-
-    pub(super) fn decode(mut value: &[u8]) -> Option<Self> {
-        let mut waiting = Self::default();
-        for since in [&mut waiting.unsent_since, &mut waiting.not_at_hub_since] {
-            if take_flag(&mut value)? {
-                *since = Some(Duration::from_secs(take(&mut value)?));
-            }
-        }
-        Some(waiting)
     }
 }
 
@@ -152,16 +109,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_of_format_1_keep_their_meaning() {
+    fn records_of_format_2_keep_their_meaning() {
         let hub = HubHeader { collections: NonZeroU64::new(7), has_lost_rows: true, losses: [3, 4].into() };
         let header = Header { may_lack_rows: false, hub: Some(hub) };
-        assert_eq!(header.encode(), [1, 0, 1, 7, 1, 3, 4]);
+        assert_eq!(header.encode(), [2, 0, 1, 7, 1, 3, 4]);
         assert_eq!(Header::decode(&header.encode()), Some(header));
-        assert_eq!(Header::decode(&[2, 0, 0]), None);
-
-        let waiting = Waiting { unsent_since: None, not_at_hub_since: Some(Duration::from_secs(300)) };
-        assert_eq!(waiting.encode().unwrap(), [0, 1, 172, 2]);
-        assert_eq!(Waiting::decode(&[0, 1, 172, 2]), Some(waiting));
+        assert_eq!(Header::decode(&[3, 0, 0]), None);
 
         let last_commit = Some(Commit { run: 9, number: 5 });
         let disk = PeerDisk { last_commit, confirmed_under: ConfirmedUnder::Terms(6), ..PeerDisk::default() };

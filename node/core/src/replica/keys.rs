@@ -1,0 +1,250 @@
+//! Keeps the index, the deletes and the deadlines in step with the rows, and loads them from the ledger.
+
+use super::Replica;
+use super::deadlines::Deadlines;
+use super::expiry::RETRY_AFTER;
+use crate::docs::leb128::{put, take};
+use crate::docs::row::{Revision, State};
+use crate::ids::{FILE_COLLECTION, Key, POLICY_COLLECTION};
+use crate::ledger::Table;
+use crate::rows::{RowSummary, Rows};
+use crate::sync::digest::{Deletes, Index, Indexed};
+use crate::sync::scope::Scope;
+use crate::timestamp::{Now, Timestamp};
+use std::time::Duration;
+
+/// The format of the tables of rows, deletes and deadlines.
+const FORMAT: u64 = 1;
+
+/// What the next process knows about all rows without a scan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Summary {
+    /// How many replicated rows describe files.
+    files: usize,
+    /// How many are tombstones.
+    tombstones: usize,
+    /// The highest timestamp that is not far ahead.
+    newest: Timestamp,
+    earliest_deadline: Option<Duration>,
+}
+
+impl Summary {
+    /// The format and the fields, as LEB128. The deadline is in milliseconds, and is left out if there is none.
+    fn encode(self) -> Vec<u8> {
+        let mut value = Vec::new();
+        for number in [FORMAT, self.files as u64, self.tombstones as u64, self.newest.0] {
+            put(&mut value, number);
+        }
+        if let Some(deadline) = self.earliest_deadline {
+            put(&mut value, deadline.as_millis() as u64);
+        }
+        value
+    }
+
+    fn decode(mut value: &[u8]) -> Option<Self> {
+        let input = &mut value;
+        if take(input)? != FORMAT {
+            return None;
+        }
+        Some(Self {
+            files: take(input)? as usize,
+            tombstones: take(input)? as usize,
+            newest: Timestamp(take(input)?),
+            earliest_deadline: take(input).map(Duration::from_millis),
+        })
+    }
+}
+
+/// Changes.
+impl Replica {
+    /// Records a row that is no collected tombstone.
+    pub(super) fn set_row(&mut self, key: &Key, revision: &Revision, is_live: bool) {
+        let indexed = Indexed {
+            version: revision.version(),
+            written: revision.newest().wall(),
+            is_tombstone: !is_live,
+            deadline: revision.deadline(is_live),
+        };
+        self.set_indexed(key, Some(indexed));
+        self.deletes.set(key, if is_live { None } else { Some(revision.newest()) });
+    }
+
+    /// Records that `key` has no row.
+    pub(super) fn remove_row(&mut self, key: &Key) {
+        self.set_indexed(key, None);
+        self.deletes.set(key, None);
+    }
+
+    pub(super) fn set_indexed(&mut self, key: &Key, after: Option<Indexed>) {
+        let before = self.index.set(key, after);
+        self.on_indexed(key, before, after);
+    }
+
+    fn on_indexed(&mut self, key: &Key, before: Option<Indexed>, after: Option<Indexed>) {
+        self.expiry.deadlines.replace(key, before.and_then(|it| it.deadline), after.and_then(|it| it.deadline));
+        let tombstones = |row: Option<Indexed>| usize::from(row.is_some_and(|row| row.is_tombstone));
+        self.tombstones = (self.tombstones + tombstones(after)).saturating_sub(tombstones(before));
+        if key.collection() == FILE_COLLECTION {
+            self.files = (self.files + usize::from(after.is_some())).saturating_sub(usize::from(before.is_some()));
+        }
+    }
+
+    /// Forgets a document whose row was damaged and is gone from the store.
+    pub(crate) fn discard(&mut self, key: &Key) {
+        self.uncache(key);
+        self.renew_actor();
+        self.remove_row(key);
+        self.unreadable.remove(key);
+    }
+
+    /// Reverts `key` to its stored state after a failed commit. Returns false if that cannot be read.
+    pub(crate) fn revert(&mut self, key: &Key, rows: &dyn Rows) -> bool {
+        self.uncache(key);
+        self.redating.revert(key, self.uptime);
+        let Ok(stored) = rows.read(key) else {
+            // The row gets a version that no other node has. So it is not acknowledged, neighbours are asked for the
+            // document, and the next write does not create it again.
+            let version = self.me.0.first_chunk().copied().unwrap_or_default();
+            self.set_indexed(key, Some(Indexed::of_version(version)));
+            self.deletes.set(key, None);
+            self.unreadable.insert(key.clone());
+            return false;
+        };
+        self.unreadable.remove(key);
+        let Some(row) = stored.and_then(|row| RowSummary::read(key.clone(), &row).ok()) else {
+            self.remove_row(key);
+            return true;
+        };
+        self.set_indexed(key, indexed(&row));
+        self.deletes.set(key, deleted(&row));
+        // An expired document may have been part of the failed batch. A failing disk must not be retried without a pause.
+        if row.deadline.is_some_and(|deadline| deadline <= self.expiry.now) {
+            self.expiry.deadlines.pause_until(self.expiry.now + RETRY_AFTER);
+        }
+        true
+    }
+
+    /// Adds the outdated records to the ledger, before a batch is committed.
+    pub(crate) fn save_keys(&mut self) {
+        self.index.save();
+        self.deletes.save();
+        let summary = Summary {
+            files: self.files,
+            tombstones: self.tombstones,
+            newest: self.timestamps.last(),
+            earliest_deadline: self.expiry.deadlines.earliest(),
+        };
+        // The index has versions for the unreadable rows that are not theirs, so the next process must build it again.
+        let value = if self.unreadable.is_empty() { Some(summary.encode()) } else { None };
+        self.ledger.set(Table::Summary, &[], value.as_deref());
+    }
+}
+
+fn indexed(row: &RowSummary) -> Option<Indexed> {
+    (row.state != State::Collected).then_some(Indexed {
+        version: row.version,
+        written: row.newest.wall(),
+        is_tombstone: row.state == State::Deleted,
+        deadline: row.deadline,
+    })
+}
+
+fn deleted(row: &RowSummary) -> Option<Timestamp> {
+    (row.state != State::Live).then_some(row.newest)
+}
+
+/// Questions.
+impl Replica {
+    /// Whether only the set of deletes has `key`, because its tombstone is collected.
+    pub(crate) fn is_collected(&self, key: &Key) -> bool {
+        self.deletes.has(key) && !self.index.has(key)
+    }
+
+    /// Whether `key` has a row, or a collected tombstone.
+    pub(crate) fn has_row(&self, key: &Key) -> bool {
+        self.index.has(key) || self.deletes.has(key)
+    }
+
+    /// The keys of all rows behind `after` in their order, also of collected tombstones.
+    pub(crate) fn keys(&self, after: Option<&Key>) -> impl Iterator<Item = Key> + use<> {
+        let mut indexed = self.index.keys(after).peekable();
+        let mut deleted = self.deletes.keys(after).peekable();
+        std::iter::from_fn(move || {
+            let key = indexed.peek().into_iter().chain(deleted.peek()).min()?.clone();
+            indexed.next_if_eq(&key);
+            deleted.next_if_eq(&key);
+            Some(key)
+        })
+    }
+
+    /// The number of those keys, or up to twice as much.
+    pub(crate) fn most_rows(&self) -> usize {
+        self.index.len() + self.deletes.len()
+    }
+
+    /// How many tombstones are not collected.
+    pub(crate) const fn tombstones(&self) -> usize {
+        self.tombstones
+    }
+
+    /// Whether there is no document and no delete.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.most_rows() == 0
+    }
+}
+
+/// The start of a process, and the recovery from a failed read.
+impl Replica {
+    /// None if the ledger has no valid tables of keys.
+    pub(crate) fn stored_summary(&self) -> Option<Summary> {
+        self.ledger.get(Table::Summary, &[], |value| Some(Summary::decode(value))).flatten()
+    }
+
+    /// Replaces all that is known about keys: by the tables of this summary, or by nothing.
+    pub(crate) fn load_keys(&mut self, summary: Option<Summary>) {
+        let budget = self.budget();
+        self.index = Index::new(self.ledger.clone(), budget.index_cache());
+        self.deletes = Deletes::new(self.ledger.clone(), budget.deletes_cache());
+        self.expiry.deadlines = Deadlines::new(self.ledger.clone(), summary.and_then(|it| it.earliest_deadline));
+        self.files = summary.map_or(0, |summary| summary.files);
+        self.tombstones = summary.map_or(0, |summary| summary.tombstones);
+        self.unreadable.clear();
+        self.redating.revert_batch();
+        if summary.is_some() {
+            self.index.load();
+            self.deletes.load();
+        }
+    }
+
+    /// Adds a row while the tables are built.
+    pub(crate) fn add_stored(&mut self, row: &RowSummary) {
+        if let Some(indexed) = indexed(row) {
+            self.index.add(&row.key, indexed);
+            self.on_indexed(&row.key, None, Some(indexed));
+        }
+        if let Some(deleted) = deleted(row) {
+            self.deletes.add(&row.key, deleted);
+        }
+    }
+
+    /// Has the policies of all collections read again.
+    pub(crate) fn reload_policies(&mut self) {
+        let policies = Scope::of_collections([POLICY_COLLECTION].into());
+        for (key, _) in self.index.members_in(policies) {
+            self.uncache(&key);
+        }
+    }
+
+    /// Reads the clock for the first time. Returns how far the time has gone back since the checkpoint.
+    pub(crate) fn start_clock(&mut self, recent: &[RowSummary], summary: Option<Summary>, now: Now) -> Duration {
+        // The rows that were stored last may have come from a peer, and be older than others.
+        let newest = summary.filter(|_| recent.len() < self.index.len()).map(|summary| summary.newest);
+        self.clock.restore(recent.iter().map(|row| row.written).chain(newest.map(Timestamp::wall)), now.wall);
+        let expected = self.clock.time();
+        self.set_time(now);
+        for timestamp in recent.iter().map(|row| row.newest).chain(summary.map(|summary| summary.newest)) {
+            self.timestamps.observe(timestamp, self.clock.time());
+        }
+        expected.saturating_sub(self.clock.time())
+    }
+}
