@@ -61,8 +61,9 @@ const HISTORY_BLOCK_BYTES: u32 = 16 * 1024;
 /// keep them from being deleted. So a full one and the current one may exist: 128 MiB.
 const JOURNAL_BYTES: u64 = 64 * 1024 * 1024;
 
-/// One thread writes out while another compacts. More would compete with the application beside the node.
-const WORKERS: usize = 2;
+/// The first thread writes out. It passes requests to compact on to the others, and spins while all of them are busy. With
+/// only one other, that took a fifth of the processor time of an import.
+const WORKERS: usize = 3;
 
 /// Open files kept for reuse.
 const OPEN_FILES: usize = 256;

@@ -10,7 +10,8 @@ use fjall::{OwnedWriteBatch, Slice};
 use peat_node_core::event::LedgerChanges;
 use peat_node_core::rows::LedgerVisitor;
 
-const PREFIX: &[u8] = b"ledger/";
+/// Short, because fjall compares the first four bytes of a key without following a pointer.
+const PREFIX: &[u8] = b"/";
 
 /// The id of the store, the incarnation, the number and the usage. Numbers are big endian.
 const META_SEAL: &str = "sealed";
