@@ -8,12 +8,13 @@
 
 mod changes;
 mod scan;
+mod stored;
 
 pub use changes::LedgerChanges;
 pub(crate) use scan::behind;
+pub use stored::{LedgerVisitor, ReadError, StoredLedger};
 
 use crate::ids::Key;
-use crate::rows::{ReadError, StoredLedger};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;

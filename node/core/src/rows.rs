@@ -3,16 +3,14 @@
 use crate::docs::row::{RowError, RowView, State, Version};
 use crate::ids::Key;
 use crate::timestamp::Timestamp;
-use std::ops::ControlFlow;
 use std::time::Duration;
+
+pub use crate::ledger::{LedgerVisitor, ReadError, StoredLedger};
 
 #[cfg(any(test, feature = "sim"))]
 mod memory;
 #[cfg(any(test, feature = "sim"))]
 pub use memory::{MemoryRows, Unreadable};
-
-/// Gets the name and the value of each record, until it breaks.
-pub type LedgerVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// The committed rows of the store.
 pub trait Rows {
@@ -32,21 +30,6 @@ pub trait Rows {
     fn abandon_history(&self, key: &Key) {
         let _ = key;
     }
-}
-
-/// The committed records of the [ledger](crate::event::LedgerChanges). All calls block.
-pub trait StoredLedger {
-    /// The value of a record.
-    ///
-    /// # Errors
-    /// [`ReadError`] if the store fails: see [`MeshEngine::check_ledger`](crate::MeshEngine::check_ledger).
-    fn record(&self, name: &[u8]) -> Result<Option<Vec<u8>>, ReadError>;
-
-    /// Visits the records from the name `first` on and before `end`, in order.
-    ///
-    /// # Errors
-    /// The same.
-    fn records(&self, first: &[u8], end: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), ReadError>;
 }
 
 /// What an engine needs of the store to load its ledger, or to build it again. All calls block.
@@ -104,8 +87,3 @@ impl RowSummary {
         (self.state != State::Collected).then_some((&self.key, self.newest))
     }
 }
-
-/// A failure of the store.
-#[derive(Debug, thiserror::Error)]
-#[error("read a row: {0}")]
-pub struct ReadError(pub Box<dyn std::error::Error + Send + Sync>);

@@ -281,9 +281,8 @@ impl WaitingRows {
                 visit(number, key.clone(), true);
             }
         } else {
-            for (number, (key, value)) in
-                self.ledger.scan_around(Table::Waiting, scope.cloned(), after).take(most).enumerate()
-            {
+            let records = self.ledger.scan_keys(Table::Waiting, after, |key| scope?.skip_from(key));
+            for (number, (key, value)) in records.take(most).enumerate() {
                 let waiting = self.ledger.decoded(Waiting::decode(&value, self.epochs)).unwrap_or_default();
                 visit(number, key, counts.iter().any(|count| waiting.has(*count)));
             }
@@ -294,7 +293,7 @@ impl WaitingRows {
     /// The keys of all counts.
     pub(super) fn keys(&self) -> impl Iterator<Item = Key> + use<> {
         let most = Count::ALL.into_iter().map(|count| self.len(count)).sum();
-        self.ledger.scan_around(Table::Waiting, None, None).take(most).map(|(key, _)| key)
+        self.ledger.scan_keys(Table::Waiting, None, |_| None).take(most).map(|(key, _)| key)
     }
 }
 

@@ -2,7 +2,6 @@
 
 use super::{Ledger, Table};
 use crate::ids::Key;
-use crate::sync::scope::Scope;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
@@ -40,18 +39,19 @@ impl Ledger {
         }
     }
 
-    /// The records of a table whose names are keys, behind `after`: all of `scope`, and few others.
-    pub(crate) fn scan_around(
+    /// The records of a table whose names are keys, behind `after`. For each key, `skip_from` may give the text at which
+    /// the scan goes on.
+    pub(crate) fn scan_keys<F: Fn(&Key) -> Option<String>>(
         &self,
         table: Table,
-        scope: Option<Scope>,
         after: Option<&Key>,
-    ) -> impl Iterator<Item = (Key, Vec<u8>)> + use<> {
+        skip_from: F,
+    ) -> impl Iterator<Item = (Key, Vec<u8>)> + use<F> {
         let mut scan = self.scan(table, &after.map(|key| behind(key.as_bytes())).unwrap_or_default(), None);
         std::iter::from_fn(move || {
             let Record { name, value } = scan.next()?;
             let key = scan.ledger.key(&name)?;
-            if let Some(bound) = scope.as_ref().and_then(|scope| scope.skip_from(&key)) {
+            if let Some(bound) = skip_from(&key) {
                 scan.skip_to(bound.as_bytes());
             }
             Some((key, value))
@@ -144,7 +144,7 @@ impl Iterator for Scan {
 mod tests {
     use super::*;
     use crate::rows::MemoryRows;
-    use crate::sync::scope::Names;
+    use crate::sync::scope::{Names, Scope};
     use rand::{Rng as _, SeedableRng as _};
     use rand_chacha::ChaCha8Rng;
     use std::collections::BTreeMap;
@@ -188,7 +188,8 @@ mod tests {
         for text in others.chain(own.map(String::from)) {
             ledger.set(Table::Rows, text.replace('/', "\0").as_bytes(), Some(&[]));
         }
-        let seen: Vec<Key> = ledger.scan_around(Table::Rows, Some(scope.clone()), None).map(|(key, _)| key).collect();
+        let seen: Vec<Key> =
+            ledger.scan_keys(Table::Rows, None, |key| scope.skip_from(key)).map(|(key, _)| key).collect();
         let found: Vec<String> = seen.iter().filter(|key| scope.has(key)).map(|key| format!("{key:?}")).collect();
         assert_eq!(found, own);
         assert!(seen.len() <= own.len() + 3, "{seen:?}");

@@ -94,7 +94,9 @@ impl Loader for MemoryLoader<'_> {
     fn next_rows(&mut self) -> Result<Vec<RowSummary>, ReadError> {
         let first = self.after.as_ref().map_or(Unbounded, Excluded);
         let rows = summaries(self.disk.rows.range::<Key, _>((first, Unbounded)).take(PAGE_ROWS))?;
-        self.after = rows.last().map(|row| row.key.clone()).or(self.after.take());
+        if let Some(last) = rows.last() {
+            self.after = Some(last.key.clone());
+        }
         Ok(rows)
     }
 

@@ -63,7 +63,7 @@ fn failed_read_refuses_the_write_and_replaces_no_document() {
     sync(&mut a, &mut b);
     part(&mut a, &mut b);
     a.restart();
-    assert!(a.put_without_ledger("log", r#"{"new":1}"#).is_err());
+    assert!(!a.put_without_ledger("log", r#"{"new":1}"#));
     assert_eq!((a.read("log").as_deref(), a.stats().digest), (Some(r#"{"old":1}"#), b.stats().digest));
     a.merge("log", r#"{"new":1}"#);
     sync(&mut a, &mut b);

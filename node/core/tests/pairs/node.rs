@@ -460,8 +460,9 @@ impl TestNode {
         self.restart();
     }
 
-    /// Puts a document while the ledger cannot be read, and then does what the driver does.
-    pub(crate) fn put_without_ledger(&mut self, id: &str, json: &str) -> Result<Reply, RequestError> {
+    /// Puts a document while the ledger cannot be read, and then does what the driver does. Returns whether the put
+    /// was acknowledged.
+    pub(crate) fn put_without_ledger(&mut self, id: &str, json: &str) -> bool {
         let now = self.now();
         let mut outputs = Outputs::default();
         let edit = Edit::Put(Document::parse(json).unwrap());
@@ -475,7 +476,7 @@ impl TestNode {
         assert!(self.core.reload(&mut self.disk.loader(), now, &mut outputs).is_err());
         self.disk.set_ledger_unreadable(false);
         self.core.reload(&mut self.disk.loader(), now, &mut outputs).unwrap();
-        outputs.answers.remove(0).1
+        outputs.answers.remove(0).1.is_ok()
     }
 
     /// Loses the history records but not the row, and restarts.

@@ -142,13 +142,14 @@ impl<V: Member> KeySet<V> {
 
     /// All keys behind `after`, in their own order.
     pub(crate) fn keys(&self, after: Option<&Key>) -> impl Iterator<Item = Key> + use<V> {
-        self.ledger.scan_around(V::BY_KEY, None, after).map(|(key, _)| key)
+        self.ledger.scan_keys(V::BY_KEY, after, |_| None).map(|(key, _)| key)
     }
 
     /// The members of a scope, in the order of their keys.
     pub(crate) fn members_in(&self, scope: Scope) -> impl Iterator<Item = (Key, V)> + use<V> {
         let ledger = self.ledger.clone();
-        let records = self.ledger.scan_around(V::BY_KEY, Some(scope.clone()), None);
+        let bounds = scope.clone();
+        let records = self.ledger.scan_keys(V::BY_KEY, None, move |key| bounds.skip_from(key));
         let members = records.filter(move |(key, _)| scope.has(key));
         members.filter_map(move |(key, value)| Some((key, ledger.decoded(V::decode(&value))?)))
     }

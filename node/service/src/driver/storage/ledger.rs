@@ -62,13 +62,10 @@ impl Loader for StoreLoader<'_> {
         let mut rows = Vec::new();
         let mut bytes = 0;
         for key in keys {
-            match self.store.read(&key) {
-                Ok(Some(row)) => {
-                    bytes += row.bytes.len();
-                    rows.extend(RowSummary::read(key, &row.bytes));
-                }
-                // The store has noted a damaged row or block, and repairs it.
-                Ok(None) | Err(_) => {}
+            // The store notes a damaged row or block, and repairs it.
+            if let Ok(Some(row)) = self.store.read(&key) {
+                bytes += row.bytes.len();
+                rows.extend(RowSummary::read(key, &row.bytes));
             }
             if bytes >= RECENT_BYTES {
                 break;
