@@ -92,7 +92,9 @@ class Node:
         return f"{(kib['VmHWM'] - kib['RssFile']) // 1024} MiB"
 
     def disk(self) -> str:
-        return subprocess.run(["du", "-sm", self.folder], capture_output=True, text=True).stdout.split()[0] + " MiB"
+        # A compaction may remove a file while `du` runs.
+        usage = subprocess.run(["du", "-sm", self.folder], check=False, capture_output=True, text=True)
+        return f"{usage.stdout.split()[0]} MiB"
 
 
 @contextmanager
