@@ -240,7 +240,8 @@ async fn index_counts_in_the_disk_budget_and_gives_way_if_it_does_not_fit() {
         let json = json!({"few": Vec::from_iter(0..4), "many": Vec::from_iter(0..200)}).to_string();
         json!({"collection": "c", "docId": format!("{n:01000}"), "putJson": json})
     };
-    write(&api, (0..600).map(document).collect()).await;
+    // More would outgrow the share of the journal. The store would then compress them, and `used` would fall.
+    write(&api, (0..300).map(document).collect()).await;
     let before = used().await;
     set_indexes(&api, "c", &[&["/few"]]).await;
     let bytes: u64 = wait_for_state(&api, "c", "READY").await["diskBytes"].as_str().unwrap().parse().unwrap();
@@ -250,7 +251,7 @@ async fn index_counts_in_the_disk_budget_and_gives_way_if_it_does_not_fit() {
     wait_for_state(&api, "c", "NO_SPACE").await;
     let request = json!({"collection": "c", "pageSize": 1, "query": {"contains": {"path": "/many", "value": "150"}}});
     assert_eq!(ids(&api.call("List", &request).await.1), ["0".repeat(1000)]);
-    write(&api, vec![document(600)]).await;
+    write(&api, vec![document(300)]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
