@@ -96,7 +96,8 @@ func TestWritesWaitForPeers(t *testing.T) {
 	if _, err := b.client(t).Get(t.Context(), "ships", "one"); err != nil {
 		t.Error(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	// The node answers in the last tenth of this time.
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 	defer cancel()
 	version, err := a.client(t).Put(ctx, "ships", "two", struct{}{}, peat.StoredBy(2))
 	if codeOf(err) != connect.CodeDeadlineExceeded || version == nil {

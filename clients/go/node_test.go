@@ -6,6 +6,8 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math/rand/v2"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -76,12 +78,22 @@ func newNode(t testing.TB, flags ...string) *node {
 	return n
 }
 
+// spareAddress returns a free address, whose port the system gives to no other socket while its node is stopped.
+func spareAddress() string {
+	for {
+		address := fmt.Sprintf("127.0.0.1:%d", 10_000+rand.IntN(10_000))
+		if listener, err := net.Listen("tcp", address); err == nil && listener.Close() == nil {
+			return address
+		}
+	}
+}
+
 // start returns once the node listens. Its store may still be opening.
 func (n *node) start() {
-	listen := "tcp://127.0.0.1:0"
-	if n.api != "" {
-		listen = "tcp://" + n.api[len("http://"):]
+	if n.api == "" {
+		n.api = "http://" + spareAddress()
 	}
+	listen := "tcp://" + n.api[len("http://"):]
 	log, err := os.Create(filepath.Join(n.folder, "log"))
 	if err != nil {
 		panic(err)
@@ -94,7 +106,7 @@ func (n *node) start() {
 	if err := n.process.Start(); err != nil {
 		panic(err)
 	}
-	n.api = "http://" + n.logged(`Tcp\(([^)]+)\)`)
+	n.logged(`Tcp\(([^)]+)\)`)
 }
 
 // startEmpty starts the node with a new store.

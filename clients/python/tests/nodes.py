@@ -2,7 +2,9 @@
 
 import json
 import os
+import random
 import re
+import socket
 import subprocess
 import tempfile
 import threading
@@ -27,29 +29,41 @@ def wait_for(what, condition):
     raise AssertionError(f"waited in vain for {what}")
 
 
+def spare_port():
+    """A port that is free for TCP and UDP. The system gives it to no other socket while its node is stopped."""
+    while True:
+        port = random.SystemRandom().randrange(10_000, 20_000)
+        with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
+            try:
+                tcp.bind(("", port))
+                udp.bind(("", port))
+            except OSError:
+                continue
+        return port
+
+
 class Node:
-    """A node on ports that the system chooses. It keeps them when it is started again."""
+    """A node that keeps its port when it is started again."""
 
     def __init__(self, folder, *flags):
         self.folder = folder
         self.flags = ["--shared-key", MESH_KEY, *flags]
         self.socket = folder / "api.sock"
-        self.port = self.udp_port = 0
+        self.port = spare_port()
         self.start()
 
     def start(self, data="data"):
         log = self.folder / "log"
         listen = ["--listen", f"tcp://127.0.0.1:{self.port}", "--listen", f"unix://{self.socket}"]
-        flags = ["--data-dir", self.folder / data, *listen, "--iroh-udp-port", str(self.udp_port), *self.flags]
+        flags = ["--data-dir", self.folder / data, *listen, "--iroh-udp-port", str(self.port), *self.flags]
         with log.open("w") as output:
             self.process = subprocess.Popen([BINARY, *flags], stdout=output, stderr=output, env={})
 
         def find(pattern):
             return wait_for(f"{pattern} in {log}", lambda: re.search(pattern, log.read_text()))[1]
 
-        self.port = find(r"Tcp\(127\.0\.0\.1:(\d+)\)")
-        self.udp_port = find(r"udp=\[0\.0\.0\.0:(\d+)")
-        self.address = find(r"endpoint=(\w+)") + f"@127.0.0.1:{self.udp_port}"
+        find(r"(accepts connections of peers)")
+        self.address = find(r"endpoint=(\w+)") + f"@127.0.0.1:{self.port}"
         self.api = f"http://127.0.0.1:{self.port}"
 
     def kill(self):

@@ -49,15 +49,16 @@ class Documents(NodeTest):
         self.client(one, timeout=60).put("tasks", "one", {"here": True}, stored_by=1)
         self.assertEqual(self.client(two).get("tasks", "one").value, {"here": True})
         two.kill()
+        # The node answers in the last tenth of the timeout.
         with self.assertRaisesRegex(peat.Error, "^DEADLINE_EXCEEDED: written, but only 0 of 1 peers"):
-            self.client(one, timeout=1).merge("tasks", "one", {"here": False}, stored_by=1)
+            self.client(one, timeout=15).merge("tasks", "one", {"here": False}, stored_by=1)
 
     def test_write_waits_for_a_volume(self):
         store = self.node()
         pod = self.node("--peer", store.address, "--ephemeral")
         self.client(pod, timeout=60).put("tasks", "one", {}, volumes_only=True)
         with self.assertRaisesRegex(peat.Error, "^DEADLINE_EXCEEDED: written, but only 0 of 1 peers"):
-            self.client(store, timeout=1).put("tasks", "two", {}, volumes_only=True)
+            self.client(store, timeout=15).put("tasks", "two", {}, volumes_only=True)
 
     def test_list_has_more_than_one_page(self):
         client = self.client(self.node())

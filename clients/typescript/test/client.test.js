@@ -44,18 +44,19 @@ test("a document expires", async (t) => {
 test("a write waits until a peer has stored it", async (t) => {
   const one = await Node.start(t);
   const two = await Node.start(t, "--peer", one.address);
-  await one.client({ timeoutMs: 60_000 }).put("tasks", "one", { here: true }, { storedBy: 1 });
+  await one.client().put("tasks", "one", { here: true }, { storedBy: 1 });
   assert.deepEqual((await two.client().get("tasks", "one")).value, { here: true });
   await two.kill();
-  const late = one.client({ timeoutMs: 1000 }).merge("tasks", "one", { here: false }, { storedBy: 1 });
+  // The node answers in the last tenth of this time.
+  const late = one.client({ timeoutMs: 15_000 }).merge("tasks", "one", { here: false }, { storedBy: 1 });
   await assert.rejects(late, { code: "DEADLINE_EXCEEDED", message: /^written, but only 0 of 1 peers/ });
 });
 
 test("a write waits for a volume", async (t) => {
   const store = await Node.start(t);
   const pod = await Node.start(t, "--peer", store.address, "--ephemeral");
-  await pod.client({ timeoutMs: 60_000 }).put("tasks", "one", {}, { volumesOnly: true });
-  const late = store.client({ timeoutMs: 1000 }).put("tasks", "two", {}, { volumesOnly: true });
+  await pod.client().put("tasks", "one", {}, { volumesOnly: true });
+  const late = store.client({ timeoutMs: 15_000 }).put("tasks", "two", {}, { volumesOnly: true });
   await assert.rejects(late, { code: "DEADLINE_EXCEEDED", message: /^written, but only 0 of 1 peers/ });
 });
 
@@ -139,7 +140,7 @@ test("wrong options are refused at once", (t) => {
 
 test("a call waits for a node that starts", async (t) => {
   const node = await Node.start(t);
-  const client = node.client({ timeoutMs: 60_000 });
+  const client = node.client();
   await node.kill();
   const written = client.put("tasks", "one", {}, { ifAbsent: true });
   await sleep(500);

@@ -1,6 +1,8 @@
 /** Runs nodes for the tests: real ones, and one that follows a script. */
 
 import { spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
+import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -45,13 +47,22 @@ export function atEnd(test, action) {
   endings.get(test).push(action);
 }
 
-/** A node on ports that the system chooses. It keeps them when it is started again. */
-export class Node {
-  port = 0;
-  udpPort = 0;
+/** A port that is free for TCP and UDP. The system gives it to no other socket while its node is stopped. */
+async function sparePort() {
+  while (true) {
+    const port = randomInt(10_000, 20_000);
+    const sockets = [createServer().listen(port), createSocket("udp4").bind(port)];
+    const results = await Promise.allSettled(sockets.map((socket) => once(socket, "listening")));
+    await Promise.all(sockets.map((socket) => new Promise((closed) => socket.close(closed))));
+    if (results.every(({ status }) => status === "fulfilled")) return port;
+  }
+}
 
+/** A node that keeps its port when it is started again. */
+export class Node {
   static async start(test, ...flags) {
     const node = new Node();
+    node.port = await sparePort();
     node.folder = mkdtempSync(join(tmpdir(), "peat-"));
     node.flags = flags;
     atEnd(test, async () => {
@@ -67,12 +78,11 @@ export class Node {
     const output = openSync(log, "w");
     const flags = ["--data-dir", join(this.folder, data), "--shared-key", MESH_KEY, ...this.flags];
     this.socket = join(this.folder, "api.sock");
-    flags.push("--listen", `tcp://127.0.0.1:${this.port},unix://${this.socket}`, "--iroh-udp-port", this.udpPort);
+    flags.push("--listen", `tcp://127.0.0.1:${this.port},unix://${this.socket}`, "--iroh-udp-port", this.port);
     this.process = spawn(process.env.PEAT_NODE_BINARY, flags, { stdio: ["ignore", output, output], env: {} });
     const find = (pattern) => waitFor(`${pattern} in ${log}`, () => pattern.exec(readFileSync(log, "utf8"))?.[1]);
-    this.port = await find(/Tcp\(127\.0\.0\.1:(\d+)\)/);
-    this.udpPort = await find(/udp=\[0\.0\.0\.0:(\d+)/);
-    this.address = `${await find(/endpoint=(\w+)/)}@127.0.0.1:${this.udpPort}`;
+    await find(/(accepts connections of peers)/);
+    this.address = `${await find(/endpoint=(\w+)/)}@127.0.0.1:${this.port}`;
     this.api = `http://127.0.0.1:${this.port}`;
   }
 
@@ -90,7 +100,8 @@ export class Node {
   }
 
   client(options) {
-    return new Client({ api: this.api, ...options });
+    // Other tests may load the machine.
+    return new Client({ api: this.api, timeoutMs: 60_000, ...options });
   }
 }
 

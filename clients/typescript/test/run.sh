@@ -24,4 +24,5 @@ ln -s "$packages/@types" node_modules/@types
 # Compares the types of the package with those of earlier releases.
 node test/released.js "$PEAT_SOURCE/tests/released" > released.ts
 "$packages/.bin/tsc" --strict --target es2023 --module nodenext --types node --noEmit released.ts
-node --test test/*.test.js
+# This reporter names the failed tests at the end.
+node --test --test-reporter=spec test/*.test.js

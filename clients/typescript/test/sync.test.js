@@ -9,7 +9,7 @@ import { all, atEnd, Node, next, script, waitFor } from "./nodes.js";
 async function pair(t) {
   const one = await Node.start(t, "--node-id", "harbour");
   const two = await Node.start(t, "--peer", one.address);
-  const [first, second] = [one, two].map((node) => node.client({ timeoutMs: 60_000 }));
+  const [first, second] = [one, two].map((node) => node.client());
   assert.ok((await first.waitFirstSync(60_000)) && (await second.waitFirstSync(60_000)));
   return { one, two, first, second };
 }

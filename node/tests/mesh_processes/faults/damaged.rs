@@ -105,13 +105,14 @@ enum End {
     Killed,
 }
 
-/// Starts two nodes that agree on documents in tables, journal and history. `b` has ended.
-async fn agreeing_nodes(end: End) -> (Node, Node) {
+/// Starts two nodes that agree on documents in tables, journal and history, of which `wide_documents` have 10 kB. `b`
+/// has ended.
+async fn agreeing_nodes(end: End, wide_documents: usize) -> (Node, Node) {
     let (mut a, mut b) = (node("127.0.0.1"), node("127.0.0.1"));
     tokio::join!(a.start(&[]), b.start(&[]));
     b.connect(&a).await.unwrap();
     let wide = "x".repeat(10_000);
-    let wide = (0..700).map(|n| (format!("{n:03}"), Some(format!(r#"{{"n":{n},"wide":"{wide}"}}"#))));
+    let wide = (0..wide_documents).map(|n| (format!("{n:03}"), Some(format!(r#"{{"n":{n},"wide":"{wide}"}}"#))));
     write_all(&a, "wide", wide).await;
     for round in 0..3 {
         write_all(&a, "reports", (0..100).map(|n| (format!("{n:03}"), Some(report(n + round))))).await;
@@ -176,7 +177,7 @@ async fn killed_node_with_damaged_files_starts_and_is_repaired_by_its_peer() {
 }
 
 async fn damage_and_repair(end: End) {
-    let (a, mut b) = agreeing_nodes(end).await;
+    let (a, mut b) = agreeing_nodes(end, 700).await;
     // Read once: a document whose history is repaired gets another version, on `a` too.
     let expected = content(&a).await;
     let whole = tempfile::tempdir().unwrap();
@@ -201,16 +202,17 @@ async fn damage_and_repair(end: End) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_whose_store_is_damaged_while_it_runs_ends_and_restarts_repaired() {
-    let (a, mut b) = agreeing_nodes(End::Stopped).await;
+    // A start fills the cache of 8 MiB with the last rows. These are twice as many, so some must be read from disk.
+    const WIDE_DOCUMENTS: usize = 1700;
+    let (a, mut b) = agreeing_nodes(End::Stopped, WIDE_DOCUMENTS).await;
     b.start(&[]).await;
     for table in files(&b.data().join("store/keyspaces/1/tables")) {
         let length = fs::metadata(&table).unwrap().len();
         fs::File::options().write(true).open(&table).unwrap().write_all_at(&vec![7; length as usize], 0).unwrap();
     }
-    // More documents than the node caches, so some must be read from disk.
     let client = b.client();
     let mut failed = false;
-    for n in 0..700 {
+    for n in 0..WIDE_DOCUMENTS {
         failed |= put(&client, "wide", &format!("{n:03}"), "{}").await.is_err();
         if failed {
             break;
