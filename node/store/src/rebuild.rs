@@ -22,6 +22,11 @@ use tracing::{info, warn};
 /// How long to wait for the lock of a damaged store that another process has.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long to wait until the last rows of a copy are in tables. Any others are compared in memory.
+const WRITE_OUT_TIMEOUT: Duration = Duration::from_secs(5);
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
 /// What the extension of a quarantined store begins with; the time in milliseconds follows.
 pub(crate) const QUARANTINED: &str = "set-aside-";
 
@@ -112,7 +117,8 @@ pub(crate) fn encrypt(plain: FjallStore, folder: &Path, keys: &StoreKeys) -> Res
         to.set_id(plain.id)?;
         to.copy_incarnations(&plain)?;
         to.raise_quarantined_stores(plain.raise_quarantined_stores(0)?)?;
-        to.set_last_seq(plain.last_seq()?)
+        to.set_last_seq(plain.last_seq()?)?;
+        compare(&plain, to)
     })?;
     drop(plain);
     replace_by_copy(folder, keys)
@@ -125,8 +131,35 @@ pub(crate) fn copy_with_new_options(old: &FjallStore, folder: &Path, keys: &Stor
         for space in COPIED.into_iter().chain([Space::Meta]) {
             copy_entries(old.keyspace(space).iter().map(Guard::into_inner), to, space)?;
         }
-        to.set_last_seq(old.last_seq()?)
+        to.set_last_seq(old.last_seq()?)?;
+        compare(old, to)
     })
+}
+
+/// Reads a copy back from its tables, before its original is removed.
+fn compare(original: &FjallStore, copy: &FjallStore) -> fjall::Result<()> {
+    info!("comparing the copy of the store with its original");
+    copy.write_out(WRITE_OUT_TIMEOUT)?;
+    for space in COPIED {
+        let mut copied = copy.keyspace(space).iter().map(Guard::into_inner);
+        for entry in original.keyspace(space).iter().map(Guard::into_inner) {
+            let (key, value) = entry?;
+            let is_equal = match copied.next().transpose()? {
+                Some((other_key, _)) if other_key != key => false,
+                Some((_, other)) if other == value => true,
+                // The copy may be encrypted.
+                Some((_, other)) => match (original.codec.decode(&key, &value), copy.codec.decode(&key, &other)) {
+                    (Ok(value), Ok(other)) => value == other,
+                    _ => false,
+                },
+                None => false,
+            };
+            if !is_equal {
+                return Err(io::Error::other(format!("the copy differs in the keyspace {}", space.name())).into());
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Gives the complete copy the name of a closed store, and removes that.
@@ -172,7 +205,8 @@ fn copy_entries(
     let new_batch = || to.database.batch().durability(Some(PersistMode::Buffer));
     let mut batch = new_batch();
     let mut size = BatchSize::default();
-    for entry in entries {
+    let mut reported = Instant::now();
+    for (records, entry) in entries.enumerate() {
         let (key, value) = entry?;
         // The values of `meta` are not encoded.
         let encrypted =
@@ -186,6 +220,10 @@ fn copy_entries(
         }
         if is_full {
             std::mem::replace(&mut batch, new_batch()).commit()?;
+            if reported.elapsed() >= PROGRESS_INTERVAL {
+                reported = Instant::now();
+                info!(keyspace = space.name(), records, "copying the store");
+            }
         }
     }
     batch.commit()
@@ -247,6 +285,23 @@ mod tests {
         assert_eq!(store.quarantine_damaged(&BTreeMap::new()).unwrap(), [key("b")]);
         assert_ne!(second, store.id().unwrap(), "a read found it");
         assert_eq!(commit(&store, "d"), 4);
+    }
+
+    #[test]
+    fn copy_with_a_changed_or_missing_row_is_refused() {
+        let [(one, original), (other, copy)] = [empty_store(), empty_store()];
+        for id in ["a", "b"] {
+            commit(&original, id);
+            commit(&copy, id);
+        }
+        drop((original, copy));
+        let [original, copy] =
+            [&one, &other].map(|data| open(&data.path().join(FOLDER), &StoreKeys::default()).unwrap());
+        compare(&original, &copy).unwrap();
+        copy.rows.insert(key("b").as_bytes(), "other").unwrap();
+        compare(&original, &copy).unwrap_err();
+        copy.rows.remove(key("b").as_bytes()).unwrap();
+        compare(&original, &copy).unwrap_err();
     }
 
     #[test]
