@@ -10,7 +10,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -192,10 +192,22 @@ impl Accept for UnixListener {
     }
 }
 
+/// Shortest time between two warnings that callers wait for a connection.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 async fn accept_loop<L: Accept>(listener: L, acceptor: Acceptor, server: HttpServer) {
     let free = Arc::new(Semaphore::new(server.config.max_connections));
     let mut connections = JoinSet::new();
+    let mut next_warning = Instant::now();
     loop {
+        if free.available_permits() == 0 && next_warning <= Instant::now() {
+            next_warning = Instant::now() + WARNING_INTERVAL;
+            tracing::warn!(
+                limit = server.config.max_connections,
+                "the API has its most connections, so further callers wait: use HTTP/2, which shares one among many \
+                 watches, or raise --http-max-connections"
+            );
+        }
         let accept = async {
             let permit = Arc::clone(&free).acquire_owned().await;
             listener.accept().await.map(|stream| (stream, permit))
