@@ -65,9 +65,11 @@ impl Neighbour {
             (None, Some(_)) => Exchange::REQUEST,
             (Some(_), None) => Exchange::SEND_ALL,
             (Some(ours), Some(theirs)) => {
+                let is_in_vain = full_disk::is_request_in_vain(local, key, &ours, &theirs);
                 // A node that shuts down accepts no documents.
-                let may_ask_first = !has_asked && self.flow().receives(key) && !local.is_leaving;
-                compare_revisions(local, key, &ours, theirs, may_ask_first, batch)?
+                let may_ask_first = !has_asked && self.flow().receives(key) && !local.is_leaving && !is_in_vain;
+                let exchange = compare_revisions(local, key, &ours, theirs, may_ask_first, batch)?;
+                Exchange { request: exchange.request && !is_in_vain, ..exchange }
             }
         };
         if is_on_its_way {

@@ -5,6 +5,7 @@
 
 use crate::batch::PendingRows;
 use crate::docs::row::Revision;
+use crate::event::StorageFault;
 use crate::ids::{Key, is_essential};
 use crate::local::Local;
 use crate::sync::frame::Payload;
@@ -27,6 +28,17 @@ pub(super) fn admit(local: &Local, key: &Key, payload: Payload) -> Option<Payloa
         Payload::Changes { lifecycle, .. } => Some(Payload::Changes { lifecycle, changes: Vec::new() }),
         value @ Payload::Value { .. } => Some(value),
     }
+}
+
+/// Whether the peer would send nothing that `ours` lacks of `theirs`, because this node is full. Two full nodes would
+/// otherwise ask each other for the same changes without end.
+pub(super) fn is_request_in_vain(local: &Local, key: &Key, ours: &Revision, theirs: &Revision) -> bool {
+    let (Revision::Full { lifecycle: ours, .. }, Revision::Full { lifecycle: theirs, .. }) = (ours, theirs) else {
+        return false;
+    };
+    let is_full = matches!(local.disk_state(), Some(StorageFault::DiskFull | StorageFault::MemoryFull));
+    let has_new_delete = !theirs.is_live() && theirs.tombstone > ours.tombstone;
+    is_full && !is_essential(key.collection()) && !has_new_delete
 }
 
 /// What a full neighbour is sent of the changes of `key` after `since`.

@@ -102,3 +102,28 @@ fn tombstone_that_is_collected_early_frees_every_disk_and_brings_nothing_back() 
         assert_eq!((node.stored("a"), node.replicated_rows()), ((State::Collected, 0), 0));
     }
 }
+
+#[test]
+fn two_full_nodes_do_not_ask_each_other_for_their_edits_without_end() {
+    for is_deleted in [false, true] {
+        let (mut a, mut b) = (TestNode::new(1), TestNode::new(2));
+        a.put("a", "{}");
+        sync(&mut a, &mut b);
+        crate::node::part(&mut a, &mut b);
+        for (node, patch) in [(&mut a, r#"{"a":1}"#), (&mut b, r#"{"b":1}"#)] {
+            node.merge("a", patch);
+            if is_deleted {
+                delete(node, "a");
+            }
+            node.tell(Input::DiskFull(true));
+        }
+        exchange(&mut a, &mut b, 3);
+        let (bytes, _) = talk(&mut a, &mut b, 300);
+        assert!(bytes < 10_000, "{bytes} bytes, {is_deleted}");
+
+        a.tell(Input::DiskFull(false));
+        b.tell(Input::DiskFull(false));
+        talk(&mut a, &mut b, 120);
+        assert_eq!(a.digest(), b.digest());
+    }
+}
