@@ -439,7 +439,10 @@ pub enum RequestError {
     )]
     MemoryFull { limit: usize },
     /// The work on this document would take too much memory.
-    #[error("the document {0}: split it, store long lists as strings, or {REMEDY}")]
+    #[error(
+        "the document {0}: split it, store long lists as strings, or {REMEDY}. If only its stored version is that \
+         large, delete it before you write it again"
+    )]
     Oversized(OverBudget),
     /// A patch for a document that is encrypted.
     #[error("the document is encrypted and this node does not have its key: it can be replaced, but not merged into")]

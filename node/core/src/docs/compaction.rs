@@ -14,6 +14,7 @@
 mod leaf_timestamps;
 mod list_log;
 mod rebase;
+mod removals;
 mod snapshot;
 mod summary;
 
@@ -99,6 +100,8 @@ pub(crate) struct Params {
     pub(crate) document_bytes: usize,
     /// Whether the history takes so much memory that all of it is replaced at once.
     pub(crate) is_heavy: bool,
+    /// Whether the snapshot has a marker for each recent removal, however many those are.
+    pub(crate) keeps_markers: bool,
     /// Trusted wall time.
     pub(crate) now: Duration,
     /// How long markers of removed leaves are kept.
@@ -117,7 +120,8 @@ pub(crate) fn compact(
     from: Generation,
     params: Params,
 ) -> Result<Option<(FullDoc, Generation)>, FullError> {
-    let Params { limits, history_bytes, document_bytes, is_heavy, now, keep_removals, max_snapshot } = params;
+    let Params { limits, history_bytes, document_bytes, is_heavy, keeps_markers, now, keep_removals, max_snapshot } =
+        params;
     let is_far_over = doc.changes() >= FORCED_FACTOR * limits.changes
         || history_bytes > FORCED_FACTOR * limits.allowed(document_bytes);
     let changes = doc.doc.get_changes_meta(&[]);
@@ -130,7 +134,7 @@ pub(crate) fn compact(
     }
     catch_panic(|| {
         let frontier = frontier(&changes, &timestamps, cut);
-        let snapshot = Snapshot::create(&doc.doc, from, frontier, keep_removals)?
+        let snapshot = Snapshot::create(&doc.doc, from, frontier, keep_removals, keeps_markers)?
             .filter(|snapshot| snapshot.size() <= max_snapshot);
         let Some(snapshot) = snapshot else { return Ok(None) };
         let Some(generation) = from.next(snapshot.hash) else { return Ok(None) };
@@ -144,6 +148,11 @@ pub(crate) fn compact(
 /// When each leaf of `doc` was last written. This reads the whole history.
 pub(crate) fn write_times(doc: &FullDoc, generation: Generation) -> BTreeMap<String, Timestamp> {
     Summary::of(&doc.doc, generation).written
+}
+
+/// The bytes that the snapshot of `doc` has for removals without a marker. The next one would have them too.
+pub(crate) fn bytes_of_removals(doc: &FullDoc, generation: Generation) -> usize {
+    Snapshot::find(&doc.doc, generation).map_or(0, |snapshot| snapshot.bytes_of_removals())
 }
 
 /// What a lower generation has in addition to a higher one.
@@ -173,7 +182,9 @@ pub(super) fn carry_over(
                 None
             }
             Some(_) | None => {
-                let (ours, theirs) = (Summary::of(&lower.doc, from), Summary::of(&higher.doc, to));
+                let (mut ours, mut theirs) = (Summary::of(&lower.doc, from), Summary::of(&higher.doc, to));
+                ours.restore_markers(&theirs);
+                theirs.restore_markers(&ours);
                 rebase::rebase_leaves(&ours, &theirs, &mut compacted)?;
                 Some([ours, theirs])
             }

@@ -158,6 +158,12 @@ impl FullDoc {
         Weight { operations: self.doc.stats().num_ops as usize, bytes: self.bytes }
     }
 
+    /// That of the markers of all removed leaves.
+    pub(crate) fn weight_of_markers(&self) -> Weight {
+        let removed = self.leaves().into_iter().filter(|(_, leaf)| leaf.value.is_none());
+        removed.fold(Weight::default(), |sum, (path, _)| sum + Weight { operations: 1, bytes: path.len() })
+    }
+
     /// The heads, ascending.
     pub fn heads(&self) -> Vec<ChangeHash> {
         let mut heads = self.doc.get_heads();

@@ -82,21 +82,40 @@ impl Replica {
     }
 
     /// Compacts the history of `full` if it is long, and returns whether it did. `document_bytes`: size of its JSON.
-    /// `content`: the weight of its present fields.
+    /// `content`: the weight of its present fields. `is_recreated`: whether it was deleted until this write.
     pub(super) fn compact(
         &mut self,
         key: &Key,
         full: &mut Full,
         document_bytes: usize,
         content: Weight,
+        is_recreated: bool,
         batch: &mut PendingRows<'_>,
     ) -> Result<bool, ReplicaError> {
         if self.afford_write(content).is_err() {
             return Ok(false);
         }
         let history_bytes = full.layout.saved as usize + full.layout.appended as usize;
-        let is_heavy = self.is_heavy(full.doc.weight(), content);
-        if !is_heavy && !self.compaction.should_check(full.doc.changes(), history_bytes, document_bytes) {
+        let is_long = |bytes| self.compaction.should_check(full.doc.changes(), bytes, document_bytes);
+        let mut is_heavy = self.is_heavy(full.doc.weight(), content);
+        if !is_heavy && !is_long(history_bytes) {
+            return Ok(false);
+        }
+
+        let removals = compaction::bytes_of_removals(&full.doc, full.lifecycle.generation);
+        let history_bytes = history_bytes.saturating_sub(removals);
+        let mut remaining = content + Weight { operations: 0, bytes: removals };
+        let mut keeps_markers = false;
+        if is_heavy && !is_recreated {
+            // No peer has the newest write yet, and an earlier release learns of its removals only from markers.
+            let with_markers = remaining + full.doc.weight_of_markers();
+            if self.afford_write(with_markers).is_ok() {
+                keeps_markers = true;
+                remaining = with_markers;
+            }
+        }
+        is_heavy = self.is_heavy(full.doc.weight(), remaining);
+        if !is_heavy && !is_long(history_bytes) {
             return Ok(false);
         }
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
@@ -105,6 +124,7 @@ impl Replica {
             history_bytes,
             document_bytes,
             is_heavy,
+            keeps_markers: keeps_markers && is_heavy,
             now: self.expiry.now,
             keep_removals: policy.tombstone_lifetime(self.expiry.tombstone_ttl),
             max_snapshot: MAX_CONTENT,

@@ -60,7 +60,7 @@ impl Replica {
             Edit::Merge { patch, limit } => {
                 let mut document = self.document_to_patch(key, batch)?;
                 document.merge(patch);
-                check_limit(&document, *limit)?;
+                self.check_limit(key, &document, *limit, batch)?;
                 self.put(key, Put { document: &document, patch: Some(patch), encoding, ttl }, batch)
             }
             Edit::Update { update, limit } => self.update(key, update, *limit, encoding, ttl, batch),
@@ -84,7 +84,7 @@ impl Replica {
         let before = self.document_to_patch(key, batch)?;
         let prepared = update.first_step(&before, &plain.rules).map_err(FullError::Rule)?;
         let document = update.apply(before, &plain.rules).map_err(FullError::Rule)?;
-        check_limit(&document, limit)?;
+        self.check_limit(key, &document, limit, batch)?;
         let (patch, encoding) =
             (Some(&update.patch), Encoding { increments: Some(update.increments()), ..plain.clone() });
         let first =
@@ -94,6 +94,25 @@ impl Replica {
         }
         let second = self.put(key, Put { document: &document, patch, encoding: plain, ttl }, batch)?;
         Ok(if second == Some(Since::Start) { second } else { first.or(second) })
+    }
+
+    /// Checks that a patched document is no larger than its writer allows, or than merges have made it.
+    fn check_limit(
+        &self,
+        key: &Key,
+        document: &Document,
+        limit: usize,
+        batch: &PendingRows<'_>,
+    ) -> Result<(), ReplicaError> {
+        let size = document.to_json().len();
+        let limit = MAX_CONTENT.min(limit);
+        if size <= limit {
+            return Ok(());
+        }
+        let row = self.row(key, batch)?;
+        let view = row.as_deref().map(RowView::parse).transpose()?;
+        let before = view.and_then(|view| view.text()).map_or(0, str::len);
+        if size <= before { Ok(()) } else { Err(ReplicaError::OverLimit { size, limit }) }
     }
 
     fn document_to_patch(&self, key: &Key, batch: &PendingRows<'_>) -> Result<Document, ReplicaError> {
@@ -229,7 +248,9 @@ impl Replica {
         self.afford_edit(full.doc.weight(), content, patch)?;
         let floor = Some(full.lifecycle.newest());
         let since = Since::Heads(full.doc.heads());
-        let stamp = self.next_timestamp(floor)?;
+        let last_write = LastWrite { newest: full.lifecycle.newest(), ttl: full.lifecycle.ttl };
+        let stamp = self.timestamp_of_put(key, Some(last_write), ttl, batch)?;
+        let is_recreated = !full.lifecycle.is_live();
         let mut added = clear_deleted(&mut full)?;
         let (generation, sets) = (full.lifecycle.generation, patch.map_or(Sets::IfUnchanged, Sets::IfNamedBy));
         let write_times = move |doc: &FullDoc| compaction::write_times(doc, generation);
@@ -251,7 +272,7 @@ impl Replica {
         full.lifecycle = Lifecycle { edited: Some(stamp), ttl, ..full.lifecycle };
         let text = document.to_json();
         // If compaction fails, the history continues as it is.
-        let (added, since) = match self.compact(key, &mut full, text.len(), content, batch) {
+        let (added, since) = match self.compact(key, &mut full, text.len(), content, is_recreated, batch) {
             Ok(true) => {
                 // Writes of the same moment, or into the same list, may have another order in the compacted history.
                 // So the document is put again: readers must see exactly that.
@@ -309,10 +330,4 @@ impl Replica {
 fn clear_deleted(full: &mut Full) -> Result<Vec<u8>, FullError> {
     let Some(deleted) = full.lifecycle.tombstone.filter(|_| !full.lifecycle.is_live()) else { return Ok(Vec::new()) };
     Ok(full.doc.put(&Document::default(), deleted)?.unwrap_or_default())
-}
-
-/// Checks that a patched document is no larger than its writer allows.
-fn check_limit(document: &Document, limit: usize) -> Result<(), ReplicaError> {
-    let (size, limit) = (document.to_json().len(), MAX_CONTENT.min(limit));
-    if size > limit { Err(ReplicaError::OverLimit { size, limit }) } else { Ok(()) }
 }

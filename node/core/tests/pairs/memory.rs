@@ -214,3 +214,76 @@ fn new_replica_gets_each_document_once_through_a_short_queue() {
     sync(&mut hub, &mut new);
     assert_eq!((new.received(), hub.backlog()), (1500, 0));
 }
+
+fn fields(prefix: &str, count: usize) -> String {
+    let members: Vec<String> = (0..count).map(|number| format!(r#""{prefix}{number}":1"#)).collect();
+    format!("{{{}}}", members.join(","))
+}
+
+#[test]
+fn removal_of_many_fields_is_not_undone_by_a_peer() {
+    // The first leaves room for a marker of each field, and the second does not.
+    for replacement in [r#"{"c":1}"#.to_owned(), fields("b", 900)] {
+        for is_away in [false, true] {
+            let [mut writer, mut peer] = [1, 2].map(|number| limited(number, 4));
+            writer.put("a", &format!(r#"{{"a":{}}}"#, fields("a", 900)));
+            sync(&mut writer, &mut peer);
+            if is_away {
+                part(&mut writer, &mut peer);
+            }
+            writer.put("a", &replacement);
+            assert!(writer.compaction("a") > 0);
+            let expected = writer.read("a");
+            meet(&mut writer, &mut peer);
+            assert!(writer.read("a") == expected && peer.read("a") == expected, "{is_away}");
+        }
+    }
+}
+
+#[test]
+fn marker_of_each_removed_field_is_sent_while_there_is_room() {
+    let mut writer = limited(1, 4);
+    writer.put("a", &format!(r#"{{"c":1,"a":{}}}"#, fields("a", 900)));
+    writer.merge("a", r#"{"a":null}"#);
+    let compaction = writer.compaction("a");
+    writer.merge("a", r#"{"c":2}"#);
+    assert_eq!((compaction, writer.compaction("a")), (1, 1), "the markers call for no further compaction");
+    // They are operations, so a node with little memory cannot afford them.
+    let mut small = limited(2, 2);
+    meet(&mut writer, &mut small);
+    assert_eq!(small.oversized(), ["a"]);
+}
+
+#[test]
+fn removal_of_many_fields_outlasts_compactions_on_either_side() {
+    for (own_edits, other_edits) in [(40, 0), (40, 200), (200, 40)] {
+        let [mut writer, mut away] = [1, 2].map(TestNode::compacting);
+        writer.put("a", &format!(r#"{{"c":1,"a":{}}}"#, fields("a", 300)));
+        sync(&mut writer, &mut away);
+        part(&mut writer, &mut away);
+        writer.merge("a", r#"{"a":null}"#);
+        for (node, name, edits) in [(&mut writer, "own", own_edits), (&mut away, "other", other_edits)] {
+            for number in 0..edits {
+                node.advance(Duration::from_secs(1));
+                node.merge("a", &format!(r#"{{"{name}":{number}}}"#));
+            }
+        }
+        assert!(writer.compaction("a") > 0);
+        sync(&mut writer, &mut away);
+        let document = away.read("a").unwrap();
+        assert!(!document.contains("a0") && document.contains("own"), "{own_edits}, {other_edits}: {document:.80}");
+        assert_eq!(document.contains("other"), other_edits > 0);
+    }
+}
+
+#[test]
+fn document_that_merges_have_made_too_long_takes_patches_that_do_not_lengthen_it() {
+    let mut node = TestNode::new(1);
+    node.put("a", r#"{"n":1,"old":"text","long":"more than the limit"}"#);
+    let mut merge = |patch: &str| {
+        node.write("a", Edit::Merge { patch: Document::parse(patch).unwrap(), limit: 10 }, Condition::Always).map(drop)
+    };
+    merge(r#"{"n":2}"#).unwrap();
+    merge(r#"{"old":null}"#).unwrap();
+    assert!(matches!(merge(r#"{"n":10}"#), Err(RequestError::OverLimit { .. })));
+}

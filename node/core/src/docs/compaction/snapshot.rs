@@ -2,13 +2,14 @@
 //!
 //! It writes every leaf as it stood at the frontier, including markers of recently removed ones. Its message records
 //! what it replaces: the previous snapshot, the frontier, when each leaf was last written, in the order of the
-//! leaves, and the log of each list. So none of this can change without changing the hash.
+//! leaves, the log of each list, and further removals. So none of this can change without changing the hash.
 
 use super::super::full::{FullError, leaves, write_leaf};
 use super::super::generation::Generation;
 use super::Timestamp;
 use super::leaf_timestamps::{self, TimestampedLeaves};
 use super::list_log::{self, ListLog, ListLogs};
+use super::removals::Removals;
 use automerge::transaction::CommitOptions;
 use automerge::{ActorId, Automerge, Change, ChangeHash, ReadDoc as _};
 use serde_json::Value;
@@ -26,8 +27,9 @@ const MAX_REMOVED_BYTES: usize = 32 << 10;
 /// Time field of the change: below every timestamp, so that a history in the order of timestamps begins with it.
 const FIRST: i64 = 1;
 
-/// Position of the logs of lists among the fields of the message.
+/// Positions among the fields of the message: of the logs of lists, and of the removals without a marker.
 const LISTS_FIELD: usize = 4;
+const REMOVALS_FIELD: usize = 5;
 
 /// A snapshot and what it replaces.
 #[derive(Debug, Clone)]
@@ -45,12 +47,14 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     /// The snapshot of `doc`, of generation `from`, at `frontier`; none if there is nothing to write. Omits markers of
-    /// removed leaves that are older than `keep_removals`, counted from the newest leaf.
+    /// removed leaves that are older than `keep_removals`, counted from the newest leaf. Of the others it has only the
+    /// newest, unless it `keeps_markers`.
     pub(super) fn create(
         doc: &Automerge,
         from: Generation,
         frontier: Vec<ChangeHash>,
         keep_removals: Duration,
+        keeps_markers: bool,
     ) -> Result<Option<Self>, FullError> {
         // A fork applies the whole history again.
         let at_frontier = if frontier == doc.get_heads() {
@@ -61,10 +65,11 @@ impl Snapshot {
         let previous = Self::find(doc, from);
         let mut state = timestamped_leaves(&at_frontier, previous.as_ref());
         let lists = list_logs(&at_frontier, &state, from, previous.as_ref());
-        drop_old_removals(&mut state, keep_removals);
+        let mut removals = previous.as_ref().map(Self::removals).unwrap_or_default();
+        drop_old_removals(&mut state, &mut removals, keep_removals, keeps_markers);
         let timestamps: Vec<Timestamp> = state.values().map(|(timestamp, _)| *timestamp).collect();
         let parent = from.snapshot();
-        let message = message(parent, &frontier, &timestamps, lists);
+        let message = message(parent, &frontier, &timestamps, lists, &removals);
         let mut hasher = Sha256::new();
         hasher.update(&message);
         state.iter().for_each(|(key, (_, value))| hasher.update(format!("{key} {value:?}")));
@@ -117,11 +122,24 @@ impl Snapshot {
         Ok(leaves::read(&self.document()?, None).into_keys().zip(self.timestamps.iter().copied()).collect())
     }
 
-    /// The log of each leaf in the snapshot. Those of lists are in the last field of the message, which a snapshot of
-    /// an earlier release lacks.
+    /// A field of the message. A snapshot of an earlier release lacks the last ones.
+    fn field(&self, position: usize) -> &str {
+        self.change.message().and_then(|message| message.split(' ').nth(position)).unwrap_or_default()
+    }
+
+    /// The removals for which it has no marker.
+    pub(super) fn removals(&self) -> Removals {
+        Removals::decode(self.field(REMOVALS_FIELD)).unwrap_or_default()
+    }
+
+    /// The bytes that those take in the message.
+    pub(super) fn bytes_of_removals(&self) -> usize {
+        self.field(REMOVALS_FIELD).len()
+    }
+
+    /// The log of each leaf in the snapshot.
     fn list_logs(&self) -> Result<ListLogs, FullError> {
-        let field = self.change.message().and_then(|message| message.split(' ').nth(LISTS_FIELD));
-        let mut recorded = field.unwrap_or_default().split(';');
+        let mut recorded = self.field(LISTS_FIELD).split(';');
         let leaves = leaves::values(&self.document()?, None).into_iter().zip(&self.timestamps);
         let log = |((key, value), written): ((String, Option<Value>), &Timestamp)| {
             let list = value.as_ref().and_then(Value::as_array);
@@ -150,8 +168,14 @@ pub(super) fn timestamped_leaves(doc: &Automerge, snapshot: Option<&Snapshot>) -
     leaf_timestamps::read(doc, &in_snapshot)
 }
 
-/// Keeps the newest markers of removed leaves, within the limits of number, size and age.
-fn drop_old_removals(state: &mut TimestampedLeaves, keep_removals: Duration) {
+/// Keeps the newest markers of removed leaves, within the limits of number, size and age. Those that only their number or
+/// size excludes go to `removals`.
+fn drop_old_removals(
+    state: &mut TimestampedLeaves,
+    removals: &mut Removals,
+    keep_removals: Duration,
+    keeps_markers: bool,
+) {
     let newest = state.values().map(|(timestamp, _)| *timestamp).max().unwrap_or_default();
     let removed = state.iter().filter(|(_, (_, value))| value.is_none());
     let mut removed: Vec<(Timestamp, usize)> = removed.map(|(key, (timestamp, _))| (*timestamp, key.len())).collect();
@@ -162,10 +186,16 @@ fn drop_old_removals(state: &mut TimestampedLeaves, keep_removals: Duration) {
         *number >= MAX_REMOVED || bytes > MAX_REMOVED_BYTES
     };
     let newest_dropped = removed.into_iter().enumerate().find(is_too_much).map(|(_, (timestamp, _))| timestamp);
-    let newest_dropped = newest_dropped.unwrap_or_default();
+    let newest_dropped = if keeps_markers { Timestamp::default() } else { newest_dropped.unwrap_or_default() };
     let oldest = Timestamp::at(newest.wall().saturating_sub(keep_removals));
     // Markers with the same timestamp stay or go together.
-    state.retain(|_, (timestamp, value)| value.is_some() || (*timestamp > newest_dropped && *timestamp >= oldest));
+    let is_dropped = |_: &String, (timestamp, value): &mut (Timestamp, Option<Value>)| {
+        value.is_none() && (*timestamp <= newest_dropped || *timestamp < oldest)
+    };
+    for (path, (timestamp, _)) in state.extract_if(.., is_dropped) {
+        removals.add(&path, timestamp);
+    }
+    removals.shorten(oldest);
 }
 
 /// `-` stands for no previous snapshot. Hashes and timestamps are separated by commas, logs by semicolons.
@@ -174,6 +204,7 @@ fn message(
     frontier: &[ChangeHash],
     timestamps: &[Timestamp],
     mut lists: ListLogs,
+    removals: &Removals,
 ) -> String {
     let parent = parent.map_or_else(|| "-".to_owned(), |parent| parent.to_string());
     let frontier: Vec<String> = frontier.iter().map(ToString::to_string).collect();
@@ -181,7 +212,8 @@ fn message(
     let count = lists.len();
     lists.values_mut().for_each(|log| log.shorten(count));
     let lists: Vec<String> = lists.values().map(ListLog::encode).collect();
-    format!("base {parent} {} {} {}", frontier.join(","), timestamps.join(","), lists.join(";")).trim_end().to_owned()
+    let fields = [frontier.join(","), timestamps.join(","), lists.join(";"), removals.encode()];
+    format!("base {parent} {}", fields.join(" ")).trim_end().to_owned()
 }
 
 fn parse(message: &str) -> Option<(Option<ChangeHash>, Vec<ChangeHash>, Vec<Timestamp>)> {

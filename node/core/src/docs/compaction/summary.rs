@@ -5,6 +5,7 @@ use super::super::full::{FullError, is_numeric};
 use super::super::generation::Generation;
 use super::Timestamp;
 use super::list_log::ListLogs;
+use super::removals::Removals;
 use super::snapshot::{self, Snapshot};
 use automerge::{Automerge, ChangeHash};
 use std::collections::BTreeMap;
@@ -16,6 +17,8 @@ pub(in crate::docs) struct Summary {
     /// When each leaf was last written.
     pub(in crate::docs) written: BTreeMap<String, Timestamp>,
     pub(in crate::docs) lists: ListLogs,
+    /// Those of leaves that `values` lacks.
+    pub(super) removals: Removals,
 }
 
 impl Summary {
@@ -25,7 +28,21 @@ impl Summary {
         let leaves = snapshot::timestamped_leaves(doc, snapshot.as_ref());
         let lists = snapshot::list_logs(doc, &leaves, generation, snapshot.as_ref());
         let written = leaves.iter().map(|(key, (timestamp, _))| (key.clone(), *timestamp)).collect();
-        Self { values: leaves.into_iter().map(|(key, (_, value))| (key, value)).collect(), written, lists }
+        let removals = snapshot.as_ref().map(Snapshot::removals).unwrap_or_default();
+        Self { values: leaves.into_iter().map(|(key, (_, value))| (key, value)).collect(), written, lists, removals }
+    }
+
+    /// Restores the markers of the leaves that `other` has, and whose removal is known here only by a hash.
+    pub(super) fn restore_markers(&mut self, other: &Self) {
+        for (path, value) in &other.values {
+            if value.is_some()
+                && !self.values.contains_key(path)
+                && let Some(removed) = self.removals.of(path)
+            {
+                self.values.insert(path.clone(), None);
+                self.written.insert(path.clone(), removed);
+            }
+        }
     }
 
     /// Whether both have the same list of numbers at `key`, perhaps with other elements. Written whole, it would count

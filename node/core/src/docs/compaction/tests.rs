@@ -14,6 +14,7 @@ fn params(limits: CompactionLimits) -> Params {
         history_bytes: 0,
         document_bytes: 0,
         is_heavy: false,
+        keeps_markers: false,
         now: NOON + DAY,
         keep_removals: DAY,
         max_snapshot: 1 << 20,
