@@ -447,6 +447,11 @@ impl MeshEngine {
         self.local.custody.on_unsaved();
     }
 
+    /// The same if the driver has left them out for lack of space. No batch is made only to repeat them.
+    pub fn postpone_ledger(&mut self) {
+        self.ledger.revert_batch();
+    }
+
     /// Releases `bytes` of a neighbour's window, because frames of [`NetworkAction::Send`] were sent or dropped.
     fn release_window(&mut self, conn: ConnId, peer: PeerId, priority: Priority, bytes: usize) {
         if let Some(neighbour) = self.neighbours.get_mut(&peer).filter(|neighbour| neighbour.conn() == conn) {

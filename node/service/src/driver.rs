@@ -35,8 +35,8 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use storage::Storage;
 pub(crate) use storage::StoreLedger;
-use storage::{Storage, StoreLoader};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{info, warn};
 use uptime::Uptime;
@@ -185,7 +185,8 @@ impl<N: Network> Driver<N> {
             runtime: tokio::runtime::Builder::new_current_thread().enable_time().build()?,
             metrics,
         };
-        driver.engine.restore(&mut StoreLoader::new(&*driver.storage.store), driver.now())?;
+        let now = driver.now();
+        driver.storage.restore(&mut driver.engine, now)?;
         driver.publish_view();
         info!(rows = driver.engine.stats().rows, "the store is open");
         Ok(driver)

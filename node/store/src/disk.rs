@@ -8,7 +8,7 @@ mod backup_readers;
 
 use crate::damage::{DamagedParts, DamagedRecords, MarkedForRepair, has_space_for_copy, needs_rebuild};
 use crate::db::{FjallStore, Incarnations, OpenError, Written, history, is_damage, is_disk_failure, ledger};
-use crate::disk_space::probe_write;
+use crate::disk_space::{free_bytes, probe_write};
 use crate::encryption::at_rest::StoreKeys;
 use crate::error::Source;
 use crate::fail_point::{FailPoint, reach};
@@ -482,6 +482,10 @@ impl Store for DiskStore {
 
     fn footprint(&self) -> Footprint {
         self.with(|engine| Ok(engine.footprint(self.garbage.load(Ordering::Acquire)))).unwrap_or_default()
+    }
+
+    fn free_bytes(&self) -> u64 {
+        free_bytes(&self.folder).unwrap_or(u64::MAX)
     }
 
     fn compact(&self) -> Result<(), StoreError> {

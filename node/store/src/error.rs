@@ -86,7 +86,7 @@ impl StoreError {
     }
 
     /// The cause, if it is that the disk is full, read-only or failing.
-    pub(crate) fn disk_error(&self) -> Option<&io::Error> {
+    pub fn disk_error(&self) -> Option<&io::Error> {
         let causes = std::iter::successors(Some(self as &dyn std::error::Error), |error| error.source());
         causes.filter_map(|error| error.downcast_ref()).find(|error| is_disk_error(error))
     }

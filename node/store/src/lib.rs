@@ -253,6 +253,11 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// What the store takes of its disk. Reads no file.
     fn footprint(&self) -> Footprint;
 
+    /// The free space of its file system; the most if that is unknown.
+    fn free_bytes(&self) -> u64 {
+        u64::MAX
+    }
+
     /// Rewrites all tables without their garbage. That needs [`Footprint::largest`] of free space, and takes long. Reads
     /// and commits go on meanwhile.
     ///

@@ -10,7 +10,7 @@ use peat_node_core::ids::Key;
 use peat_node_core::rows::LedgerVisitor;
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds as _};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 #[derive(Debug, Default)]
@@ -78,6 +78,7 @@ pub struct MemoryStore {
     gate: Gate,
     commits: AtomicUsize,
     log_reads: AtomicUsize,
+    free_bytes: AtomicU64,
     /// How the names end at which the ledger cannot be read.
     unreadable: Mutex<Option<Vec<u8>>>,
 }
@@ -108,6 +109,7 @@ impl Default for MemoryStore {
             keeps_failed_commits: AtomicBool::default(),
             gate: Gate::default(),
             commits: AtomicUsize::default(),
+            free_bytes: AtomicU64::new(u64::MAX),
             log_reads: AtomicUsize::default(),
             unreadable: Mutex::default(),
         }
@@ -119,6 +121,11 @@ impl Default for MemoryStore {
 struct Injected;
 
 impl MemoryStore {
+    /// Sets the result of [`Store::free_bytes`].
+    pub fn set_free_bytes(&self, bytes: u64) {
+        self.free_bytes.store(bytes, Ordering::Release);
+    }
+
     /// Makes reads of the ledger fail whose first name ends like this. None: all work again.
     pub fn fail_ledger_reads(&self, end: Option<&[u8]>) {
         *self.unreadable.lock().unwrap_or_else(PoisonError::into_inner) = end.map(<[u8]>::to_vec);
@@ -306,6 +313,10 @@ impl Store for MemoryStore {
 
     fn footprint(&self) -> Footprint {
         Footprint::default()
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.free_bytes.load(Ordering::Acquire)
     }
 
     fn compact(&self) -> Result<(), StoreError> {

@@ -11,11 +11,11 @@ mod unsaved;
 mod verifier;
 
 pub(crate) use ledger::StoreLedger;
-pub(super) use ledger::StoreLoader;
 
 use super::{CommitState, DriverMetrics};
 use crate::changes::RecentChanges;
 use crate::indexes::Indexes;
+use ledger::StoreLoader;
 use peat_cli::output::ErrorChain;
 use peat_node_core::event::{LedgerChanges, RequestError, StorageFault, Write};
 use peat_node_core::ids::{Collection, Key};
@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
-use tracing::{debug, error, info};
+use tracing::{debug, error, info, warn};
 use unsaved::UnsavedWrites;
 use verifier::Verifier;
 
@@ -50,11 +50,21 @@ pub(super) struct Storage {
     /// Empty unless the store is closed.
     unsaved: UnsavedWrites,
     verifier: Verifier,
+    new_ledger: NewLedger,
     /// Whether the engine waits to load its ledger again, and the earliest time for that.
     has_ledger_failed: bool,
     next_reload: Option<Instant>,
     /// Whether it has loaded it from a closed store. Opening that may reveal a batch which the engine has forgotten.
     has_loaded_closed_store: bool,
+}
+
+/// A ledger that was built at the start. Until the disk has space for it, rows are committed without it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum NewLedger {
+    Unsaved,
+    LacksSpace,
+    /// Or there is none.
+    Saved,
 }
 
 struct Outage {
@@ -87,6 +97,7 @@ impl Storage {
             unverified: BTreeSet::new(),
             closed: None,
             outage,
+            new_ledger: NewLedger::Saved,
             has_ledger_failed: false,
             next_reload: None,
             has_loaded_closed_store: false,
@@ -101,6 +112,16 @@ impl Storage {
         Ok(())
     }
 
+    /// Has the engine load its ledger, or build a new one.
+    pub(super) fn restore(&mut self, engine: &mut MeshEngine, now: Now) -> Result<(), ReadError> {
+        let mut loader = StoreLoader::new(&*self.store);
+        engine.restore(&mut loader, now)?;
+        if loader.has_read_rows() {
+            self.new_ledger = NewLedger::Unsaved;
+        }
+        Ok(())
+    }
+
     /// The engine has failed to read its ledger. Aborts the batch, and has the ledger loaded again if that is due.
     pub(super) fn on_ledger_failure(
         &mut self,
@@ -109,7 +130,7 @@ impl Storage {
         now: Now,
         outputs: &mut Outputs,
     ) {
-        let reason = format!("the store cannot read its index of keys: {}", ErrorChain(&*error.0));
+        let reason = format!("the store cannot read its ledger of keys: {}", ErrorChain(&*error.0));
         let failure = RequestError::Storage { fault: StorageFault::Failed, reason };
         outputs.ledger = Arc::default();
         let mut keys: BTreeSet<Key> =
@@ -120,13 +141,13 @@ impl Storage {
             let cause: &dyn std::error::Error = &*error.0;
             error!(
                 cause,
-                "the store could not read its index of keys: the node reconnects, and refuses writes until it can"
+                "the store could not read its ledger of keys: the node reconnects, and refuses writes until it can"
             );
         }
         if self.next_reload.is_none_or(|due| due <= Instant::now()) {
             self.next_reload = Some(Instant::now() + PROBE_INTERVAL);
             if engine.reload(&mut StoreLoader::new(&*self.store), now, outputs).is_ok() {
-                info!("the store can read its index of keys again");
+                info!("the store can read its ledger of keys again");
                 self.has_ledger_failed = false;
                 self.has_loaded_closed_store = self.store.is_closed();
             }
@@ -217,7 +238,13 @@ impl Storage {
             return Ok(());
         }
         let (started, updates) = (Instant::now(), self.indexes.prepare(&writes));
-        match self.store.commit_with_ledger(&writes, ledger) {
+        let committed = if self.postpones(ledger) {
+            engine.postpone_ledger();
+            self.store.commit(&writes)
+        } else {
+            self.store.commit_with_ledger(&writes, ledger).inspect(|_| self.new_ledger = NewLedger::Saved)
+        };
+        match committed {
             // Readers see no difference.
             Ok(_) if writes.is_empty() => Ok(()),
             Ok(seq) => {
@@ -239,9 +266,20 @@ impl Storage {
                 self.commit_failed(&failure, engine);
                 self.unverified.extend(writes.into_keys());
                 self.revert_unverified(engine);
-                Err(RequestError::Storage { fault: failure.fault(), reason: ErrorChain(&failure).to_string() })
+                Err(RequestError::Storage { fault: failure.fault(), reason: reason_for_callers(&failure) })
             }
         }
+    }
+
+    /// Whether `ledger` is a new one that would take the space that deletes need.
+    fn postpones(&mut self, ledger: &LedgerChanges) -> bool {
+        if self.new_ledger == NewLedger::Saved || ledger::has_space_for(ledger.len() as u64, &*self.store) {
+            return false;
+        }
+        if std::mem::replace(&mut self.new_ledger, NewLedger::LacksSpace) == NewLedger::Unsaved {
+            warn!("the disk has no space for the ledger of keys, so that stays in memory: free some space");
+        }
+        true
     }
 
     /// Probes the disk if commits fail and the time of the next probe has come.
@@ -349,6 +387,16 @@ impl Storage {
                 is_newer
             });
         }
+    }
+}
+
+fn reason_for_callers(failure: &StoreError) -> String {
+    match (failure.disk_error(), failure.fault()) {
+        (Some(cause), StorageFault::DiskFull) => {
+            format!("the disk is full: {cause}. Remove other files from it, or enlarge the volume")
+        }
+        (Some(cause), _) => format!("the disk takes no writes: {cause}. Check the disk and how it is mounted"),
+        (None, _) => ErrorChain(failure).to_string(),
     }
 }
 

@@ -53,7 +53,10 @@ struct Fixture {
 
 impl Fixture {
     async fn start() -> Self {
-        let store = Arc::new(MemoryStore::default());
+        Self::start_with(Arc::default()).await
+    }
+
+    async fn start_with(store: Arc<MemoryStore>) -> Self {
         let (messages, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let actions = Arc::default();
         let network = RecordingNetwork { store: Arc::clone(&store), actions: Arc::clone(&actions) };
@@ -430,7 +433,7 @@ async fn write_is_refused_while_the_ledger_cannot_be_read_and_the_node_recovers(
     fixture.store.fail_ledger_reads(Some(b""));
     for id in ["0", "1", "new"] {
         let refusal = fixture.put(id, r#"{"new":1}"#).await.unwrap_err().to_string();
-        assert!(refusal.contains("index of keys"), "{refusal}");
+        assert!(refusal.contains("ledger of keys"), "{refusal}");
     }
     assert_eq!((fixture.store.last_seq(), fixture.metrics.health().last_commit()), (6000, CommitState::Failed));
 
@@ -439,4 +442,27 @@ async fn write_is_refused_while_the_ledger_cannot_be_read_and_the_node_recovers(
     assert_eq!(fixture.view().await.stats.digest, before);
     fixture.put("0", r#"{"new":1}"#).await.unwrap();
     assert_eq!(fixture.view().await.stats.rows, 6000);
+}
+
+#[tokio::test]
+async fn new_ledger_leaves_the_last_space_to_deletes() {
+    let earlier = Fixture::start().await;
+    earlier.put("a", "{}").await.unwrap();
+    let row = earlier.store.read(&key("a")).unwrap().unwrap().bytes;
+    let write = || peat_node_core::event::Write { row: row.clone(), history: None, visible: true };
+    let store = Arc::new(MemoryStore::default());
+    store.commit(&(0..10_000).map(|id| (key(&id.to_string()), write())).collect()).unwrap();
+    store.set_free_bytes(1 << 20);
+
+    let fixture = Fixture::start_with(Arc::clone(&store)).await;
+    let delete = |id| Request::Write { key: key(id), edit: Edit::Delete, options: Condition::Always.into() };
+    fixture.call(delete("0")).await.unwrap();
+    assert_eq!((store.last_seq(), store.is_ledger_current()), (10_001, false));
+
+    store.set_free_bytes(1 << 30);
+    fixture.call(delete("1")).await.unwrap();
+    assert!(store.is_ledger_current());
+    let digest = fixture.view().await.stats.digest;
+    let stats = Fixture::start_with(store).await.view().await.stats;
+    assert_eq!((stats.digest, stats.tombstones, stats.unsent.documents), (digest, 2, 10_000));
 }

@@ -19,6 +19,17 @@ const PAGE_ROWS: usize = 1024;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Free space that a record needs while a new ledger is written: in the journal, in a table, and in a compaction.
+const RECORD_BYTES: u64 = 200;
+
+/// Records of the ledger for each document.
+const RECORDS_PER_DOCUMENT: u64 = 3;
+
+/// Whether so many `records` of a new ledger leave space for deletes.
+pub(super) fn has_space_for(records: u64, store: &dyn Store) -> bool {
+    store.free_bytes() >= records * RECORD_BYTES
+}
+
 fn failed(error: StoreError) -> ReadError {
     ReadError(Box::new(error))
 }
@@ -35,18 +46,31 @@ impl StoredLedger for StoreLedger {
     }
 }
 
-pub(in crate::driver) struct StoreLoader<'a> {
+pub(super) struct StoreLoader<'a> {
     store: &'a dyn Store,
     /// None at the end of the rows.
     rest: Option<Position>,
     rows: u64,
     reported: Instant,
     has_commit_failed: bool,
+    /// Whether the free space was compared with the size of the whole ledger.
+    has_checked_space: bool,
 }
 
 impl<'a> StoreLoader<'a> {
-    pub(in crate::driver) fn new(store: &'a dyn Store) -> Self {
-        Self { store, rest: Some(Position::first()), rows: 0, reported: Instant::now(), has_commit_failed: false }
+    pub(super) fn new(store: &'a dyn Store) -> Self {
+        Self {
+            store,
+            rest: Some(Position::first()),
+            rows: 0,
+            reported: Instant::now(),
+            has_commit_failed: false,
+            has_checked_space: false,
+        }
+    }
+
+    pub(super) const fn has_read_rows(&self) -> bool {
+        self.rows > 0
     }
 }
 
@@ -88,7 +112,7 @@ impl Loader for StoreLoader<'_> {
             let documents = self.store.usage().documents;
             info!(
                 rows = self.rows,
-                documents, "building the index of keys, once after an upgrade, a restore or a repair"
+                documents, "building the ledger of keys, once after an upgrade, a restore or a repair"
             );
         }
         Ok(rows)
@@ -99,11 +123,14 @@ impl Loader for StoreLoader<'_> {
         if self.has_commit_failed {
             return false;
         }
-        if let Err(error) = self.store.commit_with_ledger(&BTreeMap::new(), changes) {
+        let is_first = !std::mem::replace(&mut self.has_checked_space, true);
+        if is_first && !has_space_for(self.store.usage().documents * RECORDS_PER_DOCUMENT, self.store) {
+            self.has_commit_failed = true;
+        } else if let Err(error) = self.store.commit_with_ledger(&BTreeMap::new(), changes) {
             let error: &dyn std::error::Error = &error;
             warn!(
                 error,
-                "the index of keys cannot be stored, so it stays in memory: check the disk and its free space"
+                "the ledger of keys cannot be stored, so it stays in memory: check the disk and its free space"
             );
             self.has_commit_failed = true;
         }
