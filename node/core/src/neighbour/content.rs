@@ -18,6 +18,10 @@ use std::time::Duration;
 /// Most bytes that are read for one frame only to find that they must wait for the end of a transfer.
 const MAX_POSTPONED_BYTES: usize = 8 << 20;
 
+/// Most documents in one frame. A local write at the peer waits until all of them are merged. Where frames are packed,
+/// bytes count for more.
+const MAX_DOCS: usize = 32;
+
 /// Queueing.
 impl Neighbour {
     /// Queues a change with its content or as an announcement.
@@ -120,10 +124,11 @@ impl Neighbour {
     /// Small documents from the queue. The first large one begins its transfer.
     fn docs_frame(&mut self, priority: Priority, local: &mut Local, batch: &PendingRows<'_>) -> Option<Frame> {
         let frame_bytes = self.connection.frame_bytes();
+        let most_docs = if self.connection.link().is_worth_packing() { usize::MAX } else { MAX_DOCS };
         let mut docs = Vec::new();
         let mut size = 0;
         let mut postponed = 0;
-        while size < frame_bytes && postponed < MAX_POSTPONED_BYTES {
+        while size < frame_bytes && docs.len() < most_docs && postponed < MAX_POSTPONED_BYTES {
             let Some((key, mut since)) = self.queue.next(priority) else { break };
             self.comparison.on_dequeued();
             self.confirmation.on_dequeued(&key, &self.queue);

@@ -13,7 +13,7 @@ pub(super) const MAX_BATCH: usize = 512;
 const CAPACITY: usize = 4096;
 
 /// How long a turn works for peers: at most while no caller waits, and at least while one does.
-const LONG_SLICE: Duration = Duration::from_millis(25);
+const LONG_SLICE: Duration = Duration::from_millis(10);
 const SHORT_SLICE: Duration = Duration::from_millis(1);
 
 /// The messages that the driver has taken from its queue, and has not handled.
@@ -127,7 +127,7 @@ mod tests {
     fn call_overtakes_a_catch_up_and_shortens_its_turn() {
         let mut inbox = inbox(1000, 1);
         assert_eq!(take_turn(&mut inbox, u32::MAX), (1, 1));
-        assert_eq!(take_turn(&mut inbox, u32::MAX), (0, 25));
+        assert_eq!(take_turn(&mut inbox, u32::MAX), (0, 10));
     }
 
     #[test]
