@@ -223,8 +223,8 @@ impl Replica {
     }
 
     /// See [`WallClock::on_peer_met`].
-    pub(crate) const fn on_peer_met(&mut self) {
-        self.clock.on_peer_met();
+    pub(crate) fn on_peer_met(&mut self) {
+        self.clock.on_peer_met(None);
     }
 
     /// The priorities of the collections whose policies have changed. One that cannot be read is reported later.

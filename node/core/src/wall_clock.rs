@@ -92,10 +92,10 @@ pub(crate) enum Correction {
         /// False if the earlier time was confirmed too. Either a peer had the same wrong time, or this is a virtual
         /// machine that was paused, and its writes have the right dates.
         is_certain: bool,
-        /// A peer with a later time may have built on the writes until then, even without acknowledging them.
+        /// A peer with another time may have built on the writes until then, even without acknowledging them.
         shared_until: Option<Duration>,
     },
-    /// This node has accepted rows from a peer whose time was behind `by` this much, and had reached `until`.
+    /// This node has accepted rows from peers whose times were behind `by` up to this much, and had reached `until`.
     PeerWasBehind { until: Duration, by: Duration },
     /// These gaps have ended. For a write after `confirmed_until`, they may be no downtime, but the error of its clock.
     GapsClosed { gaps: Gaps, confirmed_until: Option<Duration> },
@@ -110,6 +110,8 @@ pub(crate) struct WallClock {
     has_checkpoint: bool,
     /// Whether that process left a checkpoint that cannot be read.
     has_lost_checkpoint: bool,
+    /// Whether another machine may have the writes of this boot, and may have edited them by a right clock.
+    has_met_other_machine: bool,
     last_reading: Option<Now>,
     corrections: Vec<Correction>,
     /// Grows when the time jumps, or the judgement of the wall clock changes.
@@ -123,6 +125,7 @@ impl WallClock {
             machine,
             has_checkpoint: checkpoint.is_some() && !has_lost_checkpoint,
             has_lost_checkpoint,
+            has_met_other_machine: checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.has_met_peer),
             known: checkpoint.unwrap_or_default(),
             last_reading: None,
             corrections: Vec::new(),
@@ -218,6 +221,8 @@ impl WallClock {
                 self.move_to(wall, true);
                 self.known.is_lower_bound = true;
             }
+        } else if self.has_met_other_machine && !is_unset(time) && is_later(wall, time) {
+            // If the clock is wrong, the corrected writes would undo those edits. So it needs a confirmation.
         } else if is_unset(time) || (self.known.is_lower_bound && wall <= time + MAX_DOWNTIME) {
             self.move_to(wall, true);
             self.known.is_lower_bound = false;
@@ -227,15 +232,17 @@ impl WallClock {
     /// Compares the clock with that of a neighbour. `is_ephemeral`: whether its data ends with its pod.
     pub(crate) fn compare(&mut self, theirs: &ClockReport, is_ephemeral: bool) {
         self.judge_report(theirs, is_ephemeral);
-        self.on_peer_met();
-        if is_later(theirs.time, self.known.time) && self.known.shared_until != Some(OPEN) {
+        self.on_peer_met(theirs.machine);
+        // One that is further behind dates its corrected edits with the same margin.
+        if !agree(theirs.time, self.known.time) && self.known.shared_until != Some(OPEN) {
             self.known.shared_until = Some(OPEN);
             self.changes += 1;
         }
     }
 
-    /// A peer may have the writes of this boot, with their present timestamps.
-    pub(crate) const fn on_peer_met(&mut self) {
+    /// A peer may have the writes of this boot, with their present timestamps. `machine`: its clock, if that is known.
+    pub(crate) fn on_peer_met(&mut self, machine: Option<NonZeroU32>) {
+        self.has_met_other_machine |= machine.is_none() || machine != self.machine;
         if !self.known.has_met_peer {
             self.known.has_met_peer = true;
             self.changes += 1;
@@ -298,6 +305,10 @@ impl WallClock {
                 self.known.gaps.add(self.known.run_since.unwrap_or(theirs.time), theirs.time - EARLIEST);
             }
             self.known.is_lower_bound = theirs.is_lower_bound;
+        } else if self.known.is_lower_bound && has_no_clock && !is_doubtful && agree(time, theirs.time) {
+            // The machine was off only briefly. So a later jump of its clock needs a confirmation, like any other.
+            self.known.is_lower_bound = false;
+            self.changes += 1;
         }
     }
 
@@ -318,8 +329,8 @@ impl WallClock {
             let gaps = std::mem::take(&mut self.known.gaps);
             if let Some(dispute) = gaps.dispute {
                 let by = dispute.length;
-                self.corrections
-                    .push(Correction::PeerWasBehind { until: dispute.until.min(time.saturating_sub(by)), by });
+                let latest_of_peers = time.saturating_sub(by.saturating_sub(gaps.spread));
+                self.corrections.push(Correction::PeerWasBehind { until: dispute.until.min(latest_of_peers), by });
             }
             let gaps = gaps.without_dispute();
             if !gaps.is_empty() {
@@ -426,6 +437,6 @@ impl WallClock {
 }
 
 /// Whether two times differ by no more than clocks that are set do.
-fn agree(one: Duration, other: Duration) -> bool {
+pub(crate) fn agree(one: Duration, other: Duration) -> bool {
     !is_later(one, other) && !is_later(other, one)
 }

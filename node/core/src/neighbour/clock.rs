@@ -7,7 +7,7 @@ use crate::capability::Capability;
 use crate::local::Local;
 use crate::sync::frame::Frame;
 use crate::timestamp::{is_later, is_unset};
-use crate::wall_clock::ClockReport;
+use crate::wall_clock::{ClockReport, agree};
 use std::time::Duration;
 
 /// How long the report of a neighbour may take on a fast link.
@@ -71,7 +71,7 @@ impl Neighbour {
     pub(crate) fn on_clock_change(&mut self, local: &Local) {
         let Some(sent) = self.clocks.ours.map(|sent| sent.advanced_to(local.uptime)) else { return };
         let ours = local.replica.clock().report();
-        let has_jumped = is_later(ours.wall, sent.wall) || is_later(sent.wall, ours.wall);
+        let has_jumped = !agree(ours.wall, sent.wall);
         let is_peer_in_doubt = self.clocks.theirs.is_some_and(|theirs| theirs.report.has_doubts);
         if has_jumped || ours.has_doubts || sent.has_doubts || is_peer_in_doubt {
             self.pending.queue(Signal::Clock);
@@ -99,8 +99,7 @@ impl Neighbour {
         let Some(theirs) = self.clocks.theirs.map(|theirs| theirs.advanced_to(local.uptime)) else { return false };
         let ours = local.replica.clock().report();
         // A peer with a later time keeps a document that is due here only if it doubts the age, as after a dispute.
-        let is_apart = is_later(ours.time, theirs.time) || is_later(theirs.time, ours.time);
-        (theirs.has_doubts && !theirs.is_confirmed) || is_apart
+        (theirs.has_doubts && !theirs.is_confirmed) || !agree(ours.time, theirs.time)
     }
 
     /// See [`PeerView::clock_offset`](crate::PeerView::clock_offset).

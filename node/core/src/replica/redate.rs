@@ -29,7 +29,8 @@ const MAX_UNDATED: usize = 1 << 16;
 const BATCH_ROWS: usize = 256;
 const BATCH_BYTES: usize = 4 << 20;
 
-/// The writes of a document while this node did not know the time. Their timestamps may not show when they were made,
+/// The writes of a document while this node did not know the time, or on top of one that seemed to be from the future.
+/// Their timestamps may not show when they were made,
 /// because a write is always later than the row that it changes.
 #[derive(Debug, Clone, Copy)]
 struct Undated {
@@ -101,8 +102,10 @@ impl Job {
         let latest = match self.undated.get(key) {
             Some(undated) if (undated.first..=undated.last).contains(&stamp) => undated.time,
             // The timestamps of peers may have moved those of this node a little ahead of its time.
-            _ if stamp >= Timestamp::at(since) && !is_later(stamp.wall(), until) => until,
-            _ => return None,
+            _ if stamp < Timestamp::at(since) || is_later(stamp.wall(), until) => return None,
+            // That is a write of a peer, which corrects it by itself.
+            Some(undated) if stamp > undated.last => undated.time,
+            Some(_) | None => until,
         };
         let corrected = stamp.moved_to(stamp.wall().min(latest) + by.saturating_sub(self.margin(stamp)));
         (stamp < corrected && corrected <= Timestamp::MAX).then_some(corrected)
@@ -185,7 +188,8 @@ impl Redating {
 impl Replica {
     /// An application has written `key`.
     pub(super) fn record_undated(&mut self, key: &Key, batch: &PendingRows<'_>) {
-        if !self.clock.is_lower_bound() {
+        let is_ahead = || self.index.get(key).is_some_and(|row| is_later(row.written, self.clock.time()));
+        if !self.clock.is_lower_bound() && !is_ahead() {
             return;
         }
         let Ok(Some(revision)) = self.stored_revision(key, batch) else { return };
@@ -234,7 +238,8 @@ impl Replica {
             });
         }
         if !self.clock.is_lower_bound() {
-            self.redating.undated.clear();
+            let time = self.clock.time();
+            self.redating.undated.retain(|_, writes| is_later(writes.last.wall(), time));
         }
     }
 

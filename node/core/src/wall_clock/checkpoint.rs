@@ -8,7 +8,7 @@ use std::time::Duration;
 /// The time of a node, and how far it can be trusted. The default stands for a checkpoint that cannot be read.
 ///
 /// As text, the fields stand in this order, with spaces between them. Times are milliseconds, flags are `true` or
-/// `false`, and `-` is none. A gap is `UNTIL+LENGTH`; the dispute comes first.
+/// `false`, and `-` is none. A gap is `UNTIL+LENGTH`. The dispute comes first, with `~SPREAD` if it has one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClockCheckpoint {
     pub(super) time: Duration,
@@ -21,7 +21,7 @@ pub struct ClockCheckpoint {
     pub(super) is_lower_bound: bool,
     /// Whether the node has met a peer since the machine booted.
     pub(super) has_met_peer: bool,
-    /// A peer with a later time may have the writes of this boot until then. [`OPEN`](super::gaps::OPEN) while it may
+    /// A peer with another time may have the writes of this boot until then. [`OPEN`](super::gaps::OPEN) while it may
     /// be connected.
     pub(super) shared_until: Option<Duration>,
     pub(super) gaps: Gaps,
@@ -68,7 +68,7 @@ impl ClockCheckpoint {
     /// Reads the text of a checkpoint.
     pub fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split(' ');
-        Some(Self {
+        let mut known = Self {
             time: parse_time(fields.next()?)?,
             run_since: parse_time(fields.next()?),
             confirmed_until: parse_time(fields.next()?),
@@ -76,11 +76,16 @@ impl ClockCheckpoint {
             is_lower_bound: fields.next()?.parse().ok()?,
             has_met_peer: fields.next()?.parse().ok()?,
             shared_until: parse_time(fields.next()?),
-            gaps: Gaps {
-                dispute: parse_gap(fields.next()?),
-                jumps: fields.take(MAX_JUMPS).map(parse_gap).collect::<Option<_>>()?,
-            },
-        })
+            gaps: Gaps::default(),
+        };
+        let dispute = fields.next()?;
+        let (dispute, spread) = dispute.split_once('~').unwrap_or((dispute, "0"));
+        known.gaps = Gaps {
+            dispute: parse_gap(dispute),
+            spread: parse_time(spread)?,
+            jumps: fields.take(MAX_JUMPS).map(parse_gap).collect::<Option<_>>()?,
+        };
+        Some(known)
     }
 }
 
@@ -100,6 +105,10 @@ fn write_time(f: &mut fmt::Formatter<'_>, time: Option<Duration>) -> fmt::Result
     }
 }
 
+fn write_gap(f: &mut fmt::Formatter<'_>, gap: Gap) -> fmt::Result {
+    write!(f, " {}+{}", gap.until.as_millis(), gap.length.as_millis())
+}
+
 impl fmt::Display for ClockCheckpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { time, run_since, confirmed_until, is_confirmed, is_lower_bound, has_met_peer, shared_until, gaps } =
@@ -109,13 +118,14 @@ impl fmt::Display for ClockCheckpoint {
         write_time(f, *confirmed_until)?;
         write!(f, " {is_confirmed} {is_lower_bound} {has_met_peer}")?;
         write_time(f, *shared_until)?;
-        if gaps.dispute.is_none() {
-            f.write_str(" -")?;
+        match gaps.dispute {
+            Some(dispute) => write_gap(f, dispute)?,
+            None => f.write_str(" -")?,
         }
-        for gap in gaps.dispute.iter().chain(&gaps.jumps) {
-            write!(f, " {}+{}", gap.until.as_millis(), gap.length.as_millis())?;
+        if gaps.dispute.is_some() && !gaps.spread.is_zero() {
+            write!(f, "~{}", gaps.spread.as_millis())?;
         }
-        Ok(())
+        gaps.jumps.iter().try_for_each(|gap| write_gap(f, *gap))
     }
 }
 
@@ -135,7 +145,7 @@ mod tests {
     #[test]
     fn text_keeps_every_field() {
         for text in
-            ["9 - - false false true - -", "9 8 7 true false false 6 - 5+2 7+1", "9 - 7 false true false - 8+3 5+2"]
+            ["9 - - false false true - -", "9 8 7 true false false 6 - 5+2 7+1", "9 - 7 false true false - 8+3~1 5+2"]
         {
             assert_eq!(ClockCheckpoint::parse(text).unwrap().to_string(), text);
         }

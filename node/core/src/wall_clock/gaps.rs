@@ -23,6 +23,8 @@ pub struct Gaps {
     pub(super) jumps: Vec<Gap>,
     /// How far a peer's clock is behind, while nothing shows which of the two is right.
     pub(super) dispute: Option<Gap>,
+    /// How much less another peer of that dispute is behind.
+    pub(super) spread: Duration,
 }
 
 impl Gaps {
@@ -110,7 +112,11 @@ impl Gaps {
     /// A connected peer's time is `behind` that of this node. Returns whether that begins a dispute.
     pub(super) fn dispute(&mut self, behind: Duration) -> bool {
         let before = self.dispute;
-        self.dispute = Some(Gap { until: OPEN, length: before.map_or(behind, |gap| gap.length.max(behind)) });
+        let most = before.map_or(behind, |gap| gap.length.max(behind));
+        let least = before.map_or(behind, |gap| gap.length.saturating_sub(self.spread).min(behind));
+        self.dispute = Some(Gap { until: OPEN, length: most });
+        // The reports of one peer differ a little too.
+        self.spread = if is_later(most, least) { most - least } else { Duration::ZERO };
         before.is_none_or(|gap| gap.until != OPEN)
     }
 
