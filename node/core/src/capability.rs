@@ -40,10 +40,13 @@ pub enum Capability {
     Commits = 15,
     /// It accepts memory as the reason in refusals and reports.
     Memory = 16,
+    /// It leaves [plain expiries](crate::timestamp::Timestamp::is_plain_expiry) out when it compares deletes with a peer
+    /// that does so too.
+    PlainExpiries = 17,
 }
 
 impl Capability {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::Pieces,
         Self::Packing,
         Self::Metered,
@@ -60,6 +63,7 @@ impl Capability {
         Self::ClockReport,
         Self::Commits,
         Self::Memory,
+        Self::PlainExpiries,
     ];
 }
 

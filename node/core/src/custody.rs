@@ -79,7 +79,9 @@ struct Connection {
     sent: Option<Scope>,
     /// What it holds, if it has leftovers too. It shows those to hand them over, and then drops them.
     keeps_only: Option<Arc<Hold>>,
-    /// The last mark at which it had every row.
+    /// Whether it has had every document, so that a shutdown need not wait.
+    has_had_documents: bool,
+    /// The last mark at which it had every row, collected deletes too. Its copy stands in for other receipts.
     complete_at: Option<Mark>,
     /// Whether its history lacks a commit that it had named on an earlier connection.
     has_lost_commits: bool,
@@ -261,7 +263,7 @@ impl Custody {
         let Some(connected) = self.confirm(&peer, key, as_of) else { return };
         self.concerns.acknowledged(peer, connected.has_volume, key, as_of, outputs);
         if is_leftover && self.is_lasting(&peer) && self.files.is_safe(key, |conn| self.lasts(conn)) {
-            self.handoff.release(key);
+            self.handoff.release(key, as_of);
         }
     }
 
@@ -297,14 +299,18 @@ impl Custody {
         Some(connected)
     }
 
-    /// The receipts of `peer` cover every row that it can be asked about, and it may have all of them.
-    pub(crate) fn record_complete_copy(&mut self, peer: &PeerId) {
+    /// The receipts of `peer` cover every row that it can be asked about, and it may have all of them. `has_deletes`:
+    /// whether those include the collected deletes. An earlier release cannot be asked about them.
+    pub(crate) fn record_complete_copy(&mut self, peer: &PeerId, has_deletes: bool) {
         if self.is_leaving(peer) || !self.unsent().is_empty() {
             return;
         }
         self.replication = Replication::Replicated;
         if let Some(connection) = self.connected.get_mut(peer) {
-            connection.complete_at = Some(self.mark);
+            connection.has_had_documents = true;
+            if has_deletes {
+                connection.complete_at = Some(self.mark);
+            }
             // Its copy stands in for the receipts of a peer that loses its disk.
             if !connection.peer.is_weaker {
                 self.disks.on_receipt(*peer, connection.terms);
@@ -359,6 +365,7 @@ impl Custody {
                 terms: None,
                 sent: None,
                 keeps_only: None,
+                has_had_documents: false,
                 complete_at: None,
                 has_lost_commits: false,
             },
@@ -393,7 +400,8 @@ impl Custody {
             self.void_receipts_of_pods(replica);
         }
         // The complete copy may have ended with that pod.
-        if !connection.peer.has_volume && connection.complete_at.is_some() && self.last_complete_copy().is_none() {
+        let has_other_copy = self.staying().any(|other| other.has_had_documents);
+        if !connection.peer.has_volume && connection.has_had_documents && !has_other_copy {
             self.doubt_complete_copy();
         }
     }
@@ -416,8 +424,11 @@ impl Custody {
 
     /// The last mark at which a connected peer that stays had every row.
     fn last_complete_copy(&self) -> Option<Mark> {
-        let staying = self.connected.iter().filter(|(peer, _)| !self.is_leaving(peer));
-        staying.filter_map(|(_, connection)| connection.complete_at).max()
+        self.staying().filter_map(|connection| connection.complete_at).max()
+    }
+
+    fn staying(&self) -> impl Iterator<Item = &Connection> {
+        self.connected.iter().filter(|(peer, _)| !self.is_leaving(peer)).map(|(_, connection)| connection)
     }
 
     /// See [`FileReport::undescribed`].

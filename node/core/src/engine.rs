@@ -310,7 +310,7 @@ impl MeshEngine {
                     }
                     self.local.replica.expire(key, batch).unwrap_or_default();
                     if self.local.replica.is_collected(key) {
-                        self.local.custody.record_collection(key);
+                        self.local.record_collection(key);
                     }
                 }
             }
@@ -409,7 +409,12 @@ impl MeshEngine {
     /// stored state cannot be read yet.
     pub fn revert(&mut self, keys: &mut BTreeSet<Key>, rows: &dyn Rows) {
         keys.retain(|key| {
+            let was_dispensable = self.local.replica.is_dispensable(key);
             let is_reverted = self.local.replica.revert(key, rows);
+            if was_dispensable && self.local.replica.index.has(key) {
+                // Custody has forgotten which receipts the row lacked.
+                self.local.record_unconfirmed(key);
+            }
             self.neighbours.values_mut().for_each(|neighbour| neighbour.on_row_reverted(key));
             self.absent.queues().for_each(|queue| queue.restart_transfer(key));
             !is_reverted

@@ -1,5 +1,5 @@
-//! The ledger: the records that the engine commits together with its rows, so that it keeps no key in memory and a start
-//! scans nothing. See ADR 41.
+//! The ledger: the records that the engine commits together with its rows, so that neither its memory nor its start
+//! grows with the number of keys. See ADR 41.
 //!
 //! The name of each record begins with the byte of its [`Table`]. Reads see the changes that are not committed yet.
 //!
@@ -36,6 +36,10 @@ pub(crate) enum Table {
     Deletes = b'c',
     DeletesByLeaf = b'd',
     DeleteTotals = b'u',
+    /// And for plain expiries.
+    Expiries = b'g',
+    ExpiriesByLeaf = b'i',
+    ExpiryTotals = b'v',
     /// Milliseconds in eight bytes, and the key of a document that expires then.
     Deadlines = b'e',
     /// One record about all rows. The tables above are valid only with it.
@@ -56,7 +60,7 @@ pub(crate) enum Table {
 impl Table {
     /// The tables that follow from the rows, and are built again if the ledger is not valid. The summary comes first, so
     /// that a crash leaves none beside half a table.
-    pub(crate) const DERIVED: [Self; 11] = [
+    pub(crate) const DERIVED: [Self; 14] = [
         Self::Summary,
         Self::Rows,
         Self::RowsByLeaf,
@@ -64,6 +68,9 @@ impl Table {
         Self::Deletes,
         Self::DeletesByLeaf,
         Self::DeleteTotals,
+        Self::Expiries,
+        Self::ExpiriesByLeaf,
+        Self::ExpiryTotals,
         Self::Deadlines,
         Self::Waiting,
         Self::WaitingSince,

@@ -75,8 +75,30 @@ impl Local {
         self.is_disk_full || self.is_memory_exhausted()
     }
 
+    /// Records that the tombstone of `key` was collected.
+    pub(crate) fn record_collection(&mut self, key: &Key) {
+        if self.replica.is_dispensable(key) {
+            self.custody.forget(key);
+        } else {
+            self.custody.record_collection(key);
+        }
+    }
+
+    /// No receipt of the row of `key` counts.
+    pub(crate) fn record_unconfirmed(&mut self, key: &Key) {
+        let now = self.replica.clock().time();
+        self.custody.record_write(key, now);
+        if self.border.sends(key.collection()) {
+            self.custody.record_for_hub(key, now);
+        }
+    }
+
     /// Records that the row of `key` has changed: by a local write, or by a merge.
     pub(crate) fn record_change(&mut self, key: &Key, sender: Option<Sender>, batch: &PendingRows<'_>) {
+        if self.replica.is_dispensable(key) {
+            // An earlier release passes such rows on.
+            return self.custody.forget(key);
+        }
         // A peer that holds less may hold even less after its next start.
         if !sender.is_some_and(|sender| sender.covers) {
             self.custody.void_complete_copy();

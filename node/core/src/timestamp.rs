@@ -36,6 +36,11 @@ impl Timestamp {
     /// Set in the tombstone of an expired document, never in a write.
     const EXPIRY: u64 = 1;
 
+    /// The highest bit of the counter. A write sets it if an earlier version of its document would outlive it. It is
+    /// part of the timestamp, so that every copy of the row has it, also on an earlier release. A counter that gets this
+    /// high by itself does no harm.
+    const SHORTENS_LIFE: u64 = 1 << 15;
+
     /// The highest timestamp that a document may have, in the year 6429. Higher ones leave no room for later writes.
     pub(crate) const MAX: Self = Self(u64::MAX >> 1);
 
@@ -86,6 +91,22 @@ impl Timestamp {
     /// Whether this timestamp marks an expiry, not a write or delete by an application.
     pub const fn is_expiry(self) -> bool {
         self.0 & Self::EXPIRY == Self::EXPIRY
+    }
+
+    /// Whether it marks an expiry that hides only versions which expire by themselves, and no later. A node that never
+    /// learns of it shows the same documents as one that does.
+    pub const fn is_plain_expiry(self) -> bool {
+        self.is_expiry() && !self.shortens_life()
+    }
+
+    /// Whether an earlier version of the document may outlive the write with this timestamp.
+    pub(crate) const fn shortens_life(self) -> bool {
+        self.0 & Self::SHORTENS_LIFE != 0
+    }
+
+    /// The same or a later timestamp of this millisecond, which says that.
+    pub(crate) const fn shortening_life(self) -> Self {
+        Self(self.0 | Self::SHORTENS_LIFE)
     }
 
     /// The timestamp of the last write, with the expiry bit cleared.

@@ -191,7 +191,7 @@ impl Scenario {
             drains: nodes * 2,
             interruptions: if rng.random() { nodes * 4 } else { 0 },
             losses: if rng.random() { nodes / 2 } else { 0 },
-            earlier_release: EARLIER_RELEASES.get(rng.random_range(0..EARLIER_RELEASES.len() * 3)).copied(),
+            earlier_release: EARLIER_RELEASES.get(rng.random_range(0..12)).copied(),
             ephemeral: if rng.random_bool(0.3) { 0.5 } else { 0.0 },
             has_expiry: rng.random_bool(0.3),
             has_sites: rng.random_bool(0.4),
@@ -402,7 +402,8 @@ impl Run<'_> {
 }
 
 /// The last capability that some earlier releases know; 0: protocol version 3.
-const EARLIER_RELEASES: [u8; 4] = [0, Capability::Splitting as u8, Capability::Files as u8, Capability::Partial as u8];
+const EARLIER_RELEASES: [u8; 5] =
+    [0, Capability::Splitting as u8, Capability::Files as u8, Capability::Partial as u8, Capability::Lanes as u8];
 
 /// Largest difference between two clocks.
 const SKEW: Duration = Duration::from_secs(30);

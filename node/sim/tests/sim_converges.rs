@@ -43,7 +43,7 @@ const COMBINED_REGRESSIONS: [(u64, usize); 13] = [
 ];
 
 /// The same, of runs with mishaps.
-const MISHAP_REGRESSIONS: [(u64, usize); 20] = [
+const MISHAP_REGRESSIONS: [(u64, usize); 28] = [
     (14, 2),
     (68, 2),
     (93, 2),
@@ -64,6 +64,14 @@ const MISHAP_REGRESSIONS: [(u64, usize); 20] = [
     (5039, 3),
     (5952, 3),
     (6962, 3),
+    (10144, 3),
+    (10201, 3),
+    (10246, 3),
+    (10916, 3),
+    (10919, 3),
+    (11027, 3),
+    (11290, 3),
+    (11636, 3),
 ];
 
 /// The verdicts that every batch of combined seeds must reach, or its checks are void.

@@ -2,6 +2,7 @@
 
 use super::Custody;
 use crate::ids::Key;
+use crate::unsent::Mark;
 
 /// Most rows that are dropped in one batch.
 const MAX_DROPPED: usize = 1024;
@@ -15,6 +16,8 @@ pub(crate) struct Handoff {
     count: usize,
     /// Those with a receipt of a holder.
     released: Vec<Key>,
+    /// The mark at which one of them has changed last. Earlier receipts do not count.
+    changed_at: Mark,
 }
 
 impl Handoff {
@@ -26,8 +29,10 @@ impl Handoff {
         self.count
     }
 
-    pub(super) fn release(&mut self, key: &Key) {
-        self.released.push(key.clone());
+    pub(super) fn release(&mut self, key: &Key, as_of: Mark) {
+        if as_of >= self.changed_at {
+            self.released.push(key.clone());
+        }
     }
 
     pub(crate) fn has_released(&self) -> bool {
@@ -41,7 +46,7 @@ impl Custody {
     }
 
     pub(crate) fn begin_handoff(&mut self, leftovers: usize) {
-        self.handoff = Handoff { is_offered: leftovers > 0, count: leftovers, released: Vec::new() };
+        self.handoff = Handoff { is_offered: leftovers > 0, count: leftovers, ..Handoff::default() };
         if leftovers > 0 {
             // This node may have confirmed them, and is about to drop them. So peers must count them again.
             self.history.start_over();
@@ -66,6 +71,12 @@ impl Custody {
     pub(crate) fn record_drop(&mut self, key: &Key) {
         self.handoff.count = self.handoff.count.saturating_sub(1);
         self.forget(key);
+    }
+
+    /// A leftover has changed. The peers must be asked again about all of them.
+    pub(crate) fn restart_handoff(&mut self) {
+        self.handoff.released.clear();
+        self.handoff.changed_at = self.mark;
     }
 
     /// Forgets the receipts for leftovers. Returns whether there were any.

@@ -63,7 +63,9 @@ impl<'a> Unconfirmed<'a> {
     ) -> Option<(Key, Obstacle)> {
         let known = self.notes.refused.iter().map(|(key, _)| key);
         for key in known.chain(changed) {
-            if let Some(obstacle) = refusal(key).filter(|_| self.has(key)) {
+            if let Some(obstacle) = refusal(key)
+                && self.has(key)
+            {
                 return Some((key.clone(), obstacle));
             }
         }
@@ -75,7 +77,10 @@ impl<'a> Unconfirmed<'a> {
 
     /// All documents of `scope`. None if they are not known without a scan.
     pub(crate) fn all_within(self, scope: Option<&'a Scope>) -> Option<impl Iterator<Item = &'a Key>> {
-        let listed = self.rows.listed(self.count).filter(|_| self.notes.unswept == 0)?;
+        if self.notes.unswept > 0 {
+            return None;
+        }
+        let listed = self.rows.listed(self.count)?;
         Some(around(listed, scope, None).filter(move |key| scope.is_none_or(|scope| scope.has(key))))
     }
 

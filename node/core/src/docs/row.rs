@@ -282,6 +282,11 @@ impl<'a> RowView<'a> {
         self.state == State::Live
     }
 
+    /// Whether it is a collected [plain expiry](Timestamp::is_plain_expiry), which no other disk needs.
+    pub fn is_dispensable(&self) -> bool {
+        self.state == State::Collected && self.revision.newest().is_plain_expiry()
+    }
+
     /// The document as JSON text; none if it is deleted.
     pub fn text(&self) -> Option<&'a str> {
         self.is_live().then_some(self.text)

@@ -3,6 +3,7 @@
 use super::MeshEngine;
 use crate::batch::PendingRows;
 use crate::ids::PeerId;
+use crate::neighbour::Neighbour;
 use crate::timestamp::Now;
 use crate::wall_clock::ClockCheckpoint;
 use std::time::Duration;
@@ -61,9 +62,15 @@ impl MeshEngine {
 
     /// Corrects some of the rows that were dated by a wrong clock. Each is a new write.
     pub(super) fn correct_dates(&mut self, batch: &mut PendingRows<'_>) {
+        let mut has_changed_leftover = false;
         for (key, since) in self.local.replica.correct_some(batch) {
+            has_changed_leftover |= !self.hold.has(&key);
             self.local.record_change(&key, None, batch);
             self.broadcast(&key, Some(since), None, None);
+        }
+        if has_changed_leftover {
+            self.local.custody.restart_handoff();
+            self.neighbours.values_mut().for_each(Neighbour::restart_acks);
         }
     }
 }

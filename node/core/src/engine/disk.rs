@@ -33,7 +33,7 @@ impl MeshEngine {
         if self.hold.has(key)
             && let Ok(Some(version)) = self.local.replica.collect_early(key, batch)
         {
-            self.local.custody.record_collection(key);
+            self.local.record_collection(key);
             self.neighbours.values_mut().for_each(|neighbour| neighbour.report_collected(key, version));
         }
     }

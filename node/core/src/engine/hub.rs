@@ -234,7 +234,7 @@ impl MeshEngine {
 
 /// A digest of all that a report to or from `neighbour` is about. The root alone leaves out collected deletes.
 fn subject(local: &Local, neighbour: &Neighbour) -> Digest {
-    let deletes = local.replica.deletes.view(neighbour.flow().shared()).short_digest(Bucket::ROOT);
+    let deletes = neighbour.deletes_in(neighbour.flow().shared(), &local.replica).short_digest(Bucket::ROOT);
     neighbour.shared_root(local) ^ Digest::from(deletes ^ local.border.sent_hash())
 }
 

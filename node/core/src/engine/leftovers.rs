@@ -33,6 +33,10 @@ impl MeshEngine {
 
     pub(super) fn drop_leftovers(&mut self, batch: &mut PendingRows<'_>) {
         for key in self.local.custody.take_released() {
+            if self.local.replica.is_dispensable(&key) {
+                // It was never counted.
+                continue;
+            }
             // One that cannot be read is acknowledged again on the next connection.
             if self.local.replica.drop_row(&key, batch).unwrap_or(false) {
                 self.local.custody.record_drop(&key);

@@ -103,8 +103,8 @@ impl MeshEngine {
         self.ledger.fail(ReadError("the store was opened again".into()));
     }
 
-    /// Forgets all that the store lacks, and loads the ledger again. Closes all connections, because what neighbours
-    /// were told and asked may be wrong.
+    /// Forgets all that the store lacks, and loads the ledger again. Closes all connections, because the answers
+    /// and questions that were sent on them may be wrong.
     ///
     /// # Errors
     /// The store still cannot be read.

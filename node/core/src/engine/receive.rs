@@ -17,6 +17,7 @@ impl MeshEngine {
                     self.record_sender(&key, version, peer, changed.is_some());
                     self.broadcast(&key, changed, Some(peer), author);
                 }
+                Event::Delete { key, .. } if self.local.replica.is_dispensable(&key) => {}
                 Event::Delete { key, .. } if self.local.replica.is_collected(&key) => {
                     let others = self.neighbours.iter_mut().filter(|(other, _)| **other != peer);
                     others.for_each(|(_, other)| other.offer_delete(&key));

@@ -295,6 +295,7 @@ impl Neighbour {
         self.comparison.compare_after_documents();
         // The peer may have the oldest of them.
         keys.truncate(keys.len() - keys.len() / STEP);
+        keys.retain(|key| !local.replica.is_dispensable(key));
         Event::lacks(keys)
     }
 }

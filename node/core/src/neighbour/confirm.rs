@@ -244,8 +244,8 @@ impl Neighbour {
         );
     }
 
-    /// The peer has stored the leftovers among `keys`. A leftover is never written, so the receipt is for its present
-    /// state.
+    /// The peer has stored the leftovers among `keys`. The probes start over if one changes, so the receipt is for its
+    /// present state.
     pub(super) fn accept_leftovers(&self, local: &mut Local, keys: &[Key], outputs: &mut Outputs) {
         let mark = local.custody.mark();
         for key in keys {
@@ -255,7 +255,7 @@ impl Neighbour {
         }
     }
 
-    fn is_leftover(&self, key: &Key) -> bool {
+    pub(super) fn is_leftover(&self, key: &Key) -> bool {
         !self.flow().ours().hold.has(key)
     }
 
@@ -291,10 +291,15 @@ impl Neighbour {
     /// A neighbour has all documents that flow to it. That counts if it is everything, and it has the deletes too.
     fn record_complete_copy(&self, local: &mut Local) {
         let holds_leftovers = local.custody.handoff().count() == 0 || self.flow().theirs().hold.is_all();
-        let has_deletes = self.deletes.questions().is_complete() || local.replica.deletes.is_empty();
-        if self.covers() && holds_leftovers && self.flow().is_unrestricted() && has_deletes {
-            local.custody.record_complete_copy(&self.connection.peer());
+        let has_answered = self.deletes.questions().is_complete() || local.replica.deletes.binding().is_empty();
+        if self.covers() && holds_leftovers && self.flow().is_unrestricted() && has_answered {
+            local.custody.record_complete_copy(&self.connection.peer(), self.can_confirm_deletes(&local.replica));
         }
+    }
+
+    /// An earlier release cannot confirm collected deletes.
+    fn can_confirm_deletes(&self, replica: &Replica) -> bool {
+        self.connection.has_receipts() || replica.deletes.binding().is_empty()
     }
 }
 
@@ -410,9 +415,7 @@ impl Answers for DrainAnswers<'_> {
     }
 
     fn confirm_all(&self, replica: &Replica) -> bool {
-        // An earlier release cannot confirm collected deletes.
-        let confirms_deletes = self.neighbour.connection.has_receipts() || replica.deletes.is_empty();
-        self.neighbour.accepts_all() && confirms_deletes
+        self.neighbour.accepts_all() && self.neighbour.can_confirm_deletes(replica)
     }
 
     fn gap(&self, key: &Key, replica: &Replica) -> Option<Pending> {

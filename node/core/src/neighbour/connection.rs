@@ -4,8 +4,11 @@ use crate::access::{Origin, Permissions, Place};
 use crate::capability::{Capabilities, Capability};
 use crate::ids::{ConnId, PeerId};
 use crate::link::Link;
+use crate::replica::Replica;
+use crate::sync::digest::DeletesView;
 use crate::sync::flow::Flow;
 use crate::sync::frame::{VERSION_2, VERSION_3};
+use crate::sync::scope::Scope;
 use crate::sync::terms::Terms;
 use crate::unsent::Obstacle;
 
@@ -81,6 +84,11 @@ impl PeerConnection {
     #[inline]
     pub(super) const fn has_receipts(&self) -> bool {
         self.has(Capability::Receipts)
+    }
+
+    /// The deletes in `scope` that are compared with the peer.
+    pub(super) fn deletes_in<'a>(&self, scope: Option<&'a Scope>, replica: &'a Replica) -> DeletesView<'a> {
+        replica.deletes.view(scope, self.has_receipts() && !self.has(Capability::PlainExpiries))
     }
 
     /// See [`VERSION_2`].

@@ -1,13 +1,12 @@
 //! The state of comparing deletes with a neighbour. `deletes.rs` has the steps.
 
 use super::MAX_BUCKETS;
+use crate::custody::Custody;
 use crate::ids::Key;
 use crate::link::Link;
-use crate::local::Local;
-use crate::sync::digest::{Bucket, DEPTH};
+use crate::sync::digest::{Bucket, DEPTH, DeletesView};
 use crate::sync::frame::{Frame, ProbeOutcome};
 use crate::sync::one_way::OneWay;
-use crate::sync::scope::Scope;
 use crate::unsent::Mark;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -105,12 +104,11 @@ impl DeleteProbes {
         Frame::ProbeDeletes(Vec::new())
     }
 
-    /// Takes the next buckets to ask about. None if there is no delete in `scope`: then the probes are complete.
-    pub(super) fn probe_frame(&mut self, scope: Option<&Scope>, local: &Local) -> Option<Frame> {
-        let deletes = local.replica.deletes.view(scope);
+    /// Takes the next buckets to ask about. None if there are no `deletes`: then the probes are complete.
+    pub(super) fn probe_frame(&mut self, deletes: DeletesView<'_>, mark: Mark) -> Option<Frame> {
         let probes = self.questions.take_probes(MAX_BUCKETS, |bucket| deletes.short_digest(bucket));
         if let Some(&(Bucket::ROOT, digest)) = probes.first() {
-            self.as_of = local.custody.mark();
+            self.as_of = mark;
             if digest == 0 {
                 self.restart(false);
                 return None;
@@ -122,11 +120,10 @@ impl DeleteProbes {
     /// Takes as many buckets as fit into a frame. One that is too large by itself is replaced by its children.
     pub(super) fn take_to_send(
         &mut self,
-        scope: Option<&Scope>,
+        deletes: DeletesView<'_>,
         frame_bytes: usize,
-        local: &mut Local,
+        custody: &mut Custody,
     ) -> DeletesToSend {
-        let deletes = local.replica.deletes.view(scope);
         let most = (frame_bytes / TOMBSTONE_BYTES).clamp(MAX_LISTED, MAX_TOMBSTONES);
         let mut taken = DeletesToSend::default();
         while taken.keys.len() < most && taken.buckets.len() < MAX_BUCKETS {
@@ -138,8 +135,8 @@ impl DeleteProbes {
                 }
                 continue;
             }
-            taken.keys.extend(deletes.keys(bucket, None));
-            let number = local.custody.next_mark();
+            taken.keys.extend(deletes.keys(bucket));
+            let number = custody.next_mark();
             self.questions.bucket_sent(bucket, number);
             taken.buckets.push((bucket, number));
         }
@@ -147,14 +144,13 @@ impl DeleteProbes {
     }
 
     /// The neighbour answers for buckets. Returns None if it answers no open question. Otherwise returns the deletes
-    /// that it has, which are listed only while this node has leftovers.
+    /// that it has, which are listed only if this node `has_leftovers`.
     pub(super) fn on_results(
         &mut self,
         results: Vec<(Bucket, u64, ProbeOutcome)>,
-        scope: Option<&Scope>,
-        local: &Local,
+        deletes: DeletesView<'_>,
+        has_leftovers: bool,
     ) -> Option<Vec<Key>> {
-        let deletes = local.replica.deletes.view(scope);
         let mut stored = Vec::new();
         let mut has_answer = false;
         for (bucket, digest, outcome) in results {
@@ -165,8 +161,8 @@ impl DeleteProbes {
             match outcome {
                 ProbeOutcome::Same => {
                     // Only a handoff needs a receipt for each row.
-                    if local.custody.handoff().count() > 0 {
-                        stored.extend(deletes.keys(bucket, None));
+                    if has_leftovers {
+                        stored.extend(deletes.keys(bucket));
                     }
                 }
                 ProbeOutcome::Differs if bucket.level < DEPTH && deletes.count(bucket) > MAX_LISTED => {

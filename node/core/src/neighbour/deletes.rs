@@ -13,16 +13,22 @@ use crate::event::Outputs;
 use crate::ids::Key;
 use crate::local::Local;
 use crate::replica::{Containment, Replica, ReplicaError};
-use crate::sync::digest::Bucket;
+use crate::sync::digest::{Bucket, DeletesView};
 use crate::sync::frame::{Frame, Payload, ProbeOutcome};
+use crate::sync::scope::Scope;
 use crate::sync::send_queue::Since;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 impl Neighbour {
+    /// The deletes in `scope` that are compared with the peer.
+    pub(crate) fn deletes_in<'a>(&self, scope: Option<&'a Scope>, replica: &'a Replica) -> DeletesView<'a> {
+        self.connection.deletes_in(scope, replica)
+    }
+
     /// A node without deletes has nothing to ask.
     pub(super) fn end_needless_delete_probes(&mut self, local: &Local) {
-        if local.replica.deletes.is_empty() && !self.deletes.questions().is_complete() {
+        if local.replica.deletes.binding().is_empty() && !self.deletes.questions().is_complete() {
             self.deletes.restart(false);
         }
     }
@@ -41,7 +47,8 @@ impl Neighbour {
 
     /// Asks about buckets of deletes.
     pub(super) fn probe_deletes_frame(&mut self, local: &Local) -> Option<Frame> {
-        match self.deletes.probe_frame(self.connection.flow().confirmable_there(), local) {
+        let deletes = self.connection.deletes_in(self.connection.flow().confirmable_there(), &local.replica);
+        match self.deletes.probe_frame(deletes, local.custody.mark()) {
             Some(frame) => Some(frame),
             // The peer lacks no delete. Its first sync may wait for that news, whose turn has passed.
             None => self.stage_report_frame(local.stage),
@@ -50,8 +57,8 @@ impl Neighbour {
 
     /// The collected tombstones of some buckets. The neighbour is asked about the other deletes in them one by one.
     pub(super) fn tombstones_frame(&mut self, local: &mut Local, batch: &PendingRows<'_>) -> Option<Frame> {
-        let scope = self.connection.flow().confirmable_there();
-        let taken = self.deletes.take_to_send(scope, self.connection.frame_bytes(), local);
+        let deletes = self.connection.deletes_in(self.connection.flow().confirmable_there(), &local.replica);
+        let taken = self.deletes.take_to_send(deletes, self.connection.frame_bytes(), &mut local.custody);
         if taken.buckets.is_empty() {
             return None;
         }
@@ -77,7 +84,7 @@ impl Neighbour {
         }
         // It has had the documents of this node, or waits for that. So the probes of this node need not wait either.
         self.deletes.wait_until(Duration::ZERO);
-        let view = local.replica.deletes.view(self.connection.flow().confirmable_here());
+        let view = self.connection.deletes_in(self.connection.flow().confirmable_here(), &local.replica);
         for (bucket, theirs) in buckets {
             let outcome = ProbeOutcome::of(view.short_digest(bucket), view.count(bucket), theirs);
             self.replies.queue_deletes_result(bucket, theirs, outcome);
@@ -92,7 +99,8 @@ impl Neighbour {
         outputs: &mut Outputs,
     ) {
         let scope = self.connection.flow().confirmable_there();
-        if let Some(mut stored) = self.deletes.on_results(results, scope, local) {
+        let deletes = self.connection.deletes_in(scope, &local.replica);
+        if let Some(mut stored) = self.deletes.on_results(results, deletes, local.custody.handoff().count() > 0) {
             if self.deletes.questions().is_complete() {
                 let awaited: BTreeSet<Key> = self.confirmation.questions().awaited().cloned().collect();
                 let receipt = Receipt {

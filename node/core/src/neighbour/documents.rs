@@ -170,7 +170,7 @@ impl Neighbour {
         if let Some(lifecycle) = tombstone {
             self.merge(local, key, version, Payload::Changes { lifecycle, changes: Vec::new() }, batch, events)?;
             if local.replica.collect_early(key, batch)?.is_some() {
-                local.custody.record_collection(key);
+                local.record_collection(key);
                 self.report_collected(key, version);
             }
         }
@@ -292,10 +292,14 @@ impl Neighbour {
         batch: &mut PendingRows<'_>,
     ) {
         for (key, version) in theirs {
+            if self.is_leftover(&key) && local.replica.deletes.has_plain_expiry(&key) {
+                // It is counted until it is dropped, so it must not become dispensable.
+                continue;
+            }
             // After a failed read, the next comparison names the tombstone again.
             local.replica.collect_with_peer(&key, version, is_early, batch).unwrap_or_default();
             if local.replica.collected_version(&key, batch) == Some(version) {
-                local.custody.record_collection(&key);
+                local.record_collection(&key);
                 self.on_equal_version(local, &key, batch.outputs);
             }
         }

@@ -52,6 +52,7 @@ impl Neighbour {
         }
         // Queued at once, so that callers that wait for the peer see what it lacks.
         if let Some(written_alone) = written_alone {
+            written_alone.retain(|key| !local.replica.is_dispensable(key));
             self.take_over(written_alone);
         }
         self.open_parting(local);

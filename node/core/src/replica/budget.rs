@@ -88,7 +88,7 @@ impl Account {
 impl Replica {
     /// Ends a batch.
     pub(crate) fn count_memory(&mut self) {
-        let cached = (self.most_rows() * CACHED_KEY).min(self.account.budget.key_caches());
+        let cached = ((self.index.len() + self.deletes.len()) * CACHED_KEY).min(self.account.budget.key_caches());
         let used = cached + self.files * FILE_ENTRY;
         let account = &mut self.account;
         account.usage = account.usage.after(account.budget, used, account.oversized.len());

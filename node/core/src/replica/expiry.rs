@@ -19,7 +19,7 @@ use crate::ledger::Ledger;
 use crate::policy::Policy;
 use crate::sync::digest::Index;
 use crate::sync::frame::Payload;
-use crate::timestamp::Timestamp;
+use crate::timestamp::{Timestamp, is_unset};
 use crate::wall_clock::{Gaps, WallClock};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -142,6 +142,16 @@ impl Expiry {
     /// Whether a document that was last written at `stamp` has expired.
     pub(super) fn is_due(&self, stamp: Timestamp, lifetime: Duration) -> bool {
         stamp.wall() + lifetime <= self.reached_since(stamp)
+    }
+
+    /// Whether a document has expired so long ago that a running node would have collected its tombstone. A node that
+    /// has joined since may have created it again, and then the old fields must not merge with the new ones.
+    pub(super) fn is_outdated(&self, policy: &Policy, lifecycle: Lifecycle) -> bool {
+        let newest = lifecycle.newest();
+        (lifecycle.is_live() || newest.is_expiry())
+            && !is_unset(newest.wall())
+            && lifetime(policy, lifecycle.ttl).is_some_and(|lifetime| self.is_due(newest, lifetime))
+            && self.reached_since(newest) >= policy.tombstone_deadline(newest.wall(), self.tombstone_ttl)
     }
 
     /// Whether this is an expiry of a document that is not due here.

@@ -14,7 +14,7 @@ use crate::timestamp::{Now, Timestamp};
 use std::time::Duration;
 
 /// The format of the tables of rows, deletes and deadlines.
-const FORMAT: u64 = 1;
+const FORMAT: u64 = 2;
 
 /// What the next process knows about all rows without a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,19 +65,27 @@ impl Replica {
             is_tombstone: !is_live,
             deadline: revision.deadline(is_live),
         };
-        self.set_indexed(key, Some(indexed));
-        self.deletes.set(key, if is_live { None } else { Some(revision.newest()) });
+        self.set_entries(key, Some(indexed), if is_live { None } else { Some(revision.newest()) });
     }
 
     /// Records that `key` has no row.
     pub(super) fn remove_row(&mut self, key: &Key) {
-        self.set_indexed(key, None);
-        self.deletes.set(key, None);
+        self.set_entries(key, None, None);
     }
 
-    pub(super) fn set_indexed(&mut self, key: &Key, after: Option<Indexed>) {
-        let before = self.index.set(key, after);
-        self.on_indexed(key, before, after);
+    /// Records that the tombstone of `key` is collected.
+    pub(super) fn remove_from_index(&mut self, key: &Key) {
+        let before = self.index.set(key, None);
+        self.on_indexed(key, before, None);
+    }
+
+    fn set_entries(&mut self, key: &Key, indexed: Option<Indexed>, deleted: Option<Timestamp>) {
+        let before = self.index.set(key, indexed);
+        self.on_indexed(key, before, indexed);
+        // An edit of a live document reads no record of the deletes.
+        if deleted.is_some() || before.is_none_or(|before| before.is_tombstone) {
+            self.deletes.set(key, deleted);
+        }
     }
 
     fn on_indexed(&mut self, key: &Key, before: Option<Indexed>, after: Option<Indexed>) {
@@ -105,8 +113,7 @@ impl Replica {
             // The row gets a version that no other node has. So it is not acknowledged, neighbours are asked for the
             // document, and the next write does not create it again.
             let version = self.me.0.first_chunk().copied().unwrap_or_default();
-            self.set_indexed(key, Some(Indexed::of_version(version)));
-            self.deletes.set(key, None);
+            self.set_entries(key, Some(Indexed::of_version(version)), None);
             self.unreadable.insert(key.clone());
             return false;
         };
@@ -115,8 +122,7 @@ impl Replica {
             self.remove_row(key);
             return true;
         };
-        self.set_indexed(key, indexed(&row));
-        self.deletes.set(key, deleted(&row));
+        self.set_entries(key, indexed(&row), deleted(&row));
         // An expired document may have been part of the failed batch. A failing disk must not be retried without a pause.
         if row.deadline.is_some_and(|deadline| deadline <= self.expiry.now) {
             self.expiry.deadlines.pause_until(self.expiry.now + RETRY_AFTER);
@@ -160,15 +166,20 @@ impl Replica {
         self.deletes.has(key) && !self.index.has(key)
     }
 
+    /// Whether the row of `key` is a collected [plain expiry](Timestamp::is_plain_expiry). No other disk needs it.
+    pub(crate) fn is_dispensable(&self, key: &Key) -> bool {
+        self.deletes.has_plain_expiry(key) && !self.index.has(key)
+    }
+
     /// Whether `key` has a row, or a collected tombstone.
     pub(crate) fn has_row(&self, key: &Key) -> bool {
         self.index.has(key) || self.deletes.has(key)
     }
 
-    /// The keys of all rows behind `after` in their order, also of collected tombstones.
+    /// The keys behind `after` in their order, of all rows that are not [dispensable](Replica::is_dispensable).
     pub(crate) fn keys(&self, after: Option<&Key>) -> impl Iterator<Item = Key> + use<> {
         let mut indexed = self.index.keys(after).peekable();
-        let mut deleted = self.deletes.keys(after).peekable();
+        let mut deleted = self.deletes.binding().keys(after).peekable();
         std::iter::from_fn(move || {
             let key = indexed.peek().into_iter().chain(deleted.peek()).min()?.clone();
             indexed.next_if_eq(&key);
@@ -179,7 +190,7 @@ impl Replica {
 
     /// The number of those keys, or up to twice as much.
     pub(crate) fn most_rows(&self) -> usize {
-        self.index.len() + self.deletes.len()
+        self.index.len() + self.deletes.binding().len()
     }
 
     /// How many tombstones are not collected.
@@ -189,7 +200,7 @@ impl Replica {
 
     /// Whether there is no document and no delete.
     pub(crate) fn is_empty(&self) -> bool {
-        self.most_rows() == 0
+        self.index.is_empty() && self.deletes.len() == 0
     }
 }
 
@@ -238,7 +249,8 @@ impl Replica {
     /// Reads the clock for the first time. Returns how far the time has gone back since the checkpoint.
     pub(crate) fn start_clock(&mut self, recent: &[RowSummary], summary: Option<Summary>, now: Now) -> Duration {
         // The rows that were stored last may have come from a peer, and be older than others.
-        let newest = summary.filter(|_| recent.len() < self.index.len()).map(|summary| summary.newest);
+        let has_other_rows = recent.len() < self.index.len();
+        let newest = if has_other_rows { summary.map(|summary| summary.newest) } else { None };
         self.clock.restore(recent.iter().map(|row| row.written).chain(newest.map(Timestamp::wall)), now.wall);
         let expected = self.clock.time();
         self.set_time(now);

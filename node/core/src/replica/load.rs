@@ -178,7 +178,7 @@ impl Replica {
             }
             Err(ReplicaError::Memory(excess)) => {
                 // An expired document returns if its time to live is raised, so its history must stay.
-                if self.deletes.get(key).is_none_or(Timestamp::is_expiry) {
+                if self.deletes.binding().get(key).is_none_or(Timestamp::is_expiry) {
                     return Err(excess.into());
                 }
                 let version = self.collect_early(key, batch)?.ok_or(excess)?;

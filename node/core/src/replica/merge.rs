@@ -17,6 +17,7 @@ use crate::docs::weight::StoredWeight;
 use crate::docs::{Document, encrypted, reconcile};
 use crate::ids::Key;
 use crate::policy::Policy;
+use crate::sync::digest::Indexed;
 use crate::sync::frame::Payload;
 use crate::sync::send_queue::Since;
 use crate::timestamp::Timestamp;
@@ -51,6 +52,16 @@ impl Replica {
         let payload = self.expiry.expire_on_arrival(&policy, payload);
         self.observe_timestamps(&payload)?;
         let last = LastWrite::from(&payload);
+        if let Payload::Changes { lifecycle, .. } = &payload {
+            let is_written_later = |ours: Indexed| !ours.is_tombstone && ours.written > last.newest.wall();
+            if lifecycle.is_live() {
+                self.collect_if_outdated(key, &policy, batch)?;
+            } else if self.expiry.is_outdated(&policy, *lifecycle) && self.index.get(key).is_some_and(is_written_later)
+            {
+                // It is not acknowledged either, because its writer may yet correct its date.
+                return Ok(Merged::default());
+            }
+        }
         let merged = if self.expiry.is_premature(&policy, last) {
             self.merge_premature(key, &policy, payload, batch)?
         } else {

@@ -6,6 +6,8 @@
 //! still has the document, however long it was away, learns of the delete when it shows the document to a node with that
 //! row. So nothing comes back; and since the row rejects only edits from before the delete, no edit is lost that the
 //! delete has not seen. That holds at any age, so a node whose disk runs short collects early.
+//!
+//! A node that joins later gets those rows too, except for [plain expiries](Timestamp::is_plain_expiry).
 
 use super::expiry::{LastWrite, RETRY_AFTER, lifetime};
 use super::loaded::Latest;
@@ -16,6 +18,8 @@ use crate::docs::lifecycle::Lifecycle;
 use crate::docs::row::{self, Revision, RowView, State, Version};
 use crate::event::{History, Write};
 use crate::ids::Key;
+use crate::policy::Policy;
+use crate::sync::digest::Indexed;
 use crate::sync::frame::Payload;
 use crate::timestamp::{Timestamp, is_later, is_unset};
 use std::time::Duration;
@@ -71,6 +75,26 @@ impl Replica {
         let LastWrite { newest, ttl } = last.into();
         let Ok(policy) = self.expiry.policy(key.collection(), &self.index, batch) else { return false };
         !newest.is_expiry() && lifetime(&policy, ttl).is_some_and(|lifetime| self.expiry.is_due(newest, lifetime))
+    }
+
+    /// Expires and collects the `full` document of `key` now if it is [outdated](super::expiry::Expiry::is_outdated).
+    pub(super) fn collect_if_outdated(
+        &mut self,
+        key: &Key,
+        policy: &Policy,
+        batch: &mut PendingRows<'_>,
+    ) -> Result<(), ReplicaError> {
+        let may_expire =
+            |row: Indexed| row.is_tombstone || row.deadline.is_some() || policy.document_lifetime().is_some();
+        if !self.index.get(key).is_some_and(may_expire) {
+            return Ok(());
+        }
+        let Some(Revision::Full { lifecycle, .. }) = self.revision(key, batch)? else { return Ok(()) };
+        if self.expiry.is_outdated(policy, lifecycle) {
+            self.expire(key, batch)?;
+            self.collect_early(key, batch)?;
+        }
+        Ok(())
     }
 
     /// Expires documents whose writers set a time to live, up to a limit for each batch.
@@ -171,7 +195,7 @@ impl Replica {
 
     fn collect(&mut self, key: &Key, view: &RowView<'_>, batch: &mut PendingRows<'_>) {
         self.cache.take(key);
-        self.set_indexed(key, None);
+        self.remove_from_index(key);
         replace_without_history(key, view, row::encode_collected(&view.revision), batch);
     }
 

@@ -1,6 +1,6 @@
 //! Writes of local applications: put, patch, delete. Only what differs is written.
 
-use super::expiry::lifetime;
+use super::expiry::{LastWrite, lifetime};
 use super::loaded::{Full, Latest, Loaded};
 use super::save::FullRow;
 use super::{Changed, MAX_CONTENT, Replica, ReplicaError, check_size};
@@ -18,7 +18,7 @@ use crate::event::{Condition, Edit, WriteOptions};
 use crate::ids::Key;
 use crate::policy::Deletion;
 use crate::sync::send_queue::Since;
-use crate::timestamp::Timestamp;
+use crate::timestamp::{Timestamp, is_later};
 use bytes::Bytes;
 
 /// An unchanged put renews a document after its lifetime divided by this.
@@ -155,6 +155,29 @@ impl Replica {
         lifetime.zip(stamp).is_some_and(|(lifetime, stamp)| self.clock.time() >= stamp.wall() + lifetime / RENEW_AFTER)
     }
 
+    /// The timestamp of a put with this time to live, which follows the `last` write or delete of its document.
+    fn timestamp_of_put(
+        &mut self,
+        key: &Key,
+        last: Option<LastWrite>,
+        ttl: Option<Ttl>,
+        batch: &PendingRows<'_>,
+    ) -> Result<Timestamp, ReplicaError> {
+        let stamp = self.next_timestamp(last.map(|last| last.newest))?;
+        let Some(last) = last else { return Ok(stamp) };
+        let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
+        let Some(end) = lifetime(&policy, ttl).map(|lifetime| stamp.wall() + lifetime) else { return Ok(stamp) };
+        // A delete may hide a version with any lifetime.
+        let follows_delete = !last.newest.is_expiry() && self.deletes.binding().has(key);
+        let is_outlived = lifetime(&policy, last.ttl).is_none_or(|lifetime| last.newest.wall() + lifetime > end);
+        // In a timestamp from the future, the counter orders the writes.
+        let is_ahead = is_later(stamp.wall(), self.clock.time());
+        if (follows_delete || is_outlived || last.newest.shortens_life()) && !is_ahead {
+            return Ok(stamp.shortening_life());
+        }
+        Ok(stamp)
+    }
+
     fn put(&mut self, key: &Key, put: Put<'_>, batch: &mut PendingRows<'_>) -> Result<Changed, ReplicaError> {
         let Put { document, ttl, .. } = put;
         let loaded = self.load_to_write(key, batch)?;
@@ -167,12 +190,13 @@ impl Replica {
         }
         // A stored document keeps its kind, whatever is configured now.
         let kind = loaded.as_ref().map_or_else(|| self.kinds.of(key.collection()), Loaded::kind);
+        let last_write = loaded.as_ref().map(Loaded::last_write);
         match (kind, loaded) {
             (Kind::Full, Some(Loaded::Full(full))) => self.put_full(key, put, full, batch),
             (Kind::Full, loaded) => {
                 let deleted =
                     if let Some(Loaded::Collected(deleted)) = loaded { deleted } else { Lifecycle::default() };
-                let stamp = self.next_timestamp(Some(deleted.newest()))?;
+                let stamp = self.timestamp_of_put(key, last_write, ttl, batch)?;
                 self.put_new(key, document, Lifecycle { edited: Some(stamp), ttl, ..deleted }, &put.encoding, batch)
             }
             (Kind::Latest, _)
@@ -202,7 +226,7 @@ impl Replica {
         if is_same_default || (same_text && same_ttl && !self.needs_renewal(key, floor, ttl, batch)) {
             return Ok(None);
         }
-        let stamp = self.next_timestamp(floor)?;
+        let stamp = self.timestamp_of_put(key, last_write, ttl, batch)?;
         loaded.iter().for_each(|loaded| self.drop_history_of(key, loaded, batch));
         self.save_latest(key, Latest { timestamp: stamp, writer: self.me, ttl, text: Some(text) }, !same_text, batch);
         Ok(Some(Since::Start))

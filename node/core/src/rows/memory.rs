@@ -119,9 +119,9 @@ impl MemoryRows {
 
     /// The records that follow from the rows alone. None unless they are valid.
     pub fn key_records(&self) -> Option<BTreeMap<Vec<u8>, Vec<u8>>> {
-        use Table::{Deadlines, DeleteTotals, Deletes, DeletesByLeaf, RowTotals, Rows, RowsByLeaf, Summary};
-        let tables =
-            [Rows, RowsByLeaf, RowTotals, Deletes, DeletesByLeaf, DeleteTotals, Deadlines].map(|table| table as u8);
+        use Table::{Summary, Waiting, WaitingSince, WaitingTotals};
+        let is_of_keys = |table: &Table| !matches!(table, Summary | Waiting | WaitingSince | WaitingTotals);
+        let tables: Vec<u8> = Table::DERIVED.into_iter().filter(is_of_keys).map(|table| table as u8).collect();
         let mut values = self.records.values.borrow().clone();
         let is_valid = self.is_ledger_current && values.contains_key(&[Summary as u8][..]);
         values.retain(|name, _| tables.contains(&name[0]));

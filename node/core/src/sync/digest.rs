@@ -9,14 +9,16 @@
 //!
 //! Source: Merkle trees, as in Dynamo (SOSP 2007), section 4.7.
 
+mod deletes;
+mod index;
 mod key_set;
-mod members;
 mod parts;
 mod tree;
 mod view;
 
+pub(crate) use deletes::{Deletes, DeletesView};
+pub(crate) use index::{Index, IndexView, Indexed};
 pub(crate) use key_set::Member;
-pub(crate) use members::{Deletes, Index, IndexView, Indexed};
 
 use crate::docs::row::Version;
 use crate::ids::Key;

@@ -368,6 +368,8 @@ fn comparison_of_deletes_does_not_confirm_a_write_that_expired_meanwhile() {
     ship.write("peat.collections/ships", Edit::Put(policy.to_document()), Condition::Always).unwrap();
     ship.put("old", "{}");
     ship.write("old", Edit::Delete, Condition::Always).unwrap();
+    // The hub needs the expiry, because it has a version that would stay.
+    ship.put("brief", r#"{"n":1}"#);
     talk(&mut hub, &mut ship);
     let options = WriteOptions { condition: Condition::Always, ttl: Ttl::from_secs(1) };
     ship.write("brief", Edit::Put(Document::default()), options).unwrap();

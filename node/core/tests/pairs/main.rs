@@ -22,6 +22,7 @@ mod merge_rules;
 mod merges;
 mod node;
 mod parts;
+mod plain_expiries;
 mod restored;
 mod shutdown;
 mod thin_links;

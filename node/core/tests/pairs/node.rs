@@ -46,6 +46,8 @@ pub(crate) struct TestNode {
     pub(crate) sent: usize,
     /// Version of the protocol with the peer.
     pub(crate) version: u16,
+    /// Whether it compares plain expiries too, as `26ef62f5` does.
+    pub(crate) compares_plain_expiries: bool,
     /// That of its next process.
     memory: MemoryBudget,
     /// The link to the peer.
@@ -132,6 +134,7 @@ impl TestNode {
             out,
             sent,
             version,
+            compares_plain_expiries: false,
             link: Link::FAST,
             origin: Origin::OwnSite,
             is_ephemeral: false,
@@ -491,7 +494,11 @@ impl TestNode {
     }
 
     fn connected(&self, peer: &Self, direction: Direction, version: u16) -> Input {
-        let capabilities = if version >= VERSION_4 { Capabilities::own(false) } else { Capabilities::default() };
+        let mut numbers = if version >= VERSION_4 { Capabilities::own(false).numbers() } else { Vec::new() };
+        if self.compares_plain_expiries || peer.compares_plain_expiries {
+            numbers.retain(|number| *number != Capability::PlainExpiries as u8);
+        }
+        let capabilities = Capabilities::from_numbers(&numbers);
         Input::Connected {
             conn: CONN,
             peer: peer.me,

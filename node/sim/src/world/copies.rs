@@ -74,11 +74,18 @@ impl Loss {
 }
 
 impl World {
-    /// The row of `key` on the disk of `node`, and the content that it describes if that is there too.
+    /// What needs a copy: the row of `key` on the disk of `node`, and the content that it describes if that is there too.
     pub(super) fn originals(&self, node: Node, key: &Key) -> impl Iterator<Item = Original> + use<> {
         let row = self.row(node, key);
         let content = self.content(node, key).map(|spec| Original { content: Some(spec), ..row.clone() });
-        [row].into_iter().chain(content)
+        let row = if self.is_dispensable(node, key) { None } else { Some(row) };
+        row.into_iter().chain(content)
+    }
+
+    /// Whether the document has expired with all its versions, and its tombstone is collected.
+    fn is_dispensable(&self, node: Node, key: &Key) -> bool {
+        let row = self.nodes[node].disk.rows.get(key);
+        row.is_some_and(|row| RowView::parse(row).is_ok_and(|view| view.is_dispensable()))
     }
 
     fn row(&self, node: Node, key: &Key) -> Original {

@@ -101,6 +101,7 @@ impl World {
         if !dropped.is_empty() {
             self.record_lost_copies(node, &dropped, Cause::Handoff);
         }
+        self.record_collections(node, &outputs.writes);
         let is_durable = !outputs.ledger.is_empty() && self.commit(node, &mut outputs);
         outputs.actions.into_iter().for_each(|action| self.send(node, action));
         outputs.answers.into_iter().for_each(|(request, answer)| self.answer(node, request, answer));

@@ -8,7 +8,9 @@ use super::{Node, World};
 use crate::failure::Problem;
 use peat_node_core::MeshEngine;
 use peat_node_core::disk_history::Commit;
-use peat_node_core::ids::POLICY_COLLECTION;
+use peat_node_core::docs::row::RowView;
+use peat_node_core::event::Write;
+use peat_node_core::ids::{Key, POLICY_COLLECTION};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -59,6 +61,17 @@ impl World {
                 let watched =
                     Watched { write: write.clone(), is_for_hub, lost_at: BTreeMap::new(), uncompared: BTreeSet::new() };
                 self.nodes[node].local_writes.without_copy.push(watched);
+            }
+        }
+    }
+
+    /// A write needs no copy once it has expired with all earlier versions, and its tombstone is collected.
+    pub(super) fn record_collections(&mut self, node: Node, writes: &BTreeMap<Key, Write>) {
+        let LocalWrites { without_copy, with_copy, .. } = &mut self.nodes[node].local_writes;
+        for (key, write) in writes {
+            if RowView::parse(&write.row).is_ok_and(|view| view.is_dispensable()) {
+                without_copy.retain(|watched| watched.write.key != *key);
+                with_copy.retain(|watched| watched.write.key != *key);
             }
         }
     }

@@ -111,7 +111,7 @@ fn deletes_of_any_scope_equal_a_scan() {
     let keys = collections.map(|collection| ids.map(|id| key(collection, id))).concat();
     let names = Names { collections: ["logs", "commands"].into(), partitions: ["a", "all"].into() };
     let place = |all: &std::collections::BTreeSet<&str>, name: &str| all.iter().take_while(|it| **it != name).count();
-    let mut deletes = Deletes::new(Ledger::in_memory(), CACHE);
+    let mut deletes = key_set::KeySet::new(Ledger::in_memory(), CACHE);
     for (step, deleted) in [(1, Some(Timestamp(1))), (2, Some(Timestamp(2))), (3, None), (1, None)] {
         for key in keys.iter().step_by(step) {
             deletes.set(key, deleted);

@@ -1,4 +1,4 @@
-//! The two sets that neighbours compare: the replicated rows, and the deletes.
+//! The index: the replicated rows, which neighbours compare.
 
 use super::Digest;
 use super::key_set::{KeySet, Member};
@@ -7,20 +7,12 @@ use crate::docs::leb128;
 use crate::docs::row::Version;
 use crate::ids::Key;
 use crate::ledger::Table;
-use crate::timestamp::Timestamp;
 use sha2::{Digest as _, Sha256};
 use std::time::Duration;
 
 /// All rows but the collected tombstones.
 pub(crate) type Index = KeySet<Indexed>;
 pub(crate) type IndexView<'a> = View<'a, Indexed>;
-
-/// All deleted and expired documents with the timestamps of their deletes, whether their tombstones are collected or not.
-///
-/// The index forgets a collected tombstone, so comparisons of documents do not find it. Neighbours compare this set
-/// instead, once for each connection: see `neighbour/deletes.rs`. Collection does not change the set, so two nodes that
-/// collect at different times stay equal.
-pub(crate) type Deletes = KeySet<Timestamp>;
 
 /// What the index has of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,24 +66,5 @@ impl Member for Indexed {
         let written = Duration::from_millis(number >> 1);
         let deadline = leb128::take(&mut rest).map(|millis| written + Duration::from_millis(millis));
         Some(Self { version: *version, written, is_tombstone: number & 1 == 1, deadline })
-    }
-}
-
-impl Member for Timestamp {
-    const BY_KEY: Table = Table::Deletes;
-    const BY_LEAF: Table = Table::DeletesByLeaf;
-    const TOTALS: Table = Table::DeleteTotals;
-
-    fn hash(&self, key: &Key) -> Digest {
-        let hash = Sha256::new().chain_update(self.0.to_be_bytes()).chain_update(key.as_bytes()).finalize();
-        u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default()).into()
-    }
-
-    fn encode(&self) -> Vec<u8> {
-        self.0.to_be_bytes().to_vec()
-    }
-
-    fn decode(value: &[u8]) -> Option<Self> {
-        Some(Self(u64::from_be_bytes(value.try_into().ok()?)))
     }
 }
