@@ -1,6 +1,7 @@
 """Drives nodes to the limits of their memory budget in real control groups, and prints their peaks.
 
-    python3 bench/memory.py --node target/release/peat-node documents keys catch-up
+    python3 bench/memory.py --node target/release/peat-node documents keys catch-up expiries
+    python3 bench/memory.py --node target/release/peat-node --earlier PATH upgrade
 
 It needs root and cgroup v1. Peaks are anonymous resident memory. Exits with 1 if a node is killed.
 """
@@ -72,24 +73,28 @@ class Node:
             time.sleep(0.2)
         raise SystemExit(f"waited in vain for a node, whose exit code is {self.process.poll()}")
 
-    def call(self, method: str, **request: Any) -> dict[str, Any]:
+    def call(self, method: str, service: str = "node.v1.Node", **request: Any) -> dict[str, Any]:
         with socket.socket(socket.AF_UNIX) as stream:
             stream.connect(f"{self.folder}/api")
             api = http.client.HTTPConnection("localhost")
             api.sock = stream
-            api.request("POST", f"/peat.node.v1.Node/{method}", json.dumps(request), {"content-type": "application/json"})
+            api.request("POST", f"/peat.{service}/{method}", json.dumps(request), {"content-type": "application/json"})
             return json.load(api.getresponse())
 
-    def write(self, collection: str, documents: dict[str, Any], kind: str = "putJson") -> int:
+    def write(self, collection: str, documents: dict[str, Any], kind: str = "putJson", **options: Any) -> int:
         """Returns how many documents were accepted."""
         texts = {name: json.dumps(document, separators=(",", ":")) for name, document in documents.items()}
-        edits = [{"collection": collection, "docId": name, kind: text} for name, text in texts.items()]
+        edits = [{"collection": collection, "docId": name, kind: text, **options} for name, text in texts.items()]
         return sum("version" in result for result in self.call("Write", edits=edits).get("results", []))
 
     def peak(self) -> str:
         lines = Path(f"/proc/{self.process.pid}/status").read_text().splitlines()
         kib = {line.split(":")[0]: int(line.split()[1]) for line in lines if line.endswith("kB")}
         return f"{(kib['VmHWM'] - kib['RssFile']) // 1024} MiB"
+
+    def processor_seconds(self) -> float:
+        tasks = Path(f"/proc/{self.process.pid}/task").glob("*/schedstat")
+        return sum(int(task.read_text().split()[0]) for task in tasks) / 1e9
 
     def disk(self) -> str:
         # A compaction may remove a file while `du` runs.
@@ -116,11 +121,11 @@ def is_synced(status: dict[str, Any]) -> bool:
     return status.get("firstSync") == "FIRST_SYNC_DONE"
 
 
-def fill(node: Node, numbers: range) -> None:
+def fill(node: Node, numbers: range, collection: str = "orders", **options: Any) -> None:
     """Writes documents of 150 bytes in 5,000 partitions."""
     for first in numbers[::BATCH]:
         names = [f"site{number % 5000:04}:order-{number:09}" for number in range(first, first + BATCH)]
-        if node.write("orders", {name: {"text": random.randbytes(70).hex()} for name in names}) < BATCH:
+        if node.write(collection, {name: {"text": random.randbytes(70).hex()} for name in names}, **options) < BATCH:
             raise SystemExit(f"a write was refused after {first} documents")
 
 
@@ -185,18 +190,76 @@ def catch_up(program: Path, mebibytes: int) -> None:
             print(f"a write {name}: median {percentiles[49]:.1f} ms, 99th percentile {percentiles[98]:.1f} ms")
 
 
+def expiries(program: Path, mebibytes: int, count: int) -> None:
+    """Measures an idle hub and a new replica after a fifth of the documents have expired, and after all."""
+    with limited_node(program, mebibytes) as hub:
+        hub.restart("--gc-interval-secs=1")
+        policy = {"collection": "tracks", "deletionPolicy": "DELETION_POLICY_TOMBSTONE", "tombstoneTtlSecs": 1}
+        hub.call("SetCollectionConfig", service="sidecar.v1.PeatSidecar", config=policy)
+        fill(hub, range(BATCH))
+        for numbers in [range(count // 5), range(count // 5, count)]:
+            fill(hub, numbers, "tracks", ttlSecs=2)
+            # A collected expiry needs no receipt.
+            hub.wait_until(lambda status: int(status.get("unsentDocuments", 0)) <= BATCH + 1)
+            hub.restart("--gc-interval-secs=1")
+            time.sleep(10)
+            before = hub.processor_seconds()
+            time.sleep(10)
+            idle = (hub.processor_seconds() - before) / 10
+            print(f"{numbers.stop} expiries: {hub.peak()}, {idle:.2%} of a core, {hub.disk()} on disk;", end=" ")
+            with limited_node(program, mebibytes) as replica:
+                began = time.monotonic()
+                replica.restart(hub.as_peer)
+                replica.wait_until(is_synced)
+                received = int(replica.call("GetSyncStats", service="sidecar.v1.PeatSidecar")["bytesReceived"])
+                print(f"new replica: {time.monotonic() - began:.1f} s, {received // 1000} kB", flush=True)
+
+
+def upgrade(program: Path, mebibytes: int, count: int, earlier: Path) -> None:
+    """Converts a store of an earlier release despite kills, goes back to that release, and upgrades again."""
+
+    def switch(to: Path, what: str) -> None:
+        node.program = to
+        began = time.monotonic()
+        node.restart()
+        print(f"{what}: {time.monotonic() - began:.1f} s, {node.peak()}, {node.disk()} on disk", flush=True)
+        if node.call("Digest", collection="orders") != digest:
+            raise SystemExit("the documents differ")
+
+    with limited_node(earlier, mebibytes) as node:
+        fill(node, range(count))
+        digest = node.call("Digest", collection="orders")
+        switch(earlier, f"the earlier release starts with {count} documents")
+        node.program = program
+        for seconds in [0.5, 2, 4, 8]:
+            node.kill()
+            node.process = node.spawn()
+            time.sleep(seconds)
+        switch(program, "conversion after four kills")
+        switch(program, "next start")
+        for step, (to, what) in enumerate([(earlier, "going back"), (program, "upgrading again")]):
+            fill(node, range(count + step * BATCH, count + (step + 1) * BATCH))
+            digest = node.call("Digest", collection="orders")
+            switch(to, what)
+
+
 def main() -> None:
     cases: dict[str, Callable[[Path, int], None]] = {
         "documents": documents,
         "keys": lambda program, mebibytes: keys(program, mebibytes, arguments.count),
         "catch-up": catch_up,
+        "expiries": lambda program, mebibytes: expiries(program, mebibytes, arguments.count),
+        "upgrade": lambda program, mebibytes: upgrade(program, mebibytes, arguments.count, arguments.earlier.resolve()),
     }
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--node", type=Path, required=True, help="the binary")
     parser.add_argument("--limit", type=int, default=256, help="MiB for each node")
-    parser.add_argument("--count", type=int, default=1_000_000, help="documents for the case keys")
+    parser.add_argument("--count", type=int, default=1_000_000, help="documents for keys, expiries and upgrade")
+    parser.add_argument("--earlier", type=Path, help="the binary of an earlier release, for upgrade")
     parser.add_argument("cases", nargs="+", choices=cases)
     arguments = parser.parse_args()
+    if "upgrade" in arguments.cases and arguments.earlier is None:
+        parser.error("the case upgrade needs --earlier")
     random.seed(1)
     for name in arguments.cases:
         cases[name](arguments.node.resolve(), arguments.limit)
