@@ -21,7 +21,7 @@ use std::time::Duration;
 const MAX_SKIPPED: u8 = 6;
 
 /// From so many queued documents on, listing their keys again would delay them even on a fast link.
-const LONG_BACKLOG: usize = 1 << 12;
+pub(super) const LONG_BACKLOG: usize = 1 << 12;
 
 /// On a thin link, an unchanged root is repeated after this many intervals.
 const UNCHANGED_INTERVALS: u32 = 10;

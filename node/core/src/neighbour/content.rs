@@ -20,7 +20,7 @@ const MAX_POSTPONED_BYTES: usize = 8 << 20;
 
 /// Most documents in one frame. A local write at the peer waits until all of them are merged. Where frames are packed,
 /// bytes count for more.
-const MAX_DOCS: usize = 32;
+pub(super) const MAX_DOCS: usize = 32;
 
 /// Queueing.
 impl Neighbour {

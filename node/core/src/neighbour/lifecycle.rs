@@ -61,12 +61,14 @@ impl Neighbour {
 
     /// Moves the documents that flow to the peer into its queue.
     fn take_over(&mut self, written_alone: &mut SendQueue) {
+        // So many would cross the first comparison, and be sent twice. That finds them by itself.
+        let is_long = written_alone.len() >= super::comparison::LONG_BACKLOG;
         for (key, since) in written_alone.take_documents() {
             if !self.flow().sends(&key) {
                 written_alone.add(&key, since);
             } else if self.connection.link().is_costly() {
                 self.enqueue(&key, since);
-            } else {
+            } else if !is_long {
                 // On a fast link the whole document costs less than a request for what the peer lacks.
                 self.enqueue(&key, Since::Start);
             }

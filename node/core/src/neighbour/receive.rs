@@ -4,6 +4,7 @@
 //! that fails because of the store does nothing more: the next comparison of roots repeats its work.
 
 use super::Neighbour;
+use super::content::MAX_DOCS;
 use super::filter::filter;
 use super::first_sync::StageReport;
 use super::pending::Signal;
@@ -107,7 +108,8 @@ impl Neighbour {
                 let frame = filter(frame, self.connection.flow(), &mut self.queue, local, batch);
                 self.dispatch(local, frame, batch, &mut events);
                 let bulk_bytes = if self.connection.link().is_thin() { THIN_BULK_BYTES } else { BULK_BYTES };
-                if length >= bulk_bytes && local.replica.index.len() > rows_before {
+                let new_rows = local.replica.index.len().saturating_sub(rows_before);
+                if (length >= bulk_bytes && new_rows > 0) || new_rows >= MAX_DOCS {
                     events.push(Event::Bulk);
                 }
             }
