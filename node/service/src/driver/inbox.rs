@@ -12,9 +12,12 @@ pub(super) const MAX_BATCH: usize = 512;
 /// Most messages that wait here. A call can overtake only these.
 const CAPACITY: usize = 4096;
 
-/// How long a turn works for peers: at most while no caller waits, and at least while one does.
+/// How long a turn works for peers: while no calls come, and otherwise. A call may have to wait for a turn's commit.
 const LONG_SLICE: Duration = Duration::from_millis(10);
 const SHORT_SLICE: Duration = Duration::from_millis(1);
+
+/// After so many turns without a call, the next one is not expected soon.
+const QUIET_TURNS: u32 = 100;
 
 /// The messages that the driver has taken from its queue, and has not handled.
 #[derive(Debug, Default)]
@@ -23,6 +26,8 @@ pub(super) struct Inbox {
     others: VecDeque<Message>,
     /// How long the last commit took.
     pub(super) commit_time: Duration,
+    /// How many turns have ended since the last one with a call.
+    turns_without_calls: u32,
 }
 
 /// What a turn has handled so far.
@@ -67,6 +72,14 @@ impl Inbox {
 
     /// The next message of a turn of this `age`. None: the turn ends. `is_full`: whether it has written enough bytes.
     pub(super) fn next(&mut self, turn: &mut Turn, age: Duration, is_full: bool) -> Option<Message> {
+        let message = self.choose(turn, age, is_full);
+        if message.is_none() {
+            self.turns_without_calls = if turn.calls > 0 { 0 } else { self.turns_without_calls.saturating_add(1) };
+        }
+        message
+    }
+
+    fn choose(&mut self, turn: &mut Turn, age: Duration, is_full: bool) -> Option<Message> {
         if !is_full
             && turn.calls < MAX_BATCH
             && let Some(call) = self.calls.pop_front()
@@ -77,8 +90,12 @@ impl Inbox {
         if matches!(self.others.front()?, Message::Stop) && !self.calls.is_empty() {
             return None;
         }
+        if turn.calls > 0 && self.turns_without_calls > 0 {
+            // Peers have had the last turn to themselves.
+            return None;
+        }
         if turn.others == 0 {
-            // Each turn takes at least one.
+            // Each other turn takes at least one.
             turn.others_since = age;
         } else if is_full || turn.others >= MAX_BATCH || age >= turn.others_since + self.slice(turn) {
             return None;
@@ -90,7 +107,7 @@ impl Inbox {
     /// Peers get a third of the time under constant calls, however slow those or the disk are.
     fn slice(&self, turn: &Turn) -> Duration {
         let share = (turn.others_since + self.commit_time) / 2;
-        share.max(if turn.calls == 0 { LONG_SLICE } else { SHORT_SLICE })
+        share.max(if self.turns_without_calls >= QUIET_TURNS { LONG_SLICE } else { SHORT_SLICE })
     }
 }
 
@@ -101,14 +118,18 @@ mod tests {
 
     const MILLISECOND: Duration = Duration::from_millis(1);
 
+    fn call() -> Message {
+        let request = Request::Conflicts { key: Key::decode(b"a\0b").unwrap() };
+        Message::Request { request, answer: tokio::sync::oneshot::channel().0 }
+    }
+
     fn inbox(others: usize, calls: usize) -> Inbox {
         let mut inbox = Inbox::default();
         for _ in 0..others {
             inbox.push(Message::Event(Input::Tick));
         }
         for _ in 0..calls {
-            let request = Request::Conflicts { key: Key::decode(b"a\0b").unwrap() };
-            inbox.push(Message::Request { request, answer: tokio::sync::oneshot::channel().0 });
+            inbox.push(call());
         }
         inbox
     }
@@ -124,9 +145,12 @@ mod tests {
     }
 
     #[test]
-    fn call_overtakes_a_catch_up_and_shortens_its_turn() {
-        let mut inbox = inbox(1000, 1);
-        assert_eq!(take_turn(&mut inbox, u32::MAX), (1, 1));
+    fn call_overtakes_a_catch_up_and_shortens_the_next_turns() {
+        let mut inbox = inbox(1000, 0);
+        assert_eq!(take_turn(&mut inbox, u32::MAX), (0, 1));
+        inbox.push(call());
+        assert_eq!(take_turn(&mut inbox, u32::MAX), (1, 0));
+        assert!((0..QUIET_TURNS).all(|_| take_turn(&mut inbox, u32::MAX) == (0, 1)));
         assert_eq!(take_turn(&mut inbox, u32::MAX), (0, 10));
     }
 
