@@ -14,6 +14,7 @@ Examples:
   cargo xtask bench --only volume --documents 10000
   cargo xtask bench --only scale --members 2000,10000
   cargo xtask bench --only peers                      # the first run installs automerge-repo and compiles iroh-docs
+  cargo xtask bench limits keys files                 # large nodes under a memory limit; it has its own --help
   cargo xtask bench --json figures.json               # also as JSON; without this flag in target/bench.json
 
 Puts run with 1 and with 64 concurrent callers; the 64 share 8 connections, for Peat and for etcd. Documents have 8

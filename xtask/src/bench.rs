@@ -1,6 +1,7 @@
 //! `cargo xtask bench`: builds the benchmark and what it measures, and runs it.
 
 use anyhow::{Context as _, Result, ensure};
+use std::path::Path;
 use tokio::process::Command;
 
 /// These are compiled without optimisation for tests. Here they must not slow down the measurements.
@@ -14,7 +15,8 @@ pub(crate) struct Args {
     /// Measure release binaries, as the Dockerfile builds them. Must be the first flag. Pods run the tests' images anyway.
     #[arg(long)]
     release: bool,
-    /// Flags of the benchmark, such as `--only puts`; `--help` lists them.
+    /// Flags of the benchmark, such as `--only puts`; `--help` lists them. Or `limits` and its flags, which measures large
+    /// nodes under a memory limit.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     flags: Vec<String>,
 }
@@ -22,6 +24,9 @@ pub(crate) struct Args {
 /// Builds and runs the benchmark, which prints a table and writes `target/bench.json`.
 pub(crate) async fn run(Args { release, flags }: Args) -> Result<()> {
     let root = crate::root()?;
+    if let Some(("limits", flags)) = flags.split_first().map(|(first, rest)| (first.as_str(), rest)) {
+        return limits(&root, release, flags).await;
+    }
     let levels = OPTIMISED.map(|name| format!("--config=profile.dev.package.{name}.opt-level=2"));
     crate::cargo::build(&[&["--workspace", "--bins"], &levels.each_ref().map(String::as_str)[..]].concat()).await?;
     if needs_images(&flags) && nix::unistd::geteuid().is_root() {
@@ -40,6 +45,16 @@ pub(crate) async fn run(Args { release, flags }: Args) -> Result<()> {
     }
     let status = bench.args(flags).status().await.context("start the benchmark")?;
     ensure!(status.success(), "the benchmark failed");
+    Ok(())
+}
+
+async fn limits(root: &Path, release: bool, flags: &[String]) -> Result<()> {
+    let (profile, folder) = if release { ("release", "release") } else { ("dev", "debug") };
+    crate::cargo::build(&["--profile", profile, "-p", "peat-node"]).await?;
+    let node = crate::cargo::target_dir(root).join(folder).join("peat-node");
+    let mut bench = Command::new("python3");
+    bench.arg("-u").arg(root.join("bench/limits")).arg("--node").arg(node).args(flags);
+    ensure!(bench.status().await.context("start python3")?.success(), "the benchmark failed");
     Ok(())
 }
 

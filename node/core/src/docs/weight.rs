@@ -1,7 +1,7 @@
 //! Estimates the memory that Automerge takes for a document, before it sees the document.
 //!
 //! Encoded size says little about that: a million equal list elements fit into a hundred bytes. The factors are peaks of
-//! resident memory with Automerge 0.12, which `bench/memory.py documents` measures.
+//! resident memory with Automerge 0.12, which `bench/limits documents` measures.
 
 use super::{Document, chunk, columns};
 use serde_json::Value;
