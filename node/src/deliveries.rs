@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 /// Runs until it is dropped. `store`: None unless an operator manages the node.
 pub(crate) async fn run(node: NodeHandle, config: peat_content::Config, store: Option<(Arc<Sites>, Operator, String)>) {
+    node.wait_for_files().await;
     match (config.role, store) {
         (Some(Role::Site), Some((sites, operator, pod))) => site::run(&node, &sites, &operator, &pod).await,
         (Some(Role::Hub), Some((_, operator, _))) => drop(tokio::join!(hub::run(&node, &operator), keeper::run(&node))),

@@ -578,7 +578,7 @@ export interface PeersResponse {
   time?: string;
   /** The limit of its control group, or the memory of its machine. */
   memoryLimitBytes?: string;
-  /** The memory of keys at which the node refuses new files, and how much of it is used. */
+  /** The memory of keys at which the node refuses new images and attachments, and how much of it is used. */
   memoryBudgetBytes?: string;
   memoryUsedBytes?: string;
   /** Documents that do not sync because they need too much memory, each as a sentence. At most 100. */

@@ -64,6 +64,11 @@ pub(super) fn is_for<B>(request: &Request<B>) -> bool {
     registry::is_for(request) || is_under(request, PATH) || is_under(request, peat_client::images::PATH)
 }
 
+/// Holds a call back while the node reads its catalog of files.
+pub(crate) async fn wait_for_files(node: &NodeHandle) -> Result<(), ConnectError> {
+    timeout(WAIT, node.wait_for_files()).await.map_err(|_| FileError::Loading).or_status()
+}
+
 /// Whether a request is for `path` or a path below it.
 fn is_under<B>(request: &Request<B>, path: &str) -> bool {
     request.uri().path().strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -101,6 +106,7 @@ impl FileApi {
         let (is_registry, is_read) = (registry::is_for(&request), request.method().is_safe());
         let route = async {
             timeout(WAIT, self.node.wait_until_released()).await.map_err(|_| HandleError::Starting).or_status()?;
+            wait_for_files(&self.node).await?;
             if is_under(&request, PATH) {
                 return Ok(self.route(request, revoked.clone()).await?);
             }

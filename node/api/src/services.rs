@@ -79,10 +79,12 @@ impl Services {
         Ok(connectrpc_reflection::install(router, Reflector::from_descriptor_pool(descriptors)?))
     }
 
-    fn sender(&self) -> Result<&Sender, ConnectError> {
+    async fn sender(&self) -> Result<&Sender, ConnectError> {
         let off =
             || ConnectError::unimplemented("this node sends no attachments: start it with --attachment-root NAME=DIR");
-        self.sender.as_ref().ok_or_else(off)
+        let sender = self.sender.as_ref().ok_or_else(off)?;
+        crate::files::wait_for_files(&self.handle).await?;
+        Ok(sender)
     }
 
     /// Ends a stream with UNAVAILABLE when the API stops.

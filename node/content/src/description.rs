@@ -89,6 +89,19 @@ pub struct Description {
     pub ttl_secs: Option<u64>,
 }
 
+/// What a reader needs of a [`Description`] beside its content.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Details {
+    content_type: String,
+    encrypted: Option<String>,
+}
+
+impl Details {
+    pub(crate) fn describe(self, content: Spec) -> Description {
+        Description { content_type: self.content_type, encrypted: self.encrypted, ..Description::of(content) }
+    }
+}
+
 /// A description with its name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
@@ -202,9 +215,10 @@ impl Description {
         Self { content, priority, targets, content_type, encrypted, image, is_member, is_on_demand, ttl_secs }
     }
 
-    /// Whether a reader needs more of it than its content.
-    pub(crate) const fn has_details(&self) -> bool {
-        !self.content_type.is_empty() || self.encrypted.is_some()
+    /// None unless a reader needs more of it than its content.
+    pub(crate) fn into_details(self) -> Option<Details> {
+        let Self { content_type, encrypted, .. } = self;
+        (!content_type.is_empty() || encrypted.is_some()).then_some(Details { content_type, encrypted })
     }
 
     /// Reads the JSON of a document. Unknown fields are skipped.

@@ -8,6 +8,7 @@
 pub(crate) mod backup;
 mod base;
 mod keepers;
+mod load;
 mod marks;
 mod repair;
 mod verified;
@@ -23,6 +24,7 @@ use peat_store::encryption::at_rest::{StoreKeyError, StoreKeys};
 use peat_store::is_disk_error;
 use ring::aead::{Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce};
 use ring::digest::{Context, SHA256};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -31,7 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 use tempfile::TempPath;
-use tracing::{info, warn};
+use tracing::warn;
 use verified::Verified;
 
 /// Begins each file. The last byte is the number of the format.
@@ -89,7 +91,7 @@ pub(crate) struct Found {
 }
 
 /// How a content came to this node. The number stands in its header.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Origin {
     Fetched = 0,
     /// It was put here, or a neighbour has handed it over.
@@ -135,8 +137,8 @@ fn drop_cache(file: &File) {
 }
 
 impl Disk {
-    /// Opens or creates `folder`. If there are keys, plain content is encrypted now.
-    pub(crate) fn open(folder: PathBuf, keys: &StoreKeys) -> Result<(Self, Vec<Found>), OpenError> {
+    /// Opens or creates `folder`. [`Disk::load`] follows, before anything is written to it.
+    pub(crate) fn open(folder: PathBuf, keys: &StoreKeys) -> Result<Self, OpenError> {
         durable::create_folder(&folder, DEFAULT_FOLDER_MODE).map_err(io::Error::from)?;
         // An earlier process may have been killed between creating the folder and syncing its name.
         durable::sync_parent(&folder).or_else(|error| postpone(error.source))?;
@@ -145,56 +147,7 @@ impl Disk {
         if let Some(wrapped) = wrapped.filter(|wrapped| Some(wrapped) != seal.as_ref()) {
             durable::replace(&folder.join(SEAL), Mode::DEFAULT, &wrapped).map_err(io::Error::from)?;
         }
-        let (disk, mut all) = (Self { folder, key, open: Mutex::default(), verified: Mutex::default() }, Vec::new());
-        for entry in fs::read_dir(&disk.folder)?.collect::<Result<Vec<_>, _>>()? {
-            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
-            if name.starts_with(TEMPORARY) || durable::is_temporary(&name) {
-                fs::remove_file(path).or_else(postpone)?;
-            } else if is_content(&name) {
-                // A content that seems plain beside a key may have a damaged flag. Encrypting it would destroy it.
-                if !disk.read_header(&path).is_ok_and(|(blob, _)| blob.key.is_some() == key.is_some()) {
-                    // What is still wrong after that is reported below.
-                    let _ = disk.repair_header(&path);
-                }
-                match disk.read_header(&path) {
-                    Ok((blob, found)) if blob.key.is_none() && key.is_some() => all.push(disk.encrypt(&blob, found)?),
-                    Ok((_, found)) => all.push(found),
-                    Err(error) => warn!(path = %path.display(), %error, "skipped an unreadable file"),
-                }
-            }
-        }
-        Ok((disk, all))
-    }
-
-    /// Records whether this process keeps all files. If only the last one did, other nodes may have dropped their copies
-    /// of what is `found`, so that counts as put here.
-    pub(crate) fn record_mode(&self, keeps_all: bool, found: &mut [Found]) -> io::Result<()> {
-        let mark = self.folder.join(KEEPS_ALL);
-        if keeps_all == mark.try_exists()? {
-            return Ok(());
-        } else if keeps_all {
-            return Ok(durable::replace(&mark, Mode::DEFAULT, &[])?);
-        }
-        for found in found.iter_mut().filter(|found| found.is_whole) {
-            found.origin = Origin::Put;
-            self.set_origin(found.spec.id(), Origin::Put)?;
-        }
-        fs::remove_file(mark)
-    }
-
-    fn encrypt(&self, plain: &Blob, mut found: Found) -> io::Result<Found> {
-        info!(bytes = found.spec.size, "encrypting the content of a file, since --store-key-file is set");
-        let Draft { blob, path, .. } = self.draft_of(found.spec)?;
-        for piece in 0..found.spec.pieces() {
-            match plain.read(piece) {
-                Ok(bytes) => blob.write_unchecked(piece, bytes)?,
-                Err(_) => found.is_whole = false,
-            }
-        }
-        blob.file.write_all_at(&[found.is_whole.into(), found.origin as u8], WHOLE_AT as u64)?;
-        blob.file.sync_all()?;
-        self.publish(Finished { spec: found.spec, path })?;
-        Ok(found)
+        Ok(Self { folder, key, open: Mutex::default(), verified: Mutex::default() })
     }
 
     /// Bytes that content may take beside what it has. Negative if documents are short of space.

@@ -12,6 +12,7 @@ mod download;
 mod eviction;
 mod keepers;
 mod needs;
+mod pass;
 mod receipts;
 mod status;
 
@@ -22,6 +23,7 @@ use deltas::Delta;
 use download::{Downloads, Requests};
 use keepers::Keepers;
 use needs::{Need, Needs};
+use pass::Pass;
 use peat_node_core::DrainFor;
 use peat_node_core::access::Permission;
 use peat_node_core::ids::{ConnId, FILE_COLLECTION, PeerId};
@@ -132,6 +134,7 @@ pub(crate) struct Exchange {
     /// Since when contents have waited for a keeper to verify its copy, so that they can be evicted.
     evictions: BTreeMap<Id, Duration>,
     pub(crate) keepers: Keepers,
+    pass: Option<Pass>,
     /// For the shell: contents to check, contents whose origin has changed, and bases to read.
     pub(crate) unchecked: BTreeSet<Id>,
     pub(crate) new_origins: Vec<Id>,
@@ -141,14 +144,15 @@ pub(crate) struct Exchange {
 impl Exchange {
     pub(crate) fn new(catalog: Catalog) -> Self {
         Self {
+            needs: Needs::new(&catalog.scratch),
             catalog,
             neighbours: BTreeMap::new(),
-            needs: Needs::default(),
             downloads: Downloads::default(),
             deltas: BTreeMap::new(),
             drains: Vec::new(),
             evictions: BTreeMap::new(),
             keepers: Keepers::default(),
+            pass: None,
             unchecked: BTreeSet::new(),
             new_origins: Vec::new(),
             preparations: Vec::new(),
@@ -157,14 +161,15 @@ impl Exchange {
 
     /// Updates confirmations, checks and needs for the contents that changed. The shell calls it after every step.
     pub(crate) fn reconcile(&mut self, now: Duration) {
+        self.continue_pass();
         while let Some(id) = self.catalog.changed.pop_first() {
             self.update_eviction(id, now);
             self.update_receipt(id);
             let content = self.catalog.get(id);
-            if content.is_some_and(Content::needs_check) {
+            if content.as_deref().is_some_and(Content::needs_check) {
                 self.unchecked.insert(id);
             }
-            let need = content.and_then(|content| Need::of(content, self.catalog.mode));
+            let need = content.and_then(|content| Need::of(&content, self.catalog.mode));
             if !matches!(need, Some(Need::Content { .. })) && !self.is_preparing(id) {
                 self.deltas.remove(&id);
             }
@@ -240,7 +245,7 @@ impl Exchange {
                 }
                 // Earlier releases send no `Fetch` to a node that keeps all files.
                 let content = self.catalog.get(id).filter(|it| it.is_skipped(self.catalog.mode));
-                if hops > 0 && !neighbour.keeps_all && neighbour.may_read(content) {
+                if hops > 0 && !neighbour.keeps_all && neighbour.may_read(content.as_deref()) {
                     self.catalog.update(id, |content| content.is_requested = true);
                 }
                 self.on_want(conn, id, is_handoff);
@@ -258,7 +263,7 @@ impl Exchange {
                 asked.has_answered = true;
                 self.catalog.changed.insert(id);
             }
-            Frame::Fetch(id) if neighbour.may_read(self.catalog.get(id)) => {
+            Frame::Fetch(id) if neighbour.may_read(self.catalog.get(id).as_deref()) => {
                 self.catalog.update(id, |content| (content.is_requested, content.touched) = (true, now));
             }
             Frame::Fetch(_) => {}
@@ -299,7 +304,7 @@ impl Exchange {
         let deferred = if frames.is_empty() { BTreeSet::new() } else { std::mem::take(&mut neighbour.deferred) };
         wants.extend(deferred.difference(&dirty).map(|id| (*id, self.want(*id, &neighbour))));
         for (id, hops) in wants {
-            let is_handoff = self.catalog.get(id).is_some_and(|content| self.is_handoff(content));
+            let is_handoff = self.catalog.is(id, |content| self.is_handoff(content));
             let is_sent = |asked: &Asked, hops: u8| (asked.hops, asked.is_handoff) == (hops, is_handoff);
             let Some(hops) = hops.filter(|hops| neighbour.asked.get(&id).is_none_or(|asked| !is_sent(asked, *hops)))
             else {
@@ -335,12 +340,12 @@ impl Exchange {
         let content =
             self.catalog.get(id).filter(|content| content.is_described() && neighbour.may_know(Some(content)))?;
         let own = self.needs.get(id).and_then(|need| match need {
-            Need::Confirmation => self.asks_for_receipt(content, neighbour).then_some(0),
+            Need::Confirmation => self.asks_for_receipt(&content, neighbour).then_some(0),
             Need::Content { .. } => Some(if self.needs.searches_far(id) { MAX_HOPS - 1 } else { 0 }),
         });
         let is_on_demand = self.catalog.mode == Mode::Wanted || content.is_skipped(self.catalog.mode);
         let can_pass_on = is_on_demand && !content.is_whole() && content.obstacle.is_none();
-        let others = self.neighbours.values().filter(|other| can_pass_on && other.may_read(Some(content)));
+        let others = self.neighbours.values().filter(|other| can_pass_on && other.may_read(Some(&content)));
         own.max(others.filter_map(|other| other.wants.get(&id)?.0.checked_sub(1)).max())
     }
 
@@ -386,11 +391,9 @@ impl Exchange {
 
     /// Whether the neighbour still wants the piece, may have it, and this node has it.
     pub(crate) fn may_serve(&self, conn: ConnId, Get { id, piece, .. }: Get) -> bool {
-        let is_open = |other: &Neighbour| {
-            other.may_read(self.catalog.get(id)) && other.wants.contains_key(&id) && !other.is_answer_cancelled
-        };
-        self.neighbours.get(&conn).is_some_and(is_open)
-            && self.catalog.get(id).is_some_and(|found| found.is_described() && piece < found.first_pieces())
+        let is_open = |other: &&Neighbour| other.wants.contains_key(&id) && !other.is_answer_cancelled;
+        let Some(neighbour) = self.neighbours.get(&conn).filter(is_open) else { return false };
+        self.catalog.is(id, |content| neighbour.may_read(Some(content)) && piece < content.first_pieces())
     }
 
     /// A get was answered with [`Frame::Missing`].

@@ -15,7 +15,7 @@ pub use changes::{ImageError, ImageOptions, NewImage, Plan, Removal, Write};
 pub use lookup::Listed;
 
 use crate::catalog::{Catalog, Claim, Mode, Retention};
-use crate::description::{Description, Record, View, file_key};
+use crate::description::{Description, Details, Record, View, file_key};
 use crate::platforms::Need;
 use crate::spec::Spec;
 use collected::Collected;
@@ -23,6 +23,7 @@ use complete::Complete;
 use peat_images::{FOLDER, Repository};
 use peat_node_core::hold::Hold;
 use peat_node_core::ids::PeerId;
+use peat_node_scratch::Map;
 use peat_store::encryption::documents::DocumentCipher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,8 +80,8 @@ pub(crate) struct Library {
     followed: BTreeSet<String>,
     /// Blobs that were uploaded, and when. No manifest names them yet.
     staged: BTreeMap<BlobKey, (View, Duration)>,
-    /// Descriptions of other files, unless the catalog knows all that a reader needs.
-    details: BTreeMap<String, Description>,
+    /// Of other files, unless the catalog knows all that a reader needs.
+    details: Map<Details>,
     /// Of every complete tag, and of other files only while they are superseded.
     complete: BTreeMap<String, Complete>,
     /// Names to reconsider.
@@ -92,8 +93,7 @@ pub(crate) struct Library {
 impl Library {
     /// `saved`: the complete versions of the last process.
     pub(crate) fn new(holder: Holder, rules: Rules, saved: Vec<Vec<Record>>, catalog: &mut Catalog) -> Self {
-        let (images, repositories, holders, referrers, followed, staged, details, complete, dirty, unsaved) =
-            Default::default();
+        let (images, repositories, holders, referrers, followed, staged, complete, dirty, unsaved) = Default::default();
         let mut library = Self {
             holder,
             rules,
@@ -106,7 +106,7 @@ impl Library {
             earlier: BTreeMap::new(),
             followed,
             staged,
-            details,
+            details: Map::new(&catalog.scratch),
             complete,
             dirty,
             unsaved,
@@ -165,11 +165,12 @@ impl Library {
 
     fn describe_file(&mut self, name: &str, new: Option<Record>, catalog: &mut Catalog, now: Duration) {
         let (new, written) = new.map(|new| (new.description, new.written)).unzip();
-        let (details, old) = (self.details.remove(name), catalog.spec_of(name).filter(|spec| catalog.is_whole(spec)));
+        let details = self.details.remove(name.as_bytes()).unwrap_or_default();
+        let old = catalog.spec_of(name).filter(|spec| catalog.is_whole(spec));
         if new.as_ref().is_none_or(|new| catalog.is_whole(&new.content)) {
             self.set_complete(name, None, catalog, now);
         } else if let Some(spec) = old {
-            let (description, written) = (details.unwrap_or_else(|| Description::of(spec)), SystemTime::UNIX_EPOCH);
+            let (description, written) = (details.describe(spec), SystemTime::UNIX_EPOCH);
             let version = Version(vec![self.read(Record { name: name.to_owned(), description, written })]);
             self.set_complete(name, Some(Complete::superseded(version)), catalog, now);
         }
@@ -179,17 +180,18 @@ impl Library {
             (None, Some(old)) => self.remember(name, old, SystemTime::UNIX_EPOCH),
             (None, None) => {}
         }
-        self.details.extend(new.filter(Description::has_details).map(|new| (name.to_owned(), new)));
+        if let Some(details) = new.and_then(Description::into_details) {
+            self.details.insert(name.as_bytes(), details);
+        }
     }
 
     /// Follows what has changed here and in the catalog. The shell calls it after every step.
     pub(crate) fn reconcile(&mut self, catalog: &mut Catalog, now: Duration) {
-        let is_watched = |name: &&str| {
-            self.complete.contains_key(*name) || self.images.get(*name).is_some_and(|it| it.kind() == Some(Kind::Tag))
+        let is_watched = |name: &String| {
+            self.complete.contains_key(name) || self.images.get(name).is_some_and(|it| it.kind() == Some(Kind::Tag))
         };
         let flipped = std::mem::take(&mut catalog.flipped);
-        let names: Vec<_> =
-            flipped.into_iter().flat_map(|id| catalog.names_of(id)).filter(is_watched).map(str::to_owned).collect();
+        let names: Vec<_> = flipped.into_iter().flat_map(|id| catalog.names_of(id)).filter(is_watched).collect();
         self.dirty.extend(names);
         while self.is_loaded && (!self.dirty.is_empty() || self.reconcile_collected(catalog, now)) {
             let Some(name) = self.dirty.pop_first() else { continue };

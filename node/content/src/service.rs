@@ -7,6 +7,7 @@ mod reader;
 mod releases;
 mod scrub;
 mod space;
+mod start;
 mod upload;
 
 pub use connection::Link;
@@ -14,9 +15,9 @@ pub use reader::Reader;
 pub use releases::Progress;
 pub use upload::{PutError, Upload};
 
-use crate::catalog::{Catalog, Content, Held, Mode, ORPHAN_TIME, Totals};
+use crate::catalog::{Catalog, Content, Mode, ORPHAN_TIME, Totals};
 use crate::description::Description;
-use crate::disk::{Checked, Disk, Found, OpenError, Origin};
+use crate::disk::{Checked, Disk, OpenError};
 use crate::exchange::{Exchange, Status};
 use crate::library::{Holder, Library, Rules};
 use crate::release::{Delivered, Role};
@@ -25,7 +26,9 @@ use connection::Wakers;
 use peat_node_core::DrainFor;
 use peat_node_core::event::FileReport;
 use peat_node_core::ids::ConnId;
+use peat_node_scratch::Scratch;
 use peat_store::encryption::at_rest::StoreKeys;
+use start::Phase;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::num::NonZeroU64;
@@ -40,8 +43,11 @@ use tracing::{error, warn};
 
 const TICK: Duration = Duration::from_secs(1);
 
-/// Ticks between two sweeps, which visit every content.
+/// Ticks between two sweeps.
 const SWEEP_TICKS: u32 = 5;
+
+/// Between two steps of a pass over all contents.
+const PASS_PAUSE: Duration = Duration::from_millis(1);
 
 /// Most contents that are checked at a time. Small ones mostly wait for the disk.
 const MAX_CHECKS: usize = 8;
@@ -89,6 +95,9 @@ struct Shared {
     /// Notified when a content has got a piece or a description, or may have become whole.
     arrivals: Notify,
     reports: Notify,
+    /// Notified while the exchange has work left for further steps.
+    passes: Notify,
+    phase: watch::Sender<Phase>,
     sent: AtomicU64,
     received: AtomicU64,
     /// Bytes that the disk budget leaves for content.
@@ -110,14 +119,17 @@ impl Shared {
     /// The same for the keepers.
     fn save_keepers(&self) -> io::Result<()> {
         let _order = self.origins.lock().unwrap_or_else(PoisonError::into_inner);
-        let peers = self.state.lock().unwrap_or_else(PoisonError::into_inner).exchange.keepers.peers.clone();
-        self.disk.save_keepers(&peers)
+        let peers = self.state.lock().unwrap_or_else(PoisonError::into_inner).exchange.keepers_to_save().map(Vec::from);
+        peers.map_or(Ok(()), |peers| self.disk.save_keepers(&peers))
     }
 
     /// Saves the complete version of `name`, or of any name, if it has changed. Returns whether it had.
     fn save_version(&self, name: Option<&str>) -> bool {
         let _order = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.exchange.catalog.scratch.failure().is_some() {
+            return false;
+        }
         let unsaved = &mut state.library.unsaved;
         let Some(found) = (if let Some(name) = name { unsaved.take(name) } else { unsaved.pop_first() }) else {
             state.is_saving &= name.is_some();
@@ -172,35 +184,18 @@ impl Drop for Draining {
 }
 
 impl Contents {
-    /// Opens or creates the folder of the content. Nothing is removed from it before [`Contents::run`], a put or a
-    /// connection, so the caller passes on all descriptions first.
+    /// Opens or creates the folder of the content. [`Contents::load`] comes next.
     ///
     /// # Errors
     /// [`OpenError`].
     pub async fn open(folder: PathBuf, keys: StoreKeys, config: Config, holder: Holder) -> Result<Self, OpenError> {
-        let keeps_all = config.mode == Mode::All;
+        let mut catalog = Catalog::in_scratch(config.mode, Scratch::new(folder.clone()));
         let open = move || {
-            let (disk, mut found) = Disk::open(folder, &keys)?;
-            disk.record_mode(keeps_all, &mut found)?;
-            let versions = disk.versions()?;
-            let unreadable = disk.unreadable(&found)?;
-            let keepers = disk.keepers();
-            Ok::<_, OpenError>((disk, found, unreadable, versions, keepers))
+            let disk = Disk::open(folder, &keys)?;
+            Ok::<_, OpenError>((disk.versions()?, disk.keepers(), disk))
         };
-        let (disk, found, unreadable, saved, keepers) =
-            tokio::task::spawn_blocking(open).await.map_err(io::Error::other)??;
-        let mut catalog = Catalog::new(config.mode, 0);
-        catalog.damaged = unreadable;
-        for Found { spec, is_whole, origin } in found {
-            catalog.upsert(spec, Duration::ZERO, |content| {
-                content.held = Some(if is_whole { Held::Whole } else { Held::Unchecked });
-                content.set_origin(origin);
-            });
-            // Only a whole content gets another origin.
-            if !is_whole && origin != Origin::Fetched {
-                catalog.damaged.insert(spec.id());
-            }
-        }
+        let (saved, keepers, disk) = tokio::task::spawn_blocking(open).await.map_err(io::Error::other)??;
+        catalog.is_loading = true;
         catalog.awaits_releases = config.role.is_some();
         let (platforms, is_hub) = (config.platforms.clone(), config.role == Some(Role::Hub));
         let rules =
@@ -211,8 +206,8 @@ impl Contents {
         exchange.keepers.peers = keepers;
         let state = State { library, is_saving, exchange, wakers, checking };
         let (state, started, runtime) = (Mutex::new(state), Instant::now(), Handle::current());
-        let (origins, versions, arrivals, reports, sent, received) = Default::default();
-        let contents = Self(Arc::new(Shared {
+        let (origins, versions, arrivals, reports, passes, sent, received) = Default::default();
+        Ok(Self(Arc::new(Shared {
             config,
             disk,
             state,
@@ -223,17 +218,29 @@ impl Contents {
             runtime,
             arrivals,
             reports,
+            passes,
+            phase: watch::Sender::new(Phase::Loading),
             sent,
             received,
             allowance: AtomicU64::new(u64::MAX),
             delivered: watch::Sender::new(None),
-        }));
-        contents.measure_disk().await?;
-        Ok(contents)
+        })))
     }
 
     /// Does what time brings: searches, the removal of old content, and the watch over the disk. Never resolves.
     pub async fn run(&self) {
+        let passes = async {
+            loop {
+                self.0.passes.notified().await;
+                self.step(|_, _| ());
+                // Others get the lock in between.
+                sleep(PASS_PAUSE).await;
+            }
+        };
+        tokio::join!(passes, self.follow_time());
+    }
+
+    async fn follow_time(&self) {
         let mut was_short = false;
         let mut next_cleaning = Instant::now();
         loop {
@@ -250,7 +257,8 @@ impl Contents {
             if next_cleaning <= Instant::now() {
                 next_cleaning = Instant::now() + ORPHAN_TIME;
                 let contents = self.clone();
-                let is_known = move |id| contents.step(|exchange, _| exchange.catalog.get(id).is_some());
+                let is_known =
+                    move |id| contents.step(|it, _| it.catalog.get(id).is_some() || !it.catalog.is_complete());
                 let _ = self
                     .blocking(move |disk| {
                         disk.remove_eviction_marks(is_known);
@@ -274,19 +282,14 @@ impl Contents {
         self.0.arrivals.notify_waiters();
     }
 
-    /// All stored descriptions have been passed on.
-    pub fn set_loaded(&self) {
-        self.with_state(|state, _| state.library.set_loaded());
-    }
-
     /// The names of all files that are described, or have an earlier version.
     pub fn names(&self) -> BTreeSet<String> {
-        self.with_state(|it, _| it.exchange.catalog.names().chain(it.library.names()).map(str::to_owned).collect())
+        self.with_state(|it, _| it.exchange.catalog.names().chain(it.library.names().map(str::to_owned)).collect())
     }
 
     /// The names of files whose content was whole here, and lacks damaged pieces now.
     pub fn damaged_files(&self) -> Vec<String> {
-        self.step(|exchange, _| exchange.catalog.damaged_names().into_iter().map(str::to_owned).collect())
+        self.step(|exchange, _| exchange.catalog.damaged_names().into_iter().collect())
     }
 
     /// Whether to keep content without a description until its space is needed, and to refuse drains for it. A peer may
@@ -310,7 +313,7 @@ impl Contents {
         self.step(|exchange, _| exchange.catalog.used)
     }
 
-    /// The same, and those of them that do not give way to documents. Visits every content.
+    /// The same, and those of them that do not give way to documents.
     pub fn usage(&self) -> (u64, u64) {
         self.step(|exchange, _| exchange.catalog.usage())
     }
@@ -353,7 +356,7 @@ impl Contents {
 
     /// Returns whether the condition holds.
     async fn wait_until(&self, id: Id, holds: impl Fn(&Content) -> bool, limit: Duration) -> bool {
-        self.wait_for(|state, _| state.exchange.catalog.get(id).is_some_and(&holds), limit).await
+        self.wait_for(|state, _| state.exchange.catalog.is(id, &holds), limit).await
     }
 
     async fn wait_for(&self, holds: impl Fn(&State, Duration) -> bool, limit: Duration) -> bool {
@@ -424,6 +427,11 @@ impl Contents {
         let State { library, is_saving, exchange, wakers, checking } = &mut *state;
         library.reconcile(&mut exchange.catalog, now);
         exchange.reconcile(now);
+        if let Some(error) = exchange.catalog.scratch.failure() {
+            // What seems to follow from an unreadable catalog must not reach the disk.
+            self.fail(io::Error::new(error.kind(), format!("read the catalog of files: {error}")));
+            return result;
+        }
         if !library.unsaved.is_empty() && !std::mem::replace(is_saving, true) {
             let shared = Arc::clone(&self.0);
             self.0.runtime.spawn_blocking(move || while shared.save_version(None) {});
@@ -436,7 +444,7 @@ impl Contents {
             }
         }
         let ids = std::mem::take(&mut exchange.new_origins);
-        let has_new_keepers = std::mem::take(&mut exchange.keepers.has_changed);
+        let has_new_keepers = exchange.keepers_to_save().is_some() && std::mem::take(&mut exchange.keepers.has_changed);
         if !ids.is_empty() || has_new_keepers {
             let shared = Arc::clone(&self.0);
             // If this fails, a restart gives an old count of unsent files. An eviction asks a keeper in any case.
@@ -464,7 +472,10 @@ impl Contents {
             exchange.catalog.update(preparation.spec.id(), |content| content.leases += 1);
             self.0.runtime.spawn(self.clone().prepare(preparation));
         }
-        if exchange.catalog.has_unreported() {
+        if exchange.is_in_pass() {
+            self.0.passes.notify_one();
+        }
+        if exchange.catalog.copies.is_unreported {
             self.0.reports.notify_one();
         }
         wakers.iter().for_each(|(conn, wakers)| wakers.wake(exchange.has_work(*conn)));

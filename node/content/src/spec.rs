@@ -65,7 +65,7 @@ impl fmt::Debug for Hash {
 
 /// Names a content on disk and between nodes. It depends on the whole [`Spec`], so that a wrong description cannot take
 /// the place of a right one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Id(pub(crate) [u8; 16]);
 
 impl fmt::Display for Id {
@@ -84,6 +84,21 @@ pub struct Spec {
     /// The hash of piece 0.
     pub root: Hash,
 }
+
+/// A [`Spec`] whose hashes are written as bytes, and not as text.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Spec")]
+pub(crate) struct BinarySpec {
+    size: u64,
+    #[serde(with = "BinaryHash")]
+    sha256: Hash,
+    #[serde(with = "BinaryHash")]
+    root: Hash,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Hash")]
+struct BinaryHash([u8; 32]);
 
 impl Spec {
     pub(crate) const BYTES: usize = 8 + 32 + 32;

@@ -437,8 +437,8 @@ impl Custody {
     }
 
     /// How many files have no copy that lasts, if that is known, and whether a neighbour will fetch them.
-    pub(crate) fn files_without_copy(&self) -> (Option<usize>, bool) {
-        (self.files.without_copy(|conn| self.lasts(conn)), self.files.has_keeper())
+    pub(crate) fn files_without_copy(&self, replica: &Replica) -> (Option<usize>, bool) {
+        (self.files.without_copy(replica.files(), |conn| self.lasts(conn)), self.files.has_keeper())
     }
 }
 

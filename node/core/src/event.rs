@@ -120,7 +120,7 @@ pub struct WriteConcern {
 }
 
 /// Where the content of a file on this node has another copy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub enum FileCopy {
     /// The content is not here, or nobody waits for a copy of it.
     NotNeeded,
@@ -130,11 +130,13 @@ pub enum FileCopy {
     At(ConnId),
 }
 
-/// What has changed about the copies of files since the last report.
+/// What is known about the copies of files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileReport {
-    /// The files, by the keys of their descriptions.
-    pub changed: Vec<(Key, FileCopy)>,
+    /// How many files that the node holds have each kind of copy. None until it has read its catalog.
+    pub counts: Option<BTreeMap<FileCopy, usize>>,
+    /// The files that it holds no longer and whose copy has changed since the last report, by their descriptions.
+    pub leftovers: Vec<(Key, FileCopy)>,
     /// Whether a neighbour fetches every file.
     pub has_keeper: bool,
     /// During a drain: how many contents may have lost their descriptions to damage. No peer can be asked about them.
@@ -433,8 +435,8 @@ pub enum RequestError {
     Quota(String),
     /// The catalog of files takes all the memory that it may.
     #[error(
-        "the memory is full: the list of files takes its share of the limit of {} MiB, so no new file is \
-         accepted. Delete files, use --hold, or {REMEDY}",
+        "the memory is full: images and attachments take their share of the limit of {} MiB, so no new one is \
+         accepted. Delete some, use --hold, or {REMEDY}",
         limit >> 20
     )]
     MemoryFull { limit: usize },

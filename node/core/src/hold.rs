@@ -89,6 +89,18 @@ impl Hold {
         self.is_all() || self.has_in(key.collection(), key.partition())
     }
 
+    /// For a scan in the order of keys: a text behind `key`, such that this holds all keys between the two.
+    pub(crate) fn end_of_held(&self, key: &Key) -> Option<String> {
+        let (collection, partition) = (key.collection(), key.partition());
+        if self.collections.contains(collection) {
+            // No name of a collection has a control character.
+            return Some(format!("{collection}\x01"));
+        }
+        let names_partition = key.doc_id().strip_prefix(partition).is_some_and(|rest| rest.starts_with(':'));
+        // A semicolon is the next character after a colon.
+        (names_partition && self.has(key)).then(|| format!("{collection}\0{partition};"))
+    }
+
     /// Whether a partition of a collection is held.
     pub(crate) fn has_in(&self, collection: &str, partition: &str) -> bool {
         self.is_all()

@@ -46,7 +46,7 @@ impl fmt::Debug for PeerId {
 }
 
 /// A connection, numbered by the transport. Numbers are never reused within a process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct ConnId(pub u64);
 
 /// A request of a caller, numbered by the driver. Numbers are never reused within a process.

@@ -6,6 +6,14 @@ mod json;
 
 pub use json::JsonShape;
 
+use crate::ids::{FILE_COLLECTION, Key};
+
+/// Whether `key` describes a file that a node keeps in memory: a part of an image, or an attachment.
+pub fn is_resident(key: &Key) -> bool {
+    key.collection() == FILE_COLLECTION
+        && ["images/", "peat.attachments/"].iter().any(|it| key.doc_id().starts_with(it))
+}
+
 /// What to do about a refusal for lack of memory.
 pub const REMEDY: &str =
     "raise the node's memory limit (spec.sidecar.resources, spec.persistence.resources, or MemoryMax of its service)";
@@ -31,7 +39,7 @@ impl MemoryBudget {
         self.limit / 16
     }
 
-    /// Bytes for the catalog of files, and for [`Self::key_caches`]. Peers pause when they are used up.
+    /// Bytes for [resident](is_resident) files, and for [`Self::key_caches`]. Peers pause when they are used up.
     pub(crate) const fn keys(self) -> usize {
         self.limit / 16 * 7
     }
@@ -56,7 +64,7 @@ impl MemoryBudget {
         self.limit.min(1 << 30) >> 13
     }
 
-    /// The use of [`Self::keys`] from which applications cannot create files. The rest is for peers, so that all
+    /// The use of [`Self::keys`] from which applications cannot create resident files. The rest is for peers, so that all
     /// copies of what was acknowledged become equal.
     pub const fn own_keys(self) -> usize {
         self.keys() - self.keys() / 16
@@ -81,7 +89,7 @@ pub enum MemoryPressure {
     Normal = 0,
     /// At least that.
     NearlyFull = 1,
-    /// All of it: applications cannot create files.
+    /// All of it: applications cannot create images and attachments.
     Full = 2,
     /// Also the reserve: peers pause.
     Exhausted = 3,

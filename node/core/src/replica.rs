@@ -169,8 +169,9 @@ pub(crate) struct Replica {
     pub(crate) index: Index,
     pub(crate) deletes: Deletes,
     ledger: Ledger,
-    /// How many replicated rows describe files.
+    /// How many replicated rows describe files, and how many of those [stay in memory](crate::memory::is_resident).
     files: usize,
+    resident_files: usize,
     /// How many are tombstones.
     tombstones: usize,
     /// Rows of a failed commit that could not be read since.
@@ -208,6 +209,7 @@ impl Replica {
             deletes: Deletes::new(ledger.clone(), memory.deletes_cache()),
             ledger,
             files: 0,
+            resident_files: 0,
             tombstones: 0,
             unreadable: BTreeSet::new(),
             cache: Cache::new(cache_bytes),

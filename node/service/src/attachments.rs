@@ -40,25 +40,27 @@ pub fn start(
     stop: &CancellationToken,
 ) {
     if let Some(folder) = config.inbox.clone() {
-        let (node, node_id, interval) = (node.clone(), node_id.to_owned(), config.inbox_interval);
+        let (handle, node_id, interval) = (node.clone(), node_id.to_owned(), config.inbox_interval);
         let (contents, journal) = (data_dir.join(peat_content::FOLDER), data_dir.join("inbox-last"));
         let folders = Folders { inbox: folder, contents, journal };
-        spawn("inbox", stop, move || inbox::run(node.clone(), node_id.clone(), folders.clone(), interval));
+        spawn("inbox", node, stop, move || inbox::run(handle.clone(), node_id.clone(), folders.clone(), interval));
     }
     let Some(sender) = sender else { return };
     if config.outbox_interval.is_some() {
         let (sender, data_dir) = (sender.clone(), data_dir.to_owned());
-        spawn("outbox", stop, move || outbox::run(sender.clone(), data_dir.clone()));
+        spawn("outbox", node, stop, move || outbox::run(sender.clone(), data_dir.clone()));
     }
-    spawn("sender", stop, move || sender.clone().run());
+    spawn("sender", node, stop, move || sender.clone().run());
 }
 
 /// Runs a part, and starts it again after a failure.
-fn spawn<F>(part: &'static str, stop: &CancellationToken, run: impl Fn() -> F + Send + 'static)
+fn spawn<F>(part: &'static str, node: &NodeHandle, stop: &CancellationToken, run: impl Fn() -> F + Send + 'static)
 where
     F: Future<Output = Result<(), FileError>> + Send,
 {
+    let node = node.clone();
     tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+        node.wait_for_files().await;
         loop {
             let running = run();
             match running.await {

@@ -9,45 +9,88 @@ use peat_content::{Contents, Description};
 use peat_node_core::ids::{Collection, FILE_COLLECTION};
 use peat_node_messages::Message;
 use peat_store::encryption::documents::DocumentCipher;
+use std::io;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
+use tracing::{info, warn};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// Follows the descriptions until `stop`. Returns when `contents` and the engine have the stored ones, or the store has
-/// failed.
+/// A start waits for so many contents or descriptions. With more, only the work with files waits for the rest.
+const QUICK_START: usize = 1000;
+
+/// Reads the catalog, and follows the descriptions until `stop`. Returns when `contents` is available, has failed, or turns
+/// out to be large.
 pub async fn start(contents: Contents, feed: FeedSource, messages: mpsc::Sender<Message>, stop: CancellationToken) {
-    let (loaded, ready) = (CancellationToken::new(), CancellationToken::new());
-    let is_ready = ready.clone();
-    tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
-        let follow = async {
-            loop {
-                match follow(&contents, feed.clone(), &loaded).await {
-                    Ok(()) | Err(FeedError::Stopped) => return ready.cancel(),
-                    Err(error) => warn!(error = %ErrorChain(&error), "cannot read the descriptions of files"),
-                }
-                ready.cancel();
-                tokio::time::sleep(RETRY_PAUSE).await;
+    // The engine learns that nothing is known yet.
+    report_files(&contents, &messages).await;
+    let may_go_on = CancellationToken::new();
+    let task = run(contents, feed, messages, may_go_on.clone(), stop.clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(task));
+    stop.run_until_cancelled(may_go_on.cancelled()).await;
+}
+
+async fn run(
+    contents: Contents,
+    feed: FeedSource,
+    messages: mpsc::Sender<Message>,
+    may_go_on: CancellationToken,
+    stop: CancellationToken,
+) {
+    let mut progress = Progress { count: 0, may_go_on: may_go_on.clone() };
+    let on_found = move || {
+        progress.add();
+        if stop.is_cancelled() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
+    };
+    if !contents.load(on_found).await {
+        return may_go_on.cancel();
+    }
+    let set_available = || {
+        contents.set_available();
+        may_go_on.cancel();
+    };
+    let loaded = CancellationToken::new();
+    let follow = async {
+        loop {
+            match follow(&contents, feed.clone(), Progress { count: 0, may_go_on: may_go_on.clone() }, &loaded).await {
+                Ok(()) | Err(FeedError::Stopped) => return set_available(),
+                Err(error) => warn!(error = %ErrorChain(&error), "cannot read the descriptions of files"),
             }
+            set_available();
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    };
+    // Before that, all content would seem to have no description.
+    let run = async {
+        loaded.cancelled().await;
+        let report = async {
+            while report_files(&contents, &messages).await.is_some() {
+                set_available();
+                contents.has_report().await;
+            }
+            set_available();
         };
-        // Before that, all content would seem to have no description.
-        let run = async {
-            loaded.cancelled().await;
-            let report = async {
-                while report_files(&contents, &messages).await.is_some() {
-                    ready.cancel();
-                    contents.has_report().await;
-                }
-                ready.cancel();
-            };
-            tokio::join!(contents.run(), contents.scrub(), follow_losses(&contents, &feed), report);
-        };
-        tokio::join!(follow, run)
-    }));
-    stop.run_until_cancelled(is_ready.cancelled()).await;
+        tokio::join!(contents.run(), contents.scrub(), follow_losses(&contents, &feed), report);
+    };
+    tokio::join!(follow, run);
+}
+
+/// Ends the wait of a start when the catalog turns out to be large.
+struct Progress {
+    count: usize,
+    may_go_on: CancellationToken,
+}
+
+impl Progress {
+    fn add(&mut self) {
+        self.count += 1;
+        if self.count > QUICK_START && !self.may_go_on.is_cancelled() {
+            info!("the node has many files: calls for files wait until it has read their catalog");
+            self.may_go_on.cancel();
+        }
+    }
 }
 
 fn may_lack_descriptions(feed: &FeedSource) -> bool {
@@ -63,7 +106,12 @@ async fn follow_losses(contents: &Contents, feed: &FeedSource) {
     }
 }
 
-async fn follow(contents: &Contents, feed: FeedSource, loaded: &CancellationToken) -> Result<(), FeedError> {
+async fn follow(
+    contents: &Contents,
+    feed: FeedSource,
+    mut progress: Progress,
+    loaded: &CancellationToken,
+) -> Result<(), FeedError> {
     contents.keep_undescribed(may_lack_descriptions(&feed));
     let filter = CollectionFilter::new(Collection::parse(FILE_COLLECTION), "");
     let (mut events, mut gone) =
@@ -77,10 +125,15 @@ async fn follow(contents: &Contents, feed: FeedSource, loaded: &CancellationToke
                 description.iter_mut().filter(|_| is_attachment(key.doc_id())).for_each(|it| it.targets.clear());
                 contents.describe(key.doc_id(), description.map(|description| (description, written)));
                 gone.remove(key.doc_id());
+                progress.add();
+                tokio::task::consume_budget().await;
             }
             FeedEvent::SnapshotComplete { .. } => {
                 std::mem::take(&mut gone).iter().for_each(|name| contents.describe(name, None));
                 contents.set_loaded();
+                if progress.count > QUICK_START {
+                    info!(files = progress.count, "the node has read its catalog of files");
+                }
                 loaded.cancel();
             }
         }

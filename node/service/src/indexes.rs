@@ -5,8 +5,6 @@
 
 mod build;
 mod lookup;
-mod pages;
-mod sorted_set;
 
 pub use build::run;
 pub use lookup::{Candidates, Lookup, MAX_CANDIDATES};
@@ -16,9 +14,9 @@ use peat_node_core::docs::row::RowView;
 use peat_node_core::event::Write;
 use peat_node_core::ids::{Collection, Key, POLICY_COLLECTION};
 use peat_node_query::{Entry, INDEXES_SUFFIX, Index};
+use peat_node_scratch::SortedSet;
 use peat_store::encryption::documents::DocumentCipher;
 use peat_store::{Position, Store, StoreError};
-use sorted_set::SortedSet;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;

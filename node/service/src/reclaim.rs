@@ -85,12 +85,14 @@ impl Reclaimer {
             io::Result::Ok((sizes, store.footprint()))
         };
         let ([free, journals, store, indexes], footprint) = spawn_blocking(read).await.map_err(io::Error::other)??;
+        // Until then, the volume seems smaller by the content that is not counted yet.
+        let available = self.contents.iter().find(|contents| contents.is_available());
         let (all_files, files) = self.contents.as_ref().map(Contents::usage).unwrap_or_default();
         let size = self.limit.unwrap_or_else(|| free.saturating_add(store + all_files + indexes));
         let volume = Volume { size, store, files, indexes };
         self.budget.set_volume(volume);
         self.budget.set_footprint(footprint);
-        self.contents.iter().for_each(|contents| contents.set_allowance(volume.for_files(footprint)));
+        available.iter().for_each(|contents| contents.set_allowance(volume.for_files(footprint)));
         Ok(Measured { volume, journals, free })
     }
 
@@ -110,7 +112,7 @@ impl Reclaimer {
                 level = now;
             }
             sleep(TICK).await;
-            let files = self.contents.as_ref().map(Contents::used_bytes);
+            let files = self.contents.as_ref().map(|contents| (contents.used_bytes(), contents.is_available()));
             let state = Some((self.store.usage(), files, self.indexes.disk_bytes()));
             let is_idle = std::mem::replace(&mut seen, state) == state && level == Level::Normal;
             idle = if is_idle { (idle + 1) % IDLE_TICKS } else { 0 };

@@ -86,11 +86,15 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
         ("disk_used_bytes", "Use of that by documents, histories, files, journals and room to compact", disk.used),
         ("disk_pressure", "0 none, 1 nearly full, 2 full: puts are refused, 3 peers pause too", disk.level as u64),
         ("memory_limit_bytes", "Limit of the control group, or memory of the machine", stats.memory.limit as u64),
-        ("memory_budget_bytes", "Memory of keys at which the node refuses new files", stats.memory.budget as u64),
-        ("memory_used_bytes", "Use of that by the list of files and the caches of keys", stats.memory.used as u64),
+        (
+            "memory_budget_bytes",
+            "Memory of keys at which the node refuses new images and attachments",
+            stats.memory.budget as u64,
+        ),
+        ("memory_used_bytes", "Use of that by images, attachments and the caches of keys", stats.memory.used as u64),
         (
             "memory_pressure",
-            "0 none, 1 nearly full, 2 full: new files are refused, 3 peers pause too",
+            "0 none, 1 nearly full, 2 full: new images and attachments are refused, 3 peers pause too",
             stats.memory.pressure as u64,
         ),
         (

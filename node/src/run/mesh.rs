@@ -9,6 +9,7 @@ use crate::federation::{self, Federation};
 use crate::membership::Membership;
 use crate::metrics::Metrics;
 use crate::stray_commands;
+use futures::future::OptionFuture;
 use peat_content::{Contents, Holder};
 use peat_federation::{Lineage, Standing, TrustError};
 use peat_node_core::access::AccessPolicy;
@@ -31,6 +32,7 @@ use peat_node_transport::{ConnectionStats, Credentials, Keyring, MeshCredentials
 use peat_store::Store;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -102,6 +104,7 @@ pub(super) struct Mesh {
     traffic: Arc<ConnectionStats>,
     checkpoints: Checkpoints,
     contents: Option<Contents>,
+    content_folder: PathBuf,
     /// Whether the data folder ends with the pod.
     is_ephemeral_sidecar: bool,
 }
@@ -136,7 +139,7 @@ impl Mesh {
             let feed = FeedSource { store, committed, recent, subscribers: Arc::default() };
             files::start(contents.clone(), feed, messages.clone(), setup.stop.child_token()).await;
         }
-        // After the descriptions of files. Until then, all content seems free to give way.
+        // After the catalog of files, so that their share of the disk holds from the first call on.
         setup.start_reclaimer(&messages, contents.clone(), Arc::clone(&budget), Arc::clone(&indexes)).await;
         let build = indexes::run(Arc::clone(&indexes), Arc::clone(&budget));
         tokio::spawn(setup.stop.child_token().run_until_cancelled_owned(build));
@@ -186,6 +189,7 @@ impl Mesh {
             checkpoints: setup.write_checkpoints(),
             is_ephemeral_sidecar: matches!(&setup.config.mode, Mode::Managed(mesh) if mesh.is_ephemeral),
             contents,
+            content_folder: data_dir.join(peat_content::FOLDER),
         })
     }
 
@@ -201,7 +205,9 @@ impl Mesh {
 
     /// Resolves with the reason when the node cannot go on.
     pub(super) async fn failed(&mut self) -> RunError {
+        let contents = OptionFuture::from(self.contents.as_ref().map(Contents::failed));
         tokio::select! {
+            Some(source) = contents => RunError::Content { path: self.content_folder.clone(), source },
             // The driver's thread sends nothing: it drops the sender when it ends.
             _ = &mut self.driver_ended => RunError::DriverEnded,
             () = self.transport.lost() => RunError::SocketsLost,

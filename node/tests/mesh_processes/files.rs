@@ -8,6 +8,7 @@ mod faults;
 mod flips;
 mod http;
 mod images;
+mod many;
 mod rescue;
 mod space;
 

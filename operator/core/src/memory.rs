@@ -18,7 +18,7 @@ pub enum MemoryPressure {
     NearlyFull,
     /// It has quarantined documents.
     Oversized,
-    /// It refuses new files.
+    /// It refuses new images and attachments.
     Full,
 }
 
@@ -37,7 +37,7 @@ impl MemoryPressure {
         match self {
             Self::NearlyFull => "80 % of the memory for keys is used",
             Self::Oversized => "some documents need too much memory, so they do not sync",
-            Self::Full => "the memory for keys is full, so new files are refused",
+            Self::Full => "the memory for keys is full, so new images and attachments are refused",
         }
     }
 

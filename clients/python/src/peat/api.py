@@ -525,7 +525,7 @@ class PeersResponse(TypedDict, total=False):
     memoryLimitBytes: str
     """The limit of its control group, or the memory of its machine."""
     memoryBudgetBytes: str
-    """The memory of keys at which the node refuses new files, and how much of it is used."""
+    """The memory of keys at which the node refuses new images and attachments, and how much of it is used."""
     memoryUsedBytes: str
     oversized: list[str]
     """Documents that do not sync because they need too much memory, each as a sentence. At most 100."""

@@ -107,6 +107,7 @@ impl IntoStatus for FileError {
             Self::Node(error) => error.into_status(),
             Self::Off | Self::Description(_) => ConnectError::failed_precondition(text),
             Self::Name(_) | Self::Put(PutError::WrongHash(_)) => ConnectError::invalid_argument(text),
+            Self::Loading => ConnectError::unavailable(text),
             Self::NotFound => ConnectError::not_found(text),
             Self::Put(PutError::TooLarge) => {
                 ConnectError::resource_exhausted(text).with_http_status(StatusCode::PAYLOAD_TOO_LARGE)

@@ -236,7 +236,7 @@ impl PeatSidecar for Services {
         _: RequestContext,
         request: Request<'_, proto::SendAttachmentsRequest>,
     ) -> ServiceResult<proto::SendAttachmentsResponse> {
-        Response::ok(attachments::send(self.sender()?, request.to_owned_message()).await?)
+        Response::ok(attachments::send(self.sender().await?, request.to_owned_message()).await?)
     }
 
     async fn get_attachment_distribution(
@@ -244,7 +244,7 @@ impl PeatSidecar for Services {
         _: RequestContext,
         request: Request<'_, proto::GetAttachmentDistributionRequest>,
     ) -> ServiceResult<proto::GetAttachmentDistributionResponse> {
-        Response::ok(attachments::get(self.sender()?, request.distribution_id).await?)
+        Response::ok(attachments::get(self.sender().await?, request.distribution_id).await?)
     }
 
     async fn cancel_attachment_distribution(
@@ -252,7 +252,7 @@ impl PeatSidecar for Services {
         _: RequestContext,
         request: Request<'_, proto::CancelAttachmentDistributionRequest>,
     ) -> ServiceResult<proto::CancelAttachmentDistributionResponse> {
-        let was_cancelled = self.sender()?.cancel(request.distribution_id.to_owned()).await.or_status()?;
+        let was_cancelled = self.sender().await?.cancel(request.distribution_id.to_owned()).await.or_status()?;
         Response::ok(proto::CancelAttachmentDistributionResponse { was_cancelled, ..Default::default() })
     }
 
@@ -261,7 +261,7 @@ impl PeatSidecar for Services {
         _: RequestContext,
         request: Request<'_, proto::SubscribeAttachmentBundleRequest>,
     ) -> ServiceResult<ServiceStream<proto::AttachmentProgress>> {
-        let progress = attachments::subscribe(self.sender()?, request.bundle_id.to_owned()).await;
+        let progress = attachments::subscribe(self.sender().await?, request.bundle_id.to_owned()).await;
         Ok(Response::stream(self.until_shutdown(progress)))
     }
 }

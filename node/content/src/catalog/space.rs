@@ -1,7 +1,7 @@
 //! Which contents give way when space runs out.
 
-use super::{Catalog, Content, Held, Mode, Obstacle, disk_bytes};
-use crate::disk::Origin;
+use super::summary::{Listed, Lists};
+use super::{Catalog, Eviction, Held, MAX_SWEPT, Obstacle, disk_bytes};
 use crate::spec::{Id, Spec};
 use std::time::Duration;
 
@@ -20,57 +20,28 @@ pub(crate) enum Space {
     Lacking,
 }
 
-/// How far the eviction of a put has come.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Eviction {
-    /// A keeper is expected to verify its copy soon.
-    Verifying,
-    /// No keeper answers, so nobody should wait for this space.
-    Unanswered,
-}
-
-impl Content {
-    /// Whether only an old receipt says that this is not the last copy.
-    fn needs_verified_copy(&self) -> bool {
-        self.origin == Origin::Confirmed && self.is_described() && self.is_stored()
-    }
-
-    /// Whether it stays because no keeper can verify a copy now.
-    fn lacks_keeper(&self, has_keeper: bool) -> bool {
-        self.needs_verified_copy() && (!has_keeper || self.eviction == Some(Eviction::Unanswered))
-    }
-
-    /// Whether its space can be had now, or soon.
-    pub(super) fn is_freeable(&self, mode: Mode, has_keeper: bool) -> bool {
-        self.may_give_way(mode) && !self.lacks_keeper(has_keeper)
-    }
-}
-
 impl Catalog {
-    pub(crate) fn set_has_keeper(&mut self, has_keeper: bool) {
-        if has_keeper && !self.has_keeper {
-            self.freeable = u64::MAX;
-        }
-        self.has_keeper = has_keeper;
+    /// Whether every claim is known that could keep a content.
+    pub(crate) fn may_evict(&self) -> bool {
+        self.is_complete() && !self.awaits_releases
+    }
+
+    const fn freeable(&self) -> u64 {
+        self.sums.freeable[self.has_keeper as usize]
+    }
+
+    pub(super) const fn kept(&self) -> u64 {
+        self.sums.kept[self.has_keeper as usize]
     }
 
     /// Bytes that are free, or can be freed.
-    pub(crate) fn room(&mut self) -> u64 {
-        self.freeable = 0;
-        self.kept = 0;
-        for content in self.contents.values().filter(|content| content.held.is_some()) {
-            if content.is_freeable(self.mode, self.has_keeper) {
-                self.freeable += disk_bytes(content.spec.size);
-            } else if content.is_kept(self.mode) || content.lacks_keeper(self.has_keeper) {
-                self.kept += disk_bytes(content.spec.size);
-            }
-        }
-        self.capacity.saturating_add(self.freeable).saturating_sub(self.used)
+    pub(crate) const fn room(&self) -> u64 {
+        self.capacity.saturating_add(self.freeable()).saturating_sub(self.used)
     }
 
     /// Whether a content that waits for space gets it without a delete.
     pub(crate) const fn will_fit(&self, spec: &Spec) -> bool {
-        self.kept + disk_bytes(spec.size) <= self.capacity
+        self.kept() + disk_bytes(spec.size) <= self.capacity
     }
 
     /// Frees space until `bytes` more fit: first content without a description, then the least recently used copies.
@@ -79,7 +50,7 @@ impl Catalog {
         if self.lacking(bytes) == 0 {
             return Space::Free;
         }
-        if self.awaits_releases || self.lacking(bytes) > self.freeable || self.room() < bytes {
+        if !self.may_evict() || self.room() < bytes {
             return Space::Lacking;
         }
         self.evict(bytes);
@@ -90,29 +61,23 @@ impl Catalog {
         (self.used + bytes).saturating_sub(self.capacity)
     }
 
-    /// The contents whose space can be had, in the order in which they give way.
-    fn eviction_order(&self) -> Vec<Id> {
-        let contents = self.contents.iter().filter(|(_, content)| content.is_freeable(self.mode, self.has_keeper));
-        let mut order: Vec<_> = contents.map(|(id, found)| (!found.is_orphan(), found.touched, *id)).collect();
-        order.sort_unstable();
-        order.into_iter().map(|(.., id)| id).collect()
-    }
-
     /// Frees space until `bytes` more fit, or nothing is left that may give way. A content that was put here goes later,
     /// when a keeper has verified its copy.
     pub(crate) fn evict(&mut self, bytes: u64) {
         let needed = self.lacking(bytes);
-        if needed == 0 || self.awaits_releases {
+        if needed == 0 || self.freeable() == 0 || !self.may_evict() {
             return;
         }
-        let mut chosen = 0;
-        for id in self.eviction_order() {
-            if chosen >= needed + VERIFY_AHEAD.min(self.capacity / 16) {
-                break;
+        let enough = self.freeable().min(needed + VERIFY_AHEAD.min(self.capacity / 16));
+        let (mut chosen, mut order) = (0, Lists::eviction_order());
+        while chosen < enough
+            && let Some(Listed { id, needs_verified_copy }) = self.lists.next(&mut order)
+        {
+            if needs_verified_copy && !self.has_keeper {
+                continue;
             }
-            let Some(content) = self.get(id) else { continue };
-            let size = disk_bytes(content.spec.size);
-            if content.needs_verified_copy() {
+            let size = self.disk_bytes_of(id);
+            if needs_verified_copy {
                 self.update(id, |content| content.eviction = Some(Eviction::Verifying));
             } else if chosen < needed {
                 self.remove(id);
@@ -121,33 +86,39 @@ impl Catalog {
         }
     }
 
+    fn disk_bytes_of(&self, id: Id) -> u64 {
+        self.get(id).map_or(0, |content| disk_bytes(content.spec.size))
+    }
+
     /// Keeps confirmed puts within half of the capacity. They cannot give way during an outage, so a node that began one
     /// full of them would refuse every new file.
     pub(super) fn evict_idle_puts(&mut self, now: Duration) {
-        if self.used <= self.capacity / 2 || self.awaits_releases {
-            return;
-        }
-        let mut newer_bytes = 0;
-        for id in self.eviction_order().into_iter().rev() {
-            let Some(content) = self.get(id).filter(|content| content.needs_verified_copy()) else { continue };
-            newer_bytes += disk_bytes(content.spec.size);
-            if newer_bytes > self.capacity / 2 && now >= content.touched + IDLE_TIME {
+        let Some(limit) = now.checked_sub(IDLE_TIME).filter(|_| self.may_evict()) else { return };
+        // Only puts need a keeper to give way.
+        let mut remaining = self.freeable() - self.sums.freeable[0];
+        let (mut chosen, mut idle) = (0, Lists::copies_until(limit));
+        while remaining > self.capacity / 2
+            && chosen < MAX_SWEPT
+            && let Some(Listed { id, needs_verified_copy }) = self.lists.next(&mut idle)
+        {
+            if needs_verified_copy {
                 self.update(id, |content| content.eviction = Some(Eviction::Verifying));
+                remaining -= self.disk_bytes_of(id);
+                chosen += 1;
             }
         }
     }
 
     /// Removes a content now, if it is only a cached copy.
     pub(crate) fn discard(&mut self, id: Id) {
-        if self.get(id).is_some_and(|content| content.may_give_way(self.mode) && !content.needs_verified_copy()) {
+        if self.is(id, |content| content.is_freeable(self.mode, false)) {
             self.remove(id);
         }
     }
 
     /// Bytes on disk or reserved, and those of them that do not give way.
-    pub(crate) fn usage(&mut self) -> (u64, u64) {
-        self.room();
-        (self.used, self.used.saturating_sub(self.freeable))
+    pub(crate) fn usage(&self) -> (u64, u64) {
+        (self.used, self.used.saturating_sub(if self.is_complete() { self.freeable() } else { 0 }))
     }
 
     /// Reserves the space for a content that is about to arrive.

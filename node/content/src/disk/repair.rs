@@ -3,11 +3,10 @@
 //! None of them has a second copy. But a hash or an authentication tag confirms each, so a flipped bit is found by trying
 //! all, and a list is computed again. Nothing is written without that confirmation.
 
-use super::{Blob, Disk, Found, HEADER_BYTES, QUARANTINED, open_blob, read_at};
+use super::{Blob, Disk, HEADER_BYTES, QUARANTINED, open_blob, read_at};
 use crate::spec::{Hash, Id};
 use peat_store::encryption::at_rest::{self, DataKey, StoreKeyError, StoreKeys};
 use peat_store::sectors::is_start_unreadable;
-use std::collections::BTreeSet;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -42,22 +41,6 @@ pub fn quarantined_files(folder: &Path) -> Vec<PathBuf> {
 }
 
 impl Disk {
-    /// The contents that were not `found` because their header is beyond repair, or their file has disappeared.
-    pub(crate) fn unreadable(&self, found: &[Found]) -> io::Result<BTreeSet<Id>> {
-        let mut ids = BTreeSet::new();
-        let marks = fs::read_dir(self.folder.join(super::PUT)).into_iter().flatten();
-        for entry in fs::read_dir(&self.folder)?.chain(marks) {
-            let mut id = Id([0; 16]);
-            if hex::decode_to_slice(entry?.file_name().as_encoded_bytes(), &mut id.0).is_ok() {
-                ids.insert(id);
-            }
-        }
-        for found in found {
-            ids.remove(&found.spec.id());
-        }
-        Ok(ids)
-    }
-
     /// Renames a content whose header fails every read, so that it can be fetched again. Returns whether it did.
     pub(super) fn quarantine_if_unreadable(&self, id: Id) -> io::Result<bool> {
         let path = self.path(id);

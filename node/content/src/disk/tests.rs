@@ -5,7 +5,12 @@ const NEW_KEY: &str = "AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
 const TEXT: &[u8] = b"a secret chart. ";
 
 fn open(folder: &Path, keys: &str) -> Result<(Disk, Vec<Found>), OpenError> {
-    Disk::open(folder.to_owned(), &StoreKeys::parse(keys).unwrap_or_default())
+    let (disk, mut all) = (Disk::open(folder.to_owned(), &StoreKeys::parse(keys).unwrap_or_default())?, Vec::new());
+    disk.load(false, |found| {
+        all.push(found);
+        Ok(())
+    })?;
+    Ok((disk, all))
 }
 
 /// Puts three chunks.

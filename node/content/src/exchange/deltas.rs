@@ -41,13 +41,13 @@ pub(super) enum Delta {
 impl Exchange {
     /// None if the base has to be read first.
     pub(super) fn request(&mut self, id: Id, piece: u32, neighbour: &Neighbour) -> Option<Request> {
-        let content @ &Content { spec, .. } = self.catalog.get(id)?;
-        let base = content.base.filter(|base| self.catalog.get(*base).is_some_and(|base| base.is_whole()));
+        let content = self.catalog.get(id)?;
+        let (spec, base) = (content.spec, content.base.filter(|base| self.catalog.is(*base, Content::is_whole)));
         let base = base.filter(|_| spec.size >= delta::MIN_BYTES && spec.chunk_of(piece).is_some());
         // A get shows which blocks of an outline the base has, so a neighbour could spell out a base that it may not read.
         let described = base.and_then(|base| self.catalog.get(base)).filter(|base| base.is_described());
         let has_deltas =
-            neighbour.has_deltas && described.into_iter().chain([content]).all(|it| neighbour.may_read(Some(it)));
+            neighbour.has_deltas && described.iter().chain([&content]).all(|it| neighbour.may_read(Some(it)));
         let is_outdated = |delta: &&Delta| matches!(delta, Delta::Ready(old, _) if Some(old.id) != base);
         Some(match (base, self.deltas.get(&id).filter(|delta| !is_outdated(delta)), &content.held) {
             (Some(base), None, Some(Held::Partial(missing))) => {

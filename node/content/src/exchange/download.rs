@@ -3,7 +3,7 @@
 use super::deltas::Request;
 use super::needs::Need;
 use super::{Exchange, MAX_GETS, Neighbour, Violation};
-use crate::catalog::{Content, Held, Obstacle};
+use crate::catalog::{Held, Obstacle};
 use crate::delta::{Known, USUAL_OUTLINE_BYTES};
 use crate::disk::Checked;
 use crate::spec::{Id, Spec};
@@ -167,7 +167,7 @@ impl Exchange {
 
     /// Whether the open gets of `neighbour` hold up content of a higher priority. They count as cancelled then.
     pub(super) fn should_cancel(&self, neighbour: &mut Neighbour, now: Duration) -> bool {
-        let priority = |id| self.catalog.get(id).and_then(Content::priority);
+        let priority = |id| self.catalog.get(id)?.priority();
         let open = neighbour.requests.open.iter().skip(neighbour.requests.cancelled);
         let Some(lowest) = open.map(|(id, _)| priority(*id)).min() else { return false };
         let mut higher =
@@ -204,8 +204,7 @@ impl Exchange {
 
     /// Whether a piece that has arrived is still needed.
     pub(crate) fn lacks(&self, id: Id, piece: u32) -> bool {
-        let held = self.catalog.get(id).and_then(|content| content.held.as_ref());
-        matches!(held, Some(Held::Partial(missing)) if missing.contains(&piece))
+        self.catalog.is(id, |content| matches!(&content.held, Some(Held::Partial(missing)) if missing.contains(&piece)))
     }
 
     /// A piece that has arrived was dealt with, and `is_stored` on disk or not.

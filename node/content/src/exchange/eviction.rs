@@ -31,8 +31,7 @@ enum Answer {
 
 impl Exchange {
     pub(super) fn look_for_keeper(&mut self) {
-        let has_keeper = self.neighbours.values().any(|it| it.keeps_all && it.conditions.is_lasting);
-        self.catalog.set_has_keeper(has_keeper);
+        self.catalog.has_keeper = self.neighbours.values().any(|it| it.keeps_all && it.conditions.is_lasting);
     }
 
     /// Ends the wait of a content for its eviction, if the answers of the keepers allow that.
@@ -46,7 +45,7 @@ impl Exchange {
             self.catalog.update(id, |content| content.eviction = None);
             return;
         }
-        let answer = self.best_answer(id, content);
+        let answer = self.best_answer(id, &content);
         let since = self.evictions.entry(id).or_insert(now);
         if answer == Answer::NoKeeper {
             *since = now;

@@ -3,7 +3,6 @@
 //! Nothing records which put a keeper has confirmed, so all of them then need a new receipt.
 
 use super::Exchange;
-use crate::disk::Origin;
 use peat_node_core::ids::{ConnId, PeerId};
 
 /// Most keepers that are remembered. A node has a few, but pods get new identities.
@@ -42,7 +41,7 @@ impl Exchange {
     /// A neighbour does not keep all files. If it did before, it may have lost them together with its settings.
     pub(crate) fn on_neighbour_that_is_no_keeper(&mut self, peer: PeerId) {
         if self.keepers.remove(peer) {
-            self.unconfirm_puts();
+            self.begin_pass(true);
         }
     }
 
@@ -57,13 +56,12 @@ impl Exchange {
     pub(super) fn reset_confirmations(&mut self, conn: ConnId) {
         let Some(neighbour) = self.neighbours.get_mut(&conn) else { return };
         if !std::mem::replace(&mut neighbour.has_reset_confirmations, true) {
-            self.unconfirm_puts();
+            self.begin_pass(true);
         }
     }
 
-    fn unconfirm_puts(&mut self) {
-        for id in self.catalog.ids(|content| content.is_whole() && content.origin == Origin::Confirmed) {
-            self.change_origin(id, Origin::Put);
-        }
+    /// None while the confirmations of a former keeper are not void yet, so that a restart would notice it again.
+    pub(crate) fn keepers_to_save(&self) -> Option<&[PeerId]> {
+        self.pass.as_ref().is_none_or(|pass| !pass.unconfirms_puts).then_some(&self.keepers.peers)
     }
 }

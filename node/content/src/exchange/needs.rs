@@ -3,6 +3,8 @@
 use crate::catalog::{Content, Mode};
 use crate::description::Priority;
 use crate::spec::Id;
+use peat_node_scratch::{Cursor, Map, Scratch, Set};
+use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,7 +22,7 @@ const ANSWER_TIME: Duration = Duration::from_secs(4);
 const TURN: Duration = Duration::from_secs(120);
 
 /// What a node needs for a content. The least comes first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Need {
     /// Its pieces.
     Content { priority: Reverse<Priority>, is_unasked: bool, size: u64 },
@@ -43,6 +45,16 @@ impl Need {
 /// The round in which a need last lost its place (0: never), and the need.
 type Rank = (u64, Need, Id);
 
+/// Bytes that sort as a rank does, and end with its id.
+fn sort_key((round, need, id): Rank) -> Vec<u8> {
+    let (class, size) = match need {
+        Need::Content { priority, is_unasked, size } => ([0, u8::MAX - priority.0 as u8, is_unasked.into()], size),
+        Need::Confirmation => ([1, 0, 0], 0),
+    };
+    [&round.to_be_bytes()[..], &class, &size.to_be_bytes(), &id.0].concat()
+}
+
+/// An active need.
 #[derive(Debug)]
 struct Entry {
     rank: Rank,
@@ -51,21 +63,29 @@ struct Entry {
     searches_far: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Needs {
     entries: BTreeMap<Id, Entry>,
     active: BTreeSet<Rank>,
-    waiting: BTreeSet<Rank>,
+    /// The others by their ids, and in their order.
+    waiting: Map<Rank>,
+    queue: Set,
     round: u64,
 }
 
 impl Needs {
+    pub(super) fn new(scratch: &Scratch) -> Self {
+        let (waiting, queue) = (Map::new(scratch), Set::new(scratch));
+        Self { entries: BTreeMap::new(), active: BTreeSet::new(), waiting, queue, round: 0 }
+    }
+
     /// Returns the contents that became active or ceased to be.
     pub(super) fn set(&mut self, id: Id, need: Option<Need>, now: Duration) -> Vec<Id> {
-        if self.entries.get(&id).map(|entry| entry.rank.1) == need {
+        if self.get(id).or_else(|| Some(self.waiting.get(&id.0)?.1)) == need {
             return Vec::new();
         }
-        self.move_to(id, need.map(|need| (0, need, id)), now);
+        self.remove(id);
+        need.into_iter().for_each(|need| self.wait((0, need, id)));
         self.balance(now)
     }
 
@@ -77,8 +97,9 @@ impl Needs {
             let Some(entry) = self.entries.get_mut(&id) else { continue };
             if has_source(id) {
                 entry.since = now;
-            } else if now >= entry.since + TURN && !self.waiting.is_empty() {
-                self.move_to(id, Some((self.round, need, id)), now);
+            } else if now >= entry.since + TURN && !self.queue.is_empty() {
+                self.remove(id);
+                self.wait((self.round, need, id));
                 changed.push(id);
             } else if now >= entry.since + NEAR_TIME && !std::mem::replace(&mut entry.searches_far, true) {
                 changed.push(id);
@@ -90,15 +111,15 @@ impl Needs {
 
     /// The need for a content, if it is active.
     pub(super) fn get(&self, id: Id) -> Option<Need> {
-        self.entries.get(&id).filter(|entry| self.active.contains(&entry.rank)).map(|entry| entry.rank.1)
+        self.entries.get(&id).map(|entry| entry.rank.1)
     }
 
     /// Whether it is too early to say that a content has no source.
     pub(super) fn is_fresh(&self, id: Id, now: Duration) -> bool {
-        let is_fresh = |entry: &Entry| {
-            entry.rank.0 == 0 && (now < entry.since + ANSWER_TIME || self.waiting.contains(&entry.rank))
-        };
-        self.entries.get(&id).is_some_and(is_fresh)
+        match self.entries.get(&id) {
+            Some(entry) => entry.rank.0 == 0 && now < entry.since + ANSWER_TIME,
+            None => self.waiting.get(&id.0).is_some_and(|rank| rank.0 == 0),
+        }
     }
 
     pub(super) fn searches_far(&self, id: Id) -> bool {
@@ -110,29 +131,36 @@ impl Needs {
         self.active.iter().map(|(_, need, id)| (*id, *need))
     }
 
-    fn move_to(&mut self, id: Id, rank: Option<Rank>, now: Duration) {
-        if let Some(before) = self.entries.remove(&id) {
-            self.active.remove(&before.rank);
-            self.waiting.remove(&before.rank);
+    fn wait(&mut self, rank: Rank) {
+        self.waiting.insert(&rank.2.0, rank);
+        self.queue.insert(&sort_key(rank));
+    }
+
+    fn remove(&mut self, id: Id) {
+        if let Some(entry) = self.entries.remove(&id) {
+            self.active.remove(&entry.rank);
+        } else if let Some(rank) = self.waiting.remove(&id.0) {
+            self.queue.remove(&sort_key(rank));
         }
-        if let Some(rank) = rank {
-            self.entries.insert(id, Entry { rank, since: now, searches_far: false });
-            self.waiting.insert(rank);
-        }
+    }
+
+    fn first_waiting(&self) -> Option<Rank> {
+        let key = self.queue.next(&mut Cursor::all())?;
+        Some(*self.waiting.get(&key[key.len() - size_of::<Id>()..])?)
     }
 
     fn balance(&mut self, now: Duration) -> Vec<Id> {
         let mut changed = Vec::new();
-        while let Some(next) = self.waiting.first().copied() {
+        while let Some(next) = self.first_waiting() {
             if self.active.len() >= MAX_ACTIVE {
                 let Some(last) = self.active.last().copied().filter(|last| *last > next) else { break };
-                self.active.remove(&last);
-                self.waiting.insert(last);
+                self.remove(last.2);
+                self.wait(last);
                 changed.push(last.2);
             }
-            self.waiting.remove(&next);
+            self.remove(next.2);
             self.active.insert(next);
-            self.entries.entry(next.2).and_modify(|entry| entry.since = now);
+            self.entries.insert(next.2, Entry { rank: next, since: now, searches_far: false });
             changed.push(next.2);
         }
         changed

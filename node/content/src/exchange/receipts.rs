@@ -33,9 +33,8 @@ impl Exchange {
         } else if let Some(index) = self.drains.iter().position(|other| *other == caller) {
             self.drains.swap_remove(index);
         }
-        for id in self.catalog.ids(|content| content.held.is_some()) {
-            self.catalog.update(id, |it| it.confirmed_by = it.confirmed_by.filter(|_| !begins && !it.is_unconfirmed));
-        }
+        self.catalog.void_receipts(|content| begins || content.is_unconfirmed);
+        self.begin_pass(false);
     }
 
     pub(super) fn is_handoff(&self, content: &Content) -> bool {
@@ -59,6 +58,7 @@ impl Exchange {
     /// A neighbour has sent a want.
     pub(super) fn on_want(&mut self, conn: ConnId, id: Id, is_handoff: bool) {
         let (Some(neighbour), content) = (self.neighbours.get_mut(&conn), self.catalog.get(id)) else { return };
+        let content = content.as_deref();
         let (is_keeper, is_confirmed) =
             (self.catalog.mode == Mode::All, content.is_some_and(|content| content.origin == Origin::Confirmed));
         if is_handoff {
@@ -95,6 +95,7 @@ impl Exchange {
     /// The answer to a want. A neighbour that may only write the file gets a receipt, but no offer of pieces.
     pub(super) fn answer(&self, id: Id, neighbour: &Neighbour) -> Have {
         let (content, is_handoff) = (self.catalog.get(id), neighbour.handoffs.contains(&id));
+        let content = content.as_deref();
         let whole = content.filter(|content| content.is_whole() && content.is_described());
         let must_verify = is_handoff && whole.is_some_and(|content| content.must_verify);
         let is_kept = !must_verify && whole.is_some_and(|content| content.is_relied_on(self.catalog.mode));
@@ -109,14 +110,12 @@ impl Exchange {
 
     /// The receipts of a connection count no longer.
     pub(super) fn void_receipts(&mut self, conn: ConnId) {
-        for id in self.catalog.ids(|content| content.confirmed_by == Some(conn)) {
-            self.catalog.update(id, |content| content.confirmed_by = None);
-        }
+        self.catalog.void_receipts(|content| content.confirmed_by == Some(conn));
     }
 
     /// Applies a receipt for a content that has changed, or notes that it needs one.
     pub(super) fn update_receipt(&mut self, id: Id) {
-        let Some(content) = self.catalog.get(id) else { return };
+        let Some(content) = &self.catalog.get(id) else { return };
         let is_given_up = content.is_stored() && (!self.drains.is_empty() || content.leftovers > 0);
         let (is_relied_on, is_handoff) = (content.is_relied_on(self.catalog.mode), self.is_handoff(content));
         let (mut origin, mut is_unconfirmed, mut confirmed_by) =
@@ -145,22 +144,31 @@ impl Exchange {
             None if is_unconfirmed && content.is_stored() => FileCopy::Missing,
             Some(_) | None => FileCopy::NotNeeded,
         };
-        let state = (origin, is_unconfirmed, confirmed_by);
+        let state = (origin, is_unconfirmed, confirmed_by.filter(|_| is_unconfirmed || is_given_up));
+        let has_new_copy = content.copy != copy;
         if (content.origin, content.is_unconfirmed, content.confirmed_by) != state {
             self.catalog.update(id, |it| (it.origin, it.is_unconfirmed, it.confirmed_by) = state);
         }
-        self.catalog.set_copy(id, copy);
+        if has_new_copy {
+            self.catalog.set_copy(id, copy);
+        }
     }
 
     /// What has changed since the last report.
     pub(crate) fn take_report(&mut self) -> FileReport {
         let may_keep = |neighbour: &Neighbour| {
             neighbour.permission(EVERYBODY).read
-                || self.catalog.unconfirmed().any(|content| neighbour.may_read(Some(content)))
+                || self.catalog.all().any(|(_, content)| content.is_unconfirmed && neighbour.may_read(Some(&content)))
         };
         let is_keeper = |it: &Neighbour| it.keeps_all && it.conditions.is_lasting && may_keep(it);
         let has_keeper = !self.drains.is_empty() && self.neighbours.values().any(is_keeper);
         let undescribed = if self.drains.is_empty() { 0 } else { self.catalog.undescribed() };
-        FileReport { changed: self.catalog.take_unreported(), has_keeper, undescribed }
+        let mut counts = self.catalog.copies.counts.clone();
+        if let Some(pass) = self.pass.as_ref().filter(|pass| !self.drains.is_empty() || pass.unconfirms_puts) {
+            *counts.entry(FileCopy::Missing).or_default() += pass.unvisited.max(1);
+        }
+        self.catalog.copies.is_unreported = false;
+        let leftovers = std::mem::take(&mut self.catalog.copies.leftovers).into_iter().collect();
+        FileReport { counts: self.catalog.is_complete().then_some(counts), leftovers, has_keeper, undescribed }
     }
 }

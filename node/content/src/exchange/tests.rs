@@ -109,6 +109,12 @@ impl World {
         self.nodes[node].0.status(&spec, self.now).state
     }
 
+    /// One for each file that needs a copy.
+    fn copies(&mut self, node: usize) -> Vec<FileCopy> {
+        let counts = self.nodes[node].0.take_report().counts.unwrap();
+        counts.into_iter().flat_map(|(copy, files)| vec![copy; files]).collect()
+    }
+
     fn bytes(&self, from: usize, to: usize) -> usize {
         self.received.get(&(from, to)).copied().unwrap_or_default()
     }
@@ -406,7 +412,7 @@ fn drain_needs_a_receipt_for_a_fetched_copy_from_a_neighbour_that_lasts() {
     world.request(1, file);
     let reported = |world: &mut World| {
         world.run(5);
-        world.nodes[1].0.take_report().changed.into_iter().map(|(_, copy)| copy).collect::<Vec<_>>()
+        world.copies(1)
     };
     assert_eq!((reported(&mut world), world.state(1, file)), (vec![], State::Here));
     world.nodes[1].0.set_draining(DrainFor::Client, true);
@@ -414,11 +420,11 @@ fn drain_needs_a_receipt_for_a_fetched_copy_from_a_neighbour_that_lasts() {
     world.cut(0, 1);
     assert_eq!(reported(&mut world), [FileCopy::Missing]);
     world.connect(0, 1, Conditions { is_lasting: false, ..with(Permissions::ALL) });
-    assert_eq!(reported(&mut world), []);
+    assert_eq!(reported(&mut world), [FileCopy::Missing]);
     world.nodes[1].0.set_conditions(conn(0), with(Permissions::ALL));
     assert_eq!(reported(&mut world), [FileCopy::At(conn(0))]);
     world.nodes[1].0.set_draining(DrainFor::Client, false);
-    assert!(reported(&mut world) == [FileCopy::NotNeeded] && world.is_quiet());
+    assert!(reported(&mut world).is_empty() && world.is_quiet());
 }
 
 #[test]
@@ -433,7 +439,7 @@ fn neighbour_keeps_a_cached_copy_that_is_handed_over_unless_a_keeper_drains() {
         world.run(5);
         world.nodes[0].0.set_draining(DrainFor::Client, true);
         world.run(5);
-        assert_eq!(world.nodes[0].0.take_report().changed[0].1, copy);
+        assert_eq!(world.copies(0), [copy]);
         for (number, (node, _)) in world.nodes.iter_mut().enumerate() {
             node.catalog.capacity = 0;
             node.catalog.make_room(0);
@@ -454,7 +460,7 @@ fn node_that_may_only_write_files_gets_receipts_but_no_content() {
     assert_eq!((world.nodes[0].0.catalog.totals().unconfirmed, world.state(0, foreign)), (0, State::Searching));
     world.nodes[0].0.set_draining(DrainFor::Client, true);
     world.run(5);
-    assert_eq!(world.nodes[0].0.take_report().changed.last().unwrap().1, FileCopy::At(conn(1)));
+    assert_eq!(world.copies(0), [FileCopy::At(conn(1))]);
     assert_eq!(world.bytes(1, 0), 0);
 
     world.nodes[1].0.set_conditions(conn(0), with(Permissions::NONE));
@@ -507,7 +513,7 @@ fn put_counts_again_if_its_keeper_has_lost_data_and_fetches_nothing() {
         let mut world = confirmed(file);
         world.cut(0, 1);
         lose(&mut world, file);
-        world.nodes[1].0.catalog.mode = mode;
+        world.nodes[1].0 = Exchange::new(Catalog::new(mode, 0));
         world.connect(0, 1, Conditions { has_lost_data, ..with(Permissions::ALL) });
         world.run(5);
         assert_eq!(world.nodes[0].0.catalog.totals().unconfirmed, 1, "{mode:?}");
@@ -586,4 +592,37 @@ fn idle_puts_leave_half_of_the_space_for_an_outage() {
         world.run(1);
         assert_eq!(files.map(|file| world.nodes[0].0.catalog.is_whole(&file)), expected, "{hours}");
     }
+}
+
+#[test]
+fn drain_counts_the_files_that_its_pass_has_not_reached() {
+    let mut world = World::new(&[Mode::All], &[]);
+    (0..200).for_each(|number| world.put(spec(number, 1), Priority::Routine, &[]));
+    let catalog = &mut world.nodes[0].0.catalog;
+    (0..200).for_each(|number| catalog.update(spec(number, 1).id(), |content| content.held = Some(Held::Whole)));
+    world.step();
+    assert_eq!(world.copies(0), []);
+    world.nodes[0].0.set_draining(DrainFor::Client, true);
+    let mut steps = 0;
+    while world.nodes[0].0.is_in_pass() {
+        assert_eq!(world.copies(0), [FileCopy::Missing; 200]);
+        world.nodes[0].0.reconcile(STEP);
+        steps += 1;
+    }
+    assert_eq!((steps, world.copies(0)), (4, vec![FileCopy::Missing; 200]));
+}
+
+#[test]
+fn former_keeper_is_remembered_until_the_catalog_is_read_and_its_confirmations_are_void() {
+    let file = spec(1, 5);
+    let mut world = confirmed(file);
+    world.cut(0, 1);
+    let node = &mut world.nodes[0].0;
+    node.catalog.is_loading = true;
+    node.on_neighbour_that_is_no_keeper(PeerId([1; 32]));
+    node.reconcile(STEP);
+    assert_eq!((node.take_report().counts, node.keepers_to_save()), (None, None));
+    node.catalog.is_loading = false;
+    node.reconcile(STEP);
+    assert_eq!((node.keepers_to_save(), node.catalog.totals().unconfirmed), (Some(&[][..]), 1));
 }

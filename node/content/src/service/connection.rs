@@ -99,7 +99,8 @@ impl Contents {
             // The first writes the greeting.
             biased;
             end = connection.write_frames() => end,
-            end = connection.read(recv) => end,
+            // The neighbour learns at once that this node keeps all files, and so waits for its receipts.
+            end = async { self.wait_until_available().await; connection.read(recv).await } => end,
             end = connection.write_data() => end,
             end = connection.watch() => end,
         };

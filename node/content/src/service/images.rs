@@ -141,6 +141,6 @@ impl Contents {
 
     fn lease_if_whole(&self, spec: Spec) -> Option<Lease> {
         let lease = self.lease(spec, |_| ());
-        self.step(|exchange, _| exchange.catalog.get(lease.id).is_some_and(Content::is_whole)).then_some(lease)
+        self.step(|exchange, _| exchange.catalog.is(lease.id, Content::is_whole)).then_some(lease)
     }
 }

@@ -1,8 +1,8 @@
 //! Reads all content slowly, again and again, so that damage is found while other nodes still have copies.
 
 use super::Contents;
-use crate::catalog::Content;
 use crate::spec::Id;
+use peat_node_scratch::Cursor;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -22,12 +22,16 @@ impl Contents {
     pub async fn scrub(&self) {
         loop {
             sleep(PASS_PAUSE).await;
-            let mut ids = self.step(|exchange, _| exchange.catalog.ids(Content::is_whole));
             // A node that restarts often would otherwise never reach the last ones.
-            let first = rand::random_range(0..=ids.len());
-            ids.rotate_left(first);
-            for id in ids {
-                self.scrub_content(id).await;
+            let first = Id(rand::random());
+            for is_before in [false, true] {
+                let mut rest = Cursor::all();
+                while let Some(id) = self.step(|exchange, _| Some(exchange.catalog.next(&mut rest)?.0)) {
+                    if (id < first) == is_before {
+                        self.scrub_content(id).await;
+                    }
+                    tokio::task::consume_budget().await;
+                }
             }
         }
     }

@@ -13,12 +13,12 @@ const FREE_TIME: Duration = Duration::from_secs(10);
 pub(super) const FREE_POLL: Duration = Duration::from_millis(20);
 
 impl Contents {
-    /// Bytes that new content may take within all limits, if copies give way. Visits every content.
+    /// Bytes that new content may take within all limits, if copies give way.
     pub fn room(&self) -> u64 {
         self.step(|exchange, _| exchange.catalog.room())
     }
 
-    /// Bytes that other files may take on the disk, if copies give way. Visits every content.
+    /// Bytes that other files may take on the disk, if copies give way.
     ///
     /// # Errors
     /// If the disk cannot be measured.
@@ -44,11 +44,7 @@ impl Contents {
                 // Until the next measurement, this also keeps new content out of the space.
                 catalog.capacity = catalog.capacity.min(capacity);
                 catalog.evict(0);
-                if spare < 0 && catalog.used > capacity && !catalog.awaits_releases {
-                    Space::Pending
-                } else {
-                    Space::Free
-                }
+                if spare < 0 && catalog.used > capacity && catalog.may_evict() { Space::Pending } else { Space::Free }
             });
             if space != Space::Pending {
                 break space == Space::Free;

@@ -35,7 +35,7 @@ impl MeshEngine {
             staying,
             lasting,
             leaving,
-            files: self.local.custody.files_without_copy(),
+            files: self.local.custody.files_without_copy(&self.local.replica),
             undescribed_files: self.local.custody.undescribed_files(),
             has_partial_peer: self.neighbours.values().any(|neighbour| !neighbour.covers()),
             has_candidate: !candidates.is_empty(),

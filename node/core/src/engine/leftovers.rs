@@ -10,7 +10,7 @@ use crate::event::{FileCopy, FileReport};
 use crate::ids::Key;
 
 impl MeshEngine {
-    /// Counts them. Reads every key of a node that has any.
+    /// Counts them. Reads the key of each.
     pub(super) fn count_leftovers(&mut self) {
         if self.local.custody.handoff().is_offered() {
             self.local.custody.recount_leftovers(self.unheld_rows());
@@ -18,15 +18,15 @@ impl MeshEngine {
     }
 
     pub(super) fn unheld_rows(&self) -> usize {
-        if self.hold.is_all() { 0 } else { self.local.replica.keys(None).filter(|key| !self.hold.has(key)).count() }
+        if self.hold.is_all() { 0 } else { self.local.replica.rows_outside(&self.hold) }
     }
 
     /// Receipts for descriptions are not remembered while their content has none, so they are requested again.
     pub(super) fn on_files(&mut self, mut report: FileReport) {
         // The catalog keeps the name of a dropped description until the process ends.
-        report.changed.retain(|(key, _)| self.hold.has(key) || self.local.replica.index.version(key).is_some());
+        report.leftovers.retain(|(key, _)| self.local.replica.index.version(key).is_some());
         self.local.custody.record_files(&report);
-        for (key, _) in report.changed.iter().filter(|(key, copy)| *copy != FileCopy::Missing && !self.hold.has(key)) {
+        for (key, _) in report.leftovers.iter().filter(|(_, copy)| *copy != FileCopy::Missing) {
             self.neighbours.values_mut().for_each(|neighbour| neighbour.ask_at_least_once(key));
         }
     }

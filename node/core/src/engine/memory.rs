@@ -2,8 +2,8 @@
 
 use super::MeshEngine;
 use crate::event::{Edit, RequestError};
-use crate::ids::{FILE_COLLECTION, Key};
-use crate::memory::{MemoryPressure, OverBudget};
+use crate::ids::Key;
+use crate::memory::{MemoryPressure, OverBudget, is_resident};
 
 impl MeshEngine {
     /// Whether the batch has so many bytes that further inputs should wait for the next one.
@@ -16,12 +16,12 @@ impl MeshEngine {
         self.local.replica.oversized()
     }
 
-    /// Refuses a new file if the catalog has used its share. Existing ones can still be changed and deleted.
+    /// Refuses a new resident file if those have used their share. Existing ones can still be changed and deleted.
     pub(super) fn check_memory(&self, key: &Key, edit: &Edit) -> Result<(), RequestError> {
         let memory = self.local.replica.memory();
         if memory.pressure < MemoryPressure::Full
             || matches!(edit, Edit::Delete)
-            || key.collection() != FILE_COLLECTION
+            || !is_resident(key)
             || self.local.replica.index.version(key).is_some()
         {
             return Ok(());

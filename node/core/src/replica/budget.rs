@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 /// Bytes of a row in the caches of keys, until those are full.
 const CACHED_KEY: usize = 200;
-/// Bytes of a file in the catalog and the library.
+/// Bytes of a [resident](crate::memory::is_resident) file.
 const FILE_ENTRY: usize = 2400;
 
 /// Bytes of rows after which a batch takes no further input. The store copies them twice.
@@ -89,7 +89,7 @@ impl Replica {
     /// Ends a batch.
     pub(crate) fn count_memory(&mut self) {
         let cached = ((self.index.len() + self.deletes.len()) * CACHED_KEY).min(self.account.budget.key_caches());
-        let used = cached + self.files * FILE_ENTRY;
+        let used = cached + self.resident_files * FILE_ENTRY;
         let account = &mut self.account;
         account.usage = account.usage.after(account.budget, used, account.oversized.len());
         account.batch_bytes = 0;

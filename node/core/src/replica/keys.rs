@@ -5,8 +5,10 @@ use super::deadlines::Deadlines;
 use super::expiry::RETRY_AFTER;
 use crate::docs::leb128::{put, take};
 use crate::docs::row::{Revision, State};
+use crate::hold::Hold;
 use crate::ids::{FILE_COLLECTION, Key, POLICY_COLLECTION};
 use crate::ledger::Table;
+use crate::memory::is_resident;
 use crate::rows::{RowSummary, Rows};
 use crate::sync::digest::{Deletes, Index, Indexed};
 use crate::sync::scope::Scope;
@@ -14,13 +16,15 @@ use crate::timestamp::{Now, Timestamp};
 use std::time::Duration;
 
 /// The format of the tables of rows, deletes and deadlines.
-const FORMAT: u64 = 2;
+const FORMAT: u64 = 3;
 
 /// What the next process knows about all rows without a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Summary {
     /// How many replicated rows describe files.
     files: usize,
+    /// How many of those stay in memory.
+    resident_files: usize,
     /// How many are tombstones.
     tombstones: usize,
     /// The highest timestamp that is not far ahead.
@@ -32,7 +36,7 @@ impl Summary {
     /// The format and the fields, as LEB128. The deadline is in milliseconds, and is left out if there is none.
     fn encode(self) -> Vec<u8> {
         let mut value = Vec::new();
-        for number in [FORMAT, self.files as u64, self.tombstones as u64, self.newest.0] {
+        for number in [FORMAT, self.files as u64, self.resident_files as u64, self.tombstones as u64, self.newest.0] {
             put(&mut value, number);
         }
         if let Some(deadline) = self.earliest_deadline {
@@ -48,6 +52,7 @@ impl Summary {
         }
         Some(Self {
             files: take(input)? as usize,
+            resident_files: take(input)? as usize,
             tombstones: take(input)? as usize,
             newest: Timestamp(take(input)?),
             earliest_deadline: take(input).map(Duration::from_millis),
@@ -92,9 +97,18 @@ impl Replica {
         self.expiry.deadlines.replace(key, before.and_then(|it| it.deadline), after.and_then(|it| it.deadline));
         let tombstones = |row: Option<Indexed>| usize::from(row.is_some_and(|row| row.is_tombstone));
         self.tombstones = (self.tombstones + tombstones(after)).saturating_sub(tombstones(before));
+        let live = |row: Option<Indexed>| usize::from(row.is_some_and(|row| !row.is_tombstone));
         if key.collection() == FILE_COLLECTION {
-            self.files = (self.files + usize::from(after.is_some())).saturating_sub(usize::from(before.is_some()));
+            self.files = (self.files + live(after)).saturating_sub(live(before));
         }
+        if is_resident(key) {
+            self.resident_files = (self.resident_files + live(after)).saturating_sub(live(before));
+        }
+    }
+
+    /// How many files are described.
+    pub(crate) const fn files(&self) -> usize {
+        self.files
     }
 
     /// Forgets a document whose row was damaged and is gone from the store.
@@ -136,6 +150,7 @@ impl Replica {
         self.deletes.save();
         let summary = Summary {
             files: self.files,
+            resident_files: self.resident_files,
             tombstones: self.tombstones,
             newest: self.timestamps.last(),
             earliest_deadline: self.expiry.deadlines.earliest(),
@@ -178,17 +193,15 @@ impl Replica {
 
     /// The keys behind `after` in their order, of all rows that are not [dispensable](Replica::is_dispensable).
     pub(crate) fn keys(&self, after: Option<&Key>) -> impl Iterator<Item = Key> + use<> {
-        let mut indexed = self.index.keys(after).peekable();
-        let mut deleted = self.deletes.binding().keys(after).peekable();
-        std::iter::from_fn(move || {
-            let key = indexed.peek().into_iter().chain(deleted.peek()).min()?.clone();
-            indexed.next_if_eq(&key);
-            deleted.next_if_eq(&key);
-            Some(key)
-        })
+        merged(self.index.keys(after), self.deletes.binding().keys(after))
     }
 
-    /// The number of those keys, or up to twice as much.
+    /// How many of those keys `hold` does not have.
+    pub(crate) fn rows_outside(&self, hold: &Hold) -> usize {
+        merged(self.index.keys_outside(hold), self.deletes.binding().keys_outside(hold)).count()
+    }
+
+    /// The number of all those keys, or up to twice as much.
     pub(crate) fn most_rows(&self) -> usize {
         self.index.len() + self.deletes.binding().len()
     }
@@ -202,6 +215,17 @@ impl Replica {
     pub(crate) fn is_empty(&self) -> bool {
         self.index.is_empty() && self.deletes.len() == 0
     }
+}
+
+/// The keys of two ascending lists, each once.
+fn merged(first: impl Iterator<Item = Key>, second: impl Iterator<Item = Key>) -> impl Iterator<Item = Key> {
+    let (mut first, mut second) = (first.peekable(), second.peekable());
+    std::iter::from_fn(move || {
+        let key = first.peek().into_iter().chain(second.peek()).min()?.clone();
+        first.next_if_eq(&key);
+        second.next_if_eq(&key);
+        Some(key)
+    })
 }
 
 /// The start of a process, and the recovery from a failed read.
@@ -218,6 +242,7 @@ impl Replica {
         self.deletes = Deletes::new(self.ledger.clone(), budget.deletes_cache());
         self.expiry.deadlines = Deadlines::new(self.ledger.clone(), summary.and_then(|it| it.earliest_deadline));
         self.files = summary.map_or(0, |summary| summary.files);
+        self.resident_files = summary.map_or(0, |summary| summary.resident_files);
         self.tombstones = summary.map_or(0, |summary| summary.tombstones);
         self.unreadable.clear();
         self.redating.revert_batch();

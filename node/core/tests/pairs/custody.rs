@@ -123,8 +123,24 @@ fn file_needs_a_receipt_for_its_content_from_a_present_connection() {
         (FileCopy::At(ConnId(1)), Verdict::Safe, 0),
         (FileCopy::Missing, Verdict::Safe, 0),
     ] {
-        ship.tell(Input::Files(FileReport { changed: vec![(key(FILE), copy)], has_keeper: true, undescribed: 0 }));
+        let (counts, leftovers) = (Some([].into()), vec![(key(FILE), copy)]);
+        ship.tell(Input::Files(FileReport { counts, leftovers, has_keeper: true, undescribed: 0 }));
         assert_eq!((drain(&mut ship, &mut hub), ship.keys().len()), (verdict, rows), "{copy:?}");
+    }
+}
+
+#[test]
+fn all_files_lack_a_copy_until_the_catalog_is_read() {
+    let (mut hub, mut ship) = (TestNode::new(1), TestNode::new(2));
+    (0..3).for_each(|number| ship.put(&format!("peat.files/{number}"), "{}"));
+    ship.restart();
+    for (counts, verdict) in [
+        (None, Verdict::Wait(Pending::Files(3))),
+        (Some([(FileCopy::Missing, 1), (FileCopy::At(ConnId(1)), 2)].into()), Verdict::Wait(Pending::Files(1))),
+        (Some([(FileCopy::At(ConnId(1)), 3)].into()), Verdict::Safe),
+    ] {
+        ship.tell(Input::Files(FileReport { has_keeper: counts.is_some(), counts, ..FileReport::default() }));
+        assert_eq!(drain(&mut ship, &mut hub), verdict);
     }
 }
 

@@ -45,6 +45,18 @@ fn start_reads_the_totals_of_leaves_and_no_key() {
 }
 
 #[test]
+fn start_of_a_partial_replica_reads_only_the_keys_of_its_leftovers() {
+    let mut node = small(1);
+    put_all(&mut node, 0..1000, "{}");
+    (0..1000).for_each(|number| node.put(&format!("logs/aurora:{number}"), "{}"));
+    ["logs/aurora", "logs/aurora;", "logs/aurora9:1", "tracks2/1"].into_iter().for_each(|name| node.put(name, "{}"));
+    let reads = node.ledger_reads();
+    node.hold("tracks *:aurora");
+    assert!(node.ledger_reads() - reads < 2000 + 200, "{}", node.ledger_reads() - reads);
+    assert_eq!(node.stats().leftovers, 3);
+}
+
+#[test]
 fn ledger_that_is_not_current_is_built_again_in_several_batches() {
     let mut node = small(1);
     put_all(&mut node, 0..6000, "{}");

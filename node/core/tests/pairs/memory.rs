@@ -1,4 +1,4 @@
-//! Nodes that lack the memory for more files, or for one document.
+//! Nodes that lack the memory for more images, or for one document.
 
 use crate::node::{TestNode, exchange, part, sync};
 use peat_node_core::docs::Document;
@@ -157,9 +157,9 @@ fn document_that_merges_have_made_too_large_can_be_shortened() {
 }
 
 #[test]
-fn full_memory_refuses_new_files_and_then_pauses_peers() {
+fn full_memory_refuses_new_images_and_then_pauses_peers() {
     let mut hub = limited(1, 1);
-    let id = |number: usize| format!("peat.files/{number}");
+    let id = |number: usize| format!("peat.files/images/{number}");
     let mut pressures = Vec::new();
     while pressures.len() < 999 && try_put(&mut hub, &id(pressures.len()), "{}").is_ok() {
         pressures.push(hub.stats().memory.pressure);
@@ -171,6 +171,7 @@ fn full_memory_refuses_new_files_and_then_pauses_peers() {
     assert_eq!(hub.stats().memory.used, used);
     assert!(matches!(try_put(&mut hub, &id(999), "{}"), Err(RequestError::MemoryFull { .. })));
     hub.put("document", "{}");
+    hub.put("peat.files/chart.pdf", "{}");
     hub.put(&id(0), r#"{"changed":true}"#);
 
     let mut ship = TestNode::new(2);

@@ -23,7 +23,7 @@ pub(super) fn log_changes(before: &Stats, now: &Stats) {
     if now.memory.pressure > before.memory.pressure {
         let effect = match now.memory.pressure {
             MemoryPressure::Normal | MemoryPressure::NearlyFull => "is nearly full",
-            MemoryPressure::Full => "is full, so new files are refused",
+            MemoryPressure::Full => "is full, so new images and attachments are refused",
             MemoryPressure::Exhausted => "is full, so documents of peers are refused too",
         };
         warn!(used = now.memory.used, budget = now.memory.budget, "the memory for keys {effect}: {REMEDY}");

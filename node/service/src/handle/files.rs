@@ -1,6 +1,6 @@
 //! Files of a node: their descriptions in the store, and their content.
 
-use super::{HandleError, NodeHandle};
+use super::{Backend, HandleError, NodeHandle};
 use crate::changes::blocking;
 use peat_content::{
     ContentKey, Contents, Description, DescriptionError, Hash, Lease, Priority, PutError, State, Status, Upload, View,
@@ -24,6 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub enum FileError {
     #[error("this node stores no files: start it with `--files wanted` or `--files all`")]
     Off,
+    #[error("the node has started and still reads its catalog of files: try again")]
+    Loading,
     #[error("the name of the file {0}")]
     Name(&'static str),
     #[error("there is no such file")]
@@ -73,9 +75,18 @@ fn collection() -> Result<Collection, FileError> {
 }
 
 impl NodeHandle {
-    /// The content of files. Fails with `--files none`.
+    /// The content of files. Fails with `--files none`, and until [`Self::wait_for_files`] has resolved.
     pub fn contents(&self) -> Result<&Contents, FileError> {
-        self.backend()?.contents.as_ref().ok_or(FileError::Off)
+        let contents = self.backend()?.contents.as_ref().ok_or(FileError::Off)?;
+        if contents.is_available() { Ok(contents) } else { Err(FileError::Loading) }
+    }
+
+    /// Resolves when the node has started, and has read its catalog of files if it has one.
+    pub async fn wait_for_files(&self) {
+        self.wait_until_started().await;
+        if let Ok(Backend { contents: Some(contents), .. }) = self.backend() {
+            contents.wait_until_available().await;
+        }
     }
 
     /// Begins a put of `size` bytes, or of an unknown number (0).
@@ -186,7 +197,10 @@ impl NodeHandle {
             Err(DescriptionError::NoKey) => None,
             view => Some(view?),
         };
-        let status = backend.contents.as_ref().map(|contents| contents.status(&description.content));
-        Ok(File { description, view, status: status.unwrap_or(Status::ELSEWHERE) })
+        let status = match self.contents() {
+            Err(FileError::Off) => Status::ELSEWHERE,
+            contents => contents?.status(&description.content),
+        };
+        Ok(File { description, view, status })
     }
 }

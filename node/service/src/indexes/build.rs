@@ -1,9 +1,9 @@
 //! Fills new indexes from the store, a few rows at a time, while commits go on. Drops those that do not fit.
 
-use super::sorted_set::SortedSet;
 use super::{Indexes, Slot, State};
 use crate::budget::{Budget, DiskUse, Level};
 use futures::FutureExt as _;
+use peat_node_scratch::SortedSet;
 use peat_store::Position;
 use std::collections::HashSet;
 use std::io;

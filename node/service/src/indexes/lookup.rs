@@ -1,9 +1,9 @@
 //! Reads from an index the documents that may match a query. All of it blocks.
 
-use super::sorted_set::SortedSet;
 use super::{Indexes, Slot, State};
 use peat_node_core::ids::Key;
 use peat_node_query::{Index, Plan, Rank, Selector, Span};
+use peat_node_scratch::SortedSet;
 use std::collections::HashSet;
 use std::io;
 use std::ops::ControlFlow;

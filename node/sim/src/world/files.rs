@@ -9,7 +9,7 @@ use peat_content::memory::{FileFrame, MemoryContents};
 use peat_content::{Claim, Conditions, Hash, Mode, Priority, Spec};
 use peat_node_core::capability::Capability;
 use peat_node_core::docs::Document;
-use peat_node_core::event::{Condition, Edit, Input};
+use peat_node_core::event::{Condition, Edit, FileReport, Input};
 use peat_node_core::ids::{ConnId, FILE_COLLECTION, Key, RequestId};
 use rand::Rng as _;
 use rand::seq::IteratorRandom as _;
@@ -32,8 +32,7 @@ pub(super) struct NodeFiles {
     pub(super) lost: BTreeSet<Key>,
     /// What the present process has passed on to the catalog, and to the engine.
     described: BTreeSet<Key>,
-    has_keeper: Option<bool>,
-    undescribed: usize,
+    reported: Option<FileReport>,
     streams: BTreeSet<ConnId>,
 }
 
@@ -59,8 +58,7 @@ impl World {
                 mode,
                 lost: BTreeSet::new(),
                 described: BTreeSet::new(),
-                has_keeper: None,
-                undescribed: 0,
+                reported: None,
                 streams: BTreeSet::new(),
             };
             self.nodes[node].files = self.knows(node, Capability::Files).then_some(files);
@@ -73,7 +71,7 @@ impl World {
     pub(super) fn start_files(&mut self, node: Node) {
         let Some(files) = &mut self.nodes[node].files else { return };
         files.contents.restart();
-        (files.described, files.has_keeper, files.streams) = Default::default();
+        (files.described, files.reported, files.streams) = Default::default();
         self.serve_files(node, self.nodes[node].boot);
     }
 
@@ -122,12 +120,8 @@ impl World {
         files.lost.retain(|key| !here.disk.rows.contains_key(key));
         files.contents.keep_undescribed(!files.lost.is_empty());
         let report = files.contents.report();
-        if files.has_keeper != Some(report.has_keeper)
-            || files.undescribed != report.undescribed
-            || !report.changed.is_empty()
-        {
-            files.has_keeper = Some(report.has_keeper);
-            files.undescribed = report.undescribed;
+        if files.reported.as_ref() != Some(&report) {
+            files.reported = Some(FileReport { leftovers: Vec::new(), ..report.clone() });
             self.tell(node, Input::Files(report));
         }
     }

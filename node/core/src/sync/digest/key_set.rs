@@ -4,6 +4,7 @@ use super::parts::{Detail, Listing, Parts, listed_bytes};
 use super::tree::{Total, Tree};
 use super::{Bucket, DEPTH, Digest};
 use crate::docs::leb128;
+use crate::hold::Hold;
 use crate::ids::Key;
 use crate::ledger::{Ledger, Table, behind};
 use crate::sync::scope::{Scope, Slice};
@@ -143,6 +144,12 @@ impl<V: Member> KeySet<V> {
     /// All keys behind `after`, in their own order.
     pub(crate) fn keys(&self, after: Option<&Key>) -> impl Iterator<Item = Key> + use<V> {
         self.ledger.scan_keys(V::BY_KEY, after, |_| None).map(|(key, _)| key)
+    }
+
+    /// The keys that `hold` does not have, in their order. Most of the others are not read.
+    pub(crate) fn keys_outside<'a>(&self, hold: &'a Hold) -> impl Iterator<Item = Key> + use<'a, V> {
+        let records = self.ledger.scan_keys(V::BY_KEY, None, |key| hold.end_of_held(key));
+        records.map(|(key, _)| key).filter(|key| !hold.has(key))
     }
 
     /// The members of a scope, in the order of their keys.

@@ -2328,7 +2328,7 @@ type PeersResponse struct {
 	Time *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=time,proto3" json:"time,omitempty"`
 	// The limit of its control group, or the memory of its machine.
 	MemoryLimitBytes uint64 `protobuf:"varint,20,opt,name=memory_limit_bytes,json=memoryLimitBytes,proto3" json:"memory_limit_bytes,omitempty"`
-	// The memory of keys at which the node refuses new files, and how much of it is used.
+	// The memory of keys at which the node refuses new images and attachments, and how much of it is used.
 	MemoryBudgetBytes uint64 `protobuf:"varint,21,opt,name=memory_budget_bytes,json=memoryBudgetBytes,proto3" json:"memory_budget_bytes,omitempty"`
 	MemoryUsedBytes   uint64 `protobuf:"varint,22,opt,name=memory_used_bytes,json=memoryUsedBytes,proto3" json:"memory_used_bytes,omitempty"`
 	// Documents that do not sync because they need too much memory, each as a sentence. At most 100.

@@ -1,18 +1,19 @@
 //! A sorted set of byte strings: the leaves of a B+ tree in [`Pages`], and all of it above them in memory.
 //!
 //! A leaf is its entries in ascending order, each after its length in two bytes. An entry has at most two fifths of a
-//! page, so both halves of a leaf fit when it splits. After an error, the set must not be used any more.
+//! page, so both halves of a leaf fit when it splits.
 
-use super::pages::{CAPACITY, PageId, Pages};
+use crate::pages::{CAPACITY, PageId, Pages};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
 
+/// A sorted set of byte strings. After an error, it must not be used any more.
 #[derive(Debug)]
-pub(super) struct SortedSet {
-    pages: Pages,
+pub struct SortedSet {
+    pub(crate) pages: Pages,
     /// By the lowest entry that each may have. The first one may have any.
     leaves: BTreeMap<Box<[u8]>, Leaf>,
     len: usize,
@@ -26,24 +27,36 @@ struct Leaf {
 }
 
 impl SortedSet {
-    pub(super) fn new(folder: PathBuf) -> Self {
-        Self { pages: Pages::new(folder), leaves: BTreeMap::new(), len: 0, bytes: 0 }
+    /// Most bytes of an entry.
+    pub const MAX_ENTRY_BYTES: usize = CAPACITY * 2 / 5 - 2;
+
+    /// An empty one. Its file is in `folder`, and has no name.
+    pub fn new(folder: PathBuf) -> Self {
+        Self::in_pages(Pages::new(folder))
     }
 
-    pub(super) const fn len(&self) -> usize {
+    pub(crate) const fn in_pages(pages: Pages) -> Self {
+        Self { pages, leaves: BTreeMap::new(), len: 0, bytes: 0 }
+    }
+
+    /// The number of its entries.
+    #[expect(clippy::len_without_is_empty, reason = "nobody asks")]
+    pub const fn len(&self) -> usize {
         self.len
     }
 
-    pub(super) fn disk_bytes(&self) -> u64 {
+    /// The size of its file.
+    pub fn disk_bytes(&self) -> u64 {
         self.pages.disk_bytes()
     }
 
     /// Whether so much was removed that a new set would be far smaller. Leaves are never joined.
-    pub(super) fn is_sparse(&self) -> bool {
+    pub fn is_sparse(&self) -> bool {
         self.disk_bytes() > 8 * self.bytes
     }
 
-    pub(super) fn insert(&mut self, entry: &[u8]) -> io::Result<()> {
+    /// Adds an entry, unless it has that.
+    pub fn insert(&mut self, entry: &[u8]) -> io::Result<()> {
         if self.leaves.is_empty() {
             self.leaves.insert(Box::default(), Leaf { page: self.pages.add(Vec::new())?, len: 0 });
         }
@@ -69,7 +82,8 @@ impl SortedSet {
         Ok(())
     }
 
-    pub(super) fn remove(&mut self, entry: &[u8]) -> io::Result<()> {
+    /// Removes an entry, if it has that.
+    pub fn remove(&mut self, entry: &[u8]) -> io::Result<()> {
         let Some((lowest, leaf)) = leaf_of(&mut self.leaves, entry) else { return Ok(()) };
         let page = self.pages.get_mut(leaf.page)?;
         let Ok(at) = find(page, entry) else { return Ok(()) };
@@ -84,7 +98,7 @@ impl SortedSet {
     }
 
     /// Passes the entries of a range to `visit`, until it breaks.
-    pub(super) fn scan(
+    pub fn scan(
         &mut self,
         range: &Range<Vec<u8>>,
         is_descending: bool,
@@ -92,11 +106,13 @@ impl SortedSet {
     ) -> io::Result<()> {
         let mut leaves = leaves_of(&self.leaves, range);
         while let Some(leaf) = if is_descending { leaves.next_back() } else { leaves.next() } {
-            let mut found = Vec::from_iter(within(self.pages.get(leaf.page)?, range));
-            if is_descending {
-                found.reverse();
-            }
-            if found.into_iter().try_for_each(&mut visit).is_break() {
+            let mut found = within(self.pages.get(leaf.page)?, range);
+            let visited = if is_descending {
+                Vec::from_iter(found).into_iter().rev().try_for_each(&mut visit)
+            } else {
+                found.try_for_each(&mut visit)
+            };
+            if visited.is_break() {
                 break;
             }
         }
@@ -104,7 +120,7 @@ impl SortedSet {
     }
 
     /// The number of entries in a range, or any number above `limit` if there are more. It reads two pages at most.
-    pub(super) fn count(&mut self, range: &Range<Vec<u8>>, limit: usize) -> io::Result<usize> {
+    pub fn count(&mut self, range: &Range<Vec<u8>>, limit: usize) -> io::Result<usize> {
         let (mut leaves, mut count) = (leaves_of(&self.leaves, range), 0);
         for leaf in [leaves.next(), leaves.next_back()].into_iter().flatten() {
             count += within(self.pages.get(leaf.page)?, range).count();

@@ -10,42 +10,51 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
-/// On disk, a page is the count of its nonce (8 bytes), and encrypted: its length (2) and its padded content.
-pub(super) const PAGE_BYTES: usize = 4096;
+/// On disk, a page is its length (2 bytes) and its padded content, both encrypted, and their tag.
+const PAGE_BYTES: usize = 4096;
 
 /// Most content of a page.
-pub(super) const CAPACITY: usize = PAGE_BYTES - 8 - 2 - MAX_TAG_LEN;
+pub(crate) const CAPACITY: usize = PAGE_BYTES - 2 - MAX_TAG_LEN;
 
-/// An index of so many pages never touches the disk. The page cache of the system has more of a larger one.
+/// A set of so many pages never touches the disk. The page cache of the system has more of a larger one.
 const CACHED_PAGES: usize = 64;
 
-pub(super) type PageId = u32;
+pub(crate) type PageId = u32;
 
 #[derive(Debug, Default)]
-pub(super) struct Pages {
-    folder: PathBuf,
+pub(crate) struct Pages {
+    /// None: there is no disk.
+    folder: Option<PathBuf>,
+    /// Whether a page that cannot be written stays in memory. Otherwise that is an error.
+    may_use_memory: bool,
     file: Option<(File, LessSafeKey)>,
-    writes: u64,
+    /// How often each page was written. That is part of its nonce, so a write that the disk has lost is noticed.
+    writes: Vec<u64>,
     /// Each with whether the file lacks its content.
     cache: HashMap<PageId, (Vec<u8>, bool)>,
     /// The cached pages, the oldest first.
     queue: VecDeque<PageId>,
     free: Vec<PageId>,
-    count: PageId,
 }
 
 impl Pages {
-    pub(super) fn new(folder: PathBuf) -> Self {
-        Self { folder, ..Self::default() }
+    pub(crate) fn new(folder: PathBuf) -> Self {
+        Self { folder: Some(folder), ..Self::default() }
     }
 
-    pub(super) fn disk_bytes(&self) -> u64 {
-        self.file.as_ref().map_or(0, |_| offset(self.count))
+    pub(crate) fn or_memory(folder: Option<PathBuf>) -> Self {
+        Self { folder, may_use_memory: true, ..Self::default() }
     }
 
-    pub(super) fn add(&mut self, content: Vec<u8>) -> io::Result<PageId> {
-        let id = self.free.pop().unwrap_or(self.count);
-        self.count = self.count.max(id + 1);
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        self.file.as_ref().map_or(0, |_| offset(self.writes.len() as PageId))
+    }
+
+    pub(crate) fn add(&mut self, content: Vec<u8>) -> io::Result<PageId> {
+        let id = self.free.pop().unwrap_or_else(|| {
+            self.writes.push(0);
+            self.writes.len() as PageId - 1
+        });
         if !self.cache.contains_key(&id) {
             self.make_room_for(id)?;
         }
@@ -53,16 +62,16 @@ impl Pages {
         Ok(id)
     }
 
-    pub(super) fn remove(&mut self, id: PageId) {
+    pub(crate) fn remove(&mut self, id: PageId) {
         self.free.push(id);
     }
 
-    pub(super) fn get(&mut self, id: PageId) -> io::Result<&[u8]> {
+    pub(crate) fn get(&mut self, id: PageId) -> io::Result<&[u8]> {
         Ok(&self.load(id)?.0)
     }
 
     /// The caller leaves at most [`CAPACITY`] bytes in it.
-    pub(super) fn get_mut(&mut self, id: PageId) -> io::Result<&mut Vec<u8>> {
+    pub(crate) fn get_mut(&mut self, id: PageId) -> io::Result<&mut Vec<u8>> {
         let (content, is_dirty) = self.load(id)?;
         *is_dirty = true;
         Ok(content)
@@ -78,13 +87,20 @@ impl Pages {
     }
 
     fn make_room_for(&mut self, id: PageId) -> io::Result<()> {
-        self.queue.push_back(id);
-        if self.queue.len() > CACHED_PAGES
+        while self.queue.len() >= CACHED_PAGES
             && let Some(oldest) = self.queue.pop_front()
-            && let Some((content, true)) = self.cache.remove(&oldest)
         {
-            self.write(oldest, &content)?;
+            let Some((content, true)) = self.cache.remove(&oldest) else { continue };
+            match self.write(oldest, &content) {
+                Err(_) if self.may_use_memory => {
+                    self.cache.insert(oldest, (content, true));
+                    self.queue.push_back(oldest);
+                    break;
+                }
+                written => written?,
+            }
         }
+        self.queue.push_back(id);
         Ok(())
     }
 
@@ -92,15 +108,14 @@ impl Pages {
         let (file, key) = match &mut self.file {
             Some(open) => open,
             none => {
+                let file = tempfile::tempfile_in(self.folder.as_ref().ok_or(io::ErrorKind::NotFound)?)?;
                 let key = UnboundKey::new(&AES_256_GCM, &rand::random::<[u8; 32]>()).map_err(damaged)?;
-                none.insert((tempfile::tempfile_in(&self.folder)?, LessSafeKey::new(key)))
+                none.insert((file, LessSafeKey::new(key)))
             }
         };
-        self.writes += 1;
-        let mut page = [0; PAGE_BYTES];
-        let (count, rest) = page.split_at_mut(8);
-        let (plain, end) = rest.split_at_mut(2 + CAPACITY);
-        count.copy_from_slice(&self.writes.to_be_bytes());
+        self.writes[id as usize] += 1;
+        let (mut page, count) = ([0; PAGE_BYTES], self.writes[id as usize]);
+        let (plain, end) = page.split_at_mut(2 + CAPACITY);
         plain[..2].copy_from_slice(&(content.len() as u16).to_be_bytes());
         plain[2..][..content.len()].copy_from_slice(content);
         let tag = key.seal_in_place_separate_tag(nonce(count, id), Aad::empty(), plain).map_err(damaged)?;
@@ -111,11 +126,15 @@ impl Pages {
     fn read(&self, id: PageId) -> io::Result<Vec<u8>> {
         let ((file, key), mut page) = (self.file.as_ref().ok_or(io::ErrorKind::NotFound)?, [0; PAGE_BYTES]);
         file.read_exact_at(&mut page, offset(id))?;
-        let (count, sealed) = page.split_at_mut(8);
-        let plain = key.open_in_place(nonce(count, id), Aad::empty(), sealed).map_err(damaged)?;
+        let plain = key.open_in_place(nonce(self.writes[id as usize], id), Aad::empty(), &mut page).map_err(damaged)?;
         let mut content = Vec::with_capacity(PAGE_BYTES);
         content.extend_from_slice(&plain[2..][..usize::from(u16::from_be_bytes([plain[0], plain[1]]))]);
         Ok(content)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn file(&self) -> File {
+        self.file.as_ref().unwrap().0.try_clone().unwrap()
     }
 }
 
@@ -124,9 +143,9 @@ fn offset(id: PageId) -> u64 {
 }
 
 /// With the id in it, a page cannot be read in another place.
-fn nonce(count: &[u8], id: PageId) -> Nonce {
+fn nonce(count: u64, id: PageId) -> Nonce {
     let mut nonce = [0; NONCE_LEN];
-    nonce[..8].copy_from_slice(count);
+    nonce[..8].copy_from_slice(&count.to_be_bytes());
     nonce[8..].copy_from_slice(&id.to_be_bytes());
     Nonce::assume_unique_for_key(nonce)
 }
@@ -144,12 +163,18 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let mut pages = Pages::new(folder.path().to_owned());
         (0..3 * CACHED_PAGES).for_each(|_| _ = pages.add(b"Ingrid".repeat(600)).unwrap());
-        let (file, mut stored) = (pages.file.as_ref().unwrap().0.try_clone().unwrap(), vec![0; 2 * PAGE_BYTES]);
+        let (file, mut stored) = (pages.file(), vec![0; 2 * PAGE_BYTES]);
         file.read_exact_at(&mut stored, 0).unwrap();
         assert!(!stored.windows(6).any(|bytes| bytes == b"Ingrid"));
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
         file.write_all_at(&stored[..PAGE_BYTES], offset(1)).unwrap();
         assert_eq!(pages.get(0).unwrap(), b"Ingrid".repeat(600));
         assert_eq!(pages.get(1).unwrap_err().kind(), io::ErrorKind::InvalidData);
+
+        // The disk loses a write.
+        pages.get_mut(0).unwrap().clear();
+        (0..CACHED_PAGES).for_each(|_| _ = pages.add(Vec::new()).unwrap());
+        file.write_all_at(&stored[..PAGE_BYTES], offset(0)).unwrap();
+        assert_eq!(pages.get(0).unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 }

@@ -1,0 +1,182 @@
+//! The contents of each file, the files of each content, and how many files lack a copy.
+
+use super::Catalog;
+use super::content::Described;
+use crate::description::{Priority, file_key};
+use crate::spec::{Id, Spec};
+use peat_node_core::event::FileCopy;
+use peat_node_core::ids::Key;
+use peat_node_scratch::{Cursor, Map, Scratch, Set};
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The name under which releases claim their contents. No file can have it.
+const RELEASES: &str = "";
+
+/// What a description means for this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Claim {
+    /// The content.
+    pub spec: Spec,
+    /// Its priority.
+    pub priority: Priority,
+    /// Whether this node is a target.
+    pub is_target: bool,
+    /// Whether the description is outside of what this node holds.
+    pub is_leftover: bool,
+    /// Whether even a node that keeps all files fetches it only on demand, such as a layer for another platform.
+    pub is_optional: bool,
+    /// Whether such a node then does not keep it either.
+    pub is_transient: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct File {
+    /// A tag or a pin has several contents. Its own comes first.
+    claims: Vec<Described>,
+    /// As it is counted in [`Copies`].
+    copy: FileCopy,
+}
+
+#[derive(Debug)]
+pub(super) struct Names {
+    files: Map<File>,
+    /// The id of a content, and then the name of a file that has it.
+    by_content: Set,
+    /// Contents that releases claim no longer, and that are not discarded yet.
+    released: BTreeSet<Id>,
+}
+
+impl Names {
+    pub(super) fn new(scratch: &Scratch) -> Self {
+        Self { files: Map::new(scratch), by_content: Set::new(scratch), released: BTreeSet::new() }
+    }
+
+    fn claims(&self, name: &str) -> Vec<Described> {
+        self.files.get(name.as_bytes()).map(|file| file.into_owned().claims).unwrap_or_default()
+    }
+}
+
+/// What the engine is told about the files that need a copy.
+#[derive(Debug, Default)]
+pub(crate) struct Copies {
+    /// The number of files that this node holds, by their copy.
+    pub(crate) counts: BTreeMap<FileCopy, usize>,
+    /// The other files whose copy has changed since the last report.
+    pub(crate) leftovers: BTreeMap<Key, FileCopy>,
+    pub(crate) is_unreported: bool,
+}
+
+impl Copies {
+    /// The copy of a file with these `claims` has changed.
+    fn replace(&mut self, name: &str, claims: &[Described], before: FileCopy, after: FileCopy) {
+        if before == after {
+            return;
+        }
+        self.is_unreported = true;
+        if claims.iter().any(|claim| claim.is_leftover) {
+            self.leftovers.extend(file_key(name).map(|key| (key, after)));
+            return;
+        }
+        self.counts.entry(before).and_modify(|count| *count -= 1);
+        *self.counts.entry(after).or_default() += 1;
+        self.counts.retain(|copy, count| *count > 0 && *copy != FileCopy::NotNeeded);
+    }
+}
+
+impl Catalog {
+    /// The file `name` is new, has changed, or is gone.
+    pub(crate) fn describe(&mut self, name: &str, claims: impl IntoIterator<Item = Claim>, now: Duration) {
+        let describe = |Claim { spec, priority, is_target, is_leftover, is_optional, is_transient }| {
+            (spec, Described { id: spec.id(), priority, is_target, is_leftover, is_optional, is_transient })
+        };
+        let (specs, after): (Vec<_>, Vec<_>) = claims.into_iter().map(describe).unzip();
+        let before = self.names.files.get(name.as_bytes()).map(Cow::into_owned);
+        let before = before.unwrap_or(File { claims: Vec::new(), copy: FileCopy::NotNeeded });
+        if before.claims == after {
+            return specs.into_iter().take(1).for_each(|spec| _ = self.upsert(spec, now, |_| ()));
+        }
+        let entry = |described: &Described| [&described.id.0, name.as_bytes()].concat();
+        before.claims.iter().for_each(|old| self.names.by_content.remove(&entry(old)));
+        // The new claims come first, so that a content that keeps its name is not forgotten in between.
+        for (spec, described) in specs.into_iter().zip(&after) {
+            self.upsert(spec, now, |content| content.count(name, *described, 1));
+            self.names.by_content.insert(&entry(described));
+        }
+        for old in &before.claims {
+            self.update(old.id, |content| {
+                content.count(name, *old, -1);
+                content.touched = now;
+            });
+        }
+        self.copies.replace(name, &before.claims, before.copy, FileCopy::NotNeeded);
+        if after.is_empty() {
+            self.names.files.remove(name.as_bytes());
+        } else {
+            let copy = self.copy_of(name, &after);
+            self.copies.replace(name, &after, FileCopy::NotNeeded, copy);
+            self.names.files.insert(name.as_bytes(), File { claims: after, copy });
+        }
+    }
+
+    /// Replaces the claims of releases. `discards`: whether to remove what only earlier ones have kept.
+    pub(crate) fn keep_for_releases(&mut self, claims: Vec<Claim>, discards: bool, now: Duration) {
+        self.names.released.extend(self.names.claims(RELEASES).iter().map(|old| old.id));
+        self.describe(RELEASES, claims, now);
+        self.awaits_releases = false;
+        for id in if discards { std::mem::take(&mut self.names.released) } else { BTreeSet::new() } {
+            self.discard(id);
+        }
+    }
+
+    /// The content of a file.
+    pub(crate) fn spec_of(&self, name: &str) -> Option<Spec> {
+        Some(self.get(self.names.files.get(name.as_bytes())?.claims.first()?.id)?.spec)
+    }
+
+    /// The files that have a content.
+    pub(crate) fn names_of(&self, id: Id) -> impl Iterator<Item = String> {
+        self.names.by_content.iter(Cursor::with_prefix(&id.0)).filter_map(name_in)
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = String> {
+        self.names.files.iter().filter_map(|(name, _)| String::from_utf8(name).ok()).filter(|name| name != RELEASES)
+    }
+
+    /// The files in which a check has found damaged pieces that have not arrived again.
+    pub(crate) fn damaged_names(&self) -> BTreeSet<String> {
+        let checked = self.damaged.iter().filter(|id| self.is(**id, |content| !content.is_stored()));
+        checked.flat_map(|id| self.names_of(*id)).collect()
+    }
+
+    pub(crate) fn set_copy(&mut self, id: Id, copy: FileCopy) {
+        self.update(id, |content| content.copy = copy);
+        let mut cursor = Cursor::with_prefix(&id.0);
+        while let Some(entry) = self.names.by_content.next(&mut cursor) {
+            let Some(name) = name_in(entry) else { continue };
+            let copy = self.copy_of(&name, &self.names.claims(&name));
+            let Some(file) = self.names.files.get_mut(name.as_bytes()) else { continue };
+            self.copies.replace(&name, &file.claims, std::mem::replace(&mut file.copy, copy), copy);
+        }
+    }
+
+    /// A file lacks a copy if one of its contents does.
+    fn copy_of(&self, name: &str, claims: &[Described]) -> FileCopy {
+        let mut worst = FileCopy::NotNeeded;
+        for content in claims.iter().filter(|_| name != RELEASES).filter_map(|claim| self.get(claim.id)) {
+            match content.copy {
+                FileCopy::Missing => return FileCopy::Missing,
+                FileCopy::At(_) => worst = content.copy,
+                FileCopy::NotNeeded => {}
+            }
+        }
+        worst
+    }
+}
+
+/// The file in an entry of [`Names::by_content`]. None for the claims of releases.
+fn name_in(mut entry: Vec<u8>) -> Option<String> {
+    String::from_utf8(entry.split_off(size_of::<Id>())).ok().filter(|name| name != RELEASES)
+}
