@@ -9,6 +9,7 @@ missed goal.
 
 import argparse
 import random
+import signal
 from pathlib import Path
 
 from cases import CASES, Plan
@@ -31,6 +32,8 @@ def main() -> None:
     arguments = parser.parse_args()
     plan = Plan(arguments.node, arguments.earlier, arguments.limit, arguments.documents, arguments.files)
     random.seed(1)
+    # So that nodes and their control groups are removed.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     for name in arguments.cases:
         CASES[name](plan)
 

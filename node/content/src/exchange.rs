@@ -189,8 +189,12 @@ impl Exchange {
         }
     }
 
+    /// A content that nobody wants concerns no neighbour, so a slow link does not collect the ids of all contents.
     fn touch(&mut self, id: Id) {
-        self.neighbours.values_mut().for_each(|neighbour| _ = neighbour.dirty.insert(id));
+        let is_wanted = self.needs.get(id).is_some() || self.neighbours.values().any(|it| it.wants.contains_key(&id));
+        for neighbour in self.neighbours.values_mut().filter(|it| is_wanted || it.asked.contains_key(&id)) {
+            neighbour.dirty.insert(id);
+        }
     }
 
     /// A connection has begun, or its conditions may have changed.

@@ -626,3 +626,15 @@ fn former_keeper_is_remembered_until_the_catalog_is_read_and_its_confirmations_a
     node.reconcile(STEP);
     assert_eq!((node.keepers_to_save(), node.catalog.totals().unconfirmed), (Some(&[][..]), 1));
 }
+
+#[test]
+fn file_that_nobody_wants_is_no_work_for_a_connection() {
+    let mut world = World::new(&[Mode::Wanted; 2], &[(0, 1)]);
+    world.run(1);
+    world.put(spec(1, 1), Priority::Routine, &[]);
+    world.nodes[0].0.reconcile(STEP);
+    assert_eq!(world.nodes[0].0.has_work(conn(1)), (false, false));
+    world.request(0, spec(1, 1));
+    world.nodes[0].0.reconcile(STEP);
+    assert_eq!(world.nodes[0].0.has_work(conn(1)), (true, false));
+}
