@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from node import Node, limited_node
+from process import Node, limited_node
 
 BATCH = 1000
 SITES = 5000
