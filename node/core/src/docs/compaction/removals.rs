@@ -11,6 +11,10 @@ use std::fmt::Write as _;
 /// Older removals are forgotten beyond this many. Those of one write stay together, however many they are.
 const MAX_REMOVALS: usize = 4096;
 
+/// They are also forgotten beyond this many writes. Otherwise a small document that replaces one field with each write
+/// would have a snapshot of 40 kB.
+const MAX_WRITES: usize = 256;
+
 /// Hexadecimal digits of a hash.
 const DIGITS: usize = 12;
 
@@ -32,8 +36,10 @@ impl Removals {
     pub(super) fn shorten(&mut self, oldest: Timestamp) {
         let mut timestamps: Vec<Timestamp> = self.0.values().copied().collect();
         timestamps.sort_unstable_by(|a, b| b.cmp(a));
-        let last_kept = timestamps.get(MAX_REMOVALS - 1).copied().unwrap_or_default();
-        self.0.retain(|_, removed| *removed >= oldest.max(last_kept));
+        let last_removal = timestamps.get(MAX_REMOVALS - 1).copied().unwrap_or_default();
+        timestamps.dedup();
+        let last_write = timestamps.get(MAX_WRITES - 1).copied().unwrap_or_default();
+        self.0.retain(|_, removed| *removed >= oldest.max(last_removal).max(last_write));
     }
 
     /// For each timestamp: that in hexadecimal, a colon, and the hashes. Semicolons separate them.
