@@ -69,6 +69,17 @@ def visit(plan: Plan, hub: Node) -> list[float]:
     return [costs[0], statistics.median(costs[1:])]
 
 
+def replicate(plan: Plan, hub: Node) -> None:
+    """Has a new node fetch all documents of the hub."""
+    with plan.node() as new:
+        began = time.monotonic()
+        new.restart(hub.as_peer)
+        new.wait_until_synced()
+        print(f"new replica: {time.monotonic() - began:.0f} s, {new.peak()} MiB; its source {hub.peak()} MiB")
+        if new.call("Digest", collection="orders") != hub.call("Digest", collection="orders"):
+            raise SystemExit("the replica differs from the hub")
+
+
 def rest(node: Node) -> float:
     """Waits up to five minutes for compactions to end. Returns the percentage of a core that the node then takes."""
     percent = 100.0
@@ -100,7 +111,7 @@ def documents(plan: Plan) -> None:
 
 
 def keys(plan: Plan) -> None:
-    """Fills a hub, kills it after a tenth and at the end, queries it, and has a site fetch its partition."""
+    """Fills a hub, kills it after a tenth and at the end, queries it, and has a site and a full replica join."""
     peaks: list[float] = []
     starts: list[float] = []
     with plan.node() as hub, plan.node() as small_hub:
@@ -123,18 +134,7 @@ def keys(plan: Plan) -> None:
         small, large = visit(plan, small_hub), visit(plan, hub)
         compare("a new site, at a hub with only its documents and at this one", "ms", [small[0], large[0]], 1.5)
         compare("its return", "ms", [small[1], large[1]], 1.5)
-
-
-def replica(plan: Plan) -> None:
-    """Has a new node fetch all documents of a hub."""
-    with plan.node() as hub, plan.node() as new:
-        fill(hub, range(plan.documents))
-        hub.restart()
-        began = time.monotonic()
-        new.restart(hub.as_peer)
-        hub.wait_until(lambda status: "unsentDocuments" not in status or new.process.poll() is not None)
-        new.wait_until_synced()
-        print(f"new replica: {time.monotonic() - began:.0f} s, {new.peak()} MiB; its source {hub.peak()} MiB")
+        replicate(plan, hub)
 
 
 def files(plan: Plan) -> None:
@@ -239,7 +239,6 @@ def upgrade(plan: Plan) -> None:
 CASES: dict[str, Callable[[Plan], None]] = {
     "documents": documents,
     "keys": keys,
-    "replica": replica,
     "files": files,
     "catch-up": catch_up,
     "expiries": expiries,
