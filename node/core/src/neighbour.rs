@@ -142,7 +142,7 @@ impl Neighbour {
             comparison: Comparison::default(),
             parting: Parting::default(),
             first_sync: FirstSyncProgress::default(),
-            confirmation: Confirmation::default(),
+            confirmation: Confirmation::new(most_queued),
             receipts: AwaitedReceipts::default(),
             deletes: DeleteProbes::default(),
             replies: Replies::default(),

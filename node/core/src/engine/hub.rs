@@ -150,6 +150,9 @@ impl MeshEngine {
         // The report rests on earlier receipts, which a restored hub may have disproved. So what the hub has refused
         // stays counted.
         let hubs = self.neighbours.values().filter(|neighbour| neighbour.is_hub());
+        if hubs.clone().any(Neighbour::has_unlisted_refusals) {
+            return;
+        }
         let refused: BTreeSet<Key> = hubs.flat_map(Neighbour::refused_by_policy).cloned().collect();
         let hashes = hashes.to_vec();
         let rows =

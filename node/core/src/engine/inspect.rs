@@ -74,6 +74,11 @@ impl MeshEngine {
         self.local.replica.containment(key, theirs, &batch).is_ok_and(|containment| containment != Containment::Lacks)
     }
 
+    /// How many keys the questions to all neighbours keep in memory.
+    pub fn awaited_keys(&self) -> usize {
+        self.neighbours.values().map(crate::neighbour::Neighbour::awaited_count).sum()
+    }
+
     /// A neighbour that has not answered every question, and one of these questions.
     pub fn unacknowledged(&self) -> Option<(PeerId, String)> {
         self.neighbours.iter().find_map(|(peer, neighbour)| {

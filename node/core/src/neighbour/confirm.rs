@@ -102,6 +102,9 @@ impl Neighbour {
     /// A comparison is due. Asks about writes whose receipts are overdue: they may have reached the neighbour before
     /// this connection, or through another node.
     pub(super) fn ask_about_overdue(&mut self, local: &Local) {
+        if self.confirmation.has_room_for_unlisted() {
+            self.restart_acks();
+        }
         self.confirmation.repeat_refused(&self.connection, &self.queue);
         // A new peer fetches everything by itself, and the end of that confirms all writes at once.
         if self.stage() != Some(Stage::Done) && local.stage == Stage::Done && self.flow().is_all() {
@@ -115,7 +118,9 @@ impl Neighbour {
         if local.custody.is_leaving(&self.connection.peer()) {
             return;
         }
-        for key in &self.unconfirmed_at(local, as_of, |_| true) {
+        // Refusals that are not remembered would be asked for again and again.
+        let may_be_stored = |key: &Key| !self.confirmation.has_unlisted_refusals() || self.flow().sends(key);
+        for key in &self.unconfirmed_at(local, as_of, may_be_stored) {
             self.ask_about(key);
         }
     }
@@ -201,7 +206,7 @@ impl Neighbour {
                 local.replica.expire(&key, batch).unwrap_or_default();
             }
             if local.replica.index.version(&key) == before {
-                self.confirmation.on_refusal(&key, number, obstacle);
+                self.confirmation.on_refusal(&key, number, obstacle, self.connection.flow());
                 events.push(Event::Refused(key));
             } else {
                 // It has expired here now, and the peer may confirm that state.
@@ -273,7 +278,7 @@ impl Neighbour {
     /// A neighbour that has answered every probe has all rows that it was asked about and has not refused.
     pub(super) fn check_complete(&self, local: &mut Local) {
         let questions = self.confirmation.questions();
-        if !questions.is_complete() || self.unacknowledged() > 0 {
+        if !questions.is_complete() || self.unacknowledged() > 0 || self.confirmation.has_unlisted_refusals() {
             return;
         }
         let is_of_all = self.must_ack_everything();
@@ -283,7 +288,7 @@ impl Neighbour {
         }
         // A refused document still awaits its acknowledgement.
         self.accept_indexed(local, Proof::Answers, scope, questions.awaited().cloned().collect());
-        if is_of_all && !questions.has_refusals() {
+        if is_of_all && !self.confirmation.has_refusals() {
             self.record_complete_copy(local);
         }
     }
@@ -327,7 +332,7 @@ impl Neighbour {
     pub(crate) fn refusal(&self, key: &Key) -> Option<Obstacle> {
         // Until its terms have come, the flow is only a guess.
         if self.connection.awaits_terms() || self.flow().confirms(key) {
-            self.confirmation.questions().refusal(key)
+            self.confirmation.refusal(key, self.flow())
         } else if self.flow().theirs().hold.has(key) {
             Some(Obstacle::Policy)
         } else {
@@ -336,7 +341,12 @@ impl Neighbour {
     }
 
     pub(crate) fn has_refused_by_policy(&self, key: &Key) -> bool {
-        self.confirmation.questions().refusal(key) == Some(Obstacle::Policy)
+        self.confirmation.refusal(key, self.flow()) == Some(Obstacle::Policy)
+    }
+
+    /// Whether the peer has refused more documents than [`Neighbour::refused_by_policy`] can name.
+    pub(crate) const fn has_unlisted_refusals(&self) -> bool {
+        self.confirmation.has_unlisted_refusals()
     }
 
     pub(crate) fn refused_by_policy(&self) -> impl Iterator<Item = &Key> {
@@ -351,7 +361,7 @@ impl Neighbour {
 
     /// Whether the peer takes every document, as far as is known.
     pub(crate) fn accepts_all(&self) -> bool {
-        self.flow().is_all() && !self.confirmation.questions().has_refusals()
+        self.flow().is_all() && !self.confirmation.has_refusals()
     }
 
     /// Whether this connection has compared all that flows to the peer: shared rows, those that flow one way, and deletes.
@@ -366,7 +376,7 @@ impl Neighbour {
         self.has_compared_everything()
             && self.is_settled()
             && self.backlog(uptime) == 0
-            && !self.confirmation.questions().has_refusals()
+            && !self.confirmation.has_refusals()
             && self.status.disk_fault().is_none()
     }
 

@@ -9,6 +9,7 @@
 //! durable. Unanswered questions are repeated.
 
 mod audit;
+mod refusals;
 
 use super::connection::PeerConnection;
 use super::{MAX_BUCKETS, MAX_LISTED, MAX_REQUESTS, heads_size};
@@ -26,15 +27,17 @@ use crate::sync::scope::Scope;
 use crate::sync::send_queue::{SendQueue, Since};
 use crate::unsent::{Mark, Obstacle};
 use audit::Audit;
+use refusals::Unlisted;
 use std::collections::BTreeSet;
 use std::time::Duration;
-
-/// Most refused documents that are asked about again with each comparison.
-const MAX_REPEATED: usize = 256;
 
 /// The questions to one neighbour about documents.
 #[derive(Debug, Default)]
 pub(super) struct Confirmation {
+    /// Most refusals that are listed. Twice as many changes may await an acknowledgement.
+    most_keys: usize,
+    /// What is known about further refusals.
+    unlisted: Option<Unlisted>,
     /// Documents that the peer has refused for lack of memory. Unlike the refusal, this outlasts a further question.
     oversized: BTreeSet<Key>,
     /// The buckets and documents that the peer has not answered for, and those that it has refused.
@@ -61,6 +64,10 @@ pub(super) struct ProbeFindings {
 
 /// What is asked, and what is open.
 impl Confirmation {
+    pub(super) fn new(most_keys: usize) -> Self {
+        Self { most_keys, ..Self::default() }
+    }
+
     #[inline]
     pub(super) const fn questions(&self) -> &OneWay {
         &self.questions
@@ -116,6 +123,7 @@ impl Confirmation {
         self.must_list_all = self.must_ack_everything(connection) && !connection.can_probe_all();
         let has_rows_to_probe = self.scope(connection).is_none_or(|scope| !scope.is_empty());
         self.questions.restart(has_rows_to_probe && !self.must_list_all);
+        self.unlisted = None;
     }
 
     /// Drops the requests about documents that may not be sent any more.
@@ -131,8 +139,14 @@ impl Confirmation {
     /// The peer lacks the present state of `key`, which flows to it. It must acknowledge that state if a caller waits,
     /// or if it does not replicate the document back: such a collection is not compared by digests.
     pub(super) fn on_change(&mut self, key: &Key, connection: &PeerConnection) {
-        if self.must_ack_everything(connection) || connection.flow().sends_only(key) {
+        if !self.must_ack_everything(connection) && !connection.flow().sends_only(key) {
+            return;
+        }
+        // The queue for a full peer empties at once, so its limit does not bound these.
+        if self.questions.pending_keys() < 2 * self.most_keys || self.questions.awaits_ack(key) {
             self.questions.require_ack(key);
+        } else {
+            self.on_change_skipped(key, connection);
         }
     }
 
@@ -197,34 +211,6 @@ impl Confirmation {
             return;
         }
         for key in local.custody.concerns().missing_at(&connection.peer()) {
-            self.request_ack(key, connection, queue);
-        }
-    }
-
-    /// Whether the peer has refused `key` for lack of memory, and has not acknowledged it since.
-    pub(super) fn is_oversized(&self, key: &Key) -> bool {
-        self.oversized.contains(key) && self.questions.awaits_ack(key)
-    }
-
-    pub(super) fn has_oversized(&self) -> bool {
-        self.oversized.iter().any(|key| self.questions.awaits_ack(key))
-    }
-
-    /// Asks again about some refused documents. Those that expired there expire here too in the end, and memory may
-    /// become free. The others are asked about only while a caller waits, because the peer may have got them from another
-    /// node.
-    pub(super) fn repeat_refused(&mut self, connection: &PeerConnection, queue: &SendQueue) {
-        self.oversized.retain(|key| self.questions.awaits_ack(key));
-        let mut due = Vec::new();
-        for (key, obstacle) in self.questions.refusals() {
-            if self.is_awaited || matches!(obstacle, Obstacle::Clock | Obstacle::Memory) {
-                due.push(key.clone());
-            }
-            if due.len() == MAX_REPEATED {
-                break;
-            }
-        }
-        for key in &due {
             self.request_ack(key, connection, queue);
         }
     }
@@ -326,14 +312,6 @@ impl Confirmation {
         self.questions.acknowledged(key, number);
     }
 
-    /// The peer will not store `key` as it was at the mark `number`.
-    pub(super) fn on_refusal(&mut self, key: &Key, number: Mark, obstacle: Obstacle) {
-        if obstacle == Obstacle::Memory && self.questions.awaits_ack(key) {
-            self.oversized.insert(key.clone());
-        }
-        self.questions.refuse(key, number, obstacle);
-    }
-
     /// The peer has the present version of `key`.
     pub(super) fn on_equal_version(&mut self, key: &Key) {
         self.questions.forget(key);
@@ -353,14 +331,13 @@ impl Confirmation {
         local: &Local,
     ) -> ProbeFindings {
         let view = local.replica.index.view(self.scope(connection));
-        let most_keys = local.replica.budget().queued_documents();
         let mut findings = ProbeFindings::default();
         for (bucket, digest, outcome) in results {
             if !self.questions.probe_answered(bucket, digest) {
                 continue;
             }
-            let is_busy = queue.len().max(self.questions.pending_keys()) >= most_keys;
-            let is_large = bucket.level < DEPTH && view.count(bucket) > most_keys / 2;
+            let is_busy = queue.len().max(self.questions.pending_keys()) >= self.most_keys;
+            let is_large = bucket.level < DEPTH && view.count(bucket) > self.most_keys / 2;
             match outcome {
                 // Its keys would not fit into memory now.
                 ProbeOutcome::Differs | ProbeOutcome::Empty if is_busy => self.questions.retry_bucket_later(bucket),

@@ -101,7 +101,7 @@ impl Neighbour {
         let scope = self.connection.flow().confirmable_there();
         let deletes = self.connection.deletes_in(scope, &local.replica);
         if let Some(mut stored) = self.deletes.on_results(results, deletes, local.custody.handoff().count() > 0) {
-            if self.deletes.questions().is_complete() {
+            if self.deletes.questions().is_complete() && !self.confirmation.has_unlisted_refusals() {
                 let awaited: BTreeSet<Key> = self.confirmation.questions().awaited().cloned().collect();
                 let receipt = Receipt {
                     peer: self.connection.peer(),
@@ -121,7 +121,9 @@ impl Neighbour {
     /// Whether the answer for a bucket of deletes confirms `key`. Only collected tombstones are sent with their bucket,
     /// and a delete that is asked about by itself needs its own answer.
     fn is_confirmed_by_bucket(&self, key: &Key, replica: &Replica) -> bool {
-        replica.is_collected(key) && !self.confirmation.questions().awaits_ack(key)
+        replica.is_collected(key)
+            && !self.confirmation.questions().awaits_ack(key)
+            && self.confirmation.refusal(key, self.flow()).is_none()
     }
 
     /// A neighbour sent collected tombstones. Its buckets are confirmed if all of them are stored.

@@ -120,6 +120,12 @@ impl Neighbour {
     pub(crate) fn first_pending(&self) -> Option<String> {
         self.confirmation.questions().first_pending().or_else(|| self.deletes.questions().first_pending())
     }
+
+    /// How many documents it has refused or has not answered for, as far as they are listed.
+    #[cfg(feature = "sim")]
+    pub(crate) fn awaited_count(&self) -> usize {
+        self.confirmation.questions().awaited().count()
+    }
 }
 
 /// The exchange of [`Terms`].

@@ -105,8 +105,8 @@ impl OneWay {
         self.refused.get(key).map(|(_, obstacle)| *obstacle)
     }
 
-    pub(crate) fn has_refusals(&self) -> bool {
-        !self.refused.is_empty()
+    pub(crate) fn refusal_count(&self) -> usize {
+        self.refused.len()
     }
 
     pub(crate) fn refusals(&self) -> impl Iterator<Item = (&Key, Obstacle)> {

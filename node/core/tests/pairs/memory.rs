@@ -1,10 +1,12 @@
 //! Nodes that lack the memory for more images, or for one document.
 
 use crate::node::{TestNode, exchange, part, sync};
+use peat_node_core::access::AccessPolicy;
 use peat_node_core::docs::Document;
 use peat_node_core::event::{Condition, Edit, RequestError};
 use peat_node_core::memory::MemoryPressure;
-use peat_node_core::{FirstSync, Obstacle, Pending, Verdict};
+use peat_node_core::sync::frame::Frame;
+use peat_node_core::{FirstSync, Input, Obstacle, Pending, Verdict};
 use std::time::Duration;
 
 fn limited(number: u8, mebibytes: usize) -> TestNode {
@@ -287,4 +289,67 @@ fn document_that_merges_have_made_too_long_takes_patches_that_do_not_lengthen_it
     merge(r#"{"n":2}"#).unwrap();
     merge(r#"{"old":null}"#).unwrap();
     assert!(matches!(merge(r#"{"n":10}"#), Err(RequestError::OverLimit { .. })));
+}
+
+/// A node with so many charts, whose memory has room for 128 refusals.
+fn ship_with_charts(count: usize) -> TestNode {
+    let mut ship = limited(2, 1);
+    for number in 0..count {
+        ship.put(&format!("charts/{number}"), "{}");
+    }
+    ship
+}
+
+#[test]
+fn more_refusals_than_fit_into_memory_stay_unsent_and_block_nothing() {
+    for is_drained in [false, true] {
+        let (mut hub, mut ship) = (TestNode::new(1), ship_with_charts(1000));
+        hub.set_policy(AccessPolicy::parse("charts read *\ncharts write nobody\n* both *").unwrap());
+        ship.put("log/1", "{}");
+        if is_drained {
+            ship.await_peers(true);
+        }
+        for _ in 0..4 {
+            meet(&mut hub, &mut ship);
+        }
+        ship.put("log/2", "{}");
+        meet(&mut hub, &mut ship);
+        assert_eq!(ship.awaited_keys(), 128, "{is_drained}");
+        assert_eq!((ship.stats().unsent.documents, ship.stats().unsent.obstacle), (1000, Obstacle::Policy));
+        assert_eq!(hub.keys().len(), 2);
+        if is_drained {
+            assert_eq!(ship.verdict(), Verdict::Wait(Pending::Withheld));
+        } else {
+            ship.advance(Duration::from_secs(600));
+            assert!(!ship.flight().iter().any(|frame| matches!(frame, Frame::AckRequest(_))), "it asks no more");
+        }
+
+        hub.set_policy(AccessPolicy::parse("* both *").unwrap());
+        for _ in 0..4 {
+            meet(&mut hub, &mut ship);
+        }
+        assert_eq!((hub.keys().len(), ship.stats().unsent.documents), (1002, 0));
+        assert!(!is_drained || ship.verdict() == Verdict::Safe);
+    }
+}
+
+#[test]
+fn drain_towards_a_full_peer_keeps_few_keys_and_ends_once_that_has_space() {
+    let (mut hub, mut ship) = (TestNode::new(1), ship_with_charts(2000));
+    // With a few documents everywhere, a comparison names each missing one.
+    for number in 0..400 {
+        hub.put(&format!("log/{number}"), "{}");
+    }
+    hub.tell(Input::DiskFull(true));
+    ship.await_peers(true);
+    for _ in 0..3 {
+        meet(&mut hub, &mut ship);
+        assert!(ship.awaited_keys() <= 3 * 128, "{} keys", ship.awaited_keys());
+        assert_eq!(ship.verdict(), Verdict::Wait(Pending::PeerDisk));
+    }
+    hub.tell(Input::DiskFull(false));
+    for _ in 0..4 {
+        meet(&mut hub, &mut ship);
+    }
+    assert_eq!((hub.keys().len(), ship.verdict()), (2400, Verdict::Safe));
 }

@@ -553,6 +553,11 @@ impl TestNode {
         self.core.peers().iter().filter(|view| view.unacknowledged > 0).count()
     }
 
+    /// The keys that its questions to peers keep in memory.
+    pub(crate) fn awaited_keys(&self) -> usize {
+        self.core.awaited_keys()
+    }
+
     /// The verdict for a client, while a caller waits.
     pub(crate) fn verdict(&mut self) -> Verdict {
         self.core.copies().unwrap().verdict(DrainFor::Client, true)
