@@ -22,6 +22,9 @@ use std::sync::Arc;
 /// Most changes that a disk which takes no writes leaves in memory for work that can wait.
 const MAX_UNSAVED: usize = 1 << 17;
 
+/// Begins the names of the records of query indexes. They are removed whenever the ledger is built again.
+pub const QUERY_INDEX_TABLE: u8 = b'q';
+
 /// The kinds of records. A leaf has two bytes, and numbers in names are big endian.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
@@ -50,6 +53,8 @@ pub(crate) enum Table {
     WaitingSince = b's',
     /// One record: how many rows wait.
     WaitingTotals = b'w',
+    /// The indexes of queries, whose records the driver adds to each batch.
+    QueryIndexes = QUERY_INDEX_TABLE,
     /// The other records of custody: see `custody/records.rs`.
     Header = b'f',
     History = b'h',
@@ -60,8 +65,9 @@ pub(crate) enum Table {
 impl Table {
     /// The tables that follow from the rows, and are built again if the ledger is not valid. The summary comes first, so
     /// that a crash leaves none beside half a table.
-    pub(crate) const DERIVED: [Self; 14] = [
+    pub(crate) const DERIVED: [Self; 15] = [
         Self::Summary,
+        Self::QueryIndexes,
         Self::Rows,
         Self::RowsByLeaf,
         Self::RowTotals,

@@ -5,7 +5,7 @@ use crate::ids::Key;
 use crate::timestamp::Timestamp;
 use std::time::Duration;
 
-pub use crate::ledger::{LedgerVisitor, ReadError, StoredLedger};
+pub use crate::ledger::{LedgerVisitor, QUERY_INDEX_TABLE, ReadError, StoredLedger};
 
 #[cfg(any(test, feature = "sim"))]
 mod memory;

@@ -1,6 +1,6 @@
 //! A sorted set whose calls do not fail.
 
-use crate::pages::Pages;
+use crate::pages::{Home, Pages};
 use crate::sorted_set::SortedSet;
 use std::cell::RefCell;
 use std::io;
@@ -37,7 +37,7 @@ pub struct Set {
 impl Set {
     /// An empty one.
     pub fn new(scratch: &Scratch) -> Self {
-        let pages = Pages::or_memory(scratch.folder.clone());
+        let pages = Pages::new(scratch.folder.clone().map_or(Home::Memory, Home::Unnamed));
         Self { entries: RefCell::new(SortedSet::in_pages(pages)), scratch: scratch.clone() }
     }
 
@@ -167,7 +167,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let scratch = Scratch::new(folder.path().to_owned());
         let (damaged, other) = (filled(&scratch), filled(&scratch));
-        damaged.entries.borrow().pages.file().set_len(0).unwrap();
+        damaged.entries.borrow_mut().pages.file().unwrap().file.set_len(0).unwrap();
         assert!(damaged.iter(Cursor::all()).count() < 4000);
         assert!(scratch.failure().is_some() && other.is_empty());
     }

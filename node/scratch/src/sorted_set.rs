@@ -3,12 +3,15 @@
 //! A leaf is its entries in ascending order, each after its length in two bytes. An entry has at most two fifths of a
 //! page, so both halves of a leaf fit when it splits.
 
-use crate::pages::{CAPACITY, PageId, Pages};
+use crate::file::{BLOCK_BYTES, CAPACITY, Place};
+use crate::key::SetKey;
+use crate::pages::{CACHED_PAGES, Checkpoint, Home, PageId, Pages};
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::{ControlFlow, Range};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A sorted set of byte strings. After an error, it must not be used any more.
 #[derive(Debug)]
@@ -30,9 +33,9 @@ impl SortedSet {
     /// Most bytes of an entry.
     pub const MAX_ENTRY_BYTES: usize = CAPACITY * 2 / 5 - 2;
 
-    /// An empty one. Its file is in `folder`, and has no name.
-    pub fn new(folder: PathBuf) -> Self {
-        Self::in_pages(Pages::new(folder))
+    /// An empty one. It creates its file when it outgrows its cache.
+    pub fn new(path: PathBuf, key: SetKey) -> Self {
+        Self::in_pages(Pages::new(Home::Named(path, Box::new(key))))
     }
 
     pub(crate) const fn in_pages(pages: Pages) -> Self {
@@ -52,7 +55,7 @@ impl SortedSet {
 
     /// Whether so much was removed that a new set would be far smaller. Leaves are never joined.
     pub fn is_sparse(&self) -> bool {
-        self.disk_bytes() > 8 * self.bytes
+        self.pages.count() > CACHED_PAGES && (self.pages.count() * BLOCK_BYTES) as u64 > 8 * self.bytes
     }
 
     /// Adds an entry, unless it has that.
@@ -132,6 +135,50 @@ impl SortedSet {
     }
 }
 
+/// Checkpoints. A directory is in postcard: the bytes of all entries, and then the lowest entry, the place and the number
+/// of entries of each leaf.
+impl SortedSet {
+    /// The set as it was at a checkpoint. Reads only its directory.
+    pub fn open(path: &Path, key: &SetKey, checkpoint: Checkpoint) -> io::Result<Self> {
+        let (pages, directory) = Pages::open(path, key, checkpoint)?;
+        let (bytes, mut rest) = postcard::take_from_bytes(&directory).map_err(io::Error::other)?;
+        let (mut leaves, mut places) = (Vec::new(), Vec::new());
+        while !rest.is_empty() {
+            let (lowest, place, len): (&[u8], Place, u32);
+            ((lowest, place, len), rest) = postcard::take_from_bytes(rest).map_err(io::Error::other)?;
+            leaves.push((Box::from(lowest), Leaf { page: places.len() as PageId, len }));
+            places.push(place);
+        }
+        drop(directory);
+        let len = leaves.iter().map(|(_, leaf)| leaf.len as usize).sum();
+        let mut set = Self { pages, leaves: leaves.into_iter().collect(), len, bytes };
+        set.pages.adopt(places)?;
+        Ok(set)
+    }
+
+    /// Keeps the present state in the file, beside that of earlier checkpoints. It is durable once the caller has synced
+    /// that file.
+    pub fn checkpoint(&mut self) -> io::Result<(Checkpoint, File)> {
+        self.pages.write_all()?;
+        let mut directory = postcard::to_extend(&self.bytes, Vec::new()).map_err(io::Error::other)?;
+        for (lowest, leaf) in &self.leaves {
+            let listed = (lowest, self.pages.place(leaf.page)?, leaf.len);
+            directory = postcard::to_extend(&listed, directory).map_err(io::Error::other)?;
+        }
+        Ok((self.pages.checkpoint(&directory)?, self.pages.file()?.file.try_clone()?))
+    }
+
+    /// No checkpoint before the last will be opened any more, so their space is used again.
+    pub fn forget_earlier_checkpoints(&mut self) {
+        self.pages.forget_earlier_checkpoints();
+    }
+
+    /// The number of its leaves, with which the cost of a checkpoint grows.
+    pub fn leaves(&self) -> usize {
+        self.leaves.len()
+    }
+}
+
 fn leaf_of<'a>(leaves: &'a mut BTreeMap<Box<[u8]>, Leaf>, entry: &[u8]) -> Option<(&'a [u8], &'a mut Leaf)> {
     leaves.range_mut::<[u8], _>((Unbounded, Included(entry))).next_back().map(|(lowest, leaf)| (&**lowest, leaf))
 }
@@ -179,7 +226,8 @@ mod tests {
     #[test]
     fn set_on_disk_equals_one_in_memory() {
         let (folder, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(1));
-        let (mut set, mut model) = (SortedSet::new(folder.path().to_owned()), BTreeSet::new());
+        let mut set = SortedSet::new(folder.path().join("set"), SetKey::new(&[1; 32]).unwrap());
+        let mut model = BTreeSet::new();
         let entry = |rng: &mut StdRng| {
             let number: u16 = rng.random_range(0..6000);
             [&number.to_be_bytes()[..], &vec![7; [0, 30, 1545, 9][usize::from(number % 4)]]].concat()
@@ -208,5 +256,53 @@ mod tests {
             assert!(step != 10_000 || set.disk_bytes() > 0 && !set.is_sparse());
         }
         assert!(set.is_sparse());
+    }
+
+    fn all_of(set: &mut SortedSet) -> BTreeSet<Vec<u8>> {
+        let mut found = BTreeSet::new();
+        let keep = |entry: &[u8]| {
+            found.insert(entry.to_vec());
+            ControlFlow::Continue(())
+        };
+        set.scan(&(Vec::new()..vec![u8::MAX]), false, keep).unwrap();
+        assert_eq!(found.len(), set.len());
+        found
+    }
+
+    #[test]
+    fn crash_at_any_time_leaves_the_last_checkpoint_and_the_file_stays_small() {
+        let (folder, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(2));
+        let (path, key) = (folder.path().join("set"), SetKey::new(&[1; 32]).unwrap());
+        let (mut set, mut model) = (SortedSet::new(path.clone(), key.clone()), BTreeSet::new());
+        let mut durable = (set.checkpoint().unwrap().0, model.clone());
+        let mut unsynced = None;
+        for _ in 0..200 {
+            let share = if rng.random_bool(0.7) { 0.9 } else { 0.0 };
+            for _ in 0..300 {
+                let entry = [&rng.random_range(0..1500_u16).to_be_bytes()[..], &[7; 600]].concat();
+                if rng.random_bool(share) {
+                    set.insert(&entry).unwrap();
+                    model.insert(entry);
+                } else {
+                    set.remove(&entry).unwrap();
+                    model.remove(&entry);
+                }
+            }
+            match (rng.random_range(0..5), unsynced.take()) {
+                (0, _) => {
+                    set = SortedSet::open(&path, &key, durable.0).unwrap();
+                    model = durable.1.clone();
+                    assert!(all_of(&mut set) == model);
+                }
+                (_, None) => unsynced = Some((set.checkpoint().unwrap().0, model.clone())),
+                (_, Some(synced)) => {
+                    durable = synced;
+                    set.forget_earlier_checkpoints();
+                }
+            }
+        }
+        assert!(all_of(&mut set) == model && set.leaves() > 2 * CACHED_PAGES);
+        assert!(set.disk_bytes() < 4 * (set.leaves() * BLOCK_BYTES) as u64, "{} bytes", set.disk_bytes());
+        SortedSet::open(&path, &SetKey::new(&[2; 32]).unwrap(), durable.0).unwrap_err();
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct Volume {
     pub(crate) store: u64,
     /// Bytes of files that do not give way.
     pub(crate) files: u64,
-    /// Bytes of indexes, whose files are in no folder.
+    /// Bytes of indexes.
     pub(crate) indexes: u64,
 }
 

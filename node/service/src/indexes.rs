@@ -1,14 +1,18 @@
 //! The indexes that the policies of collections ask for. ADR 37 has the reasons for their design.
 //!
-//! An index lasts as long as the process. The driver updates it with each commit, before anybody learns of that commit,
-//! and [`build`] fills it from the store in the background. Whenever it may be wrong, it is dropped and built again.
+//! The driver updates an index with each commit, before anybody learns of that commit. [`build`] fills it from the store
+//! in the background, and [`journal`] keeps it for the next process. Whenever it may be wrong, it is built again.
 
 mod build;
+mod file;
+mod journal;
 mod lookup;
 
 pub use build::run;
+pub(crate) use journal::Journal;
 pub use lookup::{Candidates, Lookup, MAX_CANDIDATES};
 
+use file::IndexFile;
 use peat_cli::output::ErrorChain;
 use peat_node_core::docs::row::RowView;
 use peat_node_core::event::Write;
@@ -28,6 +32,9 @@ use std::time::Instant;
 use tokio::sync::Notify;
 use tracing::warn;
 
+/// The folder of their files in a data directory.
+pub const FOLDER: &str = "indexes";
+
 /// Most indexes that a node builds. Each has a file, and a cache in memory.
 const MAX_INDEXES: usize = 128;
 
@@ -36,12 +43,13 @@ const MAX_INDEXES: usize = 128;
 pub struct Indexes {
     store: Arc<dyn Store>,
     cipher: DocumentCipher,
-    /// For their files, which have no names.
     folder: PathBuf,
     /// By collection. Only the driver changes it, so that no commit is under way when an index begins.
     slots: Mutex<BTreeMap<String, Vec<Arc<Slot>>>>,
     /// Whether the policies in the store may name other indexes.
     is_outdated: AtomicBool,
+    /// Whether one may be ready and have a file, of which the [`Journal`] does not know.
+    has_unrecorded_file: AtomicBool,
     /// Wakes the task that builds.
     changed: Notify,
 }
@@ -59,11 +67,12 @@ enum State {
     New,
     Building {
         entries: SortedSet,
+        file: Arc<IndexFile>,
         rest: Position,
         /// Documents that were written since the task began to read its present rows, which may be outdated.
         written: HashSet<Key>,
     },
-    Ready(SortedSet),
+    Ready(SortedSet, Arc<IndexFile>),
     /// It had reached this size.
     NoSpace(u64),
     Failed(Instant),
@@ -92,7 +101,15 @@ pub(crate) struct Update(Arc<Slot>, Key, [BTreeSet<Entry>; 2]);
 impl Indexes {
     /// There are none until the driver starts.
     pub fn new(store: Arc<dyn Store>, cipher: DocumentCipher, folder: PathBuf) -> Self {
-        Self { store, cipher, folder, slots: Mutex::default(), is_outdated: true.into(), changed: Notify::new() }
+        Self {
+            store,
+            cipher,
+            folder,
+            slots: Mutex::default(),
+            is_outdated: true.into(),
+            has_unrecorded_file: false.into(),
+            changed: Notify::new(),
+        }
     }
 
     /// Whether the policy of a collection names any.
@@ -142,7 +159,7 @@ impl Indexes {
         for Update(slot, key, [old, new]) in updates {
             slot.with(|state| {
                 let (entries, known) = match state {
-                    State::Ready(entries) => (entries, &old),
+                    State::Ready(entries, _) => (entries, &old),
                     State::Building { entries, written, .. } => {
                         written.insert(key);
                         (entries, &BTreeSet::new())
@@ -150,11 +167,23 @@ impl Indexes {
                     State::New | State::NoSpace(_) | State::Failed(_) | State::OverLimit => return Ok(()),
                 };
                 old.difference(&new).try_for_each(|entry| entries.remove(entry))?;
-                new.difference(known).try_for_each(|entry| entries.insert(entry))
+                new.difference(known).try_for_each(|entry| entries.insert(entry))?;
+                self.note_file(state);
+                Ok(())
             });
         }
         if self.is_outdated.swap(false, Ordering::Relaxed) && self.read_policies().is_err() {
             self.is_outdated.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// A small index has no file, and is built again at each start.
+    fn note_file(&self, state: &State) {
+        if let State::Ready(entries, file) = state
+            && entries.disk_bytes() > 0
+            && !file.is_recorded.load(Ordering::Relaxed)
+        {
+            self.has_unrecorded_file.store(true, Ordering::Relaxed);
         }
     }
 
@@ -186,7 +215,13 @@ impl Indexes {
             let state = Mutex::new(if is_over { State::OverLimit } else { State::New });
             slots.entry(name).or_default().push(old.unwrap_or_else(|| Arc::new(Slot { collection, index, state })));
         }
+        let earlier = self.all();
         *lock(&self.slots) = slots;
+        // A query may still have such a slot, but no commit updates it any more.
+        let present = self.all();
+        for slot in earlier.iter().filter(|slot| !present.iter().any(|it| Arc::ptr_eq(it, slot))) {
+            *lock(&slot.state) = State::OverLimit;
+        }
         self.changed.notify_one();
         Ok(())
     }
@@ -218,7 +253,7 @@ impl Slot {
 
     fn restart(&self) {
         let mut state = lock(&self.state);
-        if matches!(*state, State::Building { .. } | State::Ready(_)) {
+        if matches!(*state, State::Building { .. } | State::Ready(..)) {
             *state = State::New;
         }
     }
@@ -227,7 +262,7 @@ impl Slot {
         match &*lock(&self.state) {
             State::New => (Progress::Building, 0),
             State::Building { entries, .. } => (Progress::Building, entries.disk_bytes()),
-            State::Ready(entries) => (Progress::Ready, entries.disk_bytes()),
+            State::Ready(entries, _) => (Progress::Ready, entries.disk_bytes()),
             State::NoSpace(_) => (Progress::NoSpace, 0),
             State::Failed(_) => (Progress::Failed, 0),
             State::OverLimit => (Progress::OverLimit, 0),

@@ -131,7 +131,7 @@ impl Mesh {
         setup.traffic.restore(checkpoint::last_seen::read(data_dir, reached));
         let budget = Arc::new(Budget::default());
         let cipher = setup.config.document_cipher.clone();
-        let indexes = Arc::new(Indexes::new(Arc::clone(&setup.store), cipher, data_dir.clone()));
+        let indexes = Arc::new(Indexes::new(Arc::clone(&setup.store), cipher, data_dir.join(indexes::FOLDER)));
         let driver::Running { committed, recent, ended } =
             setup.start_driver(&messages, queue, &transport, Arc::clone(&budget), Arc::clone(&indexes)).await?;
         if let Some(contents) = &contents {
@@ -141,7 +141,7 @@ impl Mesh {
         }
         // After the catalog of files, so that their share of the disk holds from the first call on.
         setup.start_reclaimer(&messages, contents.clone(), Arc::clone(&budget), Arc::clone(&indexes)).await;
-        let build = indexes::run(Arc::clone(&indexes), Arc::clone(&budget));
+        let build = indexes::run(Arc::clone(&indexes), Arc::clone(&budget), messages.clone());
         tokio::spawn(setup.stop.child_token().run_until_cancelled_owned(build));
         // Before any write. A disk that refuses this refuses those too, and the next checkpoint tries again.
         let _ = setup.node.view().map(|view| checkpoint::mark_first_sync(&setup.config.data_dir, &view));

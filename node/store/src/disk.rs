@@ -346,6 +346,15 @@ impl Store for DiskStore {
         self.with(|engine| engine.ledger_records(first, end, visit).map_err(StoreError::read))
     }
 
+    fn encrypt_record(&self, name: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+        self.with(|engine| Ok(engine.codec.encode(&ledger::key(name), 0, value).ok())).ok()?
+    }
+
+    fn decrypt_record(&self, name: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+        let (_, plain) = self.with(|engine| Ok(engine.codec.decode(&ledger::key(name), value).ok())).ok()??;
+        Some(plain.into_owned())
+    }
+
     fn is_ledger_current(&self) -> bool {
         self.sealed_usage().is_some()
     }

@@ -177,6 +177,16 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// [`StoreError::Read`].
     fn ledger_records(&self, first: &[u8], end: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), StoreError>;
 
+    /// A value for the record `name` that is encrypted if the rows are. None if the store takes no such records.
+    fn encrypt_record(&self, _name: &[u8], _value: &[u8]) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// The reverse. None if it is damaged.
+    fn decrypt_record(&self, _name: &[u8], _value: &[u8]) -> Option<Vec<u8>> {
+        None
+    }
+
     /// See [`Loader::is_ledger_current`](peat_node_core::rows::Loader::is_ledger_current).
     fn is_ledger_current(&self) -> bool;
 

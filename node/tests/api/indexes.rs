@@ -11,13 +11,13 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-async fn set_indexes(api: &Api, collection: &str, indexes: &[&[&str]]) -> (u16, Value) {
+pub(crate) async fn set_indexes(api: &Api, collection: &str, indexes: &[&[&str]]) -> (u16, Value) {
     let indexes = Vec::from_iter(indexes.iter().map(|paths| json!({"paths": paths})));
     api.call("SetCollectionConfig", &json!({"config": {"collection": collection, "indexes": indexes}})).await
 }
 
 /// Waits until all indexes of a collection are in this state, and returns the first.
-async fn wait_for_state(api: &Api, collection: &str, state: &str) -> Value {
+pub(crate) async fn wait_for_state(api: &Api, collection: &str, state: &str) -> Value {
     let (request, state) = (json!({"collection": collection}), format!("INDEX_STATE_{state}"));
     let all = async || api.call("GetCollectionConfig", &request).await.1["effective"]["indexes"].take();
     wait_until(&state, async || all().await.as_array().is_some_and(|all| all.iter().all(|it| it["state"] == *state)))
@@ -25,7 +25,7 @@ async fn wait_for_state(api: &Api, collection: &str, state: &str) -> Value {
     all().await[0].take()
 }
 
-async fn write(api: &Api, edits: Vec<Value>) {
+pub(crate) async fn write(api: &Api, edits: Vec<Value>) {
     let (status, answer) = api.call("Write", &json!({"edits": edits})).await;
     assert!(status == 200 && !answer.to_string().contains("error"), "{answer}");
 }

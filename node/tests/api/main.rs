@@ -32,6 +32,7 @@ mod plain_http;
 mod queries;
 mod quota;
 mod salvage;
+mod saved_indexes;
 mod setup;
 mod store_encryption;
 mod subscribe;

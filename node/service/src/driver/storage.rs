@@ -14,7 +14,7 @@ pub(crate) use ledger::StoreLedger;
 
 use super::{CommitState, DriverMetrics};
 use crate::changes::RecentChanges;
-use crate::indexes::Indexes;
+use crate::indexes::{Indexes, Journal, Update};
 use ledger::StoreLoader;
 use peat_cli::output::ErrorChain;
 use peat_node_core::event::{LedgerChanges, RequestError, StorageFault, Write};
@@ -22,6 +22,7 @@ use peat_node_core::ids::{Collection, Key};
 use peat_node_core::sync::frame::Frame;
 use peat_node_core::{Input, MeshEngine, Now, Outputs, ReadError, RowSummary, Rows};
 use peat_store::{Position, Seq, Store, StoreError};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -40,6 +41,7 @@ pub(super) struct Storage {
     pub(super) committed: watch::Sender<Seq>,
     pub(super) recent: Arc<RecentChanges>,
     pub(super) indexes: Arc<Indexes>,
+    index_journal: Journal,
     metrics: Arc<DriverMetrics>,
     /// Keys of failed batches that could not be read since. The disk may have kept their rows nevertheless.
     unverified: BTreeSet<Key>,
@@ -92,6 +94,7 @@ impl Storage {
             committed: watch::Sender::new(store.last_seq()),
             store,
             recent: Arc::default(),
+            index_journal: Journal::new(Arc::clone(&indexes)),
             indexes,
             metrics,
             unverified: BTreeSet::new(),
@@ -112,13 +115,16 @@ impl Storage {
         Ok(())
     }
 
-    /// Has the engine load its ledger, or build a new one.
+    /// Has the engine load its ledger, or build a new one. Opens the indexes that belong to it.
     pub(super) fn restore(&mut self, engine: &mut MeshEngine, now: Now) -> Result<(), ReadError> {
+        let was_current = self.store.is_ledger_current();
         let mut loader = StoreLoader::new(&*self.store);
         engine.restore(&mut loader, now)?;
         if loader.has_read_rows() {
             self.new_ledger = NewLedger::Unsaved;
         }
+        let is_ledger_kept = was_current && !loader.has_read_rows();
+        self.index_journal.load(is_ledger_kept);
         Ok(())
     }
 
@@ -146,6 +152,8 @@ impl Storage {
         }
         if self.next_reload.is_none_or(|due| due <= Instant::now()) {
             self.next_reload = Some(Instant::now() + PROBE_INTERVAL);
+            // A new ledger lacks their records.
+            self.indexes.restart();
             if engine.reload(&mut StoreLoader::new(&*self.store), now, outputs).is_ok() {
                 info!("the store can read its ledger of keys again");
                 self.has_ledger_failed = false;
@@ -170,10 +178,11 @@ impl Storage {
         self.closed.as_ref()
     }
 
-    /// When the disk is probed or the ledger is loaded next, or a verification may have ended.
+    /// When the disk is probed or the ledger is loaded next, or a verification or a checkpoint may have ended.
     pub(super) fn next_probe(&self) -> Option<Instant> {
         let reload = if self.has_ledger_failed { self.next_reload } else { None };
-        self.outage.iter().map(|outage| outage.next_probe).chain(self.verifier.next_poll()).chain(reload).min()
+        let probe = self.outage.as_ref().map(|outage| outage.next_probe);
+        [probe, reload, self.verifier.next_poll(), self.index_journal.next_poll()].into_iter().flatten().min()
     }
 
     /// Whether a frame must wait until the store is verified. [`Self::verified_frames`] returns it then.
@@ -229,7 +238,9 @@ impl Storage {
         ledger: &LedgerChanges,
         engine: &mut MeshEngine,
     ) -> Result<(), RequestError> {
-        if writes.is_empty() && ledger.is_empty() {
+        let may_save_indexes = self.new_ledger == NewLedger::Saved && self.outage.is_none();
+        let has_checkpoint = may_save_indexes && self.index_journal.advance();
+        if writes.is_empty() && ledger.is_empty() && !has_checkpoint {
             return Ok(());
         }
         if self.is_read_only() && self.unsaved.has_room() {
@@ -242,7 +253,7 @@ impl Storage {
             engine.postpone_ledger();
             self.store.commit(&writes)
         } else {
-            self.store.commit_with_ledger(&writes, ledger).inspect(|_| self.new_ledger = NewLedger::Saved)
+            self.commit_with_ledger(&writes, ledger, &updates)
         };
         match committed {
             // Readers see no difference.
@@ -269,6 +280,23 @@ impl Storage {
                 Err(RequestError::Storage { fault: failure.fault(), reason: reason_for_callers(&failure) })
             }
         }
+    }
+
+    /// Adds the records of the indexes to the engine's.
+    fn commit_with_ledger(
+        &mut self,
+        writes: &BTreeMap<Key, Write>,
+        ledger: &LedgerChanges,
+        updates: &[Update],
+    ) -> Result<Seq, StoreError> {
+        let mut all = Cow::Borrowed(ledger);
+        for (name, value) in self.index_journal.records(updates).iter() {
+            all.to_mut().set(name, value);
+        }
+        let seq = self.store.commit_with_ledger(writes, &all)?;
+        self.new_ledger = NewLedger::Saved;
+        self.index_journal.on_commit();
+        Ok(seq)
     }
 
     /// Whether `ledger` is a new one that would take the space that deletes need.

@@ -62,7 +62,7 @@ impl Fixture {
         let network = RecordingNetwork { store: Arc::clone(&store), actions: Arc::clone(&actions) };
         let (view, metrics): (_, Arc<DriverMetrics>) = (Arc::default(), Arc::default());
         let config = Config::new(ME, [3; 16], [4; 32], 1 << 20, Duration::from_secs(3600));
-        let indexes = Arc::new(Indexes::new(Arc::clone(&store) as _, Default::default(), std::env::temp_dir()));
+        let indexes = Arc::new(Indexes::new(Arc::clone(&store) as _, Default::default(), "/nonexistent".into()));
         let setup = Setup {
             config,
             quotas: QuotaLimits::default(),

@@ -3,12 +3,16 @@
 use super::{Indexes, Slot, State};
 use crate::budget::{Budget, DiskUse, Level};
 use futures::FutureExt as _;
+use peat_node_core::Input;
+use peat_node_messages::Message;
 use peat_node_scratch::SortedSet;
 use peat_store::Position;
 use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{debug, warn};
@@ -19,8 +23,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How long an index stays dropped after the disk has failed.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// Never ends.
-pub async fn run(indexes: Arc<Indexes>, budget: Arc<Budget>) {
+/// Never ends. `driver` is woken when it has an index to save.
+pub async fn run(indexes: Arc<Indexes>, budget: Arc<Budget>, driver: mpsc::Sender<Message>) {
     loop {
         // They take turns, so that a large collection holds up no small one.
         let mut open = indexes.all();
@@ -32,6 +36,10 @@ pub async fn run(indexes: Arc<Indexes>, budget: Arc<Budget>) {
                 open
             };
             open = spawn_blocking(turn).await.unwrap_or_default();
+            if indexes.has_unrecorded_file.load(Ordering::Relaxed) {
+                // If its queue is full, it is awake.
+                let _ = driver.try_send(Message::Event(Input::Tick));
+            }
             if indexes.changed.notified().now_or_never().is_some() {
                 open = indexes.all();
             }
@@ -58,7 +66,7 @@ impl Indexes {
         let DiskUse { used, budget, .. } = budget.disk_use();
         // Documents matter more, so indexes leave them the last twentieth.
         let room = if budget == 0 { u64::MAX } else { (budget / 20 * 19).saturating_sub(used) };
-        let (position, before) = slot.with(|state| Ok(self.begin_step(slot, state, room)))??;
+        let (position, before) = slot.with(|state| self.begin_step(slot, state, room))??;
         let (rows, next) =
             self.store.page(&position).map_err(|error| slot.with(|_| Err::<(), _>(io::Error::other(error)))).ok()?;
         for (key, row) in rows {
@@ -76,12 +84,13 @@ impl Indexes {
         }
         slot.with(|state| {
             match (std::mem::replace(state, State::New), next) {
-                (State::Building { entries, written, .. }, Some(rest)) => {
-                    *state = State::Building { entries, rest, written }
+                (State::Building { entries, file, written, .. }, Some(rest)) => {
+                    *state = State::Building { entries, file, rest, written }
                 }
-                (State::Building { entries, .. }, None) => {
+                (State::Building { entries, file, .. }, None) => {
                     debug!(collection = slot.collection.as_str(), index = %slot.index, "an index is ready");
-                    *state = State::Ready(entries);
+                    *state = State::Ready(entries, file);
+                    self.note_file(state);
                 }
                 (other, _) => *state = other,
             }
@@ -90,25 +99,27 @@ impl Indexes {
     }
 
     /// The rows to read next, and the size of the index.
-    fn begin_step(&self, slot: &Slot, state: &mut State, room: u64) -> Option<(Position, u64)> {
+    fn begin_step(&self, slot: &Slot, state: &mut State, room: u64) -> io::Result<Option<(Position, u64)>> {
         let begins = match state {
             State::New => true,
-            State::Ready(entries) if entries.is_sparse() => true,
-            State::Ready(entries) if room == 0 && entries.disk_bytes() > 0 => {
+            State::Ready(entries, _) if entries.is_sparse() => true,
+            State::Ready(entries, _) if room == 0 && entries.disk_bytes() > 0 => {
                 let size = entries.disk_bytes();
-                return slot.give_way(state, size);
+                return Ok(slot.give_way(state, size));
             }
             State::NoSpace(reached) => room > *reached + *reached / 2,
             State::Failed(since) => since.elapsed() >= RETRY_AFTER,
-            State::Ready(_) | State::Building { .. } | State::OverLimit => false,
+            State::Ready(..) | State::Building { .. } | State::OverLimit => false,
         };
         if begins {
-            let (entries, rest) = (SortedSet::new(self.folder.clone()), Position::in_collection(&slot.collection));
-            *state = State::Building { entries, rest, written: HashSet::new() };
+            let file = Arc::new(self.file(rand::random(), rand::random())?);
+            let entries = SortedSet::new(file.path.clone(), file.key.clone());
+            let rest = Position::in_collection(&slot.collection);
+            *state = State::Building { entries, file, rest, written: HashSet::new() };
         }
-        let State::Building { entries, rest, written } = state else { return None };
+        let State::Building { entries, rest, written, .. } = state else { return Ok(None) };
         written.clear();
-        Some((rest.clone(), entries.disk_bytes()))
+        Ok(Some((rest.clone(), entries.disk_bytes())))
     }
 }
 

@@ -97,7 +97,7 @@ impl Lookup {
 
 impl Slot {
     fn read<T>(&self, read: impl FnOnce(&mut SortedSet) -> io::Result<T>) -> Option<T> {
-        self.with(|state| if let State::Ready(entries) = state { read(entries).map(Some) } else { Ok(None) })?
+        self.with(|state| if let State::Ready(entries, _) = state { read(entries).map(Some) } else { Ok(None) })?
     }
 }
 

@@ -63,6 +63,7 @@ struct Cipher {
     key_id: String,
     key: LessSafeKey,
     key_for_files: [u8; 32],
+    key_for_indexes: [u8; 32],
 }
 
 impl fmt::Debug for DocumentCipher {
@@ -85,6 +86,12 @@ impl DocumentCipher {
     /// The key that encrypts the content of new files. It follows from the first key, and does not reveal that.
     pub fn key_for_files(&self) -> Option<[u8; 32]> {
         self.0.first().map(|cipher| cipher.key_for_files)
+    }
+
+    /// The key of an index, which has what these keys decrypt. It changes with each of them, and with `secret`.
+    pub fn key_for_index(&self, secret: &[u8]) -> [u8; 32] {
+        let keys: Vec<u8> = self.0.iter().flat_map(|cipher| cipher.key_for_indexes).collect();
+        hkdf::derive(secret, &keys, b"peat key of an index")
     }
 
     /// The content of the row of `key`; `None` if the document is deleted.
@@ -139,8 +146,10 @@ impl Cipher {
     fn new(key: &[u8; 32]) -> Option<Self> {
         let key_id = hex::encode(&hkdf::derive(&[], key, b"peat id of a key of documents")[..4]);
         let key_for_files = hkdf::derive(&[], key, b"peat key of files");
+        let key_for_indexes = hkdf::derive(&[], key, b"peat key of indexes");
         // Fails only for a key of another length.
-        UnboundKey::new(&AES_256_GCM, key).ok().map(|key| Self { key_id, key: LessSafeKey::new(key), key_for_files })
+        let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).ok()?);
+        Some(Self { key_id, key, key_for_files, key_for_indexes })
     }
 
     fn encrypt(&self, key: &Key, nonce: [u8; NONCE_LEN], text: String) -> Result<String, EncryptError> {

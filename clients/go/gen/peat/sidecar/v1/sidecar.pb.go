@@ -422,7 +422,7 @@ type IndexState int32
 
 const (
 	IndexState_INDEX_STATE_UNSPECIFIED IndexState = 0
-	// The node reads the collection in the background. It does that after each start.
+	// The node reads the collection in the background.
 	IndexState_INDEX_STATE_BUILDING IndexState = 1
 	IndexState_INDEX_STATE_READY    IndexState = 2
 	// It does not fit into the disk budget. The node builds it when there is space.
