@@ -51,7 +51,7 @@ def fill(node: Node, numbers: range, collection: str = "orders", **options: Any)
         names = [f"site{number % SITES:04}:order-{number:09}" for number in numbers[first : first + BATCH]]
         batch = {name: {"text": random.randbytes(70).hex()} for name in names}
         if node.write(collection, batch, **options) < len(names):
-            raise SystemExit(f"a write was refused after {numbers[first]} documents")
+            raise SystemExit(f"a write was refused after {numbers[first]} documents: {node.last_refusal}")
 
 
 def visit(plan: Plan, hub: Node) -> list[float]:
@@ -137,6 +137,26 @@ def keys(plan: Plan) -> None:
         replicate(plan, hub)
 
 
+def index(plan: Plan) -> None:
+    """Fills a collection that has an index, and asks it after a kill at a tenth and at the end."""
+    starts: list[float] = []
+    with plan.node() as node:
+        config = {"collection": "orders", "indexes": [{"paths": ["/text"]}]}
+        node.call("SetCollectionConfig", service="sidecar.v1.PeatSidecar", config=config)
+        for numbers in [range(plan.documents // 10), range(plan.documents // 10, plan.documents)]:
+            began = time.monotonic()
+            fill(node, numbers)
+            print(f"{numbers.stop} documents: {len(numbers) / (time.monotonic() - began):.0f} a second,", end=" ")
+            print(f"{node.peak()} MiB")
+            rest(node)
+            began = time.monotonic()
+            node.restart()
+            if node.call("List", collection="orders", orderBy="text", pageSize=20).get("index") != "/text":
+                raise SystemExit("the index was not ready")
+            starts.append(time.monotonic() - began)
+    compare("first answer of the index after a kill", "s", starts, 1.2)
+
+
 def files(plan: Plan) -> None:
     """Puts small files, and kills the node after a tenth and at the end."""
 
@@ -169,7 +189,7 @@ def catch_up(plan: Plan) -> None:
         time.sleep(0.005)
         began = time.perf_counter()
         if not site.write("notes", {random.randbytes(8).hex(): {}}):
-            raise SystemExit("a write was refused")
+            raise SystemExit(f"a write was refused: {site.last_refusal}")
         return (time.perf_counter() - began) * 1000
 
     with plan.node() as hub, plan.node() as site:
@@ -239,6 +259,7 @@ def upgrade(plan: Plan) -> None:
 CASES: dict[str, Callable[[Plan], None]] = {
     "documents": documents,
     "keys": keys,
+    "index": index,
     "files": files,
     "catch-up": catch_up,
     "expiries": expiries,

@@ -23,6 +23,7 @@ class Node:
         self.program = program
         self.folder = folder
         self.group = group
+        self.last_refusal: dict[str, Any] | None = None
         with socket.socket(type=socket.SOCK_DGRAM) as probe:
             probe.bind(("127.0.0.1", 0))
             self.port = probe.getsockname()[1]
@@ -77,7 +78,11 @@ class Node:
         """Returns how many documents were accepted."""
         texts = {name: json.dumps(document, separators=(",", ":")) for name, document in documents.items()}
         edits = [{"collection": collection, "docId": name, kind: text, **options} for name, text in texts.items()]
-        return sum("version" in result for result in self.call("Write", edits=edits).get("results", []))
+        answer = self.call("Write", edits=edits)
+        results = answer.get("results", [answer])
+        refusals = [result for result in results if "version" not in result]
+        self.last_refusal = refusals[0] if refusals else None
+        return len(results) - len(refusals)
 
     def peak(self) -> int:
         """In MiB, without the program."""
