@@ -43,7 +43,7 @@ const COMBINED_REGRESSIONS: [(u64, usize); 13] = [
 ];
 
 /// The same, of runs with mishaps.
-const MISHAP_REGRESSIONS: [(u64, usize); 28] = [
+const MISHAP_REGRESSIONS: [(u64, usize); 31] = [
     (14, 2),
     (68, 2),
     (93, 2),
@@ -72,6 +72,9 @@ const MISHAP_REGRESSIONS: [(u64, usize); 28] = [
     (11027, 3),
     (11290, 3),
     (11636, 3),
+    (12503, 3),
+    (12517, 3),
+    (12649, 3),
 ];
 
 /// The verdicts that every batch of combined seeds must reach, or its checks are void.

@@ -15,7 +15,7 @@ pub(crate) enum Containment {
     Contains,
     /// It lacks some of it.
     Lacks,
-    /// That very write has expired by the local clock, so its content is not stored here.
+    /// That very write has expired by the local clock, or that tombstone is outdated by it. So it is not stored here.
     Expired,
 }
 
@@ -56,7 +56,17 @@ impl Replica {
             }
             (ours, theirs) => is_premature || rank(ours) >= rank(theirs),
         };
-        Ok(if contains { Containment::Contains } else { Containment::Lacks })
+        if contains {
+            return Ok(Containment::Contains);
+        }
+        let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
+        Ok(match theirs {
+            // If it were requested, the peer would send it again and again.
+            Revision::Full { lifecycle, .. } if self.ignores_tombstone(key, &policy, *lifecycle) => {
+                Containment::Expired
+            }
+            Revision::Full { .. } | Revision::Latest { .. } => Containment::Lacks,
+        })
     }
 }
 

@@ -53,12 +53,9 @@ impl Replica {
         self.observe_timestamps(&payload)?;
         let last = LastWrite::from(&payload);
         if let Payload::Changes { lifecycle, .. } = &payload {
-            let is_written_later = |ours: Indexed| !ours.is_tombstone && ours.written > last.newest.wall();
             if lifecycle.is_live() {
                 self.collect_if_outdated(key, &policy, batch)?;
-            } else if self.expiry.is_outdated(&policy, *lifecycle) && self.index.get(key).is_some_and(is_written_later)
-            {
-                // It is not acknowledged either, because its writer may yet correct its date.
+            } else if self.ignores_tombstone(key, &policy, *lifecycle) {
                 return Ok(Merged::default());
             }
         }
@@ -71,6 +68,15 @@ impl Replica {
             self.account.release(key, last.newest);
         }
         Ok(merged)
+    }
+
+    /// Whether a peer's tombstone is too old to be merged into the later document here. It is refused, not acknowledged,
+    /// because its writer may yet correct its date.
+    pub(super) fn ignores_tombstone(&self, key: &Key, policy: &Policy, theirs: Lifecycle) -> bool {
+        let is_written_later = |ours: Indexed| !ours.is_tombstone && ours.written > theirs.newest().wall();
+        !theirs.is_live()
+            && self.expiry.is_outdated(policy, theirs)
+            && self.index.get(key).is_some_and(is_written_later)
     }
 
     /// Moves the clock by the timestamps of a peer, as far as they can be trusted, and counts the others. Rejects a
