@@ -11,10 +11,10 @@ use std::io;
 /// Entries that leave a set, and then those that join it.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Changes<'a> {
-    /// The first.
+    /// The entries that leave.
     #[serde(borrow)]
     pub removed: Vec<&'a [u8]>,
-    /// The others.
+    /// The entries that join.
     #[serde(borrow)]
     pub added: Vec<&'a [u8]>,
 }

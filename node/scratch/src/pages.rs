@@ -258,7 +258,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let mut pages = Pages::new(Home::Unnamed(folder.path().to_owned()));
         (0..3 * CACHED_PAGES).for_each(|_| _ = pages.add(b"Ingrid".repeat(600)).unwrap());
-        let (file, mut stored) = (pages.file().unwrap().file.try_clone().unwrap(), vec![0; 2 * BLOCK_BYTES]);
+        let file = pages.file().unwrap().file.try_clone().unwrap();
+        let mut stored = vec![0; 2 * BLOCK_BYTES];
         file.read_exact_at(&mut stored, 0).unwrap();
         assert!(!stored.windows(6).any(|bytes| bytes == b"Ingrid"));
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);

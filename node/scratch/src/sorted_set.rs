@@ -271,8 +271,10 @@ mod tests {
 
     #[test]
     fn crash_at_any_time_leaves_the_last_checkpoint_and_the_file_stays_small() {
-        let (folder, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(2));
-        let (path, key) = (folder.path().join("set"), SetKey::new(&[1; 32]).unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let mut rng = StdRng::seed_from_u64(2);
+        let path = folder.path().join("set");
+        let key = SetKey::new(&[1; 32]).unwrap();
         let (mut set, mut model) = (SortedSet::new(path.clone(), key.clone()), BTreeSet::new());
         let mut durable = (set.checkpoint().unwrap().0, model.clone());
         let mut unsynced = None;

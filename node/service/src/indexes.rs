@@ -48,7 +48,7 @@ pub struct Indexes {
     slots: Mutex<BTreeMap<String, Vec<Arc<Slot>>>>,
     /// Whether the policies in the store may name other indexes.
     is_outdated: AtomicBool,
-    /// Whether one may be ready and have a file, of which the [`Journal`] does not know.
+    /// Set when a ready index has a file that the [`Journal`] has not recorded yet.
     has_unrecorded_file: AtomicBool,
     /// Wakes the task that builds.
     changed: Notify,

@@ -54,7 +54,8 @@ async fn assert_index_is_right(api: &Api) {
             let request = json!({"collection": "c", "orderBy": field, "descending": descending, "pageSize": 300});
             api.call("List", &request).await.1
         };
-        let (indexed, scanned) = (list("n").await, list("copy").await);
+        let indexed = list("n").await;
+        let scanned = list("copy").await;
         assert_eq!(indexed["index"], "/n");
         assert!(ids(&indexed) == ids(&scanned) && indexed["leftOut"] == scanned["leftOut"]);
     }

@@ -26,7 +26,7 @@ const FORMAT: u32 = 1;
 /// So many changed entries are followed by a checkpoint, because a start applies them again.
 const CHECKPOINT_ENTRIES: usize = 2048;
 
-/// A checkpoint lists all leaves, so a large index waits for one changed entry for so many of those.
+/// A checkpoint lists all leaves, so a large index waits longer: for `leaves / LEAVES_PER_ENTRY` changed entries.
 const LEAVES_PER_ENTRY: usize = 64;
 
 /// How often the driver looks whether a checkpoint is synced.
@@ -59,7 +59,7 @@ pub(crate) struct Journal {
     recorded: Vec<Recorded>,
 }
 
-/// One build of an index, of which the ledger may have records.
+/// One build of an index that may have records in the ledger.
 #[derive(Debug, Default)]
 struct Recorded {
     id: u64,
@@ -204,7 +204,8 @@ impl Recorded {
         match std::mem::take(&mut self.phase) {
             Phase::Syncing(checkpoint, first_changes, thread) if thread.is_finished() => {
                 thread.join().map_err(|_| io::Error::other("the thread that syncs it has panicked"))??;
-                let (collection, paths) = (slot.collection.as_str().to_owned(), slot.index.paths());
+                let collection = slot.collection.as_str().to_owned();
+                let paths = slot.index.paths();
                 let head = Head { format: FORMAT, collection, paths, secret: file.secret, checkpoint, first_changes };
                 let name = head_name(self.id);
                 let value = indexes.store.encrypt_record(&name, &serde_json::to_vec(&head)?);
