@@ -14,8 +14,9 @@ use super::{
     stage::Stage,
 };
 
-/// Most tests wait for a process or a timer, so that it takes several to keep a core busy.
-const TESTS_PER_CORE: usize = 4;
+/// Most tests wait for a process or a timer, so that it takes several to keep a core busy. More would not shorten the
+/// run, because the stages in the background use what is left. They would only make each test miss deadlines.
+const TESTS_PER_CORE: usize = 3;
 
 /// If more tests of a stage could not finish, its set-up is broken, and none runs again.
 const MAX_RETRIES: usize = 3;

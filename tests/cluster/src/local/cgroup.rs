@@ -15,6 +15,10 @@ const ROOT: &str = "/sys/fs/cgroup";
 /// A group is busy until its processes are reaped, shortly after they exit.
 const EMPTY_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The share of the processor that a cluster gets, in busy threads. By default all its pods together would count as
+/// one thread, and starve beside the other tests.
+const CPU_WEIGHT: u32 = 16;
+
 /// The cgroup version of this machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CgroupVersion {
@@ -73,6 +77,7 @@ fn create_v1(name: &str) -> Result<()> {
                 files::at("write", &path, std::fs::write(&path, files::read(&inherited)?.trim()))?;
             }
         }
+        set_if_present(&group.join("cpu.shares"), CPU_WEIGHT * 1024)?;
     }
     Ok(())
 }
@@ -82,7 +87,16 @@ fn create_v2(name: &str) -> Result<()> {
     let group = root.join(name);
     delegate_controllers(root)?;
     files::create_dir(&group)?;
+    set_if_present(&group.join("cpu.weight"), CPU_WEIGHT * 100)?;
     delegate_controllers(&group)
+}
+
+/// Writes a setting of a controller, unless the group lacks that controller.
+fn set_if_present(path: &Path, value: u32) -> Result<()> {
+    if path.exists() {
+        files::at("write", path, std::fs::write(path, value.to_string()))?;
+    }
+    Ok(())
 }
 
 /// Delegates every controller of `group` to its children.
