@@ -35,7 +35,8 @@ echo "postgres:x:$uid:" > etc/group
 tar -c . | docker import -c 'USER postgres' -c "ENV PATH=/bin:$home/bin" - "$image"
 "#;
 
-/// The application exits until the database answers. Both read the password from a file that only their user can read.
+/// The application exits until the database answers, and is healthy once it has recorded its start. Both read the
+/// password from a file that only their user can read.
 const PROJECT: &str = r#"
 services:
   db:
@@ -59,12 +60,14 @@ services:
     restart: always
     depends_on: [db]
     secrets: [password]
+    healthcheck: {test: [CMD, test, -e, /tmp/recorded], interval: 2s, retries: 150}
     command:
     - sh
     - -ec
     - |
       export PGPASSWORD=$$(cat /run/secrets/password)
       psql -h db -c "create table if not exists starts (version text); insert into starts values ('VERSION')"
+      touch /tmp/recorded
       SERVE
 secrets:
   password: {file: password}
