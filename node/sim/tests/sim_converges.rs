@@ -43,7 +43,7 @@ const COMBINED_REGRESSIONS: [(u64, usize); 13] = [
 ];
 
 /// The same, of runs with mishaps.
-const MISHAP_REGRESSIONS: [(u64, usize); 31] = [
+const MISHAP_REGRESSIONS: [(u64, usize); 32] = [
     (14, 2),
     (68, 2),
     (93, 2),
@@ -75,6 +75,7 @@ const MISHAP_REGRESSIONS: [(u64, usize); 31] = [
     (12503, 3),
     (12517, 3),
     (12649, 3),
+    (13712, 3),
 ];
 
 /// The verdicts that every batch of combined seeds must reach, or its checks are void.

@@ -144,6 +144,11 @@ impl Expiry {
         stamp.wall() + lifetime <= self.reached_since(stamp)
     }
 
+    /// Whether a write is from a clock that was never set, while this node knows the time. Nothing shows its age.
+    pub(super) fn is_of_unknown_age(&self, stamp: Timestamp) -> bool {
+        is_unset(stamp.wall()) && !is_unset(self.now)
+    }
+
     /// Whether a document has expired so long ago that a running node would have collected its tombstone. A node that
     /// has joined since may have created it again, and then the old fields must not merge with the new ones.
     pub(super) fn is_outdated(&self, policy: &Policy, lifecycle: Lifecycle) -> bool {
@@ -170,7 +175,7 @@ impl Expiry {
     /// Expires a document on arrival if it is due by the local clock.
     pub(super) fn expire_on_arrival(&self, policy: &Policy, payload: Payload) -> Payload {
         let Some(lifetime) = lifetime(policy, LastWrite::from(&payload).ttl) else { return payload };
-        let is_due = |stamp: &Timestamp| self.is_due(*stamp, lifetime);
+        let is_due = |stamp: &Timestamp| self.is_due(*stamp, lifetime) && !self.is_of_unknown_age(*stamp);
         match payload {
             Payload::Value { timestamp, writer, ttl, text: Some(_) } if is_due(&timestamp) => {
                 Payload::Value { timestamp: timestamp.expired(), writer, ttl, text: None }

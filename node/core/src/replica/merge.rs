@@ -52,6 +52,10 @@ impl Replica {
         let payload = self.expiry.expire_on_arrival(&policy, payload);
         self.observe_timestamps(&payload)?;
         let last = LastWrite::from(&payload);
+        if last.newest.is_expiry() && self.expiry.is_of_unknown_age(last.newest) {
+            // An earlier release has believed that date. Here the document begins its lifetime, and so it stays.
+            self.expire(key, batch)?;
+        }
         if let Payload::Changes { lifecycle, .. } = &payload {
             if lifecycle.is_live() {
                 self.collect_if_outdated(key, &policy, batch)?;

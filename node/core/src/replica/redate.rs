@@ -15,7 +15,7 @@ use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{Revision, RowView, State};
 use crate::ids::{Key, PeerId};
 use crate::sync::send_queue::Since;
-use crate::timestamp::{MAX_DRIFT, Timestamp, is_later, is_unset};
+use crate::timestamp::{EARLIEST, MAX_DRIFT, Timestamp, is_later, is_unset};
 use crate::wall_clock::Correction;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -344,7 +344,7 @@ impl Replica {
 
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
         let Some(lifetime) = lifetime(&policy, view.revision.ttl()) else { return Ok(None) };
-        // A row from a clock that was never set is dated when it seems due.
+        // A row from a clock that was never set begins its lifetime when it seems due.
         if !view.is_live() || is_unset(newest.wall()) || view.revision.ttl() == Some(Ttl::LONGEST) {
             return Ok(None);
         }
@@ -389,6 +389,25 @@ impl Replica {
         Ok(())
     }
 
+    /// Lets a document of [unknown age](super::expiry::Expiry::is_of_unknown_age) live for `lifetime` from now. It gets
+    /// the earliest date that can be true, so it undoes no edit or delete that has a date.
+    pub(super) fn begin_lifetime(
+        &mut self,
+        key: &Key,
+        view: &RowView<'_>,
+        lifetime: Duration,
+        batch: &mut PendingRows<'_>,
+    ) -> Result<(), ReplicaError> {
+        // A millisecond after defaults.
+        let earliest = EARLIEST + Duration::from_millis(1);
+        let dated = |stamp: Timestamp| is_unset(stamp.wall()).then(|| stamp.moved_to(earliest));
+        let Some(since) = self.redate(key, view, &dated, batch)? else { return Ok(()) };
+        self.redating.changed.push((key.clone(), since));
+        let Some(row) = self.row(key, batch)? else { return Ok(()) };
+        self.prolong(key, &RowView::parse(&row)?, lifetime + self.expiry.now.saturating_sub(earliest), batch);
+        Ok(())
+    }
+
     /// Whether this node made the last write of a row, as far as the row shows that.
     fn is_own(&mut self, key: &Key, view: &RowView<'_>, batch: &PendingRows<'_>) -> Result<bool, ReplicaError> {
         if let Some(writer) = view.revision.writer() {
@@ -405,7 +424,7 @@ impl Replica {
     }
 
     /// Gives the last write of a row, and the fields that this node wrote, the later timestamps of `corrected`.
-    pub(super) fn redate(
+    fn redate(
         &mut self,
         key: &Key,
         view: &RowView<'_>,

@@ -21,7 +21,7 @@ use crate::ids::Key;
 use crate::policy::Policy;
 use crate::sync::digest::Indexed;
 use crate::sync::frame::Payload;
-use crate::timestamp::{Timestamp, is_later, is_unset};
+use crate::timestamp::{Timestamp, is_later};
 use std::time::Duration;
 
 /// Most documents with a time to live that expire in one batch.
@@ -52,10 +52,8 @@ impl Replica {
             }
             return Ok(());
         }
-        if is_unset(newest.wall()) && !is_unset(self.expiry.now) {
-            // Written by an earlier process that did not know the time. Its age is unknown.
-            let now = self.next_timestamp(Some(newest))?;
-            return self.redate(key, &view, &|stamp| is_unset(stamp.wall()).then_some(now), batch).map(drop);
+        if self.expiry.is_of_unknown_age(newest) {
+            return self.begin_lifetime(key, &view, lifetime, batch);
         }
         match view.revision {
             Revision::Latest { timestamp, writer, ttl } => {

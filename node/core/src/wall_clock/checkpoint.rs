@@ -1,7 +1,6 @@
 //! What a node knows about the time, and leaves for its next process.
 
 use super::gaps::{Gap, Gaps, MAX_JUMPS};
-use crate::timestamp::is_unset;
 use std::fmt;
 use std::time::Duration;
 
@@ -60,9 +59,16 @@ impl ClockCheckpoint {
     /// The machine was off for an unknown time.
     #[must_use]
     pub fn after_reboot(self) -> Self {
-        // The error of the next boot says nothing about earlier writes. But any date is better than one in 1970.
-        let run_since = if is_unset(self.time) { self.run_since } else { None };
-        Self { run_since, is_confirmed: false, is_lower_bound: true, has_met_peer: false, shared_until: None, ..self }
+        Self {
+            // The error of the next boot says nothing about earlier writes. The disk may even be an old copy, whose
+            // writes were sent and deleted long ago.
+            run_since: None,
+            is_confirmed: false,
+            is_lower_bound: true,
+            has_met_peer: false,
+            shared_until: None,
+            ..self
+        }
     }
 
     /// Reads the text of a checkpoint.

@@ -154,6 +154,55 @@ fn unsent_write_of_unknown_age_arrives_and_beats_no_other() {
 }
 
 #[test]
+fn restored_write_from_a_clock_that_was_never_set_undoes_no_delete_and_no_edit() {
+    for id in IDS {
+        for deletes in [true, false] {
+            let (mut hub, mut ship) = (TestNode::new(1), TestNode::new(2));
+            ship.is_unset = true;
+            put(&mut ship, id, r#"{"n":1}"#, 86_400);
+            let mut restored = ship.backup(9);
+            let checkpoint = ship.clock().map(ClockCheckpoint::after_reboot);
+            sync_once(&mut ship, &mut hub);
+            hub.advance(HOUR);
+            if deletes {
+                delete(&mut hub, id)
+            } else {
+                hub.put(id, r#"{"n":2}"#)
+            }
+            hub.advance(HOUR);
+            restored.is_synchronised = true;
+            restored.restart_with_clock(HOUR * 2, checkpoint);
+            pass(&mut hub, &mut restored, MINUTE);
+            sync(&mut restored, &mut hub);
+            for node in [&hub, &restored] {
+                assert_eq!(node.read(id).as_deref(), (!deletes).then_some(r#"{"n":2}"#), "{id}");
+            }
+        }
+    }
+}
+
+#[test]
+fn write_of_an_earlier_boot_without_a_clock_gets_the_lifetime_of_the_hub() {
+    for id in IDS {
+        let (mut hub, mut ship) = (TestNode::new(1), TestNode::new(2));
+        set_time_to_live(&mut hub, id, 3);
+        hub.is_synchronised = true;
+        ship.is_unset = true;
+        ship.put(id, r#"{"n":1}"#);
+        ship.reboot(Duration::ZERO);
+        sync(&mut ship, &mut hub);
+        for (time, is_live) in [(MINUTE, true), (HOUR * 3 - MINUTE, true), (MINUTE * 2, false)] {
+            for node in [&mut hub, &mut ship] {
+                node.advance(time);
+                node.expire_if_due(id);
+            }
+            sync(&mut ship, &mut hub);
+            assert_eq!([&hub, &ship].map(|node| node.read(id).is_some()), [is_live; 2], "{id} {time:?}");
+        }
+    }
+}
+
+#[test]
 fn nodes_that_shared_a_slow_clock_keep_what_they_sent_each_other() {
     for id in IDS {
         let mut nodes = [TestNode::new(1), TestNode::new(2)];

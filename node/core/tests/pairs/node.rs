@@ -409,7 +409,7 @@ impl TestNode {
     }
 
     /// None until the engine has read the clock.
-    fn clock(&self) -> Option<ClockCheckpoint> {
+    pub(crate) fn clock(&self) -> Option<ClockCheckpoint> {
         (self.stats().clock_changes > 0).then(|| self.core.clock(self.uptime))
     }
 
