@@ -44,3 +44,6 @@ pub mod membership {
     /// Begins the termination message of a sidecar that ended with data which no peer had confirmed.
     pub const UNCONFIRMED_PREFIX: &str = "UnconfirmedWrites: ";
 }
+
+/// The `api_revision` of this release: see `GetStatusResponse`.
+pub const API_REVISION: u32 = 1;

@@ -176,6 +176,8 @@ fn to_edit((collection, id): &Key, pending: &Pending) -> Edit {
         Pending::Delete => edit::Edit::Delete(Box::default()),
         Pending::Status(CommandStatus { status, version, ttl_secs }) => {
             edit.ttl_secs = *ttl_secs;
+            // A repeated status must not beat a later one.
+            edit.only_changes = true;
             // An unconditional edit would bring back a deleted command.
             edit.condition = Some(edit::Condition::IfVersion(version.clone()));
             edit::Edit::MergeJson(json!({ "status": status }).to_string())

@@ -206,6 +206,15 @@ impl Client {
         Ok(response.results.first().map(|result| result.ttl_secs).filter(|seconds| *seconds > 0))
     }
 
+    /// Which options the node knows: see [`peat_proto::API_REVISION`].
+    ///
+    /// # Errors
+    /// The node refused the call, or did not answer.
+    pub async fn api_revision(&self) -> Result<u32, CallError> {
+        let status = self.call(self.sidecar.get_status_with_options(Default::default(), self.deadline())).await?;
+        Ok(status.into_owned().api_revision)
+    }
+
     /// Waits until a stream has started. It has no deadline afterwards.
     async fn start_stream<T>(&self, stream: impl Future<Output = Result<T, ConnectError>>) -> Result<T, CallError> {
         let timeout = |_| Err(ConnectError::deadline_exceeded(error::CLIENT_TIMEOUT));

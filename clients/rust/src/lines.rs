@@ -82,7 +82,10 @@ type Line = (u64, Result<Imported, String>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome<'a> {
     /// The document is stored.
-    Imported,
+    Imported {
+        /// Where it is.
+        collection: &'a str,
+    },
     /// The document existed and stays as it is.
     Kept,
     /// The line is invalid, or the node refused the document.
@@ -305,7 +308,7 @@ fn report_results(
                 let reason = format!("{}: {}", error.code, error.message);
                 report(Outcome::Failed { line, reason: &reason })?;
             }
-            (None, _) => report(Outcome::Imported)?,
+            (None, _) => report(Outcome::Imported { collection: &document.collection })?,
         }
     }
     Ok(over_rate)

@@ -1,5 +1,6 @@
 //! The RPCs of the API: [`sidecar`] and [`node`] implement the generated traits, the other modules one topic each.
 
+mod aggregate;
 mod attachments;
 mod collection_config;
 mod cost;
@@ -15,6 +16,7 @@ mod sidecar;
 mod special_collections;
 mod startup;
 mod unpaged;
+mod unsent;
 mod update;
 mod watch;
 mod write;

@@ -89,7 +89,9 @@ fn request_error(error: &RequestError) -> ConnectError {
         RequestError::Immutable(_) | RequestError::NotHeld(_) | RequestError::Encrypted | RequestError::Rule(_) => {
             ConnectError::failed_precondition(text)
         }
+        RequestError::InEdit { cause, .. } => request_error(cause),
         RequestError::OverLimit { .. }
+        | RequestError::AtomicTooLarge { .. }
         | RequestError::TooLarge { .. }
         | RequestError::Quota(_)
         | RequestError::MemoryFull { .. }

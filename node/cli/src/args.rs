@@ -32,6 +32,14 @@ pub enum Command {
     /// Put, tag, list and delete container images and other OCI artifacts
     #[command(subcommand)]
     Image(ImageCommand<ClientArgs>),
+    /// Run a throwaway mesh on this machine, to try or test an application through outages
+    ///
+    /// It prints the API of each node, and then reads lines from standard input: `cut 2` cuts the links of node 2, and
+    /// `cut 1 2` only the one between these nodes. `restore` restores all links, or those that it names in the same way.
+    /// `sync` waits until connected nodes have the same documents, and so does `restore`. Each line is answered when it
+    /// is done. The end of the input, or Ctrl-C, stops the nodes and deletes their data.
+    #[command(after_help = "Example:\n  peat-node dev --nodes 3 --first-port 50051")]
+    Dev(DevArgs),
     /// Print all documents of a running node, one JSON object on each line
     #[command(hide = true, after_help = "Example:\n  peat-node export --collection ferries > ferries.jsonl")]
     Export {
@@ -145,6 +153,20 @@ pub enum Command {
     #[command(after_help = "Examples:\n  peat-node restore all.peat --key-file backup.key --data-dir ./new\n  \
                             peat-node restore all.peat --key-file backup.key --documents --collection ferries")]
     Restore(RestoreArgs),
+}
+
+/// Arguments of `peat-node dev`.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct DevArgs {
+    /// Number of nodes, from 2 to 16
+    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=16))]
+    pub nodes: u8,
+    /// Serve the APIs on 127.0.0.1, at this port and the following ones [default: on Unix sockets]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub first_port: Option<u16>,
+    /// Format of the results
+    #[arg(long, short, value_enum, default_value_t = Format::Text)]
+    pub output: Format,
 }
 
 /// How to reach a running node, and how to print results.

@@ -43,9 +43,12 @@ pub struct SetArgs {
     /// Remove the index on these fields. Can be repeated
     #[arg(long, value_name = "FIELDS", group = "setting")]
     pub drop_index: Vec<String>,
-    /// Set a shorter time although existing documents may expire at once, which cannot be undone
+    /// Set a shorter time although the collection has documents
     #[arg(long, requires = "expire_after")]
     pub yes: bool,
+    /// How long a shorter time spares the existing documents, so that you can undo it. With 0 they may expire at once
+    #[arg(long, value_name = "TIME", default_value = "1d", requires = "expire_after", value_parser = peat_cli::value::seconds)]
+    pub undo_time: u64,
     #[command(flatten)]
     pub api: ClientArgs,
 }

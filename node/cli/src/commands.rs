@@ -5,6 +5,7 @@
 mod backup;
 mod clock;
 mod collection;
+mod dev;
 mod doc;
 mod error;
 mod export;
@@ -91,9 +92,9 @@ fn discard_input() {
 /// would ignore these signals.
 async fn until_signal(command: Command, migrate_check: MigrateCheck) -> Result<(), CommandError> {
     let stop = peat_serve::shutdown::on_signals(peat_serve::shutdown::AbortOn::Interrupt)?.stop;
-    // A watch ends only by a signal, so that is its success.
-    let is_watch = matches!(command, Command::Doc(DocCommand::Watch { .. }));
-    let interrupted = if is_watch { Ok(()) } else { Err(CommandError::Interrupted) };
+    // A signal is the usual end of these, and so their success.
+    let is_endless = matches!(command, Command::Doc(DocCommand::Watch { .. }) | Command::Dev(_));
+    let interrupted = if is_endless { Ok(()) } else { Err(CommandError::Interrupted) };
     stop.run_until_cancelled(run(command, migrate_check)).await.unwrap_or(interrupted)
 }
 
@@ -101,6 +102,7 @@ async fn until_signal(command: Command, migrate_check: MigrateCheck) -> Result<(
 async fn run(command: Command, migrate_check: MigrateCheck) -> Result<(), CommandError> {
     match command {
         Command::Doc(command) => doc::run(command).await,
+        Command::Dev(args) => dev::run(args).await,
         Command::Init(args) => blocking(move || init::run(args)).await,
         Command::Reset(args) => reset::run(args),
         Command::Collection(command) => collection::run(command).await,

@@ -20,8 +20,8 @@ mod unsupported;
 pub mod value;
 
 pub use args::{
-    BackupArgs, ClientArgs, CollectionArgs, Command, DataArgs, Format, ImportArgs, InitArgs, KeyArgs, ResetArgs,
-    Resettable, RestoreArgs, SalvageArgs,
+    BackupArgs, ClientArgs, CollectionArgs, Command, DataArgs, DevArgs, Format, ImportArgs, InitArgs, KeyArgs,
+    ResetArgs, Resettable, RestoreArgs, SalvageArgs,
 };
 pub use attachments::AttachmentFlags;
 pub use file::{FileCommand, FilePutArgs, ImageCommand, SendArgs};

@@ -19,6 +19,7 @@ mod neighbours;
 mod receive;
 mod stats;
 mod unconfirmed;
+mod writes;
 
 use crate::access::{AccessPolicy, Border};
 use crate::batch::PendingRows;
@@ -26,10 +27,8 @@ use crate::capability::Capability;
 use crate::custody::{Custody, EarlierCounts};
 use crate::docs::Kinds;
 use crate::docs::compaction::CompactionLimits;
-use crate::docs::full::FullError;
 use crate::event::{
-    CloseReason, Condition, DialFailure, Input, NetworkAction, Outputs, Priority, Reply, RequestError, StorageFault,
-    depends_on_commit,
+    CloseReason, DialFailure, Input, NetworkAction, Outputs, Priority, Reply, RequestError, depends_on_commit,
 };
 use crate::hold::Hold;
 use crate::ids::{ConnId, Key, PeerId, RequestId};
@@ -39,11 +38,10 @@ use crate::memory::MemoryBudget;
 use crate::neighbour::{Neighbour, PeerConnection};
 use crate::peers::PeerTable;
 use crate::peers::peer_table::Admission;
-use crate::replica::{Changed, MAX_CONTENT, Replica, ReplicaError, Settings};
+use crate::replica::{Replica, Settings};
 use crate::rows::{Rows, StoredLedger};
 use crate::sync::absent::Absent;
 use crate::sync::broadcast::FirstSenders;
-use crate::sync::frame::Stage;
 use crate::sync::newest::Newest;
 use crate::sync::send_queue::{Classes, SendQueue};
 use crate::timestamp::Now;
@@ -275,33 +273,29 @@ impl MeshEngine {
                 self.local.is_leaving = true;
                 self.neighbours.values_mut().for_each(Neighbour::announce_shutdown);
             }
-            Input::Write { request, key, .. }
-            | Input::AwaitConcern { request, key, .. }
-            | Input::ReadConflicts { request, key }
+            Input::Write { request, key, edit, options } => {
+                let answer = self.write(&key, &edit, options, batch);
+                batch.outputs.answers.push((request, answer));
+            }
+            Input::WriteAll { request, edits } => {
+                let answer = self.write_all(&edits, batch);
+                batch.outputs.answers.push((request, answer));
+            }
+            Input::ListUnsent { request, query } => {
+                batch.outputs.answers.push((request, Ok(Reply::Unsent(self.list_unsent(&query)))));
+            }
+            Input::AwaitConcern { request, key, .. } | Input::ReadConflicts { request, key }
                 if !self.hold.has(&key) =>
             {
                 batch.outputs.answers.push((request, Err(RequestError::not_held(&key))));
             }
-            Input::Write { request, key, edit, mut options } => {
-                if options.condition == Condition::Initial && self.local.stage == Stage::Done {
-                    options.condition = Condition::Absent;
-                }
-                if let Err(refusal) = self.local.border.check_write(&key) {
-                    batch.outputs.answers.push((request, Err(RequestError::NotPermitted(refusal))));
-                } else if let Err(refusal) = self.check_memory(&key, &edit) {
-                    batch.outputs.answers.push((request, Err(refusal)));
-                } else {
-                    let result = self.local.replica.write(&key, &edit, options, batch);
-                    self.finish_write(request, &key, result, batch);
-                }
-            }
             Input::AwaitConcern { request, key, concern, limit } => {
                 self.on_await(request, key, concern, uptime.saturating_add(limit), uptime, batch.outputs);
             }
-            Input::ReadConflicts { request, key } => match self.local.replica.conflicts(&key, batch) {
-                Ok(conflicts) => batch.outputs.answers.push((request, Ok(Reply::Conflicts(conflicts)))),
-                Err(error) => self.finish_write(request, &key, Err(error), batch),
-            },
+            Input::ReadConflicts { request, key } => {
+                let conflicts = self.local.replica.conflicts(&key, batch);
+                batch.outputs.answers.push((request, conflicts.map(Reply::Conflicts).map_err(writes::refusal)));
+            }
             Input::Expire { keys } => {
                 // A later `Expire` repeats documents that cannot be read now. A leftover tombstone must reach a holder.
                 for key in &keys {
@@ -503,48 +497,5 @@ impl MeshEngine {
     /// Whether any source names `peer` as a dial candidate.
     pub fn is_candidate(&self, peer: &PeerId) -> bool {
         self.peers.is_candidate(peer)
-    }
-
-    fn finish_write(
-        &mut self,
-        request: RequestId,
-        key: &Key,
-        result: Result<Changed, ReplicaError>,
-        batch: &mut PendingRows<'_>,
-    ) {
-        let answer = match result {
-            Ok(changed) => {
-                if changed.is_some() {
-                    self.local.record_change(key, None, batch);
-                    self.review_refusals(Some(key));
-                }
-                if let Some(since) = &changed
-                    && self.neighbours.is_empty()
-                    && self.written_alone.len() < MAX_WRITTEN_ALONE
-                {
-                    self.written_alone.add(key, since.clone());
-                }
-                // A local write comes from no peer.
-                self.broadcast(key, changed, None, None);
-                Ok(Reply::Written(self.local.replica.index.version(key)))
-            }
-            Err(ReplicaError::Immutable) => Err(RequestError::Immutable(key.collection().to_owned())),
-            Err(ReplicaError::Memory(excess)) => Err(RequestError::Oversized(excess)),
-            Err(ReplicaError::Deleted) => Err(RequestError::Deleted),
-            Err(ReplicaError::Encrypted) => Err(RequestError::Encrypted),
-            Err(ReplicaError::Conflict { version }) => Err(RequestError::Conflict { version }),
-            Err(ReplicaError::OverLimit { size, limit }) => Err(RequestError::OverLimit { size, limit }),
-            Err(ReplicaError::TooLarge { size }) => Err(RequestError::TooLarge { size, limit: MAX_CONTENT }),
-            Err(ReplicaError::Document(FullError::Rule(rule))) => Err(RequestError::Rule(rule)),
-            Err(ReplicaError::Document(FullError::Shape(shape))) => Err(RequestError::Shape(shape.to_string())),
-            Err(
-                error @ (ReplicaError::Read(_)
-                | ReplicaError::Row(_)
-                | ReplicaError::History
-                | ReplicaError::TimestampOverflow
-                | ReplicaError::Document(_)),
-            ) => Err(RequestError::Storage { fault: StorageFault::Failed, reason: error.to_string() }),
-        };
-        batch.outputs.answers.push((request, answer));
     }
 }

@@ -8,7 +8,7 @@ use crate::docs::row::Version;
 use crate::docs::rules::RuleError;
 use crate::docs::update::Update;
 use crate::docs::{Document, Encrypted};
-use crate::ids::{ConnId, Key, PeerId, RequestId};
+use crate::ids::{Collection, ConnId, Key, PeerId, RequestId};
 use crate::link::Link;
 use crate::memory::{OverBudget, REMEDY};
 use bytes::Bytes;
@@ -89,22 +89,61 @@ pub enum Condition {
     /// There is no row, not even of a deleted document. The write is a default: it loses, whole, against anything that
     /// was written or deleted elsewhere.
     Default,
+    /// There is a live document.
+    Exists,
     /// The row has this version: it was not written since the caller read it.
     Version(Version),
 }
 
 /// Options of a write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct WriteOptions {
     /// The precondition.
     pub condition: Condition,
     /// Time after this write at which the document expires unless it is written again; none: never.
     pub ttl: Option<Ttl>,
+    /// Whether an expiry that an earlier write has set stays. `ttl` is then for a document without one.
+    pub keeps_ttl: bool,
+    /// Whether a patch writes the fields that it names even if their values stay, so that it beats earlier writes.
+    pub asserts: bool,
+}
+
+/// One edit of an atomic write.
+#[expect(missing_docs, reason = "the types say it")]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DocumentEdit {
+    pub key: Key,
+    pub edit: Edit,
+    pub options: WriteOptions,
+}
+
+/// Which of the unconfirmed documents an application asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnsentQuery {
+    /// Whether only the hub's receipts count.
+    pub is_for_hub: bool,
+    /// None: those of all collections.
+    pub collection: Option<Collection>,
+    /// The end of the previous page.
+    pub after: Option<Key>,
+    /// Most keys to look at.
+    pub most: usize,
+}
+
+/// The answer to an [`UnsentQuery`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct UnsentPage {
+    /// Ascending.
+    pub keys: Vec<Key>,
+    /// Where the next page begins. None: this is the last one.
+    pub last: Option<Key>,
+    /// Whether a sweep has yet to find some of the documents.
+    pub is_incomplete: bool,
 }
 
 impl From<Condition> for WriteOptions {
     fn from(condition: Condition) -> Self {
-        Self { condition, ttl: None }
+        Self { condition, ..Self::default() }
     }
 }
 
@@ -151,6 +190,10 @@ pub enum Input {
     Tick,
     /// An application writes. Answered with [`Reply::Written`].
     Write { request: RequestId, key: Key, edit: Edit, options: WriteOptions },
+    /// An application makes all of these edits in one commit, or none. Answered with [`Reply::WrittenAll`].
+    WriteAll { request: RequestId, edits: Vec<DocumentEdit> },
+    /// An application asks which documents lack receipts. Answered with [`Reply::Unsent`].
+    ListUnsent { request: RequestId, query: UnsentQuery },
     /// An application waits until its write concern is met for the present state of `key`, or for a later one. Answered
     /// with [`Reply::Stored`], at the latest after `limit`.
     AwaitConcern { request: RequestId, key: Key, concern: WriteConcern, limit: Duration },
@@ -303,6 +346,8 @@ pub struct Write {
     /// Whether readers see a difference. Only then the change feed reports it. For example, changes that are merged
     /// into a tombstone are not visible.
     pub visible: bool,
+    /// Whether applications on this node have made all of that difference.
+    pub is_local: bool,
 }
 
 pub use crate::ledger::LedgerChanges;
@@ -374,6 +419,10 @@ pub enum Reply {
     Done,
     /// The write is durable. Contains the version of the row, if there is one.
     Written(Option<Version>),
+    /// The same for each edit of an atomic write.
+    WrittenAll(Vec<Option<Version>>),
+    /// Documents that lack receipts.
+    Unsent(UnsentPage),
     /// How many neighbours have stored the document, and whether that meets the write concern.
     #[expect(missing_docs, reason = "the variant's line names its fields")]
     Stored { peers: usize, enough: bool },
@@ -458,13 +507,19 @@ pub enum RequestError {
          several merges, or split it"
     )]
     TooLarge { size: usize, limit: usize },
+    /// The documents of an atomic write are too large together.
+    #[error("the documents of an atomic write may have {} MiB together: split the write", limit >> 20)]
+    AtomicTooLarge { limit: usize },
+    /// This edit of an atomic write has failed, so none was made.
+    #[error("edit {index}: {cause}")]
+    InEdit { index: usize, cause: Box<Self> },
 }
 
 /// Whether an answer depends on the commit of its batch. If that fails, the caller gets an error instead.
 pub(crate) const fn depends_on_commit(answer: &Result<Reply, RequestError>) -> bool {
     match answer {
-        Ok(Reply::Done | Reply::Stored { .. }) => false,
-        Ok(Reply::Written(_) | Reply::Conflicts(_)) => true,
+        Ok(Reply::Done | Reply::Stored { .. } | Reply::Unsent(_)) => false,
+        Ok(Reply::Written(_) | Reply::WrittenAll(_) | Reply::Conflicts(_)) => true,
         // An earlier write of the same batch may be the reason for any other error.
         Err(error) => !matches!(
             error,

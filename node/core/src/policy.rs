@@ -1,7 +1,9 @@
 //! Policies of collections: deletion, expiry and priority.
 //!
-//! A policy is a replicated document in the collection [`POLICY_COLLECTION`]: it is
-//! durable, and the last one that was set wins on every node.
+//! A policy is a replicated document in the collection [`POLICY_COLLECTION`]: it is durable, and of each
+//! [setting](settings) the last value wins on every node.
+
+pub(crate) mod settings;
 
 use crate::docs::Document;
 use crate::ids::POLICY_COLLECTION;
@@ -69,7 +71,36 @@ pub struct Policy {
     pub tombstone_ttl: Option<u64>,
     /// None: [`PriorityClass::built_in`].
     pub priority: Option<PriorityClass>,
+    /// Set if the lifetime of documents was shortened.
+    pub spared: Option<Spared>,
 }
+
+/// The parts of a [`Policy`] that change independently.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Setting {
+    /// What a delete does, and when documents expire.
+    Deletion,
+    /// [`Policy::tombstone_ttl`].
+    TombstoneTtl,
+    /// [`Policy::priority`].
+    Priority,
+}
+
+/// Documents that a shorter lifetime leaves alone for a while, so that the change can be undone. Both are wall times.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Spared {
+    /// They were last written before this time.
+    pub before: Duration,
+    /// None of them expires earlier.
+    pub until: Duration,
+}
+
+/// How long a shorter lifetime can be undone, unless its caller says otherwise.
+pub const UNDO_TIME: Duration = Duration::from_secs(86_400);
+
+/// A program that asks for no undo time may write its first documents, then set their lifetime, and rely on that. So
+/// documents up to this age are not spared, unless they would expire at once.
+const NEW_AGE: Duration = Duration::from_secs(60);
 
 /// Seconds until a document expires under [`Deletion::ImplicitTtl`] if the policy sets no time.
 const DEFAULT_TTL: u64 = 3600;
@@ -86,7 +117,7 @@ const MAX_STEP: Duration = Duration::from_secs(3600);
 
 impl Policy {
     const fn new(deletion: Deletion, soft_delete_ttl: Option<u64>, tombstone_ttl: Option<u64>) -> Self {
-        Self { deletion, soft_delete_ttl, tombstone_ttl, priority: None }
+        Self { deletion, soft_delete_ttl, tombstone_ttl, priority: None, spared: None }
     }
 
     /// The built-in policy of a collection without a policy document.
@@ -98,6 +129,30 @@ impl Policy {
     pub fn document_lifetime(&self) -> Option<Duration> {
         let seconds = self.soft_delete_ttl.filter(|seconds| *seconds > 0).unwrap_or(DEFAULT_TTL);
         (self.deletion == Deletion::ImplicitTtl).then(|| Duration::from_secs(seconds.min(MAX_TTL)))
+    }
+
+    /// The same for a document that was last `written` then, which may be [`Spared`].
+    pub fn lifetime_from(&self, written: Duration) -> Option<Duration> {
+        let lifetime = self.document_lifetime()?;
+        let spared = self.spared.filter(|spared| written < spared.before);
+        Some(spared.map_or(lifetime, |spared| lifetime.max(spared.until.saturating_sub(written))))
+    }
+
+    /// Whether documents expire sooner than under `old`.
+    pub fn shortens(&self, old: &Self) -> bool {
+        self.document_lifetime().is_some_and(|new| old.document_lifetime().is_none_or(|old| new < old))
+    }
+
+    /// What this policy spares if it replaces `old` at `now`, and its caller asks for this `undo_time`.
+    pub fn sparing(&self, old: &Self, now: Duration, undo_time: Option<Duration>) -> Option<Spared> {
+        let lifetime = self.document_lifetime()?;
+        let until = now.saturating_add(undo_time.unwrap_or(UNDO_TIME));
+        match undo_time {
+            Some(Duration::ZERO) => None,
+            Some(_) if self.shortens(old) => Some(Spared { before: now, until }),
+            None if self.shortens(old) => Some(Spared { before: now.saturating_sub(lifetime.min(NEW_AGE)), until }),
+            Some(_) | None => old.spared,
+        }
     }
 
     /// How long tombstones are replicated before they are collected; `default` if the policy sets no time.
@@ -127,8 +182,21 @@ impl Policy {
             (TOMBSTONE_TTL, number(self.tombstone_ttl)),
         ];
         let priority = PRIORITIES.into_iter().find(|(class, _)| Some(*class) == self.priority);
-        let members = members.into_iter().chain(priority.map(|(_, name)| (PRIORITY, name.into())));
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let spared = self.spared.map(|spared| (SPARED, [millis(spared.before), millis(spared.until)].into()));
+        let members = members.into_iter().chain(priority.map(|(_, name)| (PRIORITY, name.into()))).chain(spared);
         Document::from_map(members.map(|(key, value)| (key.to_owned(), value)).collect::<Map<_, _>>())
+    }
+
+    /// The merge patch that gives a policy this value of one setting.
+    pub fn patch(self, setting: Setting) -> Map<String, Value> {
+        let members: &[&str] = match setting {
+            Setting::Deletion => &[DELETION, SOFT_DELETE_TTL, SPARED],
+            Setting::TombstoneTtl => &[TOMBSTONE_TTL],
+            Setting::Priority => &[PRIORITY],
+        };
+        let mut all = self.to_document().into_map();
+        members.iter().map(|name| ((*name).to_owned(), all.remove(*name).unwrap_or_default())).collect()
     }
 
     /// Reads a policy document; none if a newer release wrote one that this release does not know.
@@ -139,8 +207,10 @@ impl Policy {
         let number = |key| members.get(key).and_then(Value::as_u64);
         let priority = members.get(PRIORITY).and_then(Value::as_str);
         let priority = PRIORITIES.into_iter().find(|(_, name)| Some(*name) == priority).map(|(class, _)| class);
+        let time = |place: usize| members.get(SPARED)?.get(place)?.as_u64().map(Duration::from_millis);
         Some(Self {
             deletion,
+            spared: time(0).zip(time(1)).map(|(before, until)| Spared { before, until }),
             soft_delete_ttl: number(SOFT_DELETE_TTL),
             tombstone_ttl: number(TOMBSTONE_TTL),
             priority,
@@ -163,6 +233,7 @@ const DELETION: &str = "deletion_policy";
 const SOFT_DELETE_TTL: &str = "soft_delete_ttl_secs";
 const TOMBSTONE_TTL: &str = "tombstone_ttl_secs";
 const PRIORITY: &str = "priority";
+const SPARED: &str = "spared_ms";
 
 const PRIORITIES: [(PriorityClass, &str); 4] = [
     (PriorityClass::Urgent, "URGENT"),

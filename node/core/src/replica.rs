@@ -20,6 +20,8 @@ mod loaded;
 mod merge;
 mod redate;
 mod save;
+mod savepoint;
+mod settings;
 mod tombstones;
 mod write;
 
@@ -75,8 +77,8 @@ pub(crate) enum ReplicaError {
     #[error("the document was deleted")]
     Deleted,
     /// The policy of the collection forbids deletes.
-    #[error("the collection does not allow deletes")]
-    Immutable,
+    #[error("the collection {0} does not allow deletes")]
+    Immutable(String),
     /// A patch for an encrypted document.
     #[error("the document is encrypted")]
     Encrypted,

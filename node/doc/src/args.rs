@@ -20,6 +20,7 @@ Conditions (in single quotes, because shells use < and >):
   tags contains red   a list or a set with this element
   note exists         has the field; the opposite is `note missing`
   position.lat>59     a nested field; crew.0.name is in the first element of a list
+  lines.*.part=oil    in any element of a list, or any member of an object
   /Sepal.Length>5     a field with a dot in its name, as a JSON Pointer";
 
 /// The end of a help text. `lines`: what follows `doc` in each example.
@@ -50,6 +51,9 @@ pub enum DocCommand<Node: NodeSelection> {
     Merge {
         #[command(flatten)]
         args: PutArgs,
+        /// Write only the values that differ on this node. Otherwise each named field beats earlier writes of other nodes
+        #[arg(long)]
+        only_changes: bool,
         #[command(flatten)]
         node: Node,
     },
@@ -77,6 +81,23 @@ pub enum DocCommand<Node: NodeSelection> {
     List {
         #[command(flatten)]
         args: ListArgs,
+        #[command(flatten)]
+        node: Node,
+    },
+    /// Count the documents of a collection that meet conditions, and add up their fields
+    ///
+    /// Each line has the value of `--group-by` if that is given, the count, and the sums.
+    #[command(after_help = examples::<Node>(&["count orders --where state=open --sum 'lines.*.price' --group-by ship"]))]
+    Count {
+        #[command(flatten)]
+        args: CountArgs,
+        #[command(flatten)]
+        node: Node,
+    },
+    /// Print the documents that were written or deleted on this node, and that no peer has confirmed
+    Unsent {
+        #[command(flatten)]
+        args: UnsentArgs,
         #[command(flatten)]
         node: Node,
     },
@@ -121,6 +142,12 @@ pub struct ListArgs {
     /// Sort by this field instead of the id. Documents without the field come last
     #[arg(long, value_name = "FIELD")]
     pub order_by: Option<String>,
+    /// Sort texts as if they were in lower case
+    #[arg(long, requires = "order_by")]
+    pub ignore_case: bool,
+    /// Only documents in which a write has lost against a concurrent one
+    #[arg(long)]
+    pub conflicts: bool,
     /// Reverse the order
     #[arg(long)]
     pub descending: bool,
@@ -133,6 +160,35 @@ pub struct ListArgs {
     /// Say on standard error how many documents the node has read, and by which index
     #[arg(long)]
     pub explain: bool,
+}
+
+/// Arguments of `doc count`.
+#[derive(Debug, Clone, Args)]
+pub struct CountArgs {
+    /// Name of the collection
+    pub collection: String,
+    /// Only documents that meet this condition, as for `doc list`. If the flag is repeated, all must hold
+    #[arg(long = "where", value_name = "CONDITION")]
+    pub conditions: Vec<String>,
+    /// Only documents whose id begins with this text. The node reads no others
+    #[arg(long, value_name = "TEXT")]
+    pub prefix: Option<String>,
+    /// Add up the numbers in this field. Can be repeated
+    #[arg(long, value_name = "FIELD")]
+    pub sum: Vec<String>,
+    /// Print a line for each value of this field, and `-` for documents without it
+    #[arg(long, value_name = "FIELD")]
+    pub group_by: Option<String>,
+}
+
+/// Arguments of `doc unsent`.
+#[derive(Debug, Clone, Args)]
+pub struct UnsentArgs {
+    /// Name of a collection [default: all]
+    pub collection: Option<String>,
+    /// Print the writes of this site that its hub has not confirmed instead
+    #[arg(long)]
+    pub not_at_hub: bool,
 }
 
 /// Arguments of `doc merge` and `doc put`.
@@ -153,6 +209,12 @@ pub struct PutArgs {
     /// policy says
     #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = peat_cli::value::seconds)]
     pub ttl: u64,
+    /// Keep the time at which an earlier `--ttl` lets the document expire
+    #[arg(long)]
+    pub keep_ttl: bool,
+    /// Fail unless this node has the document
+    #[arg(long)]
+    pub if_exists: bool,
 }
 
 /// A document.

@@ -122,7 +122,7 @@ fn parse(text: &str) -> Result<Condition, &'static str> {
     let (field, operator, value) = split(text).ok_or(FORM)?;
     let (field, value) = (field.trim(), value.trim());
     if field.is_empty()
-        || field.ends_with(['~', '!', '^', '*', '$'])
+        || (field.ends_with(['~', '!', '^', '*', '$']) && !field.ends_with(".*") && !field.ends_with("/*"))
         || field.ends_with(" not")
         || value.starts_with('~')
     {

@@ -11,7 +11,7 @@ use peat_files::text;
 use peat_node_core::docs::Document;
 use peat_node_core::ids::PeerId;
 use peat_proto::sidecar::peat::node::v1 as node;
-use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::Edit;
+use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::{Condition, Edit};
 use peat_proto::sidecar::peat::sidecar::v1 as proto;
 use serde_json::Value;
 use std::fs::File;
@@ -22,7 +22,7 @@ const SHOWN_CHARS: usize = 80;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteKind {
     Put,
-    Merge,
+    Merge { only_changes: bool },
 }
 
 /// A checked `doc put` or `doc merge`.
@@ -34,27 +34,40 @@ pub(crate) struct Write {
     json: String,
     /// 0: as the collection's policy says.
     ttl_secs: u64,
+    keep_ttl: bool,
+    if_exists: bool,
     concern: Option<node::Concern>,
 }
 
 impl Write {
     pub(crate) fn parse(args: PutArgs, kind: WriteKind) -> Result<Self, DocError> {
-        let PutArgs { collection, id, json, stored_by, ttl } = args;
+        let PutArgs { collection, id, json, stored_by, ttl, keep_ttl, if_exists } = args;
         collection::check_name(&collection)?;
         let concern = write_concern(&stored_by)?;
-        Ok(Self { kind, collection, id, json: read_json(json)?, ttl_secs: ttl, concern })
+        Ok(Self { kind, collection, id, json: read_json(json)?, ttl_secs: ttl, keep_ttl, if_exists, concern })
     }
 
     pub(crate) async fn send(self, client: &Client, output: Output) -> Result<(), DocError> {
-        let Self { kind, collection, id, json, ttl_secs, concern } = self;
+        let Self { kind, collection, id, json, ttl_secs, keep_ttl, if_exists, concern } = self;
+        if keep_ttl || if_exists {
+            crate::require_present_release(client, "--keep-ttl and --if-exists").await?;
+        }
         // A write without --ttl cancels an expiry, which can therefore only be read before it.
-        let lost_ttl = if ttl_secs == 0 { client.ttl_secs(&collection, &id).await.unwrap_or_default() } else { None };
+        let lost_ttl =
+            if ttl_secs == 0 && !keep_ttl { client.ttl_secs(&collection, &id).await.unwrap_or_default() } else { None };
         let (edit, action) = match kind {
             WriteKind::Put => (Edit::PutJson(json), "stored"),
-            WriteKind::Merge => (Edit::MergeJson(json), "merged"),
+            WriteKind::Merge { .. } => (Edit::MergeJson(json), "merged"),
         };
         let waits_for_peers = concern.is_some();
-        let result = send_edit(client, node::Edit { ttl_secs, ..edit_of(&collection, &id, edit) }, concern).await?;
+        let edit = node::Edit {
+            ttl_secs,
+            keep_ttl,
+            only_changes: kind == WriteKind::Merge { only_changes: true },
+            condition: if_exists.then(|| Condition::IfExists(Box::default())),
+            ..edit_of(&collection, &id, edit)
+        };
+        let result = send_edit(client, edit, concern).await?;
         if let Some(seconds) = lost_ttl {
             note(&format!("this write cancels the document's expiry: repeat it with --ttl {seconds} to keep that"));
         }
@@ -62,7 +75,7 @@ impl Write {
             return Err(DocError::WriteConcern { stored_by: result.stored_by });
         }
         output.done(action, &collection, &id)?;
-        note_surprises(client, &collection, kind == WriteKind::Merge).await;
+        note_surprises(client, &collection, kind != WriteKind::Put).await;
         Ok(())
     }
 }

@@ -6,16 +6,19 @@
 mod args;
 pub mod collection;
 pub mod condition;
+mod count;
 mod document;
 mod error;
 mod list;
 pub mod output;
+mod unsent;
 mod watch;
 
-pub use args::{DocCommand, DocumentArgs, ListArgs, NodeSelection, PutArgs, WatchArgs};
+pub use args::{CountArgs, DocCommand, DocumentArgs, ListArgs, NodeSelection, PutArgs, UnsentArgs, WatchArgs};
 pub use error::DocError;
 pub use output::{Output, Program};
 
+use count::Count;
 use document::{Write, WriteKind};
 use list::Listing;
 use peat_client::Client;
@@ -32,6 +35,8 @@ enum Action {
     Delete(DocumentArgs),
     Digest { collection: String },
     List(Listing),
+    Count(Count),
+    Unsent(UnsentArgs),
     Watch(Watch),
 }
 
@@ -42,7 +47,14 @@ impl<Node: NodeSelection> DocCommand<Node> {
     /// An argument or the document cannot be used.
     pub fn check(self) -> Result<(Request, Node), DocError> {
         let (action, node) = match self {
-            Self::Merge { args, node } => (Action::Write(Write::parse(args, WriteKind::Merge)?), node),
+            Self::Merge { args, only_changes, node } => {
+                (Action::Write(Write::parse(args, WriteKind::Merge { only_changes })?), node)
+            }
+            Self::Count { args, node } => (Action::Count(Count::parse(args)?), node),
+            Self::Unsent { args, node } => {
+                args.collection.iter().try_for_each(|name| collection::check_name(name))?;
+                (Action::Unsent(args), node)
+            }
             Self::Put { args, node } => (Action::Write(Write::parse(args, WriteKind::Put)?), node),
             Self::List { args, node } => (Action::List(Listing::parse(args)?), node),
             Self::Watch { args, node } => (Action::Watch(Watch::parse(args)?), node),
@@ -75,7 +87,17 @@ impl Request {
             Action::Delete(args) => document::delete(client, output, args).await,
             Action::Digest { collection } => collection::print_digest(client, output, &collection).await,
             Action::List(listing) => listing.print(client, output).await,
+            Action::Count(count) => count.print(client, output).await,
+            Action::Unsent(args) => unsent::print(client, output, args).await,
             Action::Watch(watch) => watch.print(client, output).await,
         }
     }
+}
+
+/// Refuses `what` on a node of an earlier release, which would ignore the option.
+async fn require_present_release(client: &Client, what: &str) -> Result<(), DocError> {
+    if client.api_revision().await? < peat_proto::API_REVISION {
+        return Err(DocError::Failed(format!("the node is of a release without {what}: upgrade it")));
+    }
+    Ok(())
 }

@@ -24,6 +24,8 @@ pub(crate) struct Listing {
     conditions: Vec<Condition>,
     /// A JSON Pointer.
     order_by: Option<String>,
+    ignore_case: bool,
+    only_conflicts: bool,
     limit: u64,
     with_documents: bool,
     explain: bool,
@@ -31,12 +33,25 @@ pub(crate) struct Listing {
 
 impl Listing {
     pub(crate) fn parse(args: ListArgs) -> Result<Self, DocError> {
-        let ListArgs { collection, conditions, prefix, order_by, descending, limit, documents, explain } = args;
+        let ListArgs {
+            collection,
+            conditions,
+            prefix,
+            order_by,
+            ignore_case,
+            conflicts,
+            descending,
+            limit,
+            documents,
+            explain,
+        } = args;
         collection::check_name(&collection)?;
         Ok(Self {
             range: ListRequest { collection, id_prefix: prefix.unwrap_or_default(), descending, ..Default::default() },
             conditions: Condition::parse_all(&conditions)?,
             order_by: order_by.as_deref().map(condition::pointer),
+            ignore_case,
+            only_conflicts: conflicts,
             limit: limit.unwrap_or(u64::MAX),
             with_documents: documents,
             explain,
@@ -45,12 +60,20 @@ impl Listing {
 
     /// Reads and prints one page after another, so that memory does not grow with the collection.
     pub(crate) async fn print(self, client: &Client, output: Output) -> Result<(), DocError> {
+        if self.ignore_case
+            || self.only_conflicts
+            || self.paths().iter().any(|path| path.split('/').any(|name| name == "*"))
+        {
+            crate::require_present_release(client, "--ignore-case, --conflicts and * in a field").await?;
+        }
         let clauses = self.conditions.iter().map(|condition| condition.query.clone()).collect();
         let mut request = ListRequest {
             query: condition::all(clauses).into(),
             order_by: self.order_by.clone().unwrap_or_default(),
             include_documents: self.with_documents,
             paged: true,
+            ignore_case: self.ignore_case,
+            only_conflicts: self.only_conflicts,
             ..self.range.clone()
         };
         let mut wanted = self.limit;
@@ -65,7 +88,7 @@ impl Listing {
             if page.partial && request.page_token.is_empty() {
                 output.program.note_partial();
             }
-            for listed in &page.documents {
+            for listed in page.documents.iter().take(usize::try_from(wanted).unwrap_or(usize::MAX)) {
                 match &listed.json_data {
                     Some(json) => output.line(
                         &format!("{} {json}", printable(&listed.doc_id)),
@@ -92,12 +115,14 @@ impl Listing {
         }
         note_unknown_fields(client, &self.range, &self.paths()).await?;
         note_texts(client, &self.range, &self.conditions).await?;
-        note_mistakes(client, &self.range, &self.conditions, is_empty).await
+        note_mistakes(client, &self.range, &self.conditions, is_empty && !self.only_conflicts).await
     }
 
     /// Reads the next page. An earlier release ignores what it does not know, so this refuses its wrong answers.
     async fn read_page(&self, client: &Client, request: &ListRequest, wanted: u64) -> Result<ListResponse, DocError> {
-        let page = match call(client, ListRequest { page_size: wanted.min(PAGE) as u32, ..request.clone() }).await {
+        // The size of a page counts the documents without conflicts too.
+        let page_size = if self.only_conflicts { PAGE } else { wanted.min(PAGE) } as u32;
+        let page = match call(client, ListRequest { page_size, ..request.clone() }).await {
             // This command sends no empty clause.
             Err(error) if error.to_string().contains(" has none of eq") => {
                 return Err(DocError::Failed("the node is of a release without `contains`: upgrade it".to_owned()));

@@ -1,6 +1,8 @@
 //! Interface of the driver: messages in, network actions and the published state out.
 
-use peat_node_core::event::{Address, Edit, Reply, RequestError, WriteConcern, WriteOptions};
+use peat_node_core::event::{
+    Address, DocumentEdit, Edit, Reply, RequestError, UnsentQuery, WriteConcern, WriteOptions,
+};
 use peat_node_core::ids::{Key, PeerId};
 use peat_node_core::memory::OverBudget;
 use peat_node_core::wall_clock::ClockCheckpoint;
@@ -15,6 +17,10 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 pub enum Request {
     /// See [`Input::Write`].
     Write { key: Key, edit: Edit, options: WriteOptions },
+    /// See [`Input::WriteAll`].
+    WriteAll { edits: Vec<DocumentEdit> },
+    /// See [`Input::ListUnsent`].
+    Unsent { query: UnsentQuery },
     /// See [`Input::AwaitConcern`].
     Await { key: Key, concern: WriteConcern, limit: Duration },
     /// See [`Input::ReadConflicts`].
@@ -88,6 +94,8 @@ pub async fn fresh_view(messages: &mpsc::Sender<Message>) -> Option<Arc<NodeView
 pub fn changes_view(input: &Input) -> bool {
     match input {
         Input::Write { .. }
+        | Input::WriteAll { .. }
+        | Input::ListUnsent { .. }
         | Input::AwaitConcern { .. }
         | Input::ReadConflicts { .. }
         | Input::Expire { .. }

@@ -26,12 +26,11 @@ impl Query {
     /// Whether a document matches. Deletes are not documents: callers send every delete.
     pub fn matches(&self, document: &Map<String, Value>) -> bool {
         match self {
-            Self::In(path, keys) => {
-                path.find(document).is_some_and(|found| keys.binary_search(&key::of(found)).is_ok())
-            }
-            Self::Range(path, keys) => path.find(document).is_some_and(|found| keys.contains(&key::of(found))),
+            Self::In(path, keys) => path.any(document, &mut |found| keys.binary_search(&key::of(found)).is_ok()),
+            Self::Range(path, keys) => path.any(document, &mut |found| keys.contains(&key::of(found))),
             Self::Contains(path, key) => {
-                path.find(document).and_then(Value::as_array).into_iter().flatten().any(|found| key::of(found) == *key)
+                let has_key = |list: &Vec<Value>| list.iter().any(|element| key::of(element) == *key);
+                path.any(document, &mut |found| found.as_array().is_some_and(has_key))
             }
             Self::And(clauses) => clauses.iter().all(|clause| clause.matches(document)),
             Self::Or(clauses) => clauses.iter().any(|clause| clause.matches(document)),

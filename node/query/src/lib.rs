@@ -1,8 +1,9 @@
-//! The query language of `List`, `Watch` and `Subscribe`: filters, order and projection of documents, and the use of
-//! indexes.
+//! The query language of `List`, `Watch` and `Subscribe`: filters, order, sums and projection of documents, and the
+//! use of indexes.
 //!
 //! [`parse()`] checks a query of a caller. Evaluation needs only the document, and does no I/O.
 
+mod aggregate;
 mod clause;
 mod index;
 mod key;
@@ -13,6 +14,7 @@ mod plan;
 mod projection;
 mod time;
 
+pub use aggregate::{Aggregation, MAX_GROUP_BYTES, TooManyGroups, Totals};
 pub use clause::Query;
 pub use index::{Entry, INDEXES_SUFFIX, Index, InvalidIndex};
 pub use order::{Order, Rank};

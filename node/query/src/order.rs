@@ -2,6 +2,7 @@
 
 use super::key::{self, MISSING};
 use super::path::FieldPath;
+use super::time::is_time;
 use serde_json::{Map, Value};
 
 /// Stands for [`MISSING`] in a descending list, where such documents come last too.
@@ -14,6 +15,8 @@ pub struct Order {
     pub field: Option<FieldPath>,
     /// Reverses both.
     pub is_descending: bool,
+    /// Whether strings in the field sort as their lower case does.
+    pub ignores_case: bool,
 }
 
 /// The place of a document. Ranks ascend in the order of their list.
@@ -27,7 +30,11 @@ pub struct Rank {
 impl Order {
     /// The place of the document with this id.
     pub fn rank(&self, document: &Map<String, Value>, id: &str) -> Rank {
-        let key = self.field.as_ref().map(|field| field.find(document).map_or_else(|| vec![MISSING], key::of));
+        let key_of = |value: &Value| match value {
+            Value::String(text) if self.ignores_case && !is_time(text) => key::of(&text.to_lowercase().into()),
+            other => key::of(other),
+        };
+        let key = self.field.as_ref().map(|field| field.find(document).map_or_else(|| vec![MISSING], key_of));
         self.place(key.unwrap_or_default(), Some(id.as_bytes()))
     }
 

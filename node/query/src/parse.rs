@@ -19,7 +19,7 @@ pub(super) const MAX_CLAUSES: usize = 1_000;
 /// Why a query is invalid. It names the place in the request, such as `query.and.clauses[1].eq.field`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct QueryError(String);
+pub struct QueryError(pub(super) String);
 
 /// What to do with a clause that is valid, but most likely a mistake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,14 +45,32 @@ pub fn parse(query: Option<&SubscriptionQuery>, strictness: Strictness) -> Resul
 pub fn parse_order_by(text: &str) -> Result<Option<FieldPath>, QueryError> {
     match text {
         "" => Ok(None),
-        _ if text.starts_with('/') => pointer(text, "order_by").map(Some),
-        _ if text.contains('.') => Err(QueryError(format!("order_by has a dot: write {DOTS}"))),
+        _ if text.starts_with('/') || text.contains('.') => parse_single_field(text, "order_by").map(Some),
         _ if text.starts_with(['-', '+']) || text.contains(',') || has_direction(text) => Err(QueryError(
             "order_by takes one field, and `descending` the direction: begin with a slash if this is the field's name"
                 .to_owned(),
         )),
-        _ => Ok(Some(FieldPath::top_level(text))),
+        _ => parse_single_field(text, "order_by").map(Some),
     }
+}
+
+/// Parses a top-level name or a JSON Pointer at this `place` of a request.
+pub(super) fn parse_field(text: &str, place: &str) -> Result<FieldPath, QueryError> {
+    match text {
+        "" => Err(QueryError(format!("{place} is empty"))),
+        _ if text.starts_with('/') => pointer(text, place),
+        _ if text.contains('.') => Err(QueryError(format!("{place} has a dot: write {DOTS}"))),
+        _ => Ok(FieldPath::top_level(text)),
+    }
+}
+
+/// The same where a document can have only one value.
+pub(super) fn parse_single_field(text: &str, place: &str) -> Result<FieldPath, QueryError> {
+    let field = parse_field(text, place)?;
+    if field.has_wildcard() {
+        return Err(QueryError(format!("{place} has a *, but needs one value of each document: name one field")));
+    }
+    Ok(field)
 }
 
 /// The two things that `a.b` could mean.

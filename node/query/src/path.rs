@@ -6,6 +6,9 @@ use std::fmt;
 /// Most names of a path: the levels of a document.
 const MAX_NAMES: usize = 127;
 
+/// Stands for each member of an object, or each element of a list.
+pub(super) const ANY: &str = "*";
+
 /// Names of members and numbers of elements, from the top level down. Never empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FieldPath(Vec<String>);
@@ -24,11 +27,28 @@ impl FieldPath {
         if names.split('/').nth(MAX_NAMES).is_some() {
             return Err("is deeper than a document can be");
         }
+        if names.split('/').any(|name| name == "**" || name.ends_with("[*]")) {
+            return Err("has a pattern: write one * for the members or elements of each level, as in /lines/*/part");
+        }
         Ok(Self(names.split('/').map(|name| name.replace("~1", "/").replace("~0", "~")).collect()))
     }
 
     pub(super) fn names(&self) -> &[String] {
         &self.0
+    }
+
+    /// Whether it may name several values.
+    pub(super) fn has_wildcard(&self) -> bool {
+        self.0.iter().any(|name| name == ANY)
+    }
+
+    /// Whether `test` holds for one of the values that it names. It sees them in their order, until it does.
+    pub(super) fn any(&self, document: &Map<String, Value>, test: &mut impl FnMut(&Value) -> bool) -> bool {
+        match self.0.split_first() {
+            Some((first, rest)) if first == ANY => document.values().any(|member| any_below(member, rest, test)),
+            Some((first, rest)) => document.get(first).is_some_and(|member| any_below(member, rest, test)),
+            None => false,
+        }
     }
 
     /// The value of the field, if the document has it.
@@ -45,6 +65,17 @@ impl FieldPath {
 impl fmt::Display for FieldPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|name| write!(f, "/{}", name.replace('~', "~0").replace('/', "~1")))
+    }
+}
+
+fn any_below(value: &Value, names: &[String], test: &mut impl FnMut(&Value) -> bool) -> bool {
+    let Some((name, rest)) = names.split_first() else { return test(value) };
+    let mut below = |inner: &Value| any_below(inner, rest, test);
+    match value {
+        Value::Array(elements) if name == ANY => elements.iter().any(below),
+        Value::Object(members) if name == ANY => members.values().any(below),
+        Value::Array(elements) => index(name).and_then(|index| elements.get(index)).is_some_and(&mut below),
+        other => other.get(name).is_some_and(&mut below),
     }
 }
 

@@ -85,7 +85,7 @@ impl Plan {
                 Query::Range(path, keys) if path == field => Some(keys),
                 _ => None,
             }));
-            let is_ordered = order.field.as_ref() == Some(field);
+            let is_ordered = order.field.as_ref() == Some(field) && !order.ignores_case;
             if column == 0 && ranges.is_empty() && !is_ordered {
                 return None;
             }

@@ -3,7 +3,7 @@
 //! Stored documents are valid JSON, so this only looks for the ends of values. serde_json checks what it skips, which
 //! takes almost as long as reading it.
 
-use super::path::FieldPath;
+use super::path::{ANY, FieldPath};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
@@ -58,7 +58,8 @@ impl Projection {
     pub fn new<'a>(paths: impl IntoIterator<Item = &'a FieldPath>) -> Self {
         let mut root = Self::default();
         for path in paths {
-            let end = path.names().iter().fold(&mut root, |outer, name| outer.members.entry(name.clone()).or_default());
+            let fixed = path.names().iter().take_while(|name| *name != ANY);
+            let end = fixed.fold(&mut root, |outer, name| outer.members.entry(name.clone()).or_default());
             end.is_whole = true;
         }
         root
@@ -67,7 +68,12 @@ impl Projection {
     /// A part of the document, in which each path finds what it finds in the whole. Empty for ciphertext.
     pub fn read(&self, json: &str) -> Fields {
         let mut fields = Fields::default();
-        fields.values = self.read_object(json, &mut fields);
+        fields.values = if self.is_whole {
+            fields.prepare_to_parse(json);
+            serde_json::from_str(json).unwrap_or_default()
+        } else {
+            self.read_object(json, &mut fields)
+        };
         fields
     }
 

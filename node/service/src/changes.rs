@@ -113,6 +113,8 @@ pub struct Change {
     pub written: SystemTime,
     /// Canonical JSON, or ciphertext if the document is encrypted with another key; `None` when it is deleted.
     pub json: Option<String>,
+    /// Whether applications on this node made the change. Only known of recent changes.
+    pub is_local: Option<bool>,
 }
 
 /// An event of the feed.
@@ -171,7 +173,7 @@ impl FeedSource {
         });
         pages.map_ok(move |(mut items, reservation)| {
             items.retain(|item| match item {
-                Item::Stored(key, _) | Item::Changed(key, _) => hold.has(key),
+                Item::Stored(key, _) | Item::Changed(key, ..) => hold.has(key),
                 Item::Complete(_) => true,
             });
             FeedPage::new(items, reservation, cipher.clone())
@@ -242,8 +244,8 @@ enum Item {
     Stored(Key, Row),
     /// The end of the snapshot.
     Complete(Seq),
-    /// A row of the log.
-    Changed(Key, Row),
+    /// A row of the log, with its [`Change::is_local`].
+    Changed(Key, Row, Option<bool>),
 }
 
 impl Feed {
@@ -333,7 +335,11 @@ impl Feed {
             return Err(FeedError::ResyncRequired);
         }
         let rows = rows.into_iter().filter(|(_, row)| !self.sent_early.contains(&row.seq));
-        let page = rows.map(|(key, row)| Item::Changed(key, row)).collect();
+        let item = |(key, row): (Key, Row)| {
+            let is_local = self.source.recent.is_local(row.seq);
+            Item::Changed(key, row, is_local)
+        };
+        let page = rows.map(item).collect();
         self.sent_early = self.sent_early.split_off(&(end + 1));
         self.cursor.set(end);
         Ok((page, reservation))
@@ -349,7 +355,9 @@ impl Item {
                 change.json.is_some().then_some(FeedEvent::Change(change))
             }
             Self::Complete(resume) => Some(FeedEvent::SnapshotComplete { resume }),
-            Self::Changed(key, row) => Some(FeedEvent::Change(change(key, &row, cipher)?)),
+            Self::Changed(key, row, is_local) => {
+                Some(FeedEvent::Change(Change { is_local, ..change(key, &row, cipher)? }))
+            }
         })
     }
 }
@@ -392,7 +400,8 @@ pub(crate) fn change(key: Key, row: &Row, cipher: &DocumentCipher) -> Result<Cha
     match RowView::parse(&row.bytes) {
         Ok(view) => {
             let (written, json) = (UNIX_EPOCH + view.revision.written(), cipher.text(&key, &view));
-            Ok(Change { resume: Some(row.seq), key, version: view.version, written, json: json.map(Cow::into_owned) })
+            let json = json.map(Cow::into_owned);
+            Ok(Change { resume: Some(row.seq), key, version: view.version, written, json, is_local: None })
         }
         Err(source) => Err(StoreError::Corrupt { key, source: Box::new(source) }),
     }

@@ -23,8 +23,8 @@ use arc_swap::ArcSwapOption;
 use inbox::{Inbox, MAX_BATCH, Turn};
 use kernel_clock::KernelClock;
 use peat_node_core::docs::row;
-use peat_node_core::event::{CloseReason, Reply, RequestError};
-use peat_node_core::ids::RequestId;
+use peat_node_core::event::{CloseReason, Edit, Reply, RequestError};
+use peat_node_core::ids::{Key, RequestId};
 use peat_node_core::{Config, Input, MeshEngine, NetworkAction, Now, Outputs};
 use peat_node_messages::{Message, Network, NodeView, Request, changes_view};
 use peat_node_telemetry::traces::SpanTimer;
@@ -356,7 +356,21 @@ impl<N: Network> Driver<N> {
     /// Refuses a write if the store is closed or a quota is exceeded. Documents that this turn has written count as
     /// stored.
     fn refusal(&mut self, request: &Request, outputs: &Outputs) -> Option<RequestError> {
-        let Request::Write { key, edit, .. } = request else { return None };
+        match request {
+            Request::Write { key, edit, .. } => self.refusal_of_edit(key, edit, outputs),
+            Request::WriteAll { edits } => edits.iter().enumerate().find_map(|(index, it)| {
+                Some(RequestError::InEdit { index, cause: Box::new(self.refusal_of_edit(&it.key, &it.edit, outputs)?) })
+            }),
+            Request::Unsent { .. }
+            | Request::Await { .. }
+            | Request::Conflicts { .. }
+            | Request::Connect { .. }
+            | Request::Disconnect { .. }
+            | Request::Sync { .. } => None,
+        }
+    }
+
+    fn refusal_of_edit(&mut self, key: &Key, edit: &Edit, outputs: &Outputs) -> Option<RequestError> {
         if let Some(closed) = self.storage.closed() {
             return Some(closed.clone());
         }
@@ -380,6 +394,8 @@ impl<N: Network> Driver<N> {
         self.callers.insert(id, answer);
         match request {
             Request::Write { key, edit, options } => Input::Write { request: id, key, edit, options },
+            Request::WriteAll { edits } => Input::WriteAll { request: id, edits },
+            Request::Unsent { query } => Input::ListUnsent { request: id, query },
             Request::Conflicts { key } => Input::ReadConflicts { request: id, key },
             Request::Await { key, concern, limit } => Input::AwaitConcern { request: id, key, concern, limit },
             Request::Connect { peer, addresses } => Input::Connect { request: id, peer, addresses },

@@ -133,13 +133,15 @@ impl Scanner {
     async fn scan(&mut self, now: Duration, has_tombstones: bool) -> Result<Duration, ScanError> {
         let policies = policies(&self.store).await?;
         let mut pause = MAX_POLICY_AGE.min(self.config.interval);
-        for (collection, lifetime) in lifetimes(&policies) {
+        for (collection, policy, lifetime) in lifetimes(&policies) {
             let interval = (lifetime / SCANS_PER_LIFETIME).max(MIN_SCAN_INTERVAL);
             pause = pause.min(interval);
             let is_recent = |last: &LastScan| last.lifetime == lifetime && last.at.elapsed() < interval;
             if !self.scanned.get(&collection).is_some_and(is_recent) {
-                self.send_due(Some(collection.clone()), move |age| !age.is_tombstone && age.written + lifetime <= now)
-                    .await?;
+                let is_due = move |age: &Age<'_>| {
+                    !age.is_tombstone && policy.lifetime_from(age.written).is_some_and(|it| age.written + it <= now)
+                };
+                self.send_due(Some(collection.clone()), is_due).await?;
                 self.scanned.insert(collection, LastScan { at: Instant::now(), lifetime });
             }
         }
@@ -208,9 +210,10 @@ async fn policies(store: &Arc<dyn Store>) -> Result<BTreeMap<String, Policy>, St
 }
 
 /// The collections whose documents expire, with their lifetime.
-fn lifetimes(policies: &BTreeMap<String, Policy>) -> Vec<(Collection, Duration)> {
-    let lifetime =
-        |(name, policy): (&String, &Policy)| Some((Collection::parse(name).ok()?, policy.document_lifetime()?));
+fn lifetimes(policies: &BTreeMap<String, Policy>) -> Vec<(Collection, Policy, Duration)> {
+    let lifetime = |(name, policy): (&String, &Policy)| {
+        Some((Collection::parse(name).ok()?, *policy, policy.document_lifetime()?))
+    };
     policies.iter().filter_map(lifetime).collect()
 }
 

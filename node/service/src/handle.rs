@@ -12,6 +12,7 @@ mod releases;
 mod scan;
 mod sync_state;
 mod time;
+mod writes;
 
 pub use damage::Damage;
 pub use documents::{Items, ListedDocument};

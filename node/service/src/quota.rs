@@ -203,7 +203,9 @@ pub(crate) struct Quotas {
     pub(crate) disk: DiskUse,
     /// Documents created since the last update. Recorded only near the limit.
     created: BTreeSet<Key>,
-    /// Most writes between two updates.
+    /// Writes since the last update that were admitted far from the limit. Each may have created a document.
+    unchecked: u64,
+    /// Most writes between two updates, unless they are atomic ones with several edits.
     batch: u64,
     warned: [bool; 3],
     metrics: Arc<QuotaMetrics>,
@@ -219,12 +221,22 @@ impl Quotas {
             }
         }
         let (usage, created) = (Usage::default(), BTreeSet::new());
-        Self { limits, usage, disk: DiskUse::default(), created, batch: batch as u64, warned: [false; 3], metrics }
+        Self {
+            limits,
+            usage,
+            disk: DiskUse::default(),
+            created,
+            unchecked: 0,
+            batch: batch as u64,
+            warned: [false; 3],
+            metrics,
+        }
     }
 
     /// Takes over the present usage of the store. The driver calls this in each turn.
     pub(crate) fn update(&mut self, usage: Usage, now: Instant) {
         self.created.clear();
+        self.unchecked = 0;
         self.usage = usage;
         for (quota, used, limit) in
             [(Quota::Bytes, usage.bytes, self.limits.bytes), (Quota::Documents, usage.documents, self.limits.documents)]
@@ -272,7 +284,9 @@ impl Quotas {
             return Err(QuotaExceeded::Bytes { used: bytes, limit });
         }
         // Far from the limit one batch cannot reach it, so no row has to be read.
+        let documents = documents + self.unchecked;
         let near_limit = self.limits.documents.filter(|limit| documents.saturating_add(self.batch) >= *limit);
+        self.unchecked += u64::from(near_limit.is_none());
         if let Some(limit) = near_limit
             && !self.created.contains(key)
             && !exists()

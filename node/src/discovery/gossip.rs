@@ -10,7 +10,7 @@ use super::{Context, INITIAL_INTERVAL, jittered};
 use futures::StreamExt as _;
 use peat_node_core::docs::Document;
 use peat_node_core::docs::lifecycle::Ttl;
-use peat_node_core::event::{Address, Condition, Edit, PeerAddresses, Source, WriteOptions, candidate_changes};
+use peat_node_core::event::{Address, Edit, PeerAddresses, Source, WriteOptions, candidate_changes};
 use peat_node_core::ids::{ADDRESS_COLLECTION, Collection, Key, PeerId};
 use peat_node_core::peers::gossip::choose_peers;
 use peat_node_identity::{Identity, is_signed_by};
@@ -140,7 +140,7 @@ impl Gossip {
         }
         let record = json!(AddressRecord::sign(&self.identity, addresses, now)).to_string();
         let Ok(document) = Document::parse(&record) else { return Ok(()) };
-        let options = WriteOptions { condition: Condition::Always, ttl: Ttl::from_secs(LIFETIME) };
+        let options = WriteOptions { ttl: Ttl::from_secs(LIFETIME), ..WriteOptions::default() };
         self.context.node.write(key, Edit::Put(document), options).await.map(drop)
     }
 }

@@ -20,6 +20,7 @@ mod first_sync;
 mod grpc_web_text;
 mod import_formats;
 mod indexes;
+mod intent;
 mod invalid_requests;
 mod key_rotation;
 mod lifecycle;

@@ -1,14 +1,18 @@
 //! Policies of collections. They are documents of the collection [`POLICY_COLLECTION`], which every node
 //! replicates.
 
-use super::documents::{Documents, parse_collection, parse_key, reject_reserved};
+mod set;
+
+pub(super) use set::set;
+
+use super::documents::{Documents, parse_collection, parse_key};
 use crate::status::OrStatus as _;
 use buffa::EnumValue;
 use connectrpc::ConnectError;
 use peat_node_core::docs::rules::{Rule, Rules};
 use peat_node_core::docs::{Document, Kind};
-use peat_node_core::ids::{FILE_COLLECTION, Key, POLICY_COLLECTION};
-use peat_node_core::policy::{DEFAULT_POLICIES, Deletion, Policy, PriorityClass};
+use peat_node_core::ids::{Key, POLICY_COLLECTION};
+use peat_node_core::policy::{DEFAULT_POLICIES, Deletion, Policy, PriorityClass, UNDO_TIME};
 use peat_node_query::{INDEXES_SUFFIX, Index};
 use peat_node_service::indexes::Progress;
 use peat_proto::sidecar::peat::sidecar::v1::{
@@ -16,69 +20,27 @@ use peat_proto::sidecar::peat::sidecar::v1::{
     IndexState, IndexStatus, ListCollectionConfigsResponse, MergeKind, MergeRule, MergeRuleKind,
 };
 use peat_store::encryption::documents::Content;
+use set::count_expiring;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// All settings of a collection.
 type Settings = (Policy, Rules, Vec<Index>);
 
-pub(super) async fn set(documents: &Documents, config: Option<CollectionConfig>) -> Result<(), ConnectError> {
-    let config = config.ok_or_else(|| ConnectError::invalid_argument("config is missing"))?;
-    let collection = parse_collection(&config.collection)?;
-    if collection.as_str() != FILE_COLLECTION {
-        reject_reserved(collection.as_str())?;
-    }
-    let policy = Policy {
-        deletion: parse_deletion(&config.deletion_policy)?,
-        soft_delete_ttl: config.soft_delete_ttl_secs,
-        tombstone_ttl: config.tombstone_ttl_secs,
-        priority: parse_priority(&config.priority)?,
-    };
-    let rules = parse_rules(config.merge_rules)?;
-    if !rules.is_empty() {
-        documents.handle.check_merges_fields(&collection).or_status()?;
-    }
-    let indexes = Index::list(config.indexes.into_iter().map(|index| index.paths).collect());
-    let indexes = indexes.map_err(|error| ConnectError::invalid_argument(format!("config.indexes: {error}")))?;
-    let name = collection.as_str();
-    let earlier = read(documents, name).await.ok().flatten();
-    let dropped = earlier.as_ref().map(|earlier| dropped(earlier, &policy, &rules, &indexes)).unwrap_or_default();
-    let (old_policy, old_rules, old_indexes) = earlier.unwrap_or_else(|| built_in(name));
-    // The last write of a policy wins, so a call that is about indexes must not repeat it.
-    let effect = |policy| effective(documents, name, Some(policy)).map(|it| EffectiveConfig { indexes: vec![], ..it });
-    if indexes == old_indexes || rules != old_rules || effect(policy)? != effect(old_policy)? {
-        let key = parse_key(POLICY_COLLECTION, name)?;
-        documents.handle.put(key, rules.add_to(policy.to_document())).await.or_status()?;
-    }
-    if indexes != old_indexes {
-        documents.handle.put(indexes_key(name)?, Index::to_document(&indexes)).await.or_status()?;
-    }
-    if !dropped.is_empty() {
-        let (collection, dropped) = (collection.as_str(), dropped.join(", "));
-        tracing::warn!(
-            collection,
-            dropped,
-            "SetCollectionConfig replaces all settings; `peat-node collection set` keeps them"
-        );
-    }
-    Ok(())
-}
-
-/// The earlier settings that the new ones leave out.
-fn dropped((old, old_rules, old_indexes): &Settings, new: &Policy, rules: &Rules, indexes: &[Index]) -> Vec<String> {
-    let has_default = old.deletion != Deletion::Soft && new.deletion == Deletion::Soft;
-    let deletion = has_default.then(|| format!("{:?}", to_deletion_policy(old.deletion)));
-    let priority = old.priority.filter(|_| new.priority.is_none()).map(|class| format!("{:?}", to_priority(class)));
-    let paths = old_rules.iter().map(|(path, _)| path).filter(|path| rules.iter().all(|(other, _)| other != *path));
-    let rules = paths.map(|path| format!("the merge rule of {path}"));
-    let indexes = old_indexes.iter().filter(|old| !indexes.contains(old)).map(|old| format!("the index {old}"));
-    deletion.into_iter().chain(priority).chain(rules).chain(indexes).collect()
-}
-
 /// Returns the policy that was set, and what is in force.
-pub(super) async fn get(documents: &Documents, collection: &str) -> Result<GetCollectionConfigResponse, ConnectError> {
+pub(super) async fn get(
+    documents: &Documents,
+    collection: &str,
+    try_expiry_secs: Option<u64>,
+) -> Result<GetCollectionConfigResponse, ConnectError> {
     let collection = parse_collection(collection)?;
     let policy = read(documents, collection.as_str()).await?;
+    let mut expiring = None;
+    if let Some(seconds) = try_expiry_secs {
+        expiring = Some(count_expiring(documents, &collection, Duration::from_secs(seconds), UNDO_TIME).await?);
+    }
     Ok(GetCollectionConfigResponse {
+        expiring: expiring.into(),
         config: policy.as_ref().map(|policy| to_config(collection.as_str(), policy)).into(),
         effective: Some(effective(documents, collection.as_str(), policy.map(|(policy, ..)| policy))?).into(),
         ..Default::default()
@@ -163,6 +125,7 @@ fn effective(documents: &Documents, collection: &str, policy: Option<Policy>) ->
         merge_kind: merge_kind.into(),
         deletion_policy: to_deletion_policy(policy.deletion).into(),
         expires_after_secs: policy.document_lifetime().map(|lifetime| lifetime.as_secs()),
+        undo_secs: policy.spared.map_or(0, |spared| spared.until.saturating_sub(documents.handle.time()).as_secs()),
         tombstone_ttl_secs: policy.tombstone_lifetime(documents.handle.tombstone_ttl().or_status()?).as_secs(),
         priority: to_priority(policy.priority.unwrap_or_else(|| PriorityClass::built_in(collection))).into(),
         indexes: documents.handle.indexes().or_status()?.status(collection).into_iter().map(to_status).collect(),
@@ -236,6 +199,9 @@ fn parse_rules(rules: Vec<MergeRule>) -> Result<Rules, ConnectError> {
         let known = [Rule::Whole, Rule::Set, Rule::Counter].into_iter().find(is_named);
         Ok((rule.path, known.ok_or_else(|| ConnectError::invalid_argument(unknown()))?))
     };
-    let rules = rules.into_iter().enumerate().map(rule).collect::<Result<_, ConnectError>>()?;
+    check_rules(rules.into_iter().enumerate().map(rule).collect::<Result<_, ConnectError>>()?)
+}
+
+fn check_rules(rules: Vec<(String, Rule)>) -> Result<Rules, ConnectError> {
     Rules::new(rules).map_err(|error| ConnectError::invalid_argument(format!("config.merge_rules: {error}")))
 }

@@ -69,16 +69,8 @@ impl Documents {
         options: WriteOptions,
         reservation: Reservation,
     ) -> Result<Option<Version>, ConnectError> {
-        if !reservation.is_large() {
-            return self.handle.write(key, edit, options).await.or_status();
-        }
-        // The edit of a cancelled call stays in the driver's queue, so its reservation must outlive the call.
         let handle = self.handle.clone();
-        let write = tokio::spawn(async move {
-            let _reservation = reservation;
-            handle.write(key, edit, options).await
-        });
-        write.await.map_err(|error| internal(&error.to_string()))?.or_status()
+        holding(reservation, async move { handle.write(key, edit, options).await }).await?.or_status()
     }
 
     pub(super) async fn get(&self, collection: &str, doc_id: &str) -> Result<Option<String>, ConnectError> {
@@ -124,10 +116,20 @@ impl Documents {
     pub(super) async fn fold<S: Send + 'static, B: Send + 'static>(
         &self,
         collection: &Collection,
+        state: S,
+        visit: impl Fn(&mut S, &str, &str) -> ControlFlow<B> + Clone + Send + 'static,
+    ) -> Result<ControlFlow<B, S>, ConnectError> {
+        self.fold_range(Position::in_collection(collection), state, visit).await
+    }
+
+    /// The same for a part of a collection.
+    pub(super) async fn fold_range<S: Send + 'static, B: Send + 'static>(
+        &self,
+        range: Position,
         mut state: S,
         visit: impl Fn(&mut S, &str, &str) -> ControlFlow<B> + Clone + Send + 'static,
     ) -> Result<ControlFlow<B, S>, ConnectError> {
-        let mut rest = Some(Position::in_collection(collection));
+        let mut rest = Some(range);
         while let Some(position) = rest {
             let handle = self.handle.clone();
             let visit = visit.clone();
@@ -248,4 +250,20 @@ pub(super) fn reject_reserved(collection: &str) -> Result<(), ConnectError> {
         return Err(ConnectError::invalid_argument(text));
     }
     Ok(())
+}
+
+/// Awaits a write whose memory is `reservation`.
+pub(super) async fn holding<T: Send + 'static>(
+    reservation: Reservation,
+    write: impl Future<Output = T> + Send + 'static,
+) -> Result<T, ConnectError> {
+    if !reservation.is_large() {
+        return Ok(write.await);
+    }
+    // The edits of a cancelled call stay in the driver's queue, so their reservation must outlive the call.
+    let write = tokio::spawn(async move {
+        let _reservation = reservation;
+        write.await
+    });
+    write.await.map_err(|error| internal(&error.to_string()))
 }

@@ -16,10 +16,10 @@ use serde_json::Map;
 use std::sync::Arc;
 
 /// Documents of a page if the request has no page size.
-const DEFAULT_PAGE_SIZE: usize = 100;
+pub(super) const DEFAULT_PAGE_SIZE: usize = 100;
 
 /// Most documents of a page. With the longest ids it has about 1 MB.
-const MAX_PAGE_SIZE: usize = 1_000;
+pub(super) const MAX_PAGE_SIZE: usize = 1_000;
 
 /// Reads one page of a collection.
 pub(super) async fn list(
@@ -30,7 +30,14 @@ pub(super) async fn list(
     let _query = documents.memory.try_reserve(Purpose::Session, query_bytes).or_status()?;
     let query = peat_node_query::parse(request.query.as_option(), Strictness::Strict).or_status()?;
     let field = peat_node_query::parse_order_by(&request.order_by).or_status()?;
-    let (is_sorted, order) = (field.is_some(), Order { field, is_descending: request.descending });
+    let is_sorted = field.is_some();
+    if request.ignore_case && !is_sorted {
+        return Err(ConnectError::invalid_argument("ignore_case is set without order_by, and changes only the order"));
+    }
+    if request.only_conflicts && is_sorted && !request.paged {
+        return Err(ConnectError::invalid_argument("only_conflicts is set with order_by: set `paged` too"));
+    }
+    let order = Order { field, is_descending: request.descending, ignores_case: request.ignore_case };
     let selector = Selector { query, order, id_prefix: request.id_prefix.clone() };
     let selection = Arc::new(Selection::new(documents, &request.collection, selector)?);
     let partial = documents.handle.holds_part_of(&request.collection, &request.id_prefix).or_status()?;
@@ -59,13 +66,17 @@ pub(super) async fn list(
         (_, _, Some((_, key))) => response.next_page_token = key.as_bytes().to_vec(),
         (_, _, None) => response.next_page_token = rest.unwrap_or_default(),
     }
-    let listed = page.into_entries().map(|(_, Entry { key, version, json })| proto::ListedDocument {
-        doc_id: key.doc_id().to_owned(),
-        version: version.to_vec(),
-        json_data: json,
-        ..Default::default()
-    });
-    Ok(proto::ListResponse { documents: listed.collect(), ..response })
+    for (_, Entry { key, version, json }) in page.into_entries() {
+        if !request.only_conflicts || !documents.handle.conflicts(key.clone()).await.or_status()?.is_empty() {
+            response.documents.push(proto::ListedDocument {
+                doc_id: key.doc_id().to_owned(),
+                version: version.to_vec(),
+                json_data: json,
+                ..Default::default()
+            });
+        }
+    }
+    Ok(response)
 }
 
 fn page_size(request: &proto::ListRequest, goal: Goal) -> Result<usize, ConnectError> {
@@ -80,9 +91,10 @@ fn page_size(request: &proto::ListRequest, goal: Goal) -> Result<usize, ConnectE
 
 /// The token of a list by ids is a key. That of a sorted list begins with this, as no key does, and ends with a rank.
 fn sorted_by(Selection { collection, selector, .. }: &Selection) -> Vec<u8> {
-    let Order { field, is_descending } = &selector.order;
+    let Order { field, is_descending, ignores_case } = &selector.order;
     let field = field.as_ref().map(ToString::to_string).unwrap_or_default();
-    format!("\0{}\0{field}\0{}", collection.as_str(), u8::from(*is_descending)).into_bytes()
+    format!("\0{}\0{field}\0{}", collection.as_str(), u8::from(*is_descending) + 2 * u8::from(*ignores_case))
+        .into_bytes()
 }
 
 fn parse_token(selection: &Selection, token: &[u8], goal: Goal) -> Result<Option<(Rank, Option<Key>)>, ConnectError> {

@@ -2,7 +2,7 @@
 
 use super::deadline::parse_wait;
 use super::write::ConcernRequest;
-use super::{Items, Services, list, peers, read, watch, write};
+use super::{Items, Services, aggregate, list, peers, read, unsent, watch, write};
 use crate::memory::RequestMemory;
 use crate::status::OrStatus as _;
 use connectrpc::{RequestContext, Response, ServiceRequest, ServiceResult, ServiceStream};
@@ -21,9 +21,9 @@ impl Node for Services {
         call: RequestContext,
         request: Request<'_, proto::WriteRequest>,
     ) -> ServiceResult<proto::WriteResponse> {
-        let proto::WriteRequest { edits, concern, .. } = request.to_owned_message();
+        let proto::WriteRequest { edits, concern, atomic, .. } = request.to_owned_message();
         let concern = concern.into_option().map(|concern| ConcernRequest::parse(&concern, &call)).transpose()?;
-        let results = write::write(&self.documents, edits, concern.as_ref()).await?;
+        let results = write::write(&self.documents, edits, atomic, concern.as_ref()).await?;
         Response::ok(proto::WriteResponse { results, ..Default::default() })
     }
 
@@ -51,6 +51,22 @@ impl Node for Services {
         request: Request<'_, proto::ListRequest>,
     ) -> ServiceResult<proto::ListResponse> {
         Response::ok(list::list(&self.documents, &request.to_owned_message()).await?)
+    }
+
+    async fn aggregate(
+        &self,
+        _: RequestContext,
+        request: Request<'_, proto::AggregateRequest>,
+    ) -> ServiceResult<proto::AggregateResponse> {
+        Response::ok(aggregate::aggregate(&self.documents, &request.to_owned_message()).await?)
+    }
+
+    async fn list_unsent(
+        &self,
+        _: RequestContext,
+        request: Request<'_, proto::ListUnsentRequest>,
+    ) -> ServiceResult<proto::ListUnsentResponse> {
+        Response::ok(unsent::list(&self.documents, &request.to_owned_message()).await?)
     }
 
     async fn digest(

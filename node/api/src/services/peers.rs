@@ -27,6 +27,7 @@ pub(super) fn status(handle: &NodeHandle, node_id: &str) -> sidecar::GetStatusRe
         Phase::ShuttingDown => sidecar::NodePhase::NODE_PHASE_SHUTTING_DOWN,
     };
     sidecar::GetStatusResponse {
+        api_revision: peat_proto::API_REVISION,
         node_id: node_id.to_owned(),
         endpoint_addr: status.endpoint.to_string(),
         sync_active: status.sync_active,

@@ -211,8 +211,7 @@ impl PeatSidecar for Services {
         _: RequestContext,
         request: Request<'_, proto::SetCollectionConfigRequest>,
     ) -> ServiceResult<proto::SetCollectionConfigResponse> {
-        collection_config::set(&self.documents, request.to_owned_message().config.into_option()).await?;
-        Response::ok(proto::SetCollectionConfigResponse::default())
+        Response::ok(collection_config::set(&self.documents, request.to_owned_message()).await?)
     }
 
     async fn get_collection_config(
@@ -220,7 +219,7 @@ impl PeatSidecar for Services {
         _: RequestContext,
         request: Request<'_, proto::GetCollectionConfigRequest>,
     ) -> ServiceResult<proto::GetCollectionConfigResponse> {
-        Response::ok(collection_config::get(&self.documents, request.collection).await?)
+        Response::ok(collection_config::get(&self.documents, request.collection, request.try_expiry_secs).await?)
     }
 
     async fn list_collection_configs(

@@ -86,7 +86,7 @@ fn selector(request: &WatchRequest) -> Result<Selector, ConnectError> {
     let strictness = if request.view.is_set() { Strictness::Strict } else { Strictness::Released };
     let query = peat_node_query::parse(request.query.as_option(), strictness).or_status()?;
     let field = peat_node_query::parse_order_by(&request.view.order_by).or_status()?;
-    let order = Order { field, is_descending: request.view.descending };
+    let order = Order { field, is_descending: request.view.descending, ignores_case: request.view.ignore_case };
     Ok(Selector { query, order, id_prefix: request.id_prefix.clone() })
 }
 

@@ -1,17 +1,17 @@
 //! `Write`: edits with conditions, and the write concern that waits for peers to store them.
 //!
-//! A batch is not atomic, and a cancelled call still makes the edits that it has begun.
+//! A cancelled call still makes the edits that it has begun.
 
 use super::deadline::{max_wait, parse_wait};
-use super::documents::{Documents, parse_key, parse_writable_key};
+use super::documents::{Documents, holding, parse_key, parse_writable_key};
 use super::{cost, update};
 use crate::memory::RequestMemory;
-use crate::status::{OrStatus as _, invalid_value, to_proto_error};
+use crate::status::{IntoStatus as _, OrStatus as _, invalid_value, to_proto_error};
 use connectrpc::{ConnectError, RequestContext};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_core::docs::row::Version;
-use peat_node_core::event::{Condition, Edit, WriteConcern, WriteOptions};
+use peat_node_core::event::{Condition, DocumentEdit, Edit, WriteConcern, WriteOptions};
 use peat_node_core::ids::{Key, PeerId};
 use peat_node_service::call_memory::Purpose;
 use peat_node_service::handle::NodeHandle;
@@ -24,17 +24,31 @@ use std::time::{Duration, Instant};
 /// Most endpoint ids of a write concern: each acknowledgement of a peer is compared with all of them.
 const MAX_ENDPOINT_IDS: usize = 64;
 
+/// Begins the error of the other edits of an atomic write that has failed. Client libraries find the cause by it.
+const NOT_MADE: &str = "not made, because";
+
+type Outcome = Result<Option<Version>, ConnectError>;
+
 /// Makes edits. Each has its own result, in the order of the request.
-///
-/// Edits of one document are made in order, those of different documents concurrently, so that they share disk flushes.
 pub(super) async fn write(
     documents: &Documents,
     edits: Vec<proto::Edit>,
+    is_atomic: bool,
     concern: Option<&ConcernRequest>,
 ) -> Result<Vec<proto::WriteResult>, ConnectError> {
     Documents::check_batch(edits.len())?;
-    // For the write concern. `write_one` reports invalid keys.
+    // For the write concern. `parse_edit` reports invalid keys.
     let keys: Vec<_> = edits.iter().map(|edit| parse_key(&edit.collection, &edit.doc_id).ok()).collect();
+    let outcomes = if is_atomic { write_all(documents, edits).await? } else { write_each(documents, edits).await };
+    let mut results: Vec<_> = outcomes.into_iter().map(to_result).collect();
+    if let Some(concern) = concern {
+        concern.wait_for_peers(&documents.handle, &keys, &mut results).await;
+    }
+    Ok(results)
+}
+
+/// Edits of one document are made in order, those of different documents concurrently, so that they share disk flushes.
+async fn write_each(documents: &Documents, edits: Vec<proto::Edit>) -> Vec<Outcome> {
     let mut by_document: BTreeMap<_, Vec<(usize, proto::Edit)>> = BTreeMap::new();
     for (index, edit) in edits.into_iter().enumerate() {
         by_document.entry((edit.collection.clone(), edit.doc_id.clone())).or_default().push((index, edit));
@@ -48,17 +62,46 @@ pub(super) async fn write(
     });
     let mut results = writes.collect::<FuturesUnordered<_>>().concat().await;
     results.sort_unstable_by_key(|(index, _)| *index);
-    let mut results: Vec<_> = results.into_iter().map(|(_, result)| to_result(result)).collect();
-    if let Some(concern) = concern {
-        concern.wait_for_peers(&documents.handle, &keys, &mut results).await;
-    }
-    Ok(results)
+    results.into_iter().map(|(_, result)| result).collect()
 }
 
-async fn write_one(documents: &Documents, request: proto::Edit) -> Result<Option<Version>, ConnectError> {
-    let key = parse_writable_key(&request.collection, &request.doc_id)?;
+async fn write_one(documents: &Documents, request: proto::Edit) -> Outcome {
     let bytes = request.edit.as_ref().map_or(0, cost::edit);
     let reservation = documents.memory.reserve(Purpose::Documents, bytes).await.or_status()?;
+    let DocumentEdit { key, edit, options } = parse_edit(documents, request)?;
+    documents.write(key, edit, options, reservation).await
+}
+
+/// Makes all edits in one commit, or none.
+async fn write_all(documents: &Documents, requests: Vec<proto::Edit>) -> Result<Vec<Outcome>, ConnectError> {
+    let count = requests.len();
+    let bytes = requests.iter().filter_map(|request| request.edit.as_ref()).map(cost::edit).sum();
+    let reservation = documents.memory.reserve(Purpose::Documents, bytes).await.or_status()?;
+    let mut edits = Vec::with_capacity(count);
+    for (index, request) in requests.into_iter().enumerate() {
+        match parse_edit(documents, request) {
+            Ok(edit) => edits.push(edit),
+            Err(error) => return Ok(none_made(count, index, error)),
+        }
+    }
+    let handle = documents.handle.clone();
+    match holding(reservation, async move { handle.write_all(edits).await }).await? {
+        Ok(versions) => Ok(versions.into_iter().map(Ok).collect()),
+        Err((Some(index), error)) => Ok(none_made(count, index, error.into_status())),
+        Err((None, error)) => Err(error.into_status()),
+    }
+}
+
+/// The outcomes of an atomic write whose edit at `failed` has this `error`.
+fn none_made(count: usize, failed: usize, error: ConnectError) -> Vec<Outcome> {
+    let aborted = |_| Err(ConnectError::aborted(format!("{NOT_MADE} edits[{failed}] has failed")));
+    let mut outcomes: Vec<Outcome> = (1..count).map(aborted).collect();
+    outcomes.insert(failed, Err(error));
+    outcomes
+}
+
+fn parse_edit(documents: &Documents, request: proto::Edit) -> Result<DocumentEdit, ConnectError> {
+    let key = parse_writable_key(&request.collection, &request.doc_id)?;
     let edit = match request.edit {
         Some(edit::Edit::PutJson(json)) => Edit::Put(documents.parse(&key, "put_json", &json)?),
         Some(edit::Edit::MergeJson(json)) => {
@@ -74,13 +117,18 @@ async fn write_one(documents: &Documents, request: proto::Edit) -> Result<Option
         None => Condition::Always,
         Some(edit::Condition::IfAbsent(absent)) if absent.as_default => Condition::Default,
         Some(edit::Condition::IfAbsent(_)) => Condition::Initial,
+        Some(edit::Condition::IfExists(_)) => Condition::Exists,
         Some(edit::Condition::IfVersion(version)) => Condition::Version(parse_version(&version)?),
     };
     let ttl = parse_ttl(request.ttl_secs, &edit)?;
-    documents.write(key, edit, WriteOptions { condition, ttl }, reservation).await
+    if request.keep_ttl && edit == Edit::Delete {
+        return Err(ConnectError::invalid_argument("keep_ttl is set for a delete"));
+    }
+    let asserts = matches!(edit, Edit::Merge { .. } | Edit::Update { .. }) && !request.only_changes;
+    Ok(DocumentEdit { key, edit, options: WriteOptions { condition, ttl, keeps_ttl: request.keep_ttl, asserts } })
 }
 
-fn to_result(result: Result<Option<Version>, ConnectError>) -> proto::WriteResult {
+fn to_result(result: Outcome) -> proto::WriteResult {
     match result {
         Ok(version) => proto::WriteResult { version: version.map(Vec::from).unwrap_or_default(), ..Default::default() },
         Err(error) => proto::WriteResult { error: to_proto_error(error).into(), ..Default::default() },

@@ -1,6 +1,6 @@
-//! `peat-node collection`. The API replaces all settings of a collection, so `set` reads them first.
+//! `peat-node collection`. An earlier release replaces all settings of a collection, so `set` reads them first.
 
-use super::output::{Printer, enum_name, note};
+use super::output::{Printer, enum_name, note, plural};
 use super::{CommandError, check_collection, connect, first_page, sync_state};
 use crate::collection::{CollectionCommand, Lifetime, Priority, Rule, SetArgs};
 use crate::{CollectionArgs, Format};
@@ -33,6 +33,12 @@ async fn print(client: &Client, name: &str, format: Format) -> Result<(), Comman
     let rules = config.merge_rules.iter().map(|rule| format!("{}={}", rule.path, enum_name(&rule.kind)));
     let indexes =
         effective.indexes.iter().map(|index| format!("{}={}", index.paths.join(","), enum_name(&index.state)));
+    if effective.undo_secs > 0 {
+        note(&format!(
+            "documents from before the last change of the expiry stay for {} more seconds",
+            effective.undo_secs
+        ));
+    }
     Printer::new(format).fields(&[
         ("mergeKind", json!(enum_name(&effective.merge_kind))),
         ("priority", json!(enum_name(&effective.priority))),
@@ -52,24 +58,81 @@ async fn set(args: SetArgs) -> Result<(), CommandError> {
     }
     let proto::GetCollectionConfigResponse { config, effective, .. } = read(&client, name).await?;
     let is_shorter = |seconds| effective.expires_after_secs.is_none_or(|old| seconds < old);
-    if !args.yes && args.expire_after.and_then(|Lifetime(seconds)| seconds).is_some_and(is_shorter) {
-        let page = first_page(&client, name).await?;
-        if page.partial || !page.documents.is_empty() {
-            let effect = "Those that are older would be deleted on all nodes, for good: add --yes to allow that";
-            return Err(CommandError::Failed(format!("nothing was changed: `{name}` has documents. {effect}")));
-        }
+    if !args.yes
+        && let Some(Lifetime(Some(seconds))) = args.expire_after
+        && is_shorter(seconds)
+    {
+        check_no_documents(&client, name, seconds).await?;
     }
     let old = config.into_option();
     let config = changed(old.clone().unwrap_or_else(|| built_in(&effective)), &args)?;
     if old.as_ref() == Some(&config) {
         note(&format!("`{name}` has these settings already"));
     }
-    let request = proto::SetCollectionConfigRequest { config: config.into(), ..Default::default() };
-    client.call(client.sidecar.set_collection_config_with_options(request, client.deadline())).await?;
+    let request = proto::SetCollectionConfigRequest {
+        settings: named_settings(&args, old.as_ref(), &config),
+        config: config.into(),
+        undo_secs: args.expire_after.map(|_| args.undo_time),
+        ..Default::default()
+    };
+    let call = client.sidecar.set_collection_config_with_options(request, client.deadline());
+    let answer = client.call(call).await?.into_owned();
+    if let Some(expiring) = answer.expiring.as_option().filter(|it| it.documents > 0 || it.at_least) {
+        note(&undo_advice(expiring, &args, effective.expires_after_secs));
+    }
     if !args.index.is_empty() && read(&client, name).await?.config.indexes.is_empty() {
         return Err(CommandError::Failed("the node is of a release that has no indexes: upgrade it".to_owned()));
     }
     print(&client, name, args.api.output).await
+}
+
+/// Refuses a shorter lifetime of so many `seconds` for a collection that has documents, and says what it would delete.
+async fn check_no_documents(client: &Client, name: &str, seconds: u64) -> Result<(), CommandError> {
+    let page = first_page(client, name).await?;
+    if !page.partial && page.documents.is_empty() {
+        return Ok(());
+    }
+    let request = proto::GetCollectionConfigRequest {
+        collection: name.to_owned(),
+        try_expiry_secs: Some(seconds),
+        ..Default::default()
+    };
+    let answer = client.call(client.sidecar.get_collection_config_with_options(request, client.deadline())).await?;
+    let effect = match answer.into_owned().expiring.as_option() {
+        Some(expiring) => format!("Within a day, {} would be deleted on all nodes", count(expiring)),
+        // An earlier release neither counts nor spares them.
+        None => "Those that are older would be deleted on all nodes, for good".to_owned(),
+    };
+    Err(CommandError::Failed(format!("nothing was changed: `{name}` has documents. {effect}: add --yes to allow that")))
+}
+
+fn count(expiring: &proto::Expiring) -> String {
+    let at_least = if expiring.at_least { "at least " } else { "" };
+    format!("{at_least}{}", plural(expiring.documents, "document", "documents"))
+}
+
+/// `old_lifetime`: in seconds.
+fn undo_advice(expiring: &proto::Expiring, args: &SetArgs, old_lifetime: Option<u64>) -> String {
+    if args.undo_time == 0 {
+        return format!("this deletes {} on all nodes", count(expiring));
+    }
+    let old = old_lifetime.map_or_else(|| "never".to_owned(), |seconds| format!("{seconds}s"));
+    let undo = format!("`peat-node collection set {} --expire-after {old}`", printable(&args.collection));
+    format!("{} will be deleted on all nodes in {} s. Until then, {undo} undoes this", count(expiring), args.undo_time)
+}
+
+/// The settings that the flags name. Changes of others stay, also those that have not reached this node.
+fn named_settings(args: &SetArgs, old: Option<&CollectionConfig>, new: &CollectionConfig) -> Vec<String> {
+    let names_deletion = args.expire_after.is_some() || args.allow_delete.is_some();
+    let moves_tombstone_time = old.is_some_and(|old| old.tombstone_ttl_secs != new.tombstone_ttl_secs);
+    let settings = [
+        ("deletion_policy", names_deletion),
+        ("tombstone_ttl_secs", moves_tombstone_time),
+        ("priority", args.priority.is_some()),
+        ("indexes", !args.index.is_empty() || !args.drop_index.is_empty()),
+    ];
+    let named = settings.into_iter().filter(|(_, is_named)| *is_named).map(|(name, _)| name.to_owned());
+    named.chain(args.rule.iter().map(|(field, _)| pointer(field))).collect()
 }
 
 /// The settings that have the same effect as none.

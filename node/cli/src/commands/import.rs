@@ -13,12 +13,14 @@ mod record;
 mod table;
 
 use super::CommandError;
-use super::output::{Printer, Progress, plural};
+use super::output::{Printer, Progress, note, plural};
 use crate::ImportArgs;
 use peat_cli::output::printable;
+use peat_client::Client;
 use peat_client::lines::{self, ImportError, Outcome};
 use plan::Plan;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read, Write as _};
 
@@ -38,7 +40,7 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
     if let Some(name) = args.collection.as_ref().filter(|_| !args.keep_existing)
         && super::first_page(&client, name).await.is_ok_and(|page| !page.documents.is_empty())
     {
-        super::output::note(&format!("`{name}` has documents: those with an id of the file are replaced"));
+        note(&format!("`{name}` has documents: those with an id of the file are replaced"));
     }
     let result = if let Some(collection) = args.collection.clone() {
         let options = args.clone();
@@ -57,12 +59,31 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
         lines::import(&client, input, args.keep_existing, |outcome| counts.add(outcome)).await
     };
     result.map_err(|error| CommandError::of_import(error, from))?;
+    counts.progress.clear();
+    note_expiries(&client, &counts.collections).await;
     counts.finish(&args)
+}
+
+/// Names those of `collections` whose documents expire. The import is done, so a call that fails here changes nothing.
+async fn note_expiries(client: &Client, collections: &BTreeSet<String>) {
+    let call = client.sidecar.list_collection_configs_with_options(Default::default(), client.deadline());
+    let Ok(answer) = client.call(call).await else { return };
+    for settings in answer.into_owned().effective.iter().filter(|it| collections.contains(&it.collection)) {
+        if let Some(seconds) = settings.expires_after_secs {
+            let name = &settings.collection;
+            note(&format!(
+                "the documents of `{name}` expire after {seconds} s: `peat-node collection set {name} --expire-after \
+                 never` keeps them"
+            ));
+        }
+    }
 }
 
 /// The outcomes so far.
 struct Counts {
     imported: u64,
+    /// Those that have got documents.
+    collections: BTreeSet<String>,
     kept: u64,
     failed: u64,
     /// Documents that the node does not hold, and whether they are no failures.
@@ -76,12 +97,24 @@ struct Counts {
 impl Counts {
     fn new(only_held: bool) -> Self {
         let progress = Progress::new("imported");
-        Self { imported: 0, kept: 0, failed: 0, not_held: 0, only_held, shown: u64::MAX, progress }
+        Self {
+            imported: 0,
+            collections: BTreeSet::new(),
+            kept: 0,
+            failed: 0,
+            not_held: 0,
+            only_held,
+            shown: u64::MAX,
+            progress,
+        }
     }
 
     fn add(&mut self, outcome: Outcome<'_>) -> io::Result<()> {
         match outcome {
-            Outcome::Imported => {
+            Outcome::Imported { collection } => {
+                if !self.collections.contains(collection) {
+                    self.collections.insert(collection.to_owned());
+                }
                 self.imported += 1;
                 self.progress.add(1);
             }
@@ -105,7 +138,7 @@ impl Counts {
     }
 
     fn finish(self, args: &ImportArgs) -> Result<(), CommandError> {
-        let Self { imported, kept, mut failed, not_held, only_held, shown, progress } = self;
+        let Self { imported, kept, mut failed, not_held, only_held, shown, progress, .. } = self;
         progress.finish();
         if failed > shown {
             writeln!(io::stderr(), "and {} more", failed - shown)?;

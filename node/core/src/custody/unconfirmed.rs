@@ -1,6 +1,7 @@
 //! One count of the documents with changes that have no receipt, as the rest of the engine reads it.
 
 use super::waiting::{Count, WaitingRows, around};
+use crate::event::UnsentPage;
 use crate::ids::Key;
 use crate::sync::scope::Scope;
 use crate::unsent::{Mark, Obstacle, UnsentWrites};
@@ -92,6 +93,12 @@ impl<'a> Unconfirmed<'a> {
         let page = self.rows.page(&[self.count], scope, self.notes.searched.take().as_ref(), SEARCHED_RECORDS);
         self.notes.searched.replace(page.last);
         Box::new(page.keys.into_iter())
+    }
+
+    /// The documents of `scope` behind `after`. Looks at no more than `most` keys.
+    pub(crate) fn page(self, scope: Option<&Scope>, after: Option<&Key>, most: usize) -> UnsentPage {
+        let page = self.rows.page(&[self.count], scope, after, most);
+        UnsentPage { keys: page.keys, last: page.last, is_incomplete: self.notes.unswept > 0 }
     }
 
     /// Whether `key` has a change at or before the mark `as_of`.

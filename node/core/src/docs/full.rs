@@ -7,7 +7,7 @@ mod apply;
 mod branches;
 mod conflicts;
 mod correct;
-mod counter;
+pub(super) mod counter;
 mod edit;
 mod encode;
 pub(super) mod leaves;
@@ -30,9 +30,9 @@ pub(super) use branches::Branches;
 pub use conflicts::Conflict;
 pub(super) use correct::Corrections;
 use edit::{ListEdit, replace_leaf};
-pub(super) use edit::{is_numeric, object_type, rewrite_leaf, scalar, write_leaf};
+pub(super) use edit::{is_positional, object_type, rewrite_leaf, scalar, write_leaf};
+pub(crate) use encode::Encoding;
 use encode::to_document;
-pub(crate) use encode::{Encoding, Sets};
 pub(super) use leaves::to_json_scalar;
 use leaves::{Leaf, Leaves};
 pub(super) use list_diff::common_elements;
@@ -52,8 +52,6 @@ pub struct FullDoc {
     /// About the bytes of all changes, without compression.
     bytes: usize,
     recent_changes: RecentChanges,
-    /// Whether the last put left a leaf with concurrent writes as it was.
-    may_have_conflicts: bool,
 }
 
 /// Encoded changes, and the heads to continue from if there are more.
@@ -99,7 +97,6 @@ impl FullDoc {
             changes: 0,
             bytes: 0,
             recent_changes: RecentChanges::default(),
-            may_have_conflicts: false,
         }
     }
 
@@ -126,13 +123,7 @@ impl FullDoc {
 
     pub(super) fn from_automerge(doc: Automerge) -> Self {
         let changes = doc.get_changes_meta(&[]).len();
-        Self {
-            doc: Box::new(doc),
-            changes,
-            bytes: 0,
-            recent_changes: RecentChanges::default(),
-            may_have_conflicts: false,
-        }
+        Self { doc: Box::new(doc), changes, bytes: 0, recent_changes: RecentChanges::default() }
     }
 
     /// Number of changes.
@@ -244,17 +235,21 @@ impl FullDoc {
         encoding: &Encoding<'_>,
     ) -> Result<Option<Vec<u8>>, FullError> {
         let (heads, current) = (self.heads(), self.leaves());
-        let (wanted, reset) = encode::leaves(wanted, &current, encoding, self.doc.get_actor())?;
-        let together = BTreeSet::from_iter(&reset.together);
-        let offsets = BTreeSet::from_iter(reset.offsets.iter().map(|(offset, _)| offset));
-        let stays = |key: &String, leaf: &Leaf| leaf.shown() == wanted.get(key).map(AsRef::as_ref);
-        self.may_have_conflicts = current.iter().any(|(key, leaf)| leaf.contested && stays(key, leaf));
+        let (wanted, reset) = encode::leaves(wanted, &current, encoding, self)?;
+        let absent =
+            encoding.asserted.map(|patch| encode::absent_removals(patch, &current, &wanted)).unwrap_or_default();
+        let together = BTreeSet::from_iter(reset.together.iter().chain(&absent));
+        let dated: BTreeSet<&String> =
+            reset.offsets.iter().map(|(key, _)| key).chain(reset.dated.iter().map(|(key, _)| key)).collect();
         let removed = current.iter().filter(|(key, leaf)| leaf.value.is_some() && !wanted.contains_key(*key));
         let differs = |key: &String, value: &Value| current.get(key).and_then(Leaf::shown) != Some(value);
-        let differing = wanted
-            .iter()
-            .filter(|(key, value)| together.contains(key) || differs(key, value) && !offsets.contains(key));
-        let writes = removed.map(|(key, _)| (key, None)).chain(differing.map(|(key, value)| (key, Some(&**value))));
+        let differing =
+            wanted.iter().filter(|(key, value)| together.contains(key) || differs(key, value) && !dated.contains(key));
+        let writes = removed
+            .map(|(key, _)| key)
+            .chain(&absent)
+            .map(|key| (key, None))
+            .chain(differing.map(|(key, value)| (key, Some(&**value))));
         let commit = catch_panic(|| {
             let list = |key, wanted| ListEdit::of(&self.doc, key, current.get(key), wanted);
             let writes: Vec<_> = writes.map(|(key, wanted)| (key, wanted, list(key.as_str(), wanted))).collect();
@@ -265,7 +260,7 @@ impl FullDoc {
                     Some(Rule::Set) => true,
                     Some(Rule::Counter) | None => !list.replaces_numbers(),
                 };
-                let written = match list.filter(is_edited) {
+                let written = match list.filter(|list| !together.contains(key) && is_edited(list)) {
                     Some(list) => list.write(&mut edit),
                     None if together.contains(key) => rewrite_leaf(&mut edit, key, wanted),
                     None => replace_leaf(&mut edit, key, current.get(key), wanted),
@@ -277,9 +272,20 @@ impl FullDoc {
         })?;
         let Some(mut changes) = self.record(heads, commit)? else { return Ok(None) };
         let times = self.write_times(reset.offsets.iter().map(|(_, share)| share), encoding);
-        let values = reset.offsets.iter().map(|(key, _)| (key.clone(), wanted.get(key).map(|it| Value::clone(it))));
-        changes.extend(self.write_dated(values.zip(times).map(|((key, value), time)| (key, (time, value))).collect())?);
+        let times = reset.offsets.iter().map(|(key, _)| key.clone()).zip(times).chain(reset.dated);
+        let leaves = times.map(|(key, time)| {
+            let value = wanted.get(&key).map(|value| Value::clone(value));
+            (key, (time, value))
+        });
+        changes.extend(self.write_dated(leaves.collect())?);
         Ok(Some(changes))
+    }
+
+    /// The integer that the removed leaf `key` last had, if the history still shows it, and when it was removed.
+    fn removed_count(&self, key: &str) -> Option<(i64, Timestamp)> {
+        let removal = leaves::writes(&self.doc, key, &self.heads()).pop()?;
+        let before = self.doc.get_change_meta_by_hash(&removal.change)?.deps;
+        Some((leaves::writes(&self.doc, key, &before).pop()?.value?.as_i64()?, removal.timestamp))
     }
 
     /// When each of these leaves was last written. A snapshot is later than the writes that it stands for.

@@ -1,6 +1,7 @@
 //! Documents: JSON in and out, and the two ways in which concurrent writes merge.
 //!
-//! - [`json`] parses and prints documents, [`number`] checks their numbers, and [`path`] flattens them into leaves.
+//! - [`json`] parses and prints documents, [`number`] and `spelling` check and compare their numbers, and
+//!   [`path`] flattens them into leaves.
 //! - [`full`] merges leaves in Automerge; [`initial_change`] handles new documents without it.
 //! - [`rules`] are chosen by applications, and an [`update`] increments counters and appends to lists.
 //! - [`lifecycle`] decides between edits and deletes, and [`generation`] between two histories of a document.
@@ -24,6 +25,7 @@ mod path;
 pub(crate) mod reconcile;
 pub mod row;
 pub mod rules;
+pub(crate) mod spelling;
 pub mod update;
 pub(crate) mod weight;
 

@@ -10,6 +10,7 @@
 mod defaults;
 mod disputes;
 mod lists;
+mod recreation;
 mod restore;
 
 use super::compaction::{self, Carried, Summary};
@@ -21,6 +22,7 @@ use super::rules::{Rule, Rules};
 use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash};
 use disputes::{Dispute, Shape, last_write, shape};
+pub(crate) use recreation::{undo_compacted_expiries, undo_lost_expiries};
 use serde_json::{Map, Value};
 
 /// Corrects `doc`, to which the changes of a peer were just `applied`, and adds the corrections to that. Returns the
@@ -103,6 +105,12 @@ pub(crate) fn across_generations(
         Ok(decide(&higher.doc, merged, &sides, &leftovers, &disputes, rules, |_| is_rebased))
     })?;
     higher.correct(corrections, &mut applied)?;
+    if let Some(deleted) = to.recreated_after.filter(|ended| Some(*ended) > from.recreated_after && !ended.is_expiry())
+    {
+        let cancel = || recreation::cancel_old_increments(lower, deleted, &before, &leaves::values(&higher.doc, None));
+        let corrections = catch_panic(cancel)?;
+        higher.correct(corrections, &mut applied)?;
+    }
     Ok(applied)
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 const MAX_RULES: usize = 64;
 
 /// Their member in a policy document.
-const MEMBER: &str = "merge_rules";
+pub(crate) const MEMBER: &str = "merge_rules";
 
 /// How concurrent writes of a field merge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,6 +108,14 @@ impl Rules {
         let mut members = policy.into_map();
         members.extend((!rules.is_empty()).then(|| (MEMBER.to_owned(), rules.into())));
         Document::from_map(members)
+    }
+
+    /// The merge patch that gives a policy these rules at `paths`, and removes those that they lack.
+    pub fn patch<'a>(&self, paths: impl Iterator<Item = &'a str>) -> Map<String, Value> {
+        let all = self.add_to(Document::default());
+        let rule = |path: &str| all.as_map().get(MEMBER).and_then(|rules| rules.get(path)).cloned().unwrap_or_default();
+        let rules: Map<_, _> = paths.map(|path| (path.to_owned(), rule(path))).collect();
+        (!rules.is_empty()).then(|| (MEMBER.to_owned(), rules.into())).into_iter().collect()
     }
 
     /// Each path with its rule.

@@ -1,9 +1,10 @@
 //! Edits that need no read: increments of counters and appends to lists.
 
-use super::full::is_numeric;
+use super::full::is_positional;
 use super::json::{Document, MAX_DEPTH};
 use super::path;
 use super::rules::{Rule, RuleError, Rules};
+use super::spelling::is_equal;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
@@ -76,7 +77,7 @@ impl Update {
         }
         let mut root = self.prepare(document.clone(), rules)?.into_map();
         for (path, element) in sets {
-            is_needed |= list(&mut root, path)?.extract_if(.., |other| other == element).count() > 0;
+            is_needed |= list(&mut root, path)?.extract_if(.., |other| is_equal(other, element)).count() > 0;
         }
         Ok(is_needed.then(|| Document::from_map(root)))
     }
@@ -88,7 +89,7 @@ impl Update {
             let first = names.next().and_then(|name| document.as_map().get(&name));
             names.fold(first, |value, name| value?.get(&name)).is_none()
         };
-        self.appends.iter().any(|(path, element)| is_numeric(std::slice::from_ref(element)) && is_missing(path))
+        self.appends.iter().any(|(path, element)| is_positional(std::slice::from_ref(element)) && is_missing(path))
     }
 
     /// Applies it to what readers see.
@@ -96,7 +97,7 @@ impl Update {
         let mut root = self.prepare(document, rules)?.into_map();
         for (path, element) in &self.appends {
             let list = list(&mut root, path)?;
-            if rules.at(path) != Some(Rule::Set) || !list.contains(element) {
+            if rules.at(path) != Some(Rule::Set) || !list.iter().any(|other| is_equal(other, element)) {
                 list.push(element.clone());
             }
         }

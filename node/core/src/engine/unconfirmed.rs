@@ -2,10 +2,12 @@
 
 use super::MeshEngine;
 use crate::custody::{Findings, Unconfirmed};
+use crate::event::{UnsentPage, UnsentQuery};
 use crate::ids::{Key, PeerId};
 use crate::local::Local;
 use crate::neighbour::Neighbour;
 use crate::sync::frame::Stage;
+use crate::sync::scope::Scope;
 use crate::unsent::Obstacle;
 use std::time::Duration;
 
@@ -62,6 +64,13 @@ impl MeshEngine {
         let hubs = self.neighbours.values().filter(|neighbour| neighbour.is_hub());
         let by_hub = custody.not_at_hub().and_then(|not_at_hub| find_refused(not_at_hub, changed, hubs));
         custody.set_refused(by_all, by_hub);
+    }
+
+    pub(super) fn list_unsent(&self, query: &UnsentQuery) -> UnsentPage {
+        let custody = &self.local.custody;
+        let count = if query.is_for_hub { custody.not_at_hub() } else { Some(custody.unsent()) };
+        let scope = query.collection.as_ref().map(|collection| Scope::of_collections([collection.as_str()].into()));
+        count.map(|count| count.page(scope.as_ref(), query.after.as_ref(), query.most)).unwrap_or_default()
     }
 
     /// What keeps all of `peers` from storing anything.

@@ -4,7 +4,7 @@
 //! time stands inverted in front of its writer, which decides at equal timestamps: of two defaults the earlier one stays.
 //! Its time to live counts from that timestamp too, and is never absent, or a policy would expire it at once.
 
-use super::expiry::lifetime;
+use super::expiry::{LastWrite, lifetime};
 use super::loaded::Latest;
 use super::{Changed, Replica, ReplicaError, check_size};
 use crate::batch::PendingRows;
@@ -34,7 +34,7 @@ impl Replica {
         &mut self,
         key: &Key,
         edit: &Edit,
-        WriteOptions { condition, ttl }: WriteOptions,
+        WriteOptions { condition, ttl, .. }: WriteOptions,
         rules: &Rules,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
@@ -59,7 +59,8 @@ impl Replica {
         if self.row(key, batch)?.is_some() {
             return if condition == Condition::Default { Err(ReplicaError::Deleted) } else { Ok(None) };
         }
-        let ttl = match lifetime(&self.expiry.policy(key.collection(), &self.index, batch)?, ttl) {
+        let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
+        let ttl = match lifetime(&policy, LastWrite { newest: Timestamp::at(self.clock.time()), ttl }) {
             None => Ttl::LONGEST,
             // Only a usual write is dated later.
             Some(_) if is_unset(self.clock.time()) && condition == Condition::Initial => return Ok(None),

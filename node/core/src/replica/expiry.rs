@@ -45,18 +45,24 @@ impl From<&Revision> for LastWrite {
     }
 }
 
+impl From<Lifecycle> for LastWrite {
+    fn from(lifecycle: Lifecycle) -> Self {
+        Self { newest: lifecycle.newest(), ttl: lifecycle.ttl }
+    }
+}
+
 impl From<&Payload> for LastWrite {
     fn from(payload: &Payload) -> Self {
         match payload {
-            Payload::Changes { lifecycle, .. } => Self { newest: lifecycle.newest(), ttl: lifecycle.ttl },
+            Payload::Changes { lifecycle, .. } => (*lifecycle).into(),
             Payload::Value { timestamp, ttl, .. } => Self { newest: *timestamp, ttl: *ttl },
         }
     }
 }
 
 /// How long a document lives after its last write; none: for ever. The writer's time takes precedence over the policy.
-pub(super) fn lifetime(policy: &Policy, ttl: Option<Ttl>) -> Option<Duration> {
-    ttl.map(Ttl::duration).or_else(|| policy.document_lifetime())
+pub(super) fn lifetime(policy: &Policy, LastWrite { newest, ttl }: LastWrite) -> Option<Duration> {
+    ttl.map(Ttl::duration).or_else(|| policy.lifetime_from(newest.wall()))
 }
 
 /// Policies and deadlines of all documents.
@@ -155,14 +161,14 @@ impl Expiry {
         let newest = lifecycle.newest();
         (lifecycle.is_live() || newest.is_expiry())
             && !is_unset(newest.wall())
-            && lifetime(policy, lifecycle.ttl).is_some_and(|lifetime| self.is_due(newest, lifetime))
+            && lifetime(policy, lifecycle.into()).is_some_and(|lifetime| self.is_due(newest, lifetime))
             && self.reached_since(newest) >= policy.tombstone_deadline(newest.wall(), self.tombstone_ttl)
     }
 
     /// Whether this is an expiry of a document that is not due here.
     pub(super) fn is_premature(&self, policy: &Policy, last: LastWrite) -> bool {
         let is_due = |lifetime| last.newest.wall() + lifetime <= self.reached_since(last.newest) + TOLERANCE;
-        last.newest.is_expiry() && !lifetime(policy, last.ttl).is_some_and(is_due)
+        last.newest.is_expiry() && !lifetime(policy, last).is_some_and(is_due)
     }
 
     /// Whether `expired` is a premature expiry, and `other` the write that it expired or a later one.
@@ -172,9 +178,18 @@ impl Expiry {
             && !self.is_premature(policy, other)
     }
 
+    /// Whether the document that is here as `ours` has lived on, although it has `expired` on another node.
+    pub(super) fn outlives(&self, policy: &Policy, ours: Lifecycle, expired: Timestamp) -> bool {
+        let Some(edited) = ours.edited.filter(|_| ours.is_live() && expired.is_expiry()) else { return false };
+        // A write that is missing here may have given it a shorter life.
+        let has_our_lifetime = edited.expired() == expired || !expired.shortens_life();
+        edited > expired
+            || (has_our_lifetime && self.is_premature(policy, LastWrite { newest: expired, ttl: ours.ttl }))
+    }
+
     /// Expires a document on arrival if it is due by the local clock.
     pub(super) fn expire_on_arrival(&self, policy: &Policy, payload: Payload) -> Payload {
-        let Some(lifetime) = lifetime(policy, LastWrite::from(&payload).ttl) else { return payload };
+        let Some(lifetime) = lifetime(policy, LastWrite::from(&payload)) else { return payload };
         let is_due = |stamp: &Timestamp| self.is_due(*stamp, lifetime) && !self.is_of_unknown_age(*stamp);
         match payload {
             Payload::Value { timestamp, writer, ttl, text: Some(_) } if is_due(&timestamp) => {

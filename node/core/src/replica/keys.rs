@@ -9,7 +9,7 @@ use crate::hold::Hold;
 use crate::ids::{FILE_COLLECTION, Key, POLICY_COLLECTION};
 use crate::ledger::Table;
 use crate::memory::is_resident;
-use crate::rows::{RowSummary, Rows};
+use crate::rows::{ReadError, RowSummary, Rows};
 use crate::sync::digest::{Deletes, Index, Indexed};
 use crate::sync::scope::Scope;
 use crate::timestamp::{Now, Timestamp};
@@ -121,9 +121,14 @@ impl Replica {
 
     /// Reverts `key` to its stored state after a failed commit. Returns false if that cannot be read.
     pub(crate) fn revert(&mut self, key: &Key, rows: &dyn Rows) -> bool {
-        self.uncache(key);
         self.redating.revert(key, self.uptime);
-        let Ok(stored) = rows.read(key) else {
+        self.reload(key, rows.read(key))
+    }
+
+    /// Makes all that the replica knows of `key` agree with its `stored` row. Returns false if that could not be read.
+    pub(super) fn reload(&mut self, key: &Key, stored: Result<Option<Vec<u8>>, ReadError>) -> bool {
+        self.uncache(key);
+        let Ok(stored) = stored else {
             // The row gets a version that no other node has. So it is not acknowledged, neighbours are asked for the
             // document, and the next write does not create it again.
             let version = self.me.0.first_chunk().copied().unwrap_or_default();

@@ -33,6 +33,12 @@ impl Replica {
         Ok(conflicts)
     }
 
+    /// Whether readers see this JSON.
+    pub(super) fn shows_text(&self, key: &Key, json: &str, batch: &PendingRows<'_>) -> Result<bool, ReplicaError> {
+        let Some(row) = self.row(key, batch)? else { return Ok(false) };
+        Ok(RowView::parse(&row)?.text() == Some(json))
+    }
+
     /// Whether the document is encrypted.
     pub(super) fn is_encrypted(&self, key: &Key, batch: &PendingRows<'_>) -> Result<bool, ReplicaError> {
         Ok(match self.row(key, batch)? {

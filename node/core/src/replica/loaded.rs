@@ -69,9 +69,7 @@ impl Loaded {
 
     pub(super) fn last_write(&self) -> LastWrite {
         match self {
-            Self::Full(Full { lifecycle, .. }) | Self::Collected(lifecycle) => {
-                LastWrite { newest: lifecycle.newest(), ttl: lifecycle.ttl }
-            }
+            Self::Full(Full { lifecycle, .. }) | Self::Collected(lifecycle) => (*lifecycle).into(),
             Self::Latest(latest) => LastWrite { newest: latest.timestamp, ttl: latest.ttl },
         }
     }

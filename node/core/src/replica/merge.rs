@@ -7,7 +7,7 @@
 use super::expiry::LastWrite;
 use super::loaded::{Full, Latest, Loaded};
 use super::save::FullRow;
-use super::{Changed, Merged, Replica, ReplicaError};
+use super::{Changed, Merged, Replica, ReplicaError, settings};
 use crate::batch::PendingRows;
 use crate::docs::full::{Applied, FullDoc};
 use crate::docs::initial_change::{self, InitialChange};
@@ -329,17 +329,35 @@ impl Replica {
         // Small changes add up. The document is dropped, so its stored state remains.
         self.afford(full.doc.weight().to_edit())?;
         let rules = self.correction_rules(key, batch)?;
-        let corrected =
-            reconcile::within_generation(&mut full.doc, full.lifecycle.generation, &mut applied, rules.as_ref())?;
-        let Applied { added, document, gaps, .. } = applied;
         let ours = full.lifecycle;
         full.lifecycle = ours.join(theirs);
+        let new_heads: Vec<ChangeHash> = full.doc.heads().into_iter().filter(|head| !before.contains(head)).collect();
+        let is_concurrent = new_heads.len() < full.doc.heads().len();
+        let mut corrected = reconcile::within_generation(&mut full.doc, ours.generation, &mut applied, rules.as_ref())?;
+        let is_recreated = full.lifecycle.is_live() && full.lifecycle.tombstone.is_some_and(Timestamp::is_expiry);
+        if is_recreated && rules.is_some() && !new_heads.is_empty() {
+            let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
+            // An earlier part of a long history has brought the timestamps of the peer.
+            let has_own_life = ours.edited != theirs.edited || ours.tombstone < theirs.tombstone;
+            let outlives = |expired| has_own_life && self.expiry.outlives(&policy, ours, expired);
+            if reconcile::undo_lost_expiries(&mut full.doc, [&before, &new_heads], outlives, &mut applied)? {
+                corrected = Some(new_heads);
+            }
+        }
+        let Applied { added, document, gaps, .. } = applied;
         let has_new_heads = full.doc.heads() != before;
         let is_changed = has_new_heads || full.lifecycle != ours;
         if is_changed {
             let is_live = full.lifecycle.is_live();
-            let visible = ours.is_live() != is_live || (is_live && has_new_heads);
-            self.save_full(key, full, added, document.map(|document| document.to_json()), visible, batch);
+            let text = document.map(|document| document.to_json());
+            // Applications that answer each event by a merge would never end if an unchanged text were one. But a
+            // concurrent write may have left a conflict.
+            let is_repeated = match &text {
+                Some(text) if !is_concurrent => self.shows_text(key, text, batch)?,
+                Some(_) | None => false,
+            };
+            let visible = ours.is_live() != is_live || (is_live && has_new_heads && !is_repeated);
+            self.save_full(key, full, added, text, visible, batch);
         } else {
             self.cache.put(key, full.doc);
         }
@@ -406,6 +424,9 @@ impl Replica {
             return Ok(Merged { gaps: true, ..Merged::default() });
         }
         let rules = self.correction_rules(key, batch)?;
+        let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
+        let outlives = |expired| self.expiry.outlives(&policy, ours.lifecycle, expired);
+        let has_lived_on = rules.is_some() && joined.tombstone.is_some_and(outlives);
         let mut carry_over = || {
             reconcile::across_generations(
                 &ours.doc,
@@ -415,7 +436,11 @@ impl Replica {
                 rules.as_ref(),
             )
         };
-        let sender_behind = survives(ours.lifecycle, joined) && !carry_over()?.added.is_empty();
+        let mut sender_behind = (survives(ours.lifecycle, joined) || has_lived_on) && !carry_over()?.added.is_empty();
+        if has_lived_on {
+            let lower = (&ours.doc, ours.lifecycle.generation);
+            sender_behind |= reconcile::undo_compacted_expiries(lower, (&mut doc, joined.generation), outlives)?;
+        }
         let before = ours.lifecycle.is_live().then(|| ours.doc.document());
         let visible = before != joined.is_live().then(|| doc.document());
         self.drop_history(key, &ours, false, batch);
@@ -500,6 +525,13 @@ impl Replica {
         theirs: Latest,
         batch: &mut PendingRows<'_>,
     ) -> Merged {
+        if let Some(Loaded::Latest(ours)) = &loaded
+            && self.has_settings(key)
+            && let Some(joined) = settings::join(ours, &theirs)
+        {
+            self.save_latest(key, joined, true, batch);
+            return Merged { changed: Some(Since::Start), corrected: Some(Since::Start), ..Merged::default() };
+        }
         let ours = match &loaded {
             Some(Loaded::Latest(ours)) => Some(ours.order()),
             Some(Loaded::Full(_) | Loaded::Collected(_)) | None => None,

@@ -9,7 +9,7 @@
 use super::expiry::{RETRY_AFTER, TOLERANCE, lifetime};
 use super::loaded::{Latest, Loaded};
 use super::save::FullRow;
-use super::{Changed, Replica, ReplicaError};
+use super::{Changed, Replica, ReplicaError, settings};
 use crate::batch::PendingRows;
 use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{Revision, RowView, State};
@@ -343,7 +343,7 @@ impl Replica {
         }
 
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
-        let Some(lifetime) = lifetime(&policy, view.revision.ttl()) else { return Ok(None) };
+        let Some(lifetime) = lifetime(&policy, (&view.revision).into()) else { return Ok(None) };
         // A row from a clock that was never set begins its lifetime when it seems due.
         if !view.is_live() || is_unset(newest.wall()) || view.revision.ttl() == Some(Ttl::LONGEST) {
             return Ok(None);
@@ -380,7 +380,7 @@ impl Replica {
         let Some(row) = self.row(key, batch)? else { return Ok(()) };
         let view = RowView::parse(&row)?;
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
-        if let Some(lifetime) = lifetime(&policy, view.revision.ttl())
+        if let Some(lifetime) = lifetime(&policy, (&view.revision).into())
             && view.is_live()
             && self.is_worth_prolonging(&view, lifetime, margin)
         {
@@ -435,7 +435,10 @@ impl Replica {
         self.timestamps.observe(stamp, self.clock.time());
         match &view.revision {
             Revision::Latest { ttl, .. } => {
-                let latest = Latest { timestamp: stamp, writer: self.me, ttl: *ttl, text: text_of(view) };
+                let mut latest = Latest { timestamp: stamp, writer: self.me, ttl: *ttl, text: text_of(view) };
+                if self.has_settings(key) {
+                    latest.text = settings::redated(&latest, corrected).or(latest.text);
+                }
                 self.save_latest(key, latest, false, batch);
                 Ok(Some(Since::Start))
             }

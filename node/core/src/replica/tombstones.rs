@@ -35,7 +35,7 @@ impl Replica {
         let Some(row) = batch.read(key)? else { return Ok(()) };
         let view = RowView::parse(&row)?;
         let newest = view.revision.newest();
-        let Some(lifetime) = lifetime(&policy, view.revision.ttl()).filter(|_| view.is_live()) else {
+        let Some(lifetime) = lifetime(&policy, (&view.revision).into()).filter(|_| view.is_live()) else {
             let is_due = || {
                 self.expiry.reached_since(newest) >= policy.tombstone_deadline(newest.wall(), self.expiry.tombstone_ttl)
             };
@@ -70,9 +70,9 @@ impl Replica {
 
     /// Whether a document with this last write would expire on its arrival.
     pub(crate) fn is_due_on_arrival(&mut self, key: &Key, last: impl Into<LastWrite>, batch: &PendingRows<'_>) -> bool {
-        let LastWrite { newest, ttl } = last.into();
+        let last @ LastWrite { newest, .. } = last.into();
         let Ok(policy) = self.expiry.policy(key.collection(), &self.index, batch) else { return false };
-        !newest.is_expiry() && lifetime(&policy, ttl).is_some_and(|lifetime| self.expiry.is_due(newest, lifetime))
+        !newest.is_expiry() && lifetime(&policy, last).is_some_and(|lifetime| self.expiry.is_due(newest, lifetime))
     }
 
     /// Expires and collects the `full` document of `key` now if it is [outdated](super::expiry::Expiry::is_outdated).
@@ -216,5 +216,5 @@ fn replace_without_history(key: &Key, before: &RowView<'_>, row: Vec<u8>, batch:
         Some(History::Append { .. }) | None => before.layout.records,
     };
     let history = (count > 0).then_some(History::Replace { saved: Vec::new(), records: count });
-    batch.outputs.writes.insert(key.clone(), Write { row, history, visible });
+    batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false });
 }

@@ -1,19 +1,20 @@
-//! Writes of local applications: put, patch, delete. Only what differs is written.
+//! Writes of local applications: put, patch, delete. Only what differs, or what a patch asserts, is written.
 
 use super::expiry::{LastWrite, lifetime};
 use super::loaded::{Full, Latest, Loaded};
 use super::save::FullRow;
+use super::settings::PolicyEdit;
 use super::{Changed, MAX_CONTENT, Replica, ReplicaError, check_size};
 use crate::batch::PendingRows;
-use crate::docs::full::{Encoding, FullDoc, FullError, Sets};
+use crate::docs::full::{Encoding, FullDoc, FullError};
 use crate::docs::generation::Generation;
 use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{Revision, RowView, State};
-use crate::docs::rules::RuleError;
+use crate::docs::rules::{RuleError, Rules};
 use crate::docs::update::Update;
 use crate::docs::weight::Weight;
 use crate::docs::{Document, Kind};
-use crate::docs::{compaction, initial_change};
+use crate::docs::{compaction, initial_change, spelling};
 use crate::event::{Condition, Edit, WriteOptions};
 use crate::ids::Key;
 use crate::policy::Deletion;
@@ -30,7 +31,15 @@ struct Put<'a> {
     /// The fields that the edit names; none: all.
     patch: Option<&'a Document>,
     encoding: Encoding<'a>,
+    life: Life,
+}
+
+/// When a written document expires.
+#[derive(Clone, Copy)]
+struct Life {
     ttl: Option<Ttl>,
+    /// Whether that is the rest of the time which an earlier write has set, and so no reason to write.
+    is_kept: bool,
 }
 
 impl Replica {
@@ -39,31 +48,46 @@ impl Replica {
         &mut self,
         key: &Key,
         edit: &Edit,
-        options @ WriteOptions { condition, ttl }: WriteOptions,
+        options @ WriteOptions { condition, ttl, keeps_ttl, asserts }: WriteOptions,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
         self.check(key, condition, batch)?;
         self.correct_date(key, batch)?;
-        if ttl.is_some() && self.forbids_deletes(key, batch)? {
-            return Err(ReplicaError::Immutable);
+        match edit {
+            Edit::Put(policy) if self.has_settings(key) => {
+                return self.write_settings(key, PolicyEdit::Put(policy), batch);
+            }
+            Edit::Merge { patch, .. } if self.has_settings(key) => {
+                return self.write_settings(key, PolicyEdit::Merge(patch), batch);
+            }
+            Edit::Put(_) | Edit::Merge { .. } | Edit::Update { .. } | Edit::Encrypt(_) | Edit::Delete => {}
         }
+        if ttl.is_some() && self.forbids_deletes(key, batch)? {
+            return Err(ReplicaError::Immutable(key.collection().to_owned()));
+        }
+        let kept = if keeps_ttl { self.remaining_ttl(key, batch)? } else { None };
+        let life = Life { ttl: kept.or(ttl), is_kept: kept.is_some() };
         let encoding = Encoding { rules: self.rules(key, batch)?, ..Encoding::default() };
         if let changed @ Some(_) = self.create_default(key, edit, options, &encoding.rules, batch)? {
             return Ok(changed);
         }
         let changed = match edit {
-            Edit::Put(document) => self.put(key, Put { document, patch: None, encoding, ttl }, batch),
+            Edit::Put(document) => self.put(key, Put { document, patch: None, encoding, life }, batch),
             Edit::Encrypt(encrypted) => {
                 let loaded = self.load_to_write(key, batch)?;
-                self.put_latest(key, encrypted.to_text().into(), ttl, loaded, batch)
+                self.put_latest(key, encrypted.to_text().into(), life, asserts, loaded, batch)
             }
             Edit::Merge { patch, limit } => {
                 let mut document = self.document_to_patch(key, batch)?;
                 document.merge(patch);
                 self.check_limit(key, &document, *limit, batch)?;
-                self.put(key, Put { document: &document, patch: Some(patch), encoding, ttl }, batch)
+                let encoding = Encoding { asserted: asserts.then_some(patch), ..encoding };
+                self.put(key, Put { document: &document, patch: Some(patch), encoding, life }, batch)
             }
-            Edit::Update { update, limit } => self.update(key, update, *limit, encoding, ttl, batch),
+            Edit::Update { update, limit } => {
+                let encoding = Encoding { asserted: asserts.then_some(&update.patch), ..encoding };
+                self.update(key, update, *limit, encoding, life, batch)
+            }
             Edit::Delete => self.delete(key, batch),
         }?;
         if changed.is_some() {
@@ -78,7 +102,7 @@ impl Replica {
         update: &Update,
         limit: usize,
         plain: Encoding<'_>,
-        ttl: Option<Ttl>,
+        life: Life,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
         let before = self.document_to_patch(key, batch)?;
@@ -88,12 +112,23 @@ impl Replica {
         let (patch, encoding) =
             (Some(&update.patch), Encoding { increments: Some(update.increments()), ..plain.clone() });
         let first =
-            self.put(key, Put { document: prepared.as_ref().unwrap_or(&document), patch, encoding, ttl }, batch)?;
+            self.put(key, Put { document: prepared.as_ref().unwrap_or(&document), patch, encoding, life }, batch)?;
         if prepared.is_none() {
             return Ok(first);
         }
-        let second = self.put(key, Put { document: &document, patch, encoding: plain, ttl }, batch)?;
+        let encoding = Encoding { asserted: None, ..plain };
+        let second = self.put(key, Put { document: &document, patch, encoding, life }, batch)?;
         Ok(if second == Some(Since::Start) { second } else { first.or(second) })
+    }
+
+    /// The time to live with which a write keeps the expiry that an earlier one has set. None if there is none.
+    fn remaining_ttl(&self, key: &Key, batch: &PendingRows<'_>) -> Result<Option<Ttl>, ReplicaError> {
+        let Some(row) = self.row(key, batch)? else { return Ok(None) };
+        let view = RowView::parse(&row)?;
+        let Some(deadline) = view.revision.deadline(view.is_live()) else { return Ok(None) };
+        // Both are rounded down, so that many writes do not move the expiry out of its second.
+        let left = deadline.as_secs().saturating_sub(self.expiry.reached_since(view.revision.newest()).as_secs());
+        Ok(Ttl::from_secs(left.max(1)))
     }
 
     /// Checks that a patched document is no larger than its writer allows, or than merges have made it.
@@ -125,34 +160,33 @@ impl Replica {
     fn check(&self, key: &Key, condition: Condition, batch: &PendingRows<'_>) -> Result<(), ReplicaError> {
         let version = match condition {
             Condition::Always => return Ok(()),
-            Condition::Absent | Condition::Initial | Condition::Default | Condition::Version(_) => {
+            Condition::Absent | Condition::Initial | Condition::Default | Condition::Exists | Condition::Version(_) => {
                 let row = self.row(key, batch)?;
                 let view = row.as_deref().map(RowView::parse).transpose()?;
                 view.filter(RowView::is_live).map(|view| view.version)
             }
         };
-        let wanted = match condition {
-            Condition::Version(wanted) => Some(wanted),
-            Condition::Always | Condition::Absent | Condition::Initial | Condition::Default => None,
+        let holds = match condition {
+            Condition::Version(wanted) => version == Some(wanted),
+            Condition::Exists => version.is_some(),
+            Condition::Always | Condition::Absent | Condition::Initial | Condition::Default => version.is_none(),
         };
-        if version == wanted { Ok(()) } else { Err(ReplicaError::Conflict { version }) }
+        if holds { Ok(()) } else { Err(ReplicaError::Conflict { version }) }
     }
 
     fn forbids_deletes(&mut self, key: &Key, batch: &PendingRows<'_>) -> Result<bool, ReplicaError> {
         Ok(self.expiry.policy(key.collection(), &self.index, batch)?.deletion == Deletion::Immutable)
     }
 
-    /// Whether an unchanged put must renew the document, which was last written at `stamp`, so that it does not expire.
-    fn needs_renewal(
-        &mut self,
-        key: &Key,
-        stamp: Option<Timestamp>,
-        ttl: Option<Ttl>,
-        batch: &PendingRows<'_>,
-    ) -> bool {
-        let policy = self.expiry.policy(key.collection(), &self.index, batch);
-        let lifetime = policy.ok().and_then(|policy| lifetime(&policy, ttl));
-        lifetime.zip(stamp).is_some_and(|(lifetime, stamp)| self.clock.time() >= stamp.wall() + lifetime / RENEW_AFTER)
+    /// Whether a put that changes no content must be written all the same, for the expiry of its document.
+    fn changes_life(&mut self, key: &Key, last: LastWrite, life: Life, batch: &PendingRows<'_>) -> bool {
+        if life.is_kept {
+            return false;
+        }
+        let policy = self.expiry.policy(key.collection(), &self.index, batch).ok();
+        let lifetime = last.ttl.map(Ttl::duration).or_else(|| policy?.document_lifetime());
+        let needs_renewal = |lifetime| self.clock.time() >= last.newest.wall() + lifetime / RENEW_AFTER;
+        last.ttl != life.ttl || lifetime.is_some_and(needs_renewal)
     }
 
     /// The timestamp of a put with this time to live, which follows the `last` write or delete of its document.
@@ -166,10 +200,13 @@ impl Replica {
         let stamp = self.next_timestamp(last.map(|last| last.newest))?;
         let Some(last) = last else { return Ok(stamp) };
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
-        let Some(end) = lifetime(&policy, ttl).map(|lifetime| stamp.wall() + lifetime) else { return Ok(stamp) };
+        let Some(end) = lifetime(&policy, LastWrite { newest: stamp, ttl }).map(|lifetime| stamp.wall() + lifetime)
+        else {
+            return Ok(stamp);
+        };
         // A delete may hide a version with any lifetime.
         let follows_delete = !last.newest.is_expiry() && self.deletes.binding().has(key);
-        let is_outlived = lifetime(&policy, last.ttl).is_none_or(|lifetime| last.newest.wall() + lifetime > end);
+        let is_outlived = lifetime(&policy, last).is_none_or(|lifetime| last.newest.wall() + lifetime > end);
         // In a timestamp from the future, the counter orders the writes.
         let is_ahead = is_later(stamp.wall(), self.clock.time());
         if (follows_delete || is_outlived || last.newest.shortens_life()) && !is_ahead {
@@ -178,12 +215,38 @@ impl Replica {
         Ok(stamp)
     }
 
+    /// `document` with the stored spelling of the numbers whose values stay. None if that changes nothing.
+    fn respell(
+        &self,
+        key: &Key,
+        document: &Document,
+        rules: &Rules,
+        batch: &PendingRows<'_>,
+    ) -> Result<Option<Document>, ReplicaError> {
+        let row = self.row(key, batch)?;
+        let view = row.as_deref().map(RowView::parse).transpose()?.filter(|view| view.envelope().is_none());
+        let text = view.as_ref().and_then(RowView::text);
+        if text.is_none() && rules.is_empty()
+            || !text.is_some_and(spelling::may_have_whole_double) && !document.has_whole_double()
+        {
+            return Ok(None);
+        }
+        let stored = if text.is_some() { self.document(key, batch)?.unwrap_or_default() } else { Document::default() };
+        let respelled = document.spelled_as(&stored, rules);
+        // Where nothing merges by field, the spelling matters only if the whole document stays.
+        let is_replaced = view.is_some_and(|view| view.kind == Kind::Latest && !view.revision.is_default());
+        Ok((!is_replaced || respelled == stored).then_some(respelled))
+    }
+
     fn put(&mut self, key: &Key, put: Put<'_>, batch: &mut PendingRows<'_>) -> Result<Changed, ReplicaError> {
-        let Put { document, ttl, .. } = put;
+        let respelled = self.respell(key, put.document, &put.encoding.rules, batch)?;
+        let put = Put { document: respelled.as_ref().unwrap_or(put.document), ..put };
+        let Put { document, life: life @ Life { ttl, .. }, .. } = put;
+        let asserts = put.encoding.asserted.is_some_and(|patch| !patch.as_map().is_empty());
         let loaded = self.load_to_write(key, batch)?;
         if let Some(Loaded::Latest(default)) = &loaded
             && default.is_default()
-            && !default.is_same_default(document.to_json().as_bytes(), ttl)
+            && (asserts || !default.is_same_default(document.to_json().as_bytes(), ttl))
             && self.begin_history(key, batch)?
         {
             return self.put(key, put, batch).map(|_| Some(Since::Start));
@@ -204,26 +267,26 @@ impl Replica {
             {
                 Err(FullError::Rule(RuleError::Replaced).into())
             }
-            (Kind::Latest, loaded) => self.put_latest(key, document.to_json().into(), ttl, loaded, batch),
+            (Kind::Latest, loaded) => self.put_latest(key, document.to_json().into(), life, asserts, loaded, batch),
         }
     }
 
-    /// Replaces `loaded` by a `latest` document, whatever it was.
+    /// Replaces `loaded` by a `latest` document, whatever it was. `asserts`: also if the text stays.
     fn put_latest(
         &mut self,
         key: &Key,
         text: Bytes,
-        ttl: Option<Ttl>,
+        life @ Life { ttl, .. }: Life,
+        asserts: bool,
         loaded: Option<Loaded>,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
         check_size(&text)?;
         let last_write = loaded.as_ref().map(Loaded::last_write);
-        let floor = last_write.map(|last| last.newest);
         let same_text = matches!(&loaded, Some(Loaded::Latest(Latest { text: Some(old), .. })) if *old == text);
-        let same_ttl = last_write.is_some_and(|last| last.ttl == ttl);
         let is_same_default = matches!(&loaded, Some(Loaded::Latest(old)) if old.is_same_default(&text, ttl));
-        if is_same_default || (same_text && same_ttl && !self.needs_renewal(key, floor, ttl, batch)) {
+        let mut same_life = || last_write.is_some_and(|last| !self.changes_life(key, last, life, batch));
+        if !asserts && (is_same_default || (same_text && same_life())) {
             return Ok(None);
         }
         let stamp = self.timestamp_of_put(key, last_write, ttl, batch)?;
@@ -254,7 +317,8 @@ impl Replica {
         } else {
             let mut full = Full::new(self.actor, lifecycle);
             // Automerge has no change for an empty document.
-            let added = full.doc.put_as(document, written, encoding)?.unwrap_or_default();
+            let encoding = Encoding { recreated_after: lifecycle.generation.recreated_after, ..encoding.clone() };
+            let added = full.doc.put_as(document, written, &encoding)?.unwrap_or_default();
             check_size(&added)?;
             self.save_full(key, full, added, Some(text), true, batch);
         }
@@ -264,50 +328,46 @@ impl Replica {
     fn put_full(
         &mut self,
         key: &Key,
-        Put { document, patch, encoding, ttl }: Put<'_>,
+        Put { document, patch, encoding, life: life @ Life { ttl, .. } }: Put<'_>,
         mut full: Full,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
         let content = Weight::of_document(document);
         self.afford_edit(full.doc.weight(), content, patch)?;
-        let floor = Some(full.lifecycle.newest());
         let since = Since::Heads(full.doc.heads());
-        let last_write = LastWrite { newest: full.lifecycle.newest(), ttl: full.lifecycle.ttl };
+        let last_write = LastWrite::from(full.lifecycle);
         let stamp = self.timestamp_of_put(key, Some(last_write), ttl, batch)?;
         let is_recreated = !full.lifecycle.is_live();
         let mut added = clear_deleted(&mut full)?;
-        let (generation, sets) = (full.lifecycle.generation, patch.map_or(Sets::IfUnchanged, Sets::IfNamedBy));
+        let generation = full.lifecycle.generation;
         let write_times = move |doc: &FullDoc| compaction::write_times(doc, generation);
-        let own = Encoding { sets, write_times: Some(&write_times), ..encoding.clone() };
+        let encoding = Encoding { recreated_after: generation.recreated_after, ..encoding };
+        let own = Encoding { write_times: Some(&write_times), ..encoding.clone() };
         let written = full.doc.put_as(document, stamp, &own)?;
-        let settled = full.doc.settle(|path| patch.is_none_or(|patch| patch.names(path)), &encoding.rules)?;
         let is_same = written.is_none() && full.lifecycle.is_live();
-        if is_same && full.lifecycle.ttl == ttl && !self.needs_renewal(key, floor, ttl, batch) {
-            if settled.is_empty() {
-                self.cache.put(key, full.doc);
-                return Ok(None);
-            }
-            self.save_full(key, full, settled, None, false, batch);
-            return Ok(Some(since));
+        if is_same && !self.changes_life(key, last_write, life, batch) {
+            self.cache.put(key, full.doc);
+            return Ok(None);
         }
         let written = written.unwrap_or_default();
         check_size(&written)?;
-        added.extend([written, settled].concat());
+        added.extend(written);
         full.lifecycle = Lifecycle { edited: Some(stamp), ttl, ..full.lifecycle };
         let text = document.to_json();
+        let visible = !is_same && (encoding.asserted.is_none() || !self.shows_text(key, &text, batch)?);
         // If compaction fails, the history continues as it is.
         let (added, since) = match self.compact(key, &mut full, text.len(), content, is_recreated, batch) {
             Ok(true) => {
                 // Writes of the same moment, or into the same list, may have another order in the compacted history.
                 // So the document is put again: readers must see exactly that.
-                full.doc.put_as(document, stamp, &Encoding { increments: None, ..encoding })?;
+                full.doc.put_as(document, stamp, &Encoding { increments: None, asserted: None, ..encoding })?;
                 (full.doc.save(), Since::Start)
             }
             Ok(false) | Err(_) => (added, since),
         };
         // 0.0 and -0.0 are equal, so a put does not replace one by the other. Only the document knows which is stored.
         let text = Some(text).filter(|text| !text.contains("-0.0"));
-        self.save_full(key, full, added, text, !is_same, batch);
+        self.save_full(key, full, added, text, visible, batch);
         Ok(Some(since))
     }
 
@@ -321,7 +381,7 @@ impl Replica {
             return Ok(None);
         }
         if self.forbids_deletes(key, batch)? {
-            return if visible { Err(ReplicaError::Immutable) } else { Ok(None) };
+            return if visible { Err(ReplicaError::Immutable(key.collection().to_owned())) } else { Ok(None) };
         }
         if visible && view.revision.is_default() && self.begin_history(key, batch)? {
             return self.delete(key, batch).map(|_| Some(Since::Start));

@@ -283,13 +283,14 @@ fn collection_policies_reach_peers_that_may_read_nothing_else() {
     leader.set_policy(AccessPolicy::parse("* both nobody").unwrap());
     leader.put("chart", r#"{"n":1}"#);
     sensor.put("chart", r#"{"n":2}"#);
-    let policy = Policy { deletion: Deletion::Immutable, soft_delete_ttl: None, tombstone_ttl: None, priority: None };
+    let policy = Policy { deletion: Deletion::Immutable, soft_delete_ttl: None, ..Policy::default() };
     let policy = policy.to_document().to_json();
     let (ours, theirs) = (format!("{POLICY_COLLECTION}/ships"), format!("{POLICY_COLLECTION}/tugs"));
     leader.put(&ours, &policy);
     sensor.put(&theirs, &policy);
     sync_permitted(&mut leader, &mut sensor);
-    assert_eq!((sensor.read(&ours), leader.read(&theirs)), (Some(policy), None));
+    assert_eq!((sensor.read(&ours), leader.read(&theirs)), (leader.read(&ours), None));
+    assert!(sensor.read(&ours).unwrap().contains("IMMUTABLE"));
     assert_eq!(
         (sensor.read("chart").unwrap(), leader.read("chart").unwrap()),
         (r#"{"n":2}"#.into(), r#"{"n":1}"#.into())

@@ -75,7 +75,7 @@ fn delete_outlasts_the_replacement_of_every_node_while_a_third_is_offline() {
 fn expiry_by_a_policy_outlasts_the_replacement_of_its_last_holder() {
     let (mut hub, mut ship, mut second) = (TestNode::new(1), TestNode::new(2), TestNode::new(3));
     set_time_to_live(&mut hub, "charts/1", 1);
-    let options = WriteOptions { condition: Condition::Always, ttl: Ttl::from_secs(365 * 24 * 3600) };
+    let options = WriteOptions { ttl: Ttl::from_secs(365 * 24 * 3600), ..WriteOptions::default() };
     hub.write("charts/1", Edit::Put(Document::parse(r#"{"v":"old"}"#).unwrap()), options).unwrap();
     sync_once(&mut hub, &mut ship);
     hub.put("charts/1", r#"{"v":"new"}"#);
@@ -231,7 +231,7 @@ fn peer_that_expires_a_write_on_arrival_does_not_confirm_it() {
     hub.ahead = Duration::from_secs(7200);
     hub.is_synchronised = true;
     sync(&mut hub, &mut ship);
-    let options = WriteOptions { condition: Condition::Always, ttl: Ttl::from_secs(1800) };
+    let options = WriteOptions { ttl: Ttl::from_secs(1800), ..WriteOptions::default() };
     ship.write("fire", Edit::Put(Document::parse(r#"{"deck":2}"#).unwrap()), options).unwrap();
     ship.wait_for("fire", WriteConcern { peers: 1, ..WriteConcern::default() }, Duration::from_secs(10));
     assert_eq!(drain(&mut ship, &mut hub), Verdict::Wait(Pending::Clock));
@@ -387,7 +387,7 @@ fn comparison_of_deletes_does_not_confirm_a_write_that_expired_meanwhile() {
     // The hub needs the expiry, because it has a version that would stay.
     ship.put("brief", r#"{"n":1}"#);
     talk(&mut hub, &mut ship);
-    let options = WriteOptions { condition: Condition::Always, ttl: Ttl::from_secs(1) };
+    let options = WriteOptions { ttl: Ttl::from_secs(1), ..WriteOptions::default() };
     ship.write("brief", Edit::Put(Document::default()), options).unwrap();
     ship.await_peers(true);
     let probes = ship.flight().into_iter().filter(|frame| matches!(frame, Frame::ProbeDeletes(_)));

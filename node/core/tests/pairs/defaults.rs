@@ -114,10 +114,15 @@ fn default_expires_by_its_real_time_and_not_by_a_policy_that_comes_later() {
     let (mut old, mut new) = pair();
     new.ahead = Duration::ZERO;
     let lifetime = Some(500);
-    let policy =
-        Policy { deletion: Deletion::ImplicitTtl, soft_delete_ttl: lifetime, tombstone_ttl: None, priority: None };
+    let policy = Policy { deletion: Deletion::ImplicitTtl, soft_delete_ttl: lifetime, ..Policy::default() };
     old.put("peat.collections/ships", &policy.to_document().to_json());
-    create(&mut new, "lock", "{}", WriteOptions { condition: Condition::Initial, ttl: Ttl::from_secs(100) }).unwrap();
+    create(
+        &mut new,
+        "lock",
+        "{}",
+        WriteOptions { condition: Condition::Initial, ttl: Ttl::from_secs(100), ..WriteOptions::default() },
+    )
+    .unwrap();
     create(&mut new, "site", "{}", Condition::Initial).unwrap();
     sync_once(&mut old, &mut new);
     for (seconds, expected) in [(98, true), (4, false)] {

@@ -13,7 +13,7 @@ use std::time::Duration;
 const HOUR: Duration = Duration::from_secs(3600);
 
 pub(crate) fn put(node: &mut TestNode, id: &str, json: &str, ttl: u64) {
-    let terms = WriteOptions { condition: Condition::Always, ttl: Ttl::from_secs(ttl) };
+    let terms = WriteOptions { ttl: Ttl::from_secs(ttl), ..WriteOptions::default() };
     node.write(id, Edit::Put(Document::parse(json).unwrap()), terms).unwrap();
 }
 
@@ -116,12 +116,7 @@ fn node_with_a_wrong_time_server_expires_documents_only_for_itself() {
 #[test]
 fn longest_time_to_live_in_a_policy_means_never() {
     let (mut a, mut b) = (TestNode::new(1), TestNode::new(2));
-    let never = Policy {
-        deletion: Deletion::ImplicitTtl,
-        soft_delete_ttl: Some(u64::MAX),
-        tombstone_ttl: None,
-        priority: None,
-    };
+    let never = Policy { deletion: Deletion::ImplicitTtl, soft_delete_ttl: Some(u64::MAX), ..Policy::default() };
     a.put(&format!("{POLICY_COLLECTION}/ships"), &never.to_document().to_json());
     for n in 0..2 {
         a.put("a", &format!(r#"{{"n":{n}}}"#));
@@ -171,7 +166,7 @@ fn renewal_of_a_missing_document_requests_its_content() {
 /// Sets the policy for the collection of `id`: its documents expire after so many hours.
 pub(crate) fn set_time_to_live(node: &mut TestNode, id: &str, hours: u64) {
     let soft_delete_ttl = Some(hours * 3600);
-    let policy = Policy { deletion: Deletion::ImplicitTtl, soft_delete_ttl, tombstone_ttl: None, priority: None };
+    let policy = Policy { deletion: Deletion::ImplicitTtl, soft_delete_ttl, ..Policy::default() };
     node.put(&format!("{POLICY_COLLECTION}/{}", key(id).collection()), &policy.to_document().to_json());
 }
 

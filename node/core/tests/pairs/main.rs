@@ -3,6 +3,7 @@
 #![allow(clippy::panic, clippy::unwrap_used, clippy::print_stdout, reason = "a test suite")]
 
 mod access;
+mod atomic;
 mod catch_up;
 mod clocks;
 mod compaction;
@@ -15,6 +16,7 @@ mod encryption;
 mod expiry;
 mod first_sync;
 mod full_disk;
+mod intent;
 mod invalid_changes;
 mod ledger;
 mod memory;
@@ -24,6 +26,7 @@ mod node;
 mod parts;
 mod plain_expiries;
 mod restored;
+mod settings;
 mod shutdown;
 mod thin_links;
 mod timestamps;

@@ -208,7 +208,7 @@ impl TestNode {
     }
 
     /// Handles inputs as one batch, commits it and returns the answers. Frames wait in `out`.
-    fn handle_batch(&mut self, inputs: Vec<Input>) -> Answers {
+    pub(crate) fn handle_batch(&mut self, inputs: Vec<Input>) -> Answers {
         self.uptime += Duration::from_millis(1);
         let now = self.now();
         let mut outputs = Outputs::default();
@@ -322,7 +322,13 @@ impl TestNode {
 
     pub(crate) fn merge(&mut self, id: &str, patch: &str) {
         let patch = Document::parse(patch).unwrap();
-        self.write(id, Edit::Merge { patch, limit: usize::MAX }, Condition::Always).unwrap();
+        let options = WriteOptions { asserts: true, ..WriteOptions::default() };
+        self.write(id, Edit::Merge { patch, limit: usize::MAX }, options).unwrap();
+    }
+
+    /// From now on it makes no corrections, and replaces policies whole.
+    pub(crate) const fn merge_as_released(&mut self) {
+        self.core.merge_as_released();
     }
 
     pub(crate) fn read(&self, id: &str) -> Option<String> {

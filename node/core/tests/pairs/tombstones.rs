@@ -163,7 +163,7 @@ fn recreated_document_replaces_the_deleted_one_even_if_empty() {
 #[test]
 fn timestamps_without_content_restore_nothing() {
     let (mut here, mut away) = deleted_apart(r#"{"old":1}"#);
-    let hour = WriteOptions { condition: Condition::Always, ttl: Ttl::from_secs(3600) };
+    let hour = WriteOptions { ttl: Ttl::from_secs(3600), ..WriteOptions::default() };
     let new = Document::parse(r#"{"new":1}"#).unwrap();
     here.write("a", Edit::Put(new.clone()), hour).unwrap();
     here.connect(&away);

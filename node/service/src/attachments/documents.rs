@@ -5,7 +5,7 @@ use crate::handle::{FileError, HandleError, Items, NodeHandle, file_key};
 use peat_content::{ATTACHMENTS, DescriptionError, Hash};
 use peat_node_core::docs::Document;
 use peat_node_core::docs::lifecycle::Ttl;
-use peat_node_core::event::{Condition, Edit, WriteOptions};
+use peat_node_core::event::{Edit, WriteOptions};
 use peat_node_core::ids::{Collection, FILE_COLLECTION, Key, RECEIPT_COLLECTION};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -166,7 +166,7 @@ impl<'a> Subject<'a> {
         let invalid = |error: &dyn ToString| DescriptionError::Invalid(error.to_string());
         let json = serde_json::to_string(value).map_err(|error| invalid(&error))?;
         let edit = Edit::Put(Document::parse(&json).map_err(|error| invalid(&error))?);
-        let options = WriteOptions { condition: Condition::Always, ttl: Ttl::from_secs(ttl.as_secs()) };
+        let options = WriteOptions { ttl: Ttl::from_secs(ttl.as_secs()), ..WriteOptions::default() };
         Ok(node.write(self.key()?, edit, options).await.map(drop)?)
     }
 }

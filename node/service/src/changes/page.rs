@@ -25,7 +25,7 @@ impl Iterator for FeedPage {
 
     fn next(&mut self) -> Option<Self::Item> {
         self.items.find_map(|item| {
-            if let Item::Stored(key, row) | Item::Changed(key, row) = &item {
+            if let Item::Stored(key, row) | Item::Changed(key, row, _) = &item {
                 self.reservation.shrink(self.reservation.bytes().saturating_sub(cost(key, row)));
             }
             item.decode(&self.cipher).map_err(FeedError::from).transpose()

@@ -25,6 +25,8 @@ pub struct RecentChanges(Mutex<Window>);
 #[derive(Debug, Default)]
 struct Window {
     rows: VecDeque<(Key, Row)>,
+    /// The [`Write::is_local`] of each.
+    are_local: VecDeque<bool>,
     bytes: usize,
 }
 
@@ -40,8 +42,15 @@ impl RecentChanges {
             *window = Window::default();
         }
         for ((key, write), seq) in visible.into_iter().zip(before + 1..) {
-            window.push(key, Row { seq, bytes: write.row });
+            window.push(key, Row { seq, bytes: write.row }, write.is_local);
         }
+    }
+
+    /// Whether applications on this node made the change with this number. None if the window lacks it.
+    pub(super) fn is_local(&self, seq: Seq) -> Option<bool> {
+        let window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let place = seq.checked_sub(window.rows.front()?.1.seq)?;
+        window.are_local.get(usize::try_from(place).ok()?).copied()
     }
 
     /// Like [`super::log_page`], with every version. None if the window no longer reaches back to `after`.
@@ -65,11 +74,13 @@ impl RecentChanges {
 }
 
 impl Window {
-    fn push(&mut self, key: Key, row: Row) {
+    fn push(&mut self, key: Key, row: Row, is_local: bool) {
         self.bytes += size(&key, &row);
         self.rows.push_back((key, row));
+        self.are_local.push_back(is_local);
         while self.bytes > MAX_BYTES {
             let Some((key, row)) = self.rows.pop_front() else { return };
+            self.are_local.pop_front();
             self.bytes -= size(&key, &row);
         }
     }
@@ -90,7 +101,7 @@ mod tests {
 
     /// Commits a visible row of `bytes` for each id, the last of which gets the number `last`, and an invisible row.
     fn push(recent: &RecentChanges, last: Seq, ids: impl IntoIterator<Item = u64>, bytes: usize) {
-        let write = |visible| Write { row: vec![7; bytes], history: None, visible };
+        let write = |visible| Write { row: vec![7; bytes], history: None, visible, is_local: false };
         let writes = ids.into_iter().map(|id| (key(id), write(true))).chain([(key(999_999), write(false))]);
         recent.push(last, writes.collect());
     }

@@ -63,7 +63,10 @@ impl Inbox {
 
     pub(super) fn push(&mut self, message: Message) {
         match message {
-            Message::Request { request: Request::Write { .. } | Request::Await { .. } | Request::Conflicts { .. }, .. }
+            Message::Request {
+                request: Request::Write { .. } | Request::WriteAll { .. } | Request::Await { .. } | Request::Conflicts { .. },
+                ..
+            }
             // It decides which writes are permitted, so none may overtake it.
             | Message::Event(Input::Border(_)) => self.calls.push_back(message),
             _ => self.others.push_back(message),

@@ -344,7 +344,7 @@ impl Storage {
     /// already allocated. None if the store is empty.
     fn probe_batch(&self) -> Option<BTreeMap<Key, Write>> {
         // Readers see no difference, and the history stays.
-        let unchanged = |row| Write { row, history: None, visible: false };
+        let unchanged = |row| Write { row, history: None, visible: false, is_local: false };
         if self.store.is_closed() {
             // Any commit opens a closed store, which then refuses the batch. So this document is never stored.
             let key = Key::new(&Collection::parse("peat.trial").ok()?, "nothing").ok()?;

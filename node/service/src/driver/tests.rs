@@ -301,7 +301,7 @@ async fn health_shows_a_turn_that_waits_for_the_disk() {
 async fn expired_document_is_counted_once() {
     let fixture = Fixture::start().await;
     let handle = fixture.handle();
-    let terms = WriteOptions { condition: Condition::Always, ttl: Ttl::from_secs(1) };
+    let terms = WriteOptions { ttl: Ttl::from_secs(1), ..WriteOptions::default() };
     let edit = Edit::Put(Document::parse(r#"{"a":1}"#).unwrap());
     fixture.call(Request::Write { key: key("one"), edit, options: terms }).await.unwrap();
     let mut registry = Registry::default();
@@ -449,7 +449,7 @@ async fn new_ledger_leaves_the_last_space_to_deletes() {
     let earlier = Fixture::start().await;
     earlier.put("a", "{}").await.unwrap();
     let row = earlier.store.read(&key("a")).unwrap().unwrap().bytes;
-    let write = || peat_node_core::event::Write { row: row.clone(), history: None, visible: true };
+    let write = || peat_node_core::event::Write { row: row.clone(), history: None, visible: true, is_local: false };
     let store = Arc::new(MemoryStore::default());
     store.commit(&(0..10_000).map(|id| (key(&id.to_string()), write())).collect()).unwrap();
     store.set_free_bytes(1 << 20);

@@ -1,4 +1,4 @@
-//! Documents of a node: reads, writes, lists, changes and backups.
+//! Documents of a node: reads, lists, changes and backups.
 
 use super::{Backend, HandleError, NodeHandle};
 use crate::call_memory::CallMemory;
@@ -10,9 +10,9 @@ use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_core::docs::row::{RowError, RowView, Version};
 use peat_node_core::docs::rules::RuleError;
 use peat_node_core::docs::{Document, Kind, encrypted};
-use peat_node_core::event::{Condition, Edit, Reply, RequestError, WriteConcern, WriteOptions};
+use peat_node_core::event::{Reply, RequestError, UnsentPage, UnsentQuery, WriteConcern};
 use peat_node_core::hold::Hold;
-use peat_node_core::ids::{Collection, Key, is_plain};
+use peat_node_core::ids::{Collection, Key};
 use peat_node_identity::hold::{self, Part};
 use peat_node_messages::Request;
 use peat_store::backup::Encoder;
@@ -30,7 +30,7 @@ pub type Items<T> = BoxStream<'static, Result<T, HandleError>>;
 pub struct ListedDocument {
     /// Its key.
     pub key: Key,
-    /// Its version, for [`Condition::Version`].
+    /// Its version, for a conditional write.
     pub version: Version,
     /// Canonical JSON, or ciphertext if the document is encrypted with another key.
     pub json: String,
@@ -47,7 +47,7 @@ impl NodeHandle {
         Ok(found.map(|(content, _)| content))
     }
 
-    /// Like [`NodeHandle::get`], with the version for [`Condition::Version`]. Blocks: call it on the blocking pool.
+    /// Like [`NodeHandle::get`], with the version for a conditional write. Blocks: call it on the blocking pool.
     ///
     /// # Errors
     /// As [`NodeHandle::get`].
@@ -140,61 +140,6 @@ impl NodeHandle {
         Ok(items.boxed())
     }
 
-    /// Replaces a document. Returns when that is durable.
-    ///
-    /// # Errors
-    /// [`HandleError::Request`] (`Storage`, `Quota`, `Shape`, `TooLarge`), `Store`, `Encrypt`, `Starting`, `Stopped`.
-    pub async fn put(&self, key: Key, document: Document) -> Result<(), HandleError> {
-        self.write(key, Edit::Put(document), Condition::Always).await.map(drop)
-    }
-
-    /// Deletes a document here and on all peers. Returns when that is durable. No effect if there is none.
-    ///
-    /// # Errors
-    /// As [`NodeHandle::put`], and [`HandleError::Request`] with `Immutable`.
-    pub async fn delete(&self, key: Key) -> Result<(), HandleError> {
-        self.write(key, Edit::Delete, Condition::Always).await.map(drop)
-    }
-
-    /// Applies `edit` atomically with its precondition. Returns the new version when it is durable.
-    ///
-    /// # Errors
-    /// As [`NodeHandle::delete`], and [`HandleError::Request`] with `Conflict`, which has the present version,
-    /// `OverLimit` or `Encrypted`.
-    pub async fn write(
-        &self,
-        key: Key,
-        edit: Edit,
-        options: impl Into<WriteOptions>,
-    ) -> Result<Option<Version>, HandleError> {
-        let backend = self.backend()?;
-        let edit = match backend.policy_of(&key) {
-            Some(policy) => policy.authorize(&key, edit)?,
-            None => edit,
-        };
-        let options @ WriteOptions { condition, ttl } = options.into();
-        if !backend.document_cipher.is_enabled() || is_plain(key.collection()) {
-            return self.submit(key, edit, options).await;
-        }
-        loop {
-            let (store, row_key) = (Arc::clone(&backend.store), key.clone());
-            let row = blocking(move || store.read(&row_key)).await?;
-            let document = EncryptedDocument { cipher: &backend.document_cipher, key: &key, row: row.as_ref() };
-            // The engine sees only ciphertext. A merge is made here, and holds only while the row stays as it was read.
-            let (encrypted, engine_condition) = match &edit {
-                Edit::Put(new) => (document.put(new)?, condition),
-                Edit::Merge { patch, limit } => document.merge(patch, *limit, condition)?,
-                Edit::Update { .. } => return Err(RequestError::Rule(RuleError::Encrypted).into()),
-                Edit::Encrypt(_) | Edit::Delete => (edit.clone(), condition),
-            };
-            match self.submit(key.clone(), encrypted, WriteOptions { condition: engine_condition, ttl }).await {
-                // Another write came after the read, and the caller did not ask for this condition: merge again.
-                Err(HandleError::Request(RequestError::Conflict { .. })) if engine_condition != condition => {}
-                result => return result,
-            }
-        }
-    }
-
     /// The writes of a document that lost against concurrent ones.
     ///
     /// # Errors
@@ -204,9 +149,27 @@ impl NodeHandle {
         if self.backend()?.policy_of(&key).is_some() && self.hold().has(&key) {
             return Ok(Vec::new());
         }
-        Ok(match self.request(Request::Conflicts { key }).await? {
-            Reply::Conflicts(conflicts) => conflicts,
-            Reply::Done | Reply::Written(_) | Reply::Stored { .. } => Vec::new(),
+        let reply = self.request(Request::Conflicts { key }).await?;
+        Ok(if let Reply::Conflicts(conflicts) = reply { conflicts } else { Vec::new() })
+    }
+
+    /// A page of the documents that lack receipts.
+    ///
+    /// # Errors
+    /// `Starting` and `Stopped`.
+    pub async fn list_unsent(&self, query: UnsentQuery) -> Result<UnsentPage, HandleError> {
+        let reply = self.request(Request::Unsent { query }).await?;
+        Ok(if let Reply::Unsent(page) = reply { page } else { UnsentPage::default() })
+    }
+
+    /// For each live document of `collection`: when it was last written, unless that write has set a time to live.
+    ///
+    /// # Errors
+    /// As [`NodeHandle::list`].
+    pub fn list_ages(&self, collection: &Collection) -> Result<Items<Option<Duration>>, HandleError> {
+        self.rows(Position::in_collection(collection), |_, key, row| {
+            let view = parse(&key, row)?;
+            Ok(view.is_live().then(|| view.revision.ttl().is_none().then(|| view.revision.written())))
         })
     }
 
@@ -232,13 +195,6 @@ impl NodeHandle {
         }
     }
 
-    async fn submit(&self, key: Key, edit: Edit, options: WriteOptions) -> Result<Option<Version>, HandleError> {
-        Ok(match self.request(Request::Write { key, edit, options }).await? {
-            Reply::Written(version) => version,
-            Reply::Done | Reply::Stored { .. } | Reply::Conflicts(_) => None,
-        })
-    }
-
     /// Waits until `concern` is met for the present state of `key` or a later one, at most for
     /// `limit`. Returns the number of peers that have stored it, and whether the concern is met.
     ///
@@ -250,10 +206,8 @@ impl NodeHandle {
         concern: WriteConcern,
         limit: Duration,
     ) -> Result<(usize, bool), HandleError> {
-        Ok(match self.request(Request::Await { key, concern, limit }).await? {
-            Reply::Stored { peers, enough } => (peers, enough),
-            Reply::Done | Reply::Written(_) | Reply::Conflicts(_) => (0, false),
-        })
+        let reply = self.request(Request::Await { key, concern, limit }).await?;
+        Ok(if let Reply::Stored { peers, enough } = reply { (peers, enough) } else { (0, false) })
     }
 
     /// The id of the log that [`NodeHandle::changes`] reads, and its last durable sequence number.
@@ -368,7 +322,7 @@ impl NodeHandle {
 
 impl Backend {
     /// None: the document needs no signature.
-    fn policy_of(&self, key: &Key) -> Option<&CommandPolicy> {
+    pub(super) fn policy_of(&self, key: &Key) -> Option<&CommandPolicy> {
         self.commands.as_ref().filter(|_| peat_issuers::has_commands(key.collection()))
     }
 
@@ -392,56 +346,14 @@ impl Backend {
     }
 }
 
-/// A document that this node encrypts. The engine sees only ciphertext, so it is compared and merged here.
-struct EncryptedDocument<'a> {
-    cipher: &'a DocumentCipher,
-    key: &'a Key,
-    /// The stored row, if there is one.
-    row: Option<&'a Row>,
-}
-
-impl EncryptedDocument<'_> {
-    fn view(&self) -> Result<Option<RowView<'_>>, StoreError> {
-        self.row.map(|row| parse(self.key, row)).transpose()
-    }
-
-    fn put(&self, document: &Document) -> Result<Edit, HandleError> {
-        let encrypted = self.cipher.encrypt(self.key, document, self.view()?.as_ref())?;
-        Ok(encrypted.map_or_else(|| Edit::Put(document.clone()), Edit::Encrypt))
-    }
-
-    /// Merges `patch` into the stored document. The returned condition is that the document has not changed since.
-    fn merge(&self, patch: &Document, limit: usize, condition: Condition) -> Result<(Edit, Condition), HandleError> {
-        let live = self.view()?.filter(|view| view.is_live());
-        let version = live.as_ref().map(|view| view.version);
-        let is_weak = matches!(condition, Condition::Initial | Condition::Default);
-        let is_unchanged = version.map_or(if is_weak { condition } else { Condition::Absent }, Condition::Version);
-        if condition != Condition::Always && condition != is_unchanged {
-            return Err(RequestError::Conflict { version }.into());
-        }
-        let stored = self.row.map(|row| content(self.cipher, self.key, row)).transpose()?.flatten();
-        let mut document = match stored {
-            None => Document::default(),
-            Some((Content::Plain(document), _)) => document,
-            Some((Content::Encrypted(_), _)) => return Err(RequestError::Encrypted.into()),
-        };
-        document.merge(patch);
-        let size = document.to_json().len();
-        if size > limit {
-            return Err(RequestError::OverLimit { size, limit }.into());
-        }
-        Ok((self.put(&document)?, is_unchanged))
-    }
-}
-
 /// The content and version of a row; none for a deleted document.
-fn content(cipher: &DocumentCipher, key: &Key, row: &Row) -> Result<Option<(Content, Version)>, StoreError> {
+pub(super) fn content(cipher: &DocumentCipher, key: &Key, row: &Row) -> Result<Option<(Content, Version)>, StoreError> {
     let view = parse(key, row)?;
     let content = cipher.content(key, &view).map_err(|source| corrupt(key, source))?;
     Ok(content.map(|content| (content, view.version)))
 }
 
-fn parse<'a>(key: &Key, row: &'a Row) -> Result<RowView<'a>, StoreError> {
+pub(super) fn parse<'a>(key: &Key, row: &'a Row) -> Result<RowView<'a>, StoreError> {
     RowView::parse(&row.bytes).map_err(|source| corrupt(key, source))
 }
 

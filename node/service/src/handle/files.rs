@@ -7,7 +7,7 @@ use peat_content::{
 };
 use peat_images::{Entry, Version};
 use peat_node_core::docs::lifecycle::Ttl;
-use peat_node_core::event::{Condition, Edit, WriteOptions};
+use peat_node_core::event::{Edit, WriteOptions};
 use peat_node_core::ids::{Collection, FILE_COLLECTION, Key};
 use peat_store::Position;
 use std::collections::BTreeMap;
@@ -114,7 +114,7 @@ impl NodeHandle {
     pub(crate) async fn describe_file(&self, key: Key, view: View, new: NewFile) -> Result<File, FileError> {
         let mut description = Description::new(&key, &view, &self.backend()?.document_cipher)?;
         (description.priority, description.targets) = (new.priority, new.targets);
-        let options = WriteOptions { condition: Condition::Always, ttl: new.ttl };
+        let options = WriteOptions { ttl: new.ttl, ..WriteOptions::default() };
         self.write(key, Edit::Put(description.to_document()?), options).await?;
         // Another writer may replace the description first.
         self.contents()?.wait_until_described(&view.content, POLL_INTERVAL).await;

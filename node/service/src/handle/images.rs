@@ -8,7 +8,7 @@ use peat_images::{
     FOLDER, Link, LinkKind, MAX_DEPTH, MAX_JSON_BYTES, Manifest, Reference, Repository, Version, platform,
 };
 use peat_node_core::docs::lifecycle::Ttl;
-use peat_node_core::event::{Condition, Edit, WriteOptions};
+use peat_node_core::event::{Edit, WriteOptions};
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -137,7 +137,7 @@ impl NodeHandle {
 
     async fn write_description(&self, Write { name, description }: &Write) -> Result<(), FileError> {
         let Some(description) = description else { return Ok(self.delete(file_key(name)?).await?) };
-        let options = WriteOptions { condition: Condition::Always, ttl: description.ttl_secs.and_then(Ttl::from_secs) };
+        let options = WriteOptions { ttl: description.ttl_secs.and_then(Ttl::from_secs), ..WriteOptions::default() };
         Ok(self.write(file_key(name)?, Edit::Put(description.to_document()?), options).await.map(drop)?)
     }
 

@@ -110,7 +110,7 @@ impl World {
             } else {
                 None
             };
-            let terms = WriteOptions { condition: Condition::Always, ttl };
+            let terms = WriteOptions { ttl, asserts: value.is_multiple_of(2), ..WriteOptions::default() };
             Input::Write { request, key: written.key.clone(), edit, options: terms }
         };
         self.record_own_write(node, &written.key);
@@ -159,7 +159,7 @@ impl World {
         let tombstone_ttl = Some(self.scenario.tombstone_ttl.as_secs());
         let (deletion, soft_delete_ttl) =
             if collection == EXPIRING { (Deletion::ImplicitTtl, Some(LIFETIME)) } else { (Deletion::Tombstone, None) };
-        let edit = Edit::Put(Policy { deletion, soft_delete_ttl, tombstone_ttl, priority: None }.to_document());
+        let edit = Edit::Put(Policy { deletion, soft_delete_ttl, tombstone_ttl, ..Policy::default() }.to_document());
         let input =
             Input::Write { request, key: key(POLICY_COLLECTION, collection), edit, options: Condition::Always.into() };
         self.after(Duration::ZERO, Event::Arrive { node: 0, boot, input });

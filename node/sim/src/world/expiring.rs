@@ -4,7 +4,7 @@ use super::apps::{EXPIRING, LIFETIME, key};
 use super::{Node, World};
 use peat_node_core::docs::Document;
 use peat_node_core::docs::lifecycle::Ttl;
-use peat_node_core::event::{Condition, Edit, Input, WriteOptions};
+use peat_node_core::event::{Edit, Input, WriteOptions};
 use peat_node_core::ids::RequestId;
 use rand::Rng as _;
 use serde_json::Map;
@@ -20,7 +20,7 @@ impl World {
         self.record_own_write(node, &key);
         let edit = Edit::Put(Document::from_map(Map::from_iter([("last".to_owned(), request.0.into())])));
         let ttl = Ttl::from_secs(LIFETIME * 1000).filter(|_| self.mix_rng.random_bool(0.2));
-        let options = WriteOptions { condition: Condition::Always, ttl };
+        let options = WriteOptions { ttl, ..WriteOptions::default() };
         self.nodes[node].inbox.push_back(Input::Write { request, key, edit, options });
     }
 }

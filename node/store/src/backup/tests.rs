@@ -15,7 +15,10 @@ use std::sync::Mutex;
 fn fill(store: &dyn Store, ids: impl Iterator<Item = u32>) {
     let write = |id: u32| {
         let history = Some(History::Append { number: 0, record: format!("history {id}").into_bytes() });
-        (key(&format!("{id:05}")), Write { row: vec![id as u8; 500], history, visible: !id.is_multiple_of(5) })
+        (
+            key(&format!("{id:05}")),
+            Write { row: vec![id as u8; 500], history, visible: !id.is_multiple_of(5), is_local: false },
+        )
     };
     store.commit(&ids.map(write).collect()).unwrap();
 }

@@ -106,7 +106,11 @@ mod tests {
                 store.load(&|_, _| visited.fetch_add(1, Ordering::Relaxed) < 9).unwrap();
                 store
             };
-            let rows = [(Key::decode(b"logs\0a").unwrap(), Write { row: vec![1; 5], history: None, visible })].into();
+            let rows = [(
+                Key::decode(b"logs\0a").unwrap(),
+                Write { row: vec![1; 5], history: None, visible, is_local: false },
+            )]
+            .into();
             open().commit_with_ledger(&rows, &changes(&["ra", "rb", "s"], Some(&[7]))).unwrap();
             open().commit_with_ledger(&BTreeMap::new(), &changes(&["ra"], None)).unwrap();
             let mut found = Vec::new();

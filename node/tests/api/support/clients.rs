@@ -156,6 +156,8 @@ fn typed<'a>(clients: &'a Clients, method: &str, request: Value) -> Answer<'a> {
             "Write" write WriteRequest,
             "Read" read ReadRequest,
             "List" list ListRequest,
+            "Aggregate" aggregate AggregateRequest,
+            "ListUnsent" list_unsent ListUnsentRequest,
             "Digest" digest DigestRequest,
             "Peers" peers PeersRequest,
             "AwaitFirstSync" await_first_sync AwaitFirstSyncRequest,

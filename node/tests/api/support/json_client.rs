@@ -96,9 +96,8 @@ pub(crate) async fn fill(http: &mut JsonClient, collection: &str, ids: impl Iter
 /// The service of a method.
 pub(crate) fn service_of(method: &str) -> &'static str {
     match method {
-        "Write" | "Read" | "Watch" | "List" | "Digest" | "Peers" | "AwaitFirstSync" | "Drain" | "SetLogLevel" => {
-            "peat.node.v1.Node"
-        }
+        "Write" | "Read" | "Watch" | "List" | "Digest" | "Peers" | "AwaitFirstSync" | "Drain" | "SetLogLevel"
+        | "Aggregate" | "ListUnsent" => "peat.node.v1.Node",
         _ => "peat.sidecar.v1.PeatSidecar",
     }
 }

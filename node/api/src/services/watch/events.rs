@@ -19,6 +19,7 @@ pub(super) fn without_document(change: &Change, change_type: ChangeType) -> Watc
         change_type: change_type.into(),
         version: change.version.to_vec(),
         written: Some(to_timestamp(change.written)).into(),
+        local: change.is_local,
         ..Default::default()
     }
 }

@@ -4,7 +4,7 @@
 //! removed it later than it was added. Elements are known by their values. A snapshot keeps the logs in its message.
 
 use super::super::author;
-use super::super::full::{from_change_time, is_numeric, leaves, to_json_scalar};
+use super::super::full::{from_change_time, is_positional, leaves, to_json_scalar};
 use super::Timestamp;
 use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType};
 use automerge::{Automerge, Change, ChangeHash, ObjId, ObjType, ReadDoc as _};
@@ -110,7 +110,7 @@ struct List {
     created: Timestamp,
     /// The operations that inserted its elements.
     elements: Vec<OpId>,
-    is_numeric: bool,
+    is_positional: bool,
 }
 
 struct Element {
@@ -142,7 +142,7 @@ impl Replay<'_> {
                         made.insert(key.to_string(), id.clone());
                         self.lists.insert(
                             id,
-                            List { key: key.to_string(), created: time, elements: Vec::new(), is_numeric: true },
+                            List { key: key.to_string(), created: time, elements: Vec::new(), is_positional: true },
                         );
                     }
                 }
@@ -163,7 +163,7 @@ impl Replay<'_> {
             OpType::Make(kind) => leaves::object(self.doc, *kind, &ObjId::Id(id.0, id.1.clone(), 0)),
             OpType::Delete | OpType::Increment(_) | OpType::MarkBegin(_) | OpType::MarkEnd(_) => return,
         };
-        list.is_numeric &= is_numeric(std::slice::from_ref(&value));
+        list.is_positional &= is_positional(std::slice::from_ref(&value));
         list.elements.push(id.clone());
         self.elements.insert(id, Element { digest: digest(&value), added, is_deleted: false });
     }
@@ -184,7 +184,7 @@ impl Replay<'_> {
         let new = made.get(&old.key).and_then(|new| self.lists.get(new));
         // A position is replaced again and again. Its earlier numbers are not worth recording. But a rebase writes a
         // set of numbers whole too, and must not seem to remove what it never had.
-        if is_original && new.is_some_and(|new| new.is_numeric && !new.elements.is_empty()) {
+        if is_original && new.is_some_and(|new| new.is_positional && !new.elements.is_empty()) {
             log.forgotten = log.forgotten.max(time);
             return;
         }

@@ -1,7 +1,7 @@
 //! What a history says about each leaf, in a form that two generations can compare.
 
 use super::super::full::leaves::Values;
-use super::super::full::{FullError, is_numeric};
+use super::super::full::{FullError, is_positional};
 use super::super::generation::Generation;
 use super::Timestamp;
 use super::list_log::ListLogs;
@@ -33,7 +33,7 @@ impl Summary {
     }
 
     /// Restores the markers of the leaves that `other` has, and whose removal is known here only by a hash.
-    pub(super) fn restore_markers(&mut self, other: &Self) {
+    pub(in crate::docs) fn restore_markers(&mut self, other: &Self) {
         for (path, value) in &other.values {
             if value.is_some()
                 && !self.values.contains_key(path)
@@ -49,7 +49,7 @@ impl Summary {
     /// as another one.
     pub(super) fn shares_numbers(&self, other: &Self, key: &str) -> bool {
         let has_numbers = |side: &Self| {
-            side.values.get(key).and_then(|list| list.as_ref()?.as_array()).is_some_and(|list| is_numeric(list))
+            side.values.get(key).and_then(|list| list.as_ref()?.as_array()).is_some_and(|list| is_positional(list))
         };
         let logs = self.lists.get(key).zip(other.lists.get(key));
         logs.is_some_and(|(ours, theirs)| ours.created == theirs.created) && (has_numbers(self) || has_numbers(other))

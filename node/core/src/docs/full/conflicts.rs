@@ -1,8 +1,8 @@
-//! Concurrent writes that lost, and how a later write settles them.
+//! Concurrent writes that lost.
 
-use super::correct::{self, Corrections};
+use super::correct;
 use super::leaves::{self, Leaves, Write};
-use super::{FullDoc, FullError, common_elements, is_numeric};
+use super::{FullDoc, common_elements, is_positional};
 use crate::docs::author::{self, Author};
 use crate::docs::path;
 use crate::docs::rules::{Rule, Rules};
@@ -27,7 +27,7 @@ impl FullDoc {
     pub(crate) fn conflicts(&self, rules: &Rules) -> Vec<Conflict> {
         let leaves = self.leaves();
         let losers = |path: &String| {
-            let losers = self.contest(&leaves, path, rules).into_iter().flat_map(|(_, losers)| losers);
+            let losers = self.losers(&leaves, path, rules).into_iter().flatten();
             let conflict = |Write { value, actor, timestamp, .. }| Conflict {
                 path: path.clone(),
                 value,
@@ -39,25 +39,8 @@ impl FullDoc {
         leaves.keys().flat_map(losers).collect()
     }
 
-    /// Drops the losers of the fields that a write has `named` without changing them, and returns the changes. Each
-    /// winner is written again with its own timestamp, so this decides no other conflict.
-    ///
-    /// # Errors
-    /// [`FullError`]. The document must not be used any more.
-    pub(crate) fn settle(&mut self, named: impl Fn(&str) -> bool, rules: &Rules) -> Result<Vec<u8>, FullError> {
-        if !std::mem::take(&mut self.may_have_conflicts) {
-            return Ok(Vec::new());
-        }
-        let (leaves, mut winners) = (self.leaves(), Corrections::new());
-        for path in leaves.keys().filter(|path| named(path)) {
-            let winner = self.contest(&leaves, path, rules).map(|(winner, _)| (winner.timestamp, winner.value));
-            winners.extend(winner.map(|winner| (path.clone(), winner)));
-        }
-        self.write_dated(winners)
-    }
-
-    /// The visible write of the leaf `key`, and those that it hides; none if it hides nothing.
-    fn contest(&self, leaves: &Leaves, key: &str, rules: &Rules) -> Option<(Write, Vec<Write>)> {
+    /// The writes of the leaf `key` that the visible one hides; none if it hides nothing.
+    pub(super) fn losers(&self, leaves: &Leaves, key: &str, rules: &Rules) -> Option<Vec<Write>> {
         let is_hidden = || path::inside(leaves, key).any(|(_, leaf)| leaf.value.is_some());
         if !leaves.get(key)?.contested || path::share(key).is_some() || is_hidden() {
             return None;
@@ -68,13 +51,14 @@ impl FullDoc {
             (Some(Value::Array(_)), Some(Value::Array(_)), Some(Rule::Set)) => true,
             (Some(Value::Array(lost)), Some(Value::Array(won)), None | Some(Rule::Counter)) => {
                 let has_all = || won.len() > lost.len() && common_elements(lost, won).len() == lost.len();
-                !(is_numeric(lost) && is_numeric(won)) || has_all()
+                !(is_positional(lost) && is_positional(won)) || has_all()
             }
             _ => false,
         };
-        // Nobody wrote a correction, and a default is meant to lose.
-        writes.retain(|write| !correct::is_dated(&write.actor) && write.timestamp != Timestamp::DEFAULT);
+        // Nobody wrote a correction or an expiry, and a default is meant to lose.
+        writes.retain(|write| !correct::is_dated(&write.actor) && !write.timestamp.is_expiry());
+        writes.retain(|write| write.timestamp != Timestamp::DEFAULT);
         writes.retain(|write| write.value != winner.value && !were_merged(write));
-        (!writes.is_empty()).then_some((winner, writes))
+        (!writes.is_empty()).then_some(writes)
     }
 }

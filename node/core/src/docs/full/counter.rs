@@ -7,9 +7,13 @@
 //! concurrent write wins, those shares must still not count. So each gets an *offset* that cancels it, and one
 //! *balance* cancels all offsets again. Base and balance win or lose together, and of two offsets the one of the later
 //! state of its share wins. Both are shares to a reader, so every release reads the same sum.
+//!
+//! A node that has missed the removal of a counter still adds to its old share. So the write that creates the counter
+//! again brings the removed shares back, and sets it.
 
 use super::leaves::Leaves;
 use crate::docs::path::{self, SHARE};
+use crate::timestamp::Timestamp;
 use automerge::ActorId;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -40,6 +44,27 @@ pub(super) struct Reset {
     pub(super) together: Vec<String>,
     /// Each is written with the timestamp of its share, which follows it here.
     pub(super) offsets: Vec<(String, String)>,
+    /// Each is written with this timestamp.
+    pub(super) dated: Vec<(String, Timestamp)>,
+}
+
+/// Names `actor` in the shares of a document. If that was `recreated_after` a collected delete, the earlier share of the
+/// process is not known here, and may yet return from another node. So the name differs.
+pub(super) fn process(actor: &ActorId, recreated_after: Option<Timestamp>) -> String {
+    let actor = actor.to_hex_string();
+    let life = recreated_after.map(|deleted| format!(".{:x}", deleted.wall().as_millis())).unwrap_or_default();
+    // The second half of an actor is random.
+    format!("{}{life}", &actor[actor.len() / 2..])
+}
+
+/// Whether processes add to the share with this name.
+pub(in crate::docs) fn is_counted(name: &str) -> bool {
+    ![RECOVERED, BALANCE].contains(&name) && !name.starts_with(OFFSET)
+}
+
+/// The leaf that cancels the share `name` of the counter at `path`.
+pub(in crate::docs) fn offset_key(path: &str, name: &str) -> String {
+    format!("{path}/{SHARE}{OFFSET}{name}")
 }
 
 /// The counters that have shares, by path.
@@ -58,6 +83,25 @@ impl Counter {
         Self { base: leaves.get(path).and_then(|leaf| leaf.shown()?.as_i64()), shares: BTreeMap::new() }
     }
 
+    /// The shares that the counter at `path` had before its removal, and when that was. `removed` reads both of a
+    /// leaf. None if there were no shares.
+    pub(super) fn before_removal(
+        leaves: &Leaves,
+        path: &str,
+        removed: impl Fn(&str) -> Option<(i64, Timestamp)>,
+    ) -> Option<(Self, Timestamp)> {
+        let mut counter = Self::default();
+        let mut latest = None;
+        for (key, _) in path::inside(leaves, path) {
+            let share = path::share(key).filter(|(of, name)| *of == path && is_counted(name));
+            if let Some(((_, name), (count, time))) = share.and_then(|share| Some((share, removed(key)?))) {
+                counter.shares.insert(name.to_owned(), count);
+                latest = latest.max(Some(time));
+            }
+        }
+        Some((counter, latest?))
+    }
+
     pub(super) fn recovered(count: i64) -> Self {
         Self { base: None, shares: [(RECOVERED.to_owned(), count)].into() }
     }
@@ -69,24 +113,21 @@ impl Counter {
         i64::try_from(total).unwrap_or(if total < 0 { i64::MIN } else { i64::MAX })
     }
 
-    /// Adds to the share of `actor`; none if that overflows.
-    pub(super) fn add(&mut self, actor: &ActorId, by: i64) -> Option<()> {
-        let actor = actor.to_hex_string();
-        // The second half of an actor is random.
-        let name = format!("{}{}", if self.is_recovered() { LATER } else { "" }, &actor[actor.len() / 2..]);
-        let share = self.shares.entry(name).or_default();
+    /// Adds to the share of a [`process`]; none if that overflows.
+    pub(super) fn add(&mut self, process: &str, by: i64) -> Option<()> {
+        let share = self.shares.entry(self.name_of(process)).or_default();
         share.checked_add(by).map(|sum| *share = sum)
     }
 
-    /// Whether a write has yet to overwrite some of its increments.
-    pub(super) fn has_increments(&self) -> bool {
-        self.counted().any(|(name, count)| self.offset(name).checked_add(count) != Some(0))
+    /// The name of the share to which a [`process`] adds.
+    pub(super) fn name_of(&self, process: &str) -> String {
+        format!("{}{process}", if self.is_recovered() { LATER } else { "" })
     }
 
     /// Overwrites all its increments, so that readers see `total`. None if that overflows.
     pub(super) fn set(&mut self, path: &str, total: i64) -> Option<Reset> {
         let key = |name: &str| format!("{path}/{SHARE}{name}");
-        let mut reset = Reset { together: vec![path.to_owned(), key(BALANCE)], offsets: Vec::new() };
+        let mut reset = Reset { together: vec![path.to_owned(), key(BALANCE)], ..Reset::default() };
         let changed = self.counted().filter(|(name, count)| self.offset(name).checked_add(*count) != Some(0));
         for (name, count) in Vec::from_iter(changed.map(|(name, count)| (name.to_owned(), count))) {
             let offset = format!("{OFFSET}{name}");
@@ -109,7 +150,7 @@ impl Counter {
     /// The shares to which processes add.
     fn counted(&self) -> impl Iterator<Item = (&str, i64)> {
         let all = self.shares.iter().map(|(name, count)| (name.as_str(), *count));
-        all.filter(|(name, _)| ![RECOVERED, BALANCE].contains(name) && !name.starts_with(OFFSET))
+        all.filter(|(name, _)| is_counted(name))
     }
 
     fn offset(&self, name: &str) -> i64 {

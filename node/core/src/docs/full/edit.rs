@@ -2,6 +2,7 @@
 
 use super::leaves::{self, Leaf};
 use super::list_diff;
+use crate::docs::rules::Rule;
 use automerge::transaction::Transactable;
 use automerge::{Automerge, AutomergeError, ObjId, ObjType, ROOT, ScalarValue};
 use serde_json::Value;
@@ -13,10 +14,19 @@ pub(super) const REMOVED: ScalarValue = ScalarValue::Bytes(Vec::new());
 /// For each insertion, Automerge reads all deleted elements that follow it. So this many are deleted only afterwards.
 const LONG_RUN: usize = 512;
 
-/// Whether a list has elements, and only numbers or such lists: a position, a colour, a polygon.
-pub(in crate::docs) fn is_numeric(items: &[Value]) -> bool {
-    !items.is_empty()
-        && items.iter().all(|item| item.is_number() || item.as_array().is_some_and(|items| is_numeric(items)))
+/// Whether the places of a list mean something: it has a null, or only numbers, booleans and such lists. Examples are a
+/// position, a polygon and a row of ticks.
+pub(in crate::docs) fn is_positional(items: &[Value]) -> bool {
+    let is_plain = |item: &Value| {
+        item.is_number() || item.is_boolean() || item.as_array().is_some_and(|items| is_positional(items))
+    };
+    items.iter().any(Value::is_null) || (!items.is_empty() && items.iter().all(is_plain))
+}
+
+/// Whether it is a list whose elements merge one by one.
+pub(super) fn merges_by_element(value: Option<&Value>, rule: Option<Rule>) -> bool {
+    let Some(Value::Array(items)) = value else { return false };
+    rule == Some(Rule::Set) || (rule != Some(Rule::Whole) && !is_positional(items))
 }
 
 /// An edit of the list that readers see, which merges with concurrent edits of that list.
@@ -38,9 +48,9 @@ impl<'a> ListEdit<'a> {
         self.old == self.new
     }
 
-    /// Whether it keeps the length of a list of numbers, which is then one value.
+    /// Whether it keeps the length of a [positional](is_positional) list, which is then one value.
     pub(super) fn replaces_numbers(&self) -> bool {
-        self.old.len() == self.new.len() && is_numeric(self.new)
+        self.old.len() == self.new.len() && is_positional(self.new)
     }
 
     pub(super) fn write<T: Transactable>(&self, edit: &mut T) -> Result<(), AutomergeError> {

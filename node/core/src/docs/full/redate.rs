@@ -1,8 +1,9 @@
 //! Writes leaves again with later timestamps, after the clock of their writer was found to be behind.
 
-use super::{FullDoc, FullError, catch_panic, is_numeric, leaves};
+use super::edit::merges_by_element;
+use super::{FullDoc, FullError, catch_panic, leaves};
 use crate::docs::author;
-use crate::docs::rules::{Rule, Rules};
+use crate::docs::rules::Rules;
 use crate::timestamp::Timestamp;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -41,9 +42,4 @@ impl FullDoc {
         }
         Ok(added)
     }
-}
-
-fn merges_by_element(value: Option<&Value>, rule: Option<Rule>) -> bool {
-    let Some(Value::Array(items)) = value else { return false };
-    rule == Some(Rule::Set) || (rule != Some(Rule::Whole) && !is_numeric(items))
 }

@@ -4,7 +4,7 @@
 
 use crate::docs::compaction::{ListLog, digest};
 use crate::docs::full::leaves::{self, Values};
-use crate::docs::full::{common_elements, is_numeric};
+use crate::docs::full::{common_elements, is_positional};
 use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash};
 use serde_json::Value;
@@ -77,7 +77,7 @@ pub(super) fn doubles(history: &Automerge, heads: &[ChangeHash], values: &Values
 /// there is one. It knows better than the logs what was removed.
 pub(super) fn merge<'a>(mut sides: [Side<'a>; 2], present: Option<&'a [Value]>, is_set: bool) -> Option<Vec<Value>> {
     let has_grown = |side: &Side<'_>| side.log.added.iter().all(|added| *added > side.log.created);
-    let are_numbers = !is_set && sides.iter().all(|side| is_numeric(side.items)) && !sides.iter().all(has_grown);
+    let are_numbers = !is_set && sides.iter().all(|side| is_positional(side.items)) && !sides.iter().all(has_grown);
     // Two nodes that follow the clock of a third one can write with the same timestamp.
     let are_unedited = sides.iter().all(|side| side.written == side.log.created);
     if are_numbers && (sides[0].log.created != sides[1].log.created || are_unedited) {

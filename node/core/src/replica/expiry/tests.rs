@@ -68,8 +68,7 @@ impl TestNode {
 
     /// Sets a policy by which documents of `collection` expire after an hour.
     fn with_expiry(mut self, collection: &str) -> Self {
-        let policy =
-            Policy { deletion: Deletion::ImplicitTtl, soft_delete_ttl: None, tombstone_ttl: None, priority: None };
+        let policy = Policy { deletion: Deletion::ImplicitTtl, soft_delete_ttl: None, ..Policy::default() };
         let row = Key::new(&Collection::parse(POLICY_COLLECTION).unwrap(), collection).unwrap();
         self.write(&row, &Edit::Put(policy.to_document())).unwrap();
         self
@@ -191,7 +190,7 @@ fn immutable_collection_rejects_deletes_and_accepts_edits() {
     let row = Key::new(&Collection::parse(POLICY_COLLECTION).unwrap(), "ships").unwrap();
     let policy = |deletion| Policy { deletion, ..Policy::default() }.to_document();
     a.write(&row, &Edit::Put(policy(Deletion::Immutable))).unwrap();
-    assert!(matches!(a.write(&key, &Edit::Delete), Err(ReplicaError::Immutable)));
+    assert!(matches!(a.write(&key, &Edit::Delete), Err(ReplicaError::Immutable(_))));
     assert!(a.put(&key, r#"{"x":2}"#));
     a.write(&row, &Edit::Put(policy(Deletion::Soft))).unwrap();
     assert!(a.write(&key, &Edit::Delete).unwrap() && a.read(&key).is_none());

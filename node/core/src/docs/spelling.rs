@@ -1,0 +1,125 @@
+//! Compares numbers by value. Python writes `2.0`, and JavaScript reads that and writes `2`, which is no edit.
+
+use super::Document;
+use super::rules::{Rule, Rules};
+use serde_json::{Map, Number, Value};
+use std::collections::{HashMap, HashSet};
+
+/// Whether canonical JSON may have a number that some languages write as an integer.
+pub(crate) fn may_have_whole_double(json: &str) -> bool {
+    [".0,", ".0}", ".0]", "e+"].iter().any(|end| json.contains(end))
+}
+
+/// Whether two values differ at most in the spelling of numbers.
+pub(super) fn is_equal(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Number(one), Value::Number(other)) => one == other || digits(one) == digits(other),
+        (Value::Array(one), Value::Array(other)) => {
+            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| is_equal(one, other))
+        }
+        (Value::Object(one), Value::Object(other)) => {
+            let is_in_other = |(name, member)| other.get(name).is_some_and(|other| is_equal(member, other));
+            one.len() == other.len() && one.iter().all(is_in_other)
+        }
+        _ => one == other,
+    }
+}
+
+/// The number without an exponent, a needless fraction or the sign of zero.
+fn digits(number: &Number) -> String {
+    match number.as_f64().filter(|_| number.is_f64()) {
+        Some(double) => (double + 0.0).to_string(),
+        None => number.to_string(),
+    }
+}
+
+impl Document {
+    /// Whether it has a number that other languages write as an integer.
+    pub(crate) fn has_whole_double(&self) -> bool {
+        self.as_map().values().any(has_whole_double)
+    }
+
+    /// The same document, with the spelling of `stored` for each field and element whose value stays. Counters become
+    /// integers.
+    pub(crate) fn spelled_as(&self, stored: &Self, rules: &Rules) -> Self {
+        Self::from_map(respell_members(self.as_map(), Some(stored.as_map()), "", rules))
+    }
+}
+
+fn has_whole_double(value: &Value) -> bool {
+    match value {
+        Value::Number(number) => number.is_f64() && number.as_f64().is_some_and(|double| double.fract() == 0.0),
+        Value::Array(elements) => elements.iter().any(has_whole_double),
+        Value::Object(members) => members.values().any(has_whole_double),
+        Value::Null | Value::Bool(_) | Value::String(_) => false,
+    }
+}
+
+fn respell_members(
+    wanted: &Map<String, Value>,
+    stored: Option<&Map<String, Value>>,
+    path: &str,
+    rules: &Rules,
+) -> Map<String, Value> {
+    let member = |(name, value): (&String, &Value)| {
+        let path = || format!("{path}/{}", name.replace('~', "~0").replace('/', "~1"));
+        let value = match (value, stored.and_then(|stored| stored.get(name))) {
+            (_, Some(old)) if is_equal(value, old) => old.clone(),
+            (Value::Object(members), old) => {
+                respell_members(members, old.and_then(Value::as_object), &path(), rules).into()
+            }
+            (Value::Array(elements), Some(Value::Array(old))) => respell_elements(elements, old).into(),
+            (Value::Number(number), _) if rules.at(&path()) == Some(Rule::Counter) => {
+                digits(number).parse::<i64>().map_or_else(|_| value.clone(), Value::from)
+            }
+            _ => value.clone(),
+        };
+        (name.clone(), value)
+    };
+    wanted.iter().map(member).collect()
+}
+
+/// Elements may have moved, so they are found by their values.
+fn respell_elements(wanted: &[Value], stored: &[Value]) -> Vec<Value> {
+    let exact: HashSet<&Value> = stored.iter().collect();
+    let by_value: HashMap<Value, &Value> = stored.iter().map(|element| (as_integers(element), element)).collect();
+    let element = |element: &Value| {
+        let old = if exact.contains(element) { None } else { by_value.get(&as_integers(element)).copied() };
+        old.unwrap_or(element).clone()
+    };
+    wanted.iter().map(element).collect()
+}
+
+/// Equal for values that [are equal](is_equal).
+fn as_integers(value: &Value) -> Value {
+    match value {
+        Value::Number(number) if has_whole_double(value) => {
+            digits(number).parse::<Number>().map_or_else(|_| value.clone(), Value::Number)
+        }
+        Value::Array(elements) => elements.iter().map(as_integers).collect(),
+        Value::Object(members) => members.iter().map(|(name, member)| (name.clone(), as_integers(member))).collect(),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_values_that_stay_take_the_stored_spelling() {
+        let rules = Rules::new(vec![("/stock/*".to_owned(), Rule::Counter)]).unwrap();
+        for (stored, wanted, expected) in [
+            (r#"{"a":2.0,"b":3}"#, r#"{"a":2,"b":3.0,"c":4.0}"#, r#"{"a":2.0,"b":3,"c":4.0}"#),
+            (r#"{"a":{"b":-0.0,"c":1.0}}"#, r#"{"a":{"b":0,"c":2}}"#, r#"{"a":{"b":-0.0,"c":2}}"#),
+            (r#"{"l":[{"n":5.0},1.0]}"#, r#"{"l":[7,1,{"n":5}]}"#, r#"{"l":[7,1.0,{"n":5.0}]}"#),
+            (r#"{"a":1.2345678901234568e18}"#, r#"{"a":1234567890123456800}"#, r#"{"a":1.2345678901234568e+18}"#),
+            (r#"{"a":9007199254740992.0}"#, r#"{"a":9007199254740993}"#, r#"{"a":9007199254740993}"#),
+            ("{}", r#"{"stock":{"oil":20.0,"tar":0.5}}"#, r#"{"stock":{"oil":20,"tar":0.5}}"#),
+        ] {
+            let [stored, wanted] = [stored, wanted].map(|json| Document::parse(json).unwrap());
+            assert!(may_have_whole_double(&stored.to_json()) || wanted.has_whole_double());
+            assert_eq!(wanted.spelled_as(&stored, &rules).to_json(), expected);
+        }
+    }
+}

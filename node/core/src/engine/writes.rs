@@ -1,0 +1,116 @@
+//! Makes the writes of applications: one by one, or several as one.
+
+use super::{MAX_WRITTEN_ALONE, MeshEngine};
+use crate::batch::PendingRows;
+use crate::docs::full::FullError;
+use crate::docs::row::Version;
+use crate::event::{Condition, DocumentEdit, Edit, Reply, RequestError, StorageFault, WriteOptions};
+use crate::ids::Key;
+use crate::replica::{Changed, MAX_CONTENT, ReplicaError};
+use crate::sync::frame::Stage;
+
+/// Most bytes of the documents that one atomic write changes. They are all in memory until the commit.
+const MAX_ATOMIC_BYTES: usize = 8 << 20;
+
+impl MeshEngine {
+    pub(super) fn write(
+        &mut self,
+        key: &Key,
+        edit: &Edit,
+        options: WriteOptions,
+        batch: &mut PendingRows<'_>,
+    ) -> Result<Reply, RequestError> {
+        let changed = self.edit_row(key, edit, options, batch)?;
+        self.publish(key, changed, batch);
+        Ok(Reply::Written(self.local.replica.index.version(key)))
+    }
+
+    /// Makes all of `edits` in their order, or none.
+    pub(super) fn write_all(
+        &mut self,
+        edits: &[DocumentEdit],
+        batch: &mut PendingRows<'_>,
+    ) -> Result<Reply, RequestError> {
+        let savepoint = self.local.replica.savepoint(edits.iter().map(|edit| &edit.key), batch).map_err(refusal)?;
+        let mut made: Vec<(Changed, Option<Version>)> = Vec::with_capacity(edits.len());
+        let mut bytes = 0;
+        for (index, DocumentEdit { key, edit, options }) in edits.iter().enumerate() {
+            let result = self.edit_row(key, edit, *options, batch).and_then(|changed| {
+                bytes += batch.outputs.writes.get(key).map_or(0, |write| write.row.len());
+                if bytes > MAX_ATOMIC_BYTES {
+                    return Err(RequestError::AtomicTooLarge { limit: MAX_ATOMIC_BYTES });
+                }
+                Ok(changed)
+            });
+            match result {
+                Ok(changed) => made.push((changed, self.local.replica.index.version(key))),
+                Err(cause) => {
+                    self.local.replica.roll_back(savepoint, batch);
+                    return Err(RequestError::InEdit { index, cause: Box::new(cause) });
+                }
+            }
+        }
+        let mut versions = Vec::with_capacity(edits.len());
+        for (edit, (changed, version)) in edits.iter().zip(made) {
+            self.publish(&edit.key, changed, batch);
+            versions.push(version);
+        }
+        Ok(Reply::WrittenAll(versions))
+    }
+
+    /// Changes the row. Nothing but the replica knows of that until it is [published](Self::publish).
+    fn edit_row(
+        &mut self,
+        key: &Key,
+        edit: &Edit,
+        mut options: WriteOptions,
+        batch: &mut PendingRows<'_>,
+    ) -> Result<Changed, RequestError> {
+        if !self.hold.has(key) {
+            return Err(RequestError::not_held(key));
+        }
+        if options.condition == Condition::Initial && self.local.stage == Stage::Done {
+            options.condition = Condition::Absent;
+        }
+        self.local.border.check_write(key).map_err(RequestError::NotPermitted)?;
+        self.check_memory(key, edit)?;
+        let is_local = batch.outputs.writes.get(key).is_none_or(|earlier| earlier.is_local || !earlier.visible);
+        let changed = self.local.replica.write(key, edit, options, batch).map_err(refusal)?;
+        if let Some(write) = batch.outputs.writes.get_mut(key) {
+            write.is_local = is_local;
+        }
+        Ok(changed)
+    }
+
+    /// Counts a local write as unsent, and queues it for the neighbours.
+    fn publish(&mut self, key: &Key, changed: Changed, batch: &mut PendingRows<'_>) {
+        let Some(since) = changed else { return };
+        self.local.record_change(key, None, batch);
+        self.review_refusals(Some(key));
+        if self.neighbours.is_empty() && self.written_alone.len() < MAX_WRITTEN_ALONE {
+            self.written_alone.add(key, since.clone());
+        }
+        // A local write comes from no peer.
+        self.broadcast(key, Some(since), None, None);
+    }
+}
+
+/// What the caller is told.
+pub(super) fn refusal(error: ReplicaError) -> RequestError {
+    match error {
+        ReplicaError::Memory(excess) => RequestError::Oversized(excess),
+        ReplicaError::Deleted => RequestError::Deleted,
+        ReplicaError::Encrypted => RequestError::Encrypted,
+        ReplicaError::Conflict { version } => RequestError::Conflict { version },
+        ReplicaError::OverLimit { size, limit } => RequestError::OverLimit { size, limit },
+        ReplicaError::TooLarge { size } => RequestError::TooLarge { size, limit: MAX_CONTENT },
+        ReplicaError::Document(FullError::Rule(rule)) => RequestError::Rule(rule),
+        ReplicaError::Document(FullError::Shape(shape)) => RequestError::Shape(shape.to_string()),
+        ReplicaError::Immutable(collection) => RequestError::Immutable(collection),
+        ReplicaError::Read(_)
+        | ReplicaError::Row(_)
+        | ReplicaError::History
+        | ReplicaError::TimestampOverflow
+        | ReplicaError::Document(_) => RequestError::Storage { fault: StorageFault::Failed, reason: error.to_string() },
+    }
+}

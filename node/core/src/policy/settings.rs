@@ -1,0 +1,135 @@
+//! Lets each setting and each merge rule of a policy merge by itself.
+//!
+//! A policy stays one `latest` row, which earlier releases read and replace whole. Its member `changed` says when each
+//! setting was last named. A row without that member has named them all.
+
+use super::{DELETION, SOFT_DELETE_TTL, SPARED};
+use crate::docs::Document;
+use crate::docs::rules::MEMBER as RULES;
+use crate::timestamp::Timestamp;
+use serde_json::{Map, Value};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The member with the timestamps, and the one in it for all settings that it does not name.
+const CHANGED: &str = "changed";
+const OTHERS: &str = "*";
+
+/// These members are one setting, because each decides what the others mean.
+const DELETION_MEMBERS: [&str; 3] = [DELETION, SOFT_DELETE_TTL, SPARED];
+
+/// Most timestamps of a policy, those of removed rules included. A write that needs more names all settings.
+const MAX_TIMESTAMPS: usize = 256;
+
+/// The settings of a collection. The name of a rule is its path.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Settings {
+    values: BTreeMap<String, Value>,
+    /// When they were last set or removed. Each is later than `others`.
+    changed: BTreeMap<String, Timestamp>,
+    others: Timestamp,
+}
+
+impl Settings {
+    /// Reads a policy that was `written` then.
+    pub(crate) fn read(policy: &Document, written: Timestamp) -> Self {
+        let members = policy.as_map().get(CHANGED).and_then(Value::as_object).into_iter().flatten();
+        let dated = |(name, stamp): (&String, &Value)| Some((name.clone(), Timestamp(stamp.as_u64()?).min(written)));
+        let mut changed: BTreeMap<String, Timestamp> = members.filter_map(dated).collect();
+        let others = changed.remove(OTHERS).unwrap_or(written);
+        changed.retain(|_, stamp| *stamp > others);
+        Self { values: values(policy), changed, others }
+    }
+
+    /// The policy as it is stored.
+    pub(crate) fn to_document(&self) -> Document {
+        let mut members = Map::new();
+        let mut rules = Map::new();
+        for (name, value) in &self.values {
+            match value.as_object() {
+                Some(group) if name == DELETION => members.extend(group.clone()),
+                _ if name.starts_with('/') => drop(rules.insert(name.clone(), value.clone())),
+                _ => drop(members.insert(name.clone(), value.clone())),
+            }
+        }
+        if !rules.is_empty() {
+            members.insert(RULES.to_owned(), rules.into());
+        }
+        let mut changed: Map<_, _> = self.changed.iter().map(|(name, stamp)| (name.clone(), stamp.0.into())).collect();
+        changed.insert(OTHERS.to_owned(), self.others.0.into());
+        members.insert(CHANGED.to_owned(), changed.into());
+        Document::from_map(members)
+    }
+
+    /// Takes the values of `policy`. Those that differ, or that `patch` names, count as set at `stamp`.
+    pub(crate) fn set(&mut self, policy: &Document, patch: Option<&Document>, stamp: Timestamp) {
+        let old = std::mem::replace(&mut self.values, values(policy));
+        let differing = old.keys().chain(self.values.keys()).filter(|name| old.get(*name) != self.values.get(*name));
+        let named = patch.into_iter().flat_map(names);
+        self.changed.extend(differing.cloned().chain(named).map(|name| (name, stamp)));
+        if self.changed.len() > MAX_TIMESTAMPS {
+            self.changed.clear();
+            self.others = stamp;
+        }
+    }
+
+    /// The later value of each setting.
+    pub(crate) fn join(&self, other: &Self) -> Self {
+        let others = self.others.max(other.others);
+        let mut joined = Self { values: BTreeMap::new(), changed: BTreeMap::new(), others };
+        let names: BTreeSet<&String> =
+            [self, other].into_iter().flat_map(|side| side.values.keys().chain(side.changed.keys())).collect();
+        for name in names {
+            let rank = |side: &Self| (side.changed_at(name), side.values.get(name).map(Value::to_string));
+            let winner = if rank(self) >= rank(other) { self } else { other };
+            joined.values.extend(winner.values.get(name).map(|value| (name.clone(), value.clone())));
+            if winner.changed_at(name) > others {
+                joined.changed.insert(name.clone(), winner.changed_at(name));
+            }
+        }
+        joined
+    }
+
+    /// Grows with every join that brings something new.
+    pub(crate) fn progress(&self) -> (Timestamp, u128) {
+        (self.others, self.changed.values().map(|stamp| u128::from(stamp.0)).sum())
+    }
+
+    /// Gives the settings the timestamps that `corrected` has for theirs.
+    pub(crate) fn redate(&mut self, corrected: &dyn Fn(Timestamp) -> Option<Timestamp>) {
+        for stamp in self.changed.values_mut() {
+            *stamp = corrected(*stamp).unwrap_or(*stamp);
+        }
+    }
+
+    fn changed_at(&self, name: &str) -> Timestamp {
+        self.changed.get(name).copied().unwrap_or(self.others)
+    }
+}
+
+/// The settings that a policy has.
+fn values(policy: &Document) -> BTreeMap<String, Value> {
+    let mut values = BTreeMap::new();
+    let mut deletion = Map::new();
+    for (name, value) in policy.as_map().iter().filter(|(name, value)| *name != CHANGED && !value.is_null()) {
+        match value.as_object() {
+            Some(rules) if name == RULES => values.extend(rules.clone()),
+            _ if DELETION_MEMBERS.contains(&name.as_str()) => drop(deletion.insert(name.clone(), value.clone())),
+            _ => drop(values.insert(name.clone(), value.clone())),
+        }
+    }
+    values.insert(DELETION.to_owned(), deletion.into());
+    values
+}
+
+/// The settings that a merge patch sets or removes.
+fn names(patch: &Document) -> Vec<String> {
+    let mut names = Vec::new();
+    for (name, value) in patch.as_map() {
+        match value.as_object() {
+            Some(rules) if name == RULES => names.extend(rules.keys().cloned()),
+            _ if DELETION_MEMBERS.contains(&name.as_str()) => names.push(DELETION.to_owned()),
+            _ => names.push(name.clone()),
+        }
+    }
+    names
+}
