@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"math"
 	"reflect"
+	"slices"
+	"strings"
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
@@ -23,7 +25,10 @@ const (
 	maxBytes = 64_000
 )
 
-// Edit is a write for WriteMany, from Put, Merge, Update or Delete.
+// notMade is in the error of an edit of a transaction in which another one has failed.
+const notMade = "not made, because"
+
+// Edit is a write for WriteMany or Transaction, from Put, Merge, Update or Delete.
 type Edit struct {
 	request *nodev1.WriteRequest
 	err     error
@@ -70,7 +75,7 @@ func newEdit(edit *nodev1.Edit, options []Option, err error) Edit {
 		before, wasDefault := edit.Condition, isDefault(edit)
 		option(request)
 		if before != nil && (reflect.TypeOf(before) != reflect.TypeOf(edit.Condition) || wasDefault != isDefault(edit)) {
-			err = invalid("AsDefault, IfAbsent and IfVersion exclude each other")
+			err = invalid("IfExists, AsDefault, IfAbsent and IfVersion exclude each other")
 		}
 	}
 	if edit.TtlSecs > math.MaxInt64 {
@@ -100,21 +105,12 @@ func (e *BatchError) Unwrap() error { return e.first }
 // WriteMany; all others belong to an edit. It is not atomic: an edit that fails does not stop the others, and the error
 // is then a *BatchError. If an edit is invalid in itself, none is sent.
 func (c *Client) WriteMany(ctx context.Context, edits []Edit, options ...Option) ([][]byte, error) {
-	common := newEdit(&nodev1.Edit{}, options, nil).request
-	if proto.Size(common.Edits[0]) > 0 {
-		return nil, invalid("WriteMany takes only StoredBy and VolumesOnly: pass other options to each edit")
+	request, err := combine("WriteMany", edits, options)
+	if err != nil {
+		return nil, err
 	}
-	messages := make([]*nodev1.Edit, len(edits))
-	for i, edit := range edits {
-		if edit.err != nil {
-			return nil, edit.err
-		}
-		if edit.request == nil || edit.request.Concern != nil {
-			return nil, invalid("edit %d must come from Put, Merge, Update or Delete, without StoredBy or VolumesOnly: pass those to WriteMany", i)
-		}
-		messages[i] = edit.request.Edits[0]
-	}
-	versions, errs := c.write(ctx, messages, common.Concern)
+	messages := request.Edits
+	versions, errs := c.write(ctx, request)
 	failure, count := &BatchError{Errors: errs}, 0
 	for i, err := range errs {
 		if err == nil {
@@ -131,10 +127,63 @@ func (c *Client) WriteMany(ctx context.Context, edits []Edit, options ...Option)
 	return versions, failure
 }
 
+// Transaction applies up to 1,000 edits in one commit, or none of them, and returns their versions. It has the options of
+// WriteMany, and returns the error of the edit that has failed. Conditions are checked on this node only, and other nodes
+// may get the documents one by one.
+func (c *Client) Transaction(ctx context.Context, edits []Edit, options ...Option) ([][]byte, error) {
+	request, err := combine("Transaction", edits, options)
+	if err != nil {
+		return nil, err
+	}
+	request.Atomic = true
+	versions, errs := c.write(ctx, request)
+	for i, err := range errs {
+		if err != nil && !strings.Contains(err.Error(), notMade) {
+			return versions, fmt.Errorf("%s/%s: %w", request.Edits[i].Collection, request.Edits[i].DocId, err)
+		}
+	}
+	return versions, nil
+}
+
+// combine returns the request with all edits of a call of method.
+func combine(method string, edits []Edit, options []Option) (*nodev1.WriteRequest, error) {
+	request := newEdit(&nodev1.Edit{}, options, nil).request
+	if proto.Size(request.Edits[0]) > 0 {
+		return nil, invalid("%s takes only StoredBy and VolumesOnly: pass other options to each edit", method)
+	}
+	request.Edits = make([]*nodev1.Edit, len(edits))
+	for i, edit := range edits {
+		if edit.err != nil {
+			return nil, edit.err
+		}
+		if edit.request == nil || edit.request.Concern != nil {
+			return nil, invalid("edit %d must come from Put, Merge, Update or Delete, without StoredBy or VolumesOnly: pass those to %s", i, method)
+		}
+		request.Edits[i] = edit.request.Edits[0]
+	}
+	return request, nil
+}
+
+// send makes one call, unless the node would ignore some of its options.
+func (c *Client) send(ctx context.Context, request *nodev1.WriteRequest) (*nodev1.WriteResponse, error) {
+	hasNewOption := func(edit *nodev1.Edit) bool { return edit.KeepTtl || edit.GetIfExists() != nil }
+	if request.Atomic || slices.ContainsFunc(request.Edits, hasNewOption) {
+		if err := c.requireRevision(ctx, "transactions, IfExists and KeepTTL"); err != nil {
+			return nil, err
+		}
+	}
+	return c.Node.Write(ctx, request)
+}
+
 // write returns the version and the error of each edit.
-func (c *Client) write(ctx context.Context, edits []*nodev1.Edit, concern *nodev1.Concern) (versions [][]byte, errs []error) {
-	for _, batch := range batches(edits) {
-		response, err := c.Node.Write(ctx, &nodev1.WriteRequest{Edits: batch, Concern: concern})
+func (c *Client) write(ctx context.Context, request *nodev1.WriteRequest) (versions [][]byte, errs []error) {
+	edits, concern := request.Edits, request.Concern
+	calls := [][]*nodev1.Edit{edits}
+	if !request.Atomic {
+		calls = batches(edits)
+	}
+	for _, batch := range calls {
+		response, err := c.send(ctx, &nodev1.WriteRequest{Edits: batch, Concern: concern, Atomic: request.Atomic})
 		if err != nil {
 			// Later edits are not sent, since they may depend on these.
 			for len(errs) < len(edits) {
@@ -144,8 +193,8 @@ func (c *Client) write(ctx context.Context, edits []*nodev1.Edit, concern *nodev
 		}
 		for i, result := range response.Results {
 			err := itemError(result.Error)
-			if errors.Is(err, ErrAborted) && isDefault(batch[i]) {
-				// A default that is not needed is no failure.
+			if errors.Is(err, ErrAborted) && isDefault(batch[i]) && !request.Atomic {
+				// A default that is not needed is no failure, unless it takes other edits with it.
 				err = nil
 			} else if err == nil && concern.GetPeers()+uint32(len(concern.GetEndpointIds())) > 0 && !result.ConcernMet {
 				message := fmt.Sprintf("written, but only %d of %d peers have stored it in time", result.StoredBy, concern.Peers)

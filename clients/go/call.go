@@ -16,6 +16,7 @@ import (
 	"connectrpc.com/connect"
 
 	nodev1 "peat.mesh/clients/go/gen/peat/node/v1"
+	sidecarv1 "peat.mesh/clients/go/gen/peat/sidecar/v1"
 )
 
 // defaultTimeout ends calls whose context has no deadline.
@@ -82,6 +83,15 @@ func itemError(err *nodev1.Error) error {
 	code := connect.CodeUnknown
 	_ = code.UnmarshalText([]byte(strings.ToLower(err.Code)))
 	return &Error{Code: code, Message: err.Message}
+}
+
+// requireRevision fails if the node runs an earlier release, which would ignore options.
+func (c *Client) requireRevision(ctx context.Context, options string) error {
+	status, err := c.Sidecar.GetStatus(ctx, &sidecarv1.GetStatusRequest{})
+	if err == nil && status.ApiRevision < 1 {
+		return &Error{Code: connect.CodeUnimplemented, Message: "the node runs an earlier release, without " + options}
+	}
+	return err
 }
 
 func withDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {

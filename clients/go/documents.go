@@ -69,6 +69,24 @@ func AsDefault() Option {
 	}
 }
 
+// IfExists lets a write fail with ErrAborted if the document is missing.
+func IfExists() Option {
+	return func(request *nodev1.WriteRequest) {
+		request.Edits[0].Condition = &nodev1.Edit_IfExists{IfExists: &nodev1.Exists{}}
+	}
+}
+
+// KeepTTL lets the document still expire at the time that an earlier TTL has set.
+func KeepTTL() Option {
+	return func(request *nodev1.WriteRequest) { request.Edits[0].KeepTtl = true }
+}
+
+// OnlyChanges lets a merge write only the values that differ. Otherwise it writes each named field, and so beats earlier
+// writes of other nodes. Use it if you merge the same values again and again.
+func OnlyChanges() Option {
+	return func(request *nodev1.WriteRequest) { request.Edits[0].OnlyChanges = true }
+}
+
 // IfVersion lets a write fail with ErrAborted if the document has another version.
 func IfVersion(version []byte) Option {
 	return func(request *nodev1.WriteRequest) {
@@ -139,6 +157,6 @@ func (c *Client) writeOne(ctx context.Context, edit Edit) ([]byte, error) {
 	if edit.err != nil {
 		return nil, edit.err
 	}
-	versions, errs := c.write(ctx, edit.request.Edits, edit.request.Concern)
+	versions, errs := c.write(ctx, edit.request)
 	return versions[0], errs[0]
 }

@@ -25,41 +25,54 @@ const (
 	Set MergeRule = "set"
 	// Counter: an integer that Update can increment.
 	Counter MergeRule = "counter"
+	// NoRule removes the rule of a field.
+	NoRule MergeRule = "none"
 )
 
 var ruleKinds = map[MergeRule]sidecarv1.MergeRuleKind{
 	Whole:   sidecarv1.MergeRuleKind_MERGE_RULE_KIND_WHOLE,
 	Set:     sidecarv1.MergeRuleKind_MERGE_RULE_KIND_SET,
 	Counter: sidecarv1.MergeRuleKind_MERGE_RULE_KIND_COUNTER,
+	NoRule:  sidecarv1.MergeRuleKind_MERGE_RULE_KIND_UNSPECIFIED,
 }
 
-// SetMergeRules replaces the merge rules of a collection on every node, and keeps its other settings. In a field, *
-// stands for any one name. Call WaitFirstSync first: a new node does not have the collection's settings yet, and would
-// overwrite them.
+// SetMergeRules sets merge rules of a collection on every node, and removes those that are NoRule. Its other rules stay.
+// In a field, * stands for any one name.
 func (c *Client) SetMergeRules(ctx context.Context, collection string, rules map[Field]MergeRule) error {
+	// An earlier release replaces all settings, so the others are sent too.
 	config, err := c.policy(ctx, collection)
 	if err != nil {
 		return err
 	}
-	present, isSame := config.MergeRules, len(config.MergeRules) == len(rules)
-	config.MergeRules = nil
+	var changed []string
 	for field, rule := range rules {
-		path, kind := field.pointer(), ruleKinds[rule]
-		if kind == sidecarv1.MergeRuleKind_MERGE_RULE_KIND_UNSPECIFIED {
+		path := field.pointer()
+		kind, isKnown := ruleKinds[rule]
+		if !isKnown {
 			return invalid("%s: %s is not one of the rules whole, set, counter", field, rule)
 		}
-		config.MergeRules = append(config.MergeRules, &sidecarv1.MergeRule{Path: path, Kind: kind})
-		isSame = isSame && slices.ContainsFunc(present, func(r *sidecarv1.MergeRule) bool { return r.Path == path && r.Kind == kind })
+		var present *sidecarv1.MergeRule
+		if at := slices.IndexFunc(config.MergeRules, func(r *sidecarv1.MergeRule) bool { return r.Path == path }); at >= 0 {
+			present = config.MergeRules[at]
+			config.MergeRules = slices.Delete(config.MergeRules, at, at+1)
+		}
+		if rule != NoRule {
+			config.MergeRules = append(config.MergeRules, &sidecarv1.MergeRule{Path: path, Kind: kind})
+		}
+		if present.GetKind() != kind {
+			changed = append(changed, path)
+		}
 	}
-	if isSame {
+	if changed == nil {
 		return nil
 	}
-	return c.setPolicy(ctx, config, "merge rules", func(of *sidecarv1.CollectionConfig) int { return len(of.MergeRules) })
+	request := &sidecarv1.SetCollectionConfigRequest{Config: config, Settings: changed}
+	return c.setPolicy(ctx, request, "merge rules", func(of *sidecarv1.CollectionConfig) int { return len(of.MergeRules) })
 }
 
 // SetIndexes replaces the indexes of a collection on every node, and keeps its other settings. An index has up to four
 // fields: first those that queries compare with Eq, In or Contains, and last the one that they sort by or give a range
-// of. Call WaitFirstSync first, as for SetMergeRules.
+// of. A new node replaces those of the mesh too.
 func (c *Client) SetIndexes(ctx context.Context, collection string, indexes ...[]Field) error {
 	config, err := c.policy(ctx, collection)
 	if err != nil {
@@ -77,12 +90,14 @@ func (c *Client) SetIndexes(ctx context.Context, collection string, indexes ...[
 	if slices.EqualFunc(present, config.Indexes, func(a, b *sidecarv1.Index) bool { return slices.Equal(a.Paths, b.Paths) }) {
 		return nil
 	}
-	return c.setPolicy(ctx, config, "indexes", func(of *sidecarv1.CollectionConfig) int { return len(of.Indexes) })
+	request := &sidecarv1.SetCollectionConfigRequest{Config: config, Settings: []string{"indexes"}}
+	return c.setPolicy(ctx, request, "indexes", func(of *sidecarv1.CollectionConfig) int { return len(of.Indexes) })
 }
 
 // setPolicy fails if the node drops the settings that count counts, as an earlier release does without an error.
-func (c *Client) setPolicy(ctx context.Context, config *sidecarv1.CollectionConfig, settings string, count func(*sidecarv1.CollectionConfig) int) error {
-	if _, err := c.Sidecar.SetCollectionConfig(ctx, &sidecarv1.SetCollectionConfigRequest{Config: config}); err != nil {
+func (c *Client) setPolicy(ctx context.Context, request *sidecarv1.SetCollectionConfigRequest, settings string, count func(*sidecarv1.CollectionConfig) int) error {
+	config := request.Config
+	if _, err := c.Sidecar.SetCollectionConfig(ctx, request); err != nil {
 		return err
 	}
 	stored, err := c.policy(ctx, config.Collection)
@@ -116,7 +131,7 @@ type Conflict struct {
 	Written          time.Time
 }
 
-// Conflicts reads the concurrent writes that lost in a document. The next write of a field resolves its conflicts.
+// Conflicts reads the concurrent writes that lost in a document. A merge that names a field settles its conflicts.
 func (c *Client) Conflicts(ctx context.Context, collection, id string) ([]Conflict, error) {
 	documents := []*nodev1.Reference{{Collection: collection, DocId: id}}
 	response, err := c.Node.Read(ctx, &nodev1.ReadRequest{Documents: documents, IncludeConflicts: true})

@@ -21,8 +21,9 @@ import (
 // Query is a condition on documents, from Field, And, Or and Not.
 type Query = sidecarv1.SubscriptionQuery
 
-// Field names a field of documents: state, position.lat, crew.0, or by a JSON Pointer if a name has a dot:
-// /hosts/a.example. Lt, Le, Gt and Ge compare two numbers, strings or times, and match nothing else.
+// Field names a field of documents: state, position.lat, crew.0, or lines.*.part for that of any element or
+// member. A name with a dot needs a JSON Pointer: /hosts/a.example. Lt, Le, Gt and Ge compare two numbers,
+// strings or times, and match nothing else.
 type Field string
 
 func (f Field) pointer() string {
@@ -120,6 +121,10 @@ type Selection struct {
 	Descending bool
 	// Limit is the maximum number of documents in the result; 0 means no limit.
 	Limit int
+	// IgnoreCase sorts strings as their lower case.
+	IgnoreCase bool
+	// OnlyConflicts chooses the documents that have Conflicts. Only for Find.
+	OnlyConflicts bool
 }
 
 func (s Selection) check() error {
@@ -137,6 +142,7 @@ func (c *Client) Find(ctx context.Context, collection string, selection Selectio
 		if selection.OrderBy != "" {
 			request.OrderBy, request.Paged = selection.OrderBy.pointer(), true
 		}
+		request.IgnoreCase, request.OnlyConflicts = selection.IgnoreCase, selection.OnlyConflicts
 		for count := 0; selection.Limit == 0 || count != selection.Limit; {
 			page, err := c.page(ctx, request, selection, count)
 			if err != nil {
@@ -165,7 +171,13 @@ func (c *Client) page(ctx context.Context, request *nodev1.ListRequest, selectio
 		return nil, err
 	}
 	isLast := selection.Limit > 0 && selection.Limit-count <= maxItems
-	if isLast {
+	if count == 0 && (selection.IgnoreCase || selection.OnlyConflicts) {
+		if err := c.requireRevision(ctx, "IgnoreCase and OnlyConflicts"); err != nil {
+			return nil, err
+		}
+	}
+	// The size of a page counts the documents without conflicts too.
+	if isLast && !selection.OnlyConflicts {
 		request.PageSize = uint32(selection.Limit - count)
 	}
 	page, err := c.Node.List(ctx, request)
@@ -179,6 +191,9 @@ func (c *Client) page(ctx context.Context, request *nodev1.ListRequest, selectio
 		return nil, &Error{Code: connect.CodeOutOfRange, Message: message}
 	case page.Undecrypted > 0:
 		slog.Warn("peat: the node cannot decrypt documents for the query", "collection", request.Collection, "count", page.Undecrypted)
+	}
+	if isLast {
+		page.Documents = page.Documents[:min(len(page.Documents), selection.Limit-count)]
 	}
 	if page.Partial && !hasWarnedOfPart.Swap(true) {
 		slog.Warn("peat: the node is a partial replica (--hold), so this list and others may lack documents", "collection", request.Collection)

@@ -5,6 +5,7 @@ package peat
 import (
 	"context"
 	"errors"
+	"iter"
 	"strings"
 	"time"
 
@@ -154,4 +155,37 @@ func toTime(timestamp *timestamppb.Timestamp) time.Time {
 		return time.Time{}
 	}
 	return timestamp.AsTime()
+}
+
+// UnsentRequest selects the unsent documents of a Collection, or of all. With NotAtHub it selects the writes of the
+// node's site that the hub has not confirmed instead.
+type UnsentRequest struct {
+	Collection string
+	NotAtHub   bool
+}
+
+// Reference names a document.
+type Reference struct{ Collection, ID string }
+
+// Unsent reports the documents that were written or deleted on the node, and that no peer has confirmed. It ends after
+// an error.
+func (c *Client) Unsent(ctx context.Context, which UnsentRequest) iter.Seq2[Reference, error] {
+	return func(yield func(Reference, error) bool) {
+		request := &nodev1.ListUnsentRequest{Collection: which.Collection, NotAtHub: which.NotAtHub, PageSize: maxItems}
+		for {
+			page, err := c.Node.ListUnsent(ctx, request)
+			if err != nil {
+				yield(Reference{}, err)
+				return
+			}
+			for _, document := range page.Documents {
+				if !yield(Reference{document.Collection, document.DocId}, nil) {
+					return
+				}
+			}
+			if request.PageToken = page.NextPageToken; len(request.PageToken) == 0 {
+				return
+			}
+		}
+	}
 }

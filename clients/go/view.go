@@ -33,10 +33,21 @@ func (c *Client) View(ctx context.Context, collection string, selection Selectio
 			yield(nil, err)
 			return
 		}
+		if selection.OnlyConflicts {
+			yield(nil, invalid("a view has no OnlyConflicts: use Find"))
+			return
+		}
+		if selection.IgnoreCase {
+			if err := c.requireRevision(ctx, "IgnoreCase"); err != nil {
+				yield(nil, err)
+				return
+			}
+		}
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		request := &WatchRequest{Collections: []string{collection}, IdPrefix: selection.Prefix}
 		request.View = &nodev1.View{Descending: selection.Descending, Limit: uint32(min(selection.Limit, math.MaxInt32))}
+		request.View.IgnoreCase = selection.IgnoreCase
 		if selection.OrderBy != "" {
 			request.View.OrderBy = selection.OrderBy.pointer()
 		}

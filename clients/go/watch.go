@@ -64,6 +64,8 @@ type Event struct {
 	// IsPartial is set at SnapshotComplete if the node is a partial replica (--hold) that may lack watched documents. On a
 	// Deleted event it means that the document has left the replica, and may still exist in the mesh.
 	IsPartial bool
+	// IsLocal is set if the node knows that one of its applications made the change. It does not know in the snapshot.
+	IsLocal bool
 	// Cause is why the node is Lost.
 	Cause error
 	// sortKey orders the documents of a view.
@@ -246,7 +248,7 @@ func (w *watch) report(event *nodev1.WatchEvent) bool {
 		return true
 	}
 	key := [2]string{event.Collection, event.DocId}
-	result := &Event{Type: Deleted, Written: event.Written.AsTime(), Token: event.Token}
+	result := &Event{Type: Deleted, Written: event.Written.AsTime(), Token: event.Token, IsLocal: event.GetLocal()}
 	if w.isEarly {
 		// A later watch that resumed from here would never report what is gone.
 		result.Token = nil

@@ -163,3 +163,44 @@ class Sync(NodeTest):
         asyncio.run(main(client))
         # Returns when the thread of the call has ended.
         client._threads._threads.shutdown()
+
+
+class Intent(NodeTest):
+    def test_transaction_makes_all_edits_or_none(self):
+        client = self.client(self.node())
+        client.set_merge_rules("stock", {"count": "counter"})
+        client.put("stock", "oil", {"count": 10}, ttl=600)
+        take = peat.Update("stock", "oil", increment={"count": -3}, keep_ttl=True)
+        with self.assertRaisesRegex(peat.Aborted, "orders/1: .*does not exist"):
+            client.transaction([take, peat.Merge("orders", "1", {"oil": 3}, if_exists=True)])
+        self.assertEqual(len(client.transaction([take, peat.Put("orders", "1", {"oil": 3}, if_absent=True)])), 2)
+        self.assertEqual(client.get("stock", "oil").value, {"count": 7})
+        [stock] = client.node.read({"documents": [{"collection": "stock", "docId": "oil"}]})["results"]
+        self.assertIn("ttlSecs", stock)
+        self.assertEqual([*client.unsent("orders")], [("orders", "1")])
+        version = client.get("orders", "1").version
+        self.assertEqual(client.merge("orders", "1", {"oil": 3}, only_changes=True), version)
+        self.assertNotEqual(client.merge("orders", "1", {"oil": 3}), version)
+
+    def test_rules_are_removed_only_on_request(self):
+        client = self.client(self.node())
+        for rules in ({"a": "set", "b": "counter"}, {"a": "set"}, {"c": "whole", "a": None}):
+            client.set_merge_rules("t", rules)
+        config = client.sidecar.get_collection_config({"collection": "t"})["config"]
+        self.assertEqual([rule["path"] for rule in config["mergeRules"]], ["/b", "/c"])
+
+    def test_queries_reach_into_lines_ignore_case_and_add_up(self):
+        client = self.client(self.node())
+        client.put("t", "1", {"ship": "Borea", "lines": [{"n": 1}, {"n": 2.5}]})
+        client.put("t", "2", {"ship": "aurora", "lines": {"x": {"n": 2}}})
+        found = client.list("t", query=peat.field("lines.*.n").ge(2), order_by="ship", ignore_case=True)
+        self.assertEqual([document.id for document in found], ["2", "1"])
+        self.assertEqual([*client.list("t", only_conflicts=True)], [])
+        groups = client.aggregate("t", sum=["lines.*.n"], group_by="ship")
+        self.assertEqual(groups, [peat.Group("Borea", 1, {"lines.*.n": 3.5}), peat.Group("aurora", 1, {"lines.*.n": 2})])
+        with client.watch("t") as watch:
+            events = iter(watch)
+            self.assertEqual([next(events).is_local for _ in range(2)], [None, None])
+            next(events)
+            client.merge("t", "1", {"seen": True})
+            self.assertTrue(next(events).is_local)

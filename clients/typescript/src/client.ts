@@ -2,13 +2,16 @@
 
 import { NodeClient, PeatSidecarClient } from "./api.js";
 import {
+  type BatchOptions,
   type Changes,
   type DeleteOptions,
   type Document,
+  EDIT_OPTIONS,
   type Edit,
   type Patch,
   read,
   seconds,
+  transact,
   type WriteOptions,
   write,
 } from "./documents.js";
@@ -27,8 +30,8 @@ import {
 } from "./fleet.js";
 import { type Conflict, conflicts, type MergeRule, setIndexes, setRules } from "./merges.js";
 import { CALL_OPTIONS, type CallOptions, Node } from "./node.js";
-import { type ListOptions, list } from "./query.js";
-import { awaitFirstSync, type SyncState, syncState } from "./sync.js";
+import { type AggregateOptions, aggregate, type Group, type ListOptions, list } from "./query.js";
+import { awaitFirstSync, type SyncState, syncState, type UnsentOptions, unsent } from "./sync.js";
 import { now, sleep } from "./time.js";
 import type { Content, Transport } from "./transport.js";
 import { encode, type Json } from "./values.js";
@@ -107,10 +110,9 @@ export class BaseClient {
   }
 
   async #write(edit: Edit, options: WriteOptions): Promise<string> {
-    const known = ["asDefault", "ifAbsent", "ifVersion", "ttlSeconds", "storedBy", "volumesOnly", ...CALL_OPTIONS];
-    checkOptions(options, known);
-    const { asDefault, ifAbsent, ifVersion, ttlSeconds, ...call } = options;
-    const [result] = await write(this.node, [{ ...edit, asDefault, ifAbsent, ifVersion, ttlSeconds }], call);
+    checkOptions(options, [...EDIT_OPTIONS, "storedBy", "volumesOnly", ...CALL_OPTIONS]);
+    const { storedBy, volumesOnly, signal, timeoutMs, ...ofEdit } = options;
+    const [result] = await write(this.node, [{ ...edit, ...ofEdit }], { storedBy, volumesOnly, signal, timeoutMs });
     if (result instanceof PeatError) throw result;
     return result;
   }
@@ -119,7 +121,7 @@ export class BaseClient {
    * Applies any number of edits in few calls, and returns their versions. Not atomic: an edit that fails does not stop
    * the others. `BatchError` then has the result of each.
    */
-  async writeMany(edits: Edit[], options: Omit<DeleteOptions, "ifVersion"> = {}): Promise<string[]> {
+  async writeMany(edits: Edit[], options: BatchOptions = {}): Promise<string[]> {
     const results = await write(this.node, edits, options);
     const errors = results.filter((result) => result instanceof PeatError);
     if (errors.length === 0) return results as string[];
@@ -129,24 +131,31 @@ export class BaseClient {
   }
 
   /**
-   * Replaces the merge rules of a collection on every node, and keeps its other settings. Fields are named as for
-   * `field`, with `*` for any one name. Call `waitFirstSync` first: a new node does not have the collection's settings
-   * yet, and would overwrite them.
+   * Applies up to 1,000 edits in one commit, or none of them, and returns their versions. Throws the error of the edit
+   * that has failed. Conditions are checked on this node only, and other nodes may get the documents one by one.
    */
-  setMergeRules(collection: string, rules: Record<string, MergeRule>, options: CallOptions = {}): Promise<void> {
+  transaction(edits: Edit[], options: BatchOptions = {}): Promise<string[]> {
+    return transact(this.node, edits, options);
+  }
+
+  /**
+   * Sets merge rules of a collection on every node, and removes those that are null. Its other rules stay. Fields are
+   * named as for `field`, with `*` for any one name.
+   */
+  setMergeRules(collection: string, rules: Record<string, MergeRule | null>, options: CallOptions = {}): Promise<void> {
     return setRules(this.sidecar, collection, rules, options);
   }
 
   /**
    * Replaces the indexes of a collection on every node, and keeps its other settings. An index is a field, or a list of
    * up to four: first those that queries compare with `eq`, `in` or `contains`, and last the one that they sort by or
-   * give a range of. Call `waitFirstSync` first, as for `setMergeRules`.
+   * give a range of. A new node replaces those of the mesh too.
    */
   setIndexes(collection: string, indexes: (string | string[])[], options: CallOptions = {}): Promise<void> {
     return setIndexes(this.sidecar, collection, indexes, options);
   }
 
-  /** Reads the concurrent writes that lost in a document. The next write of a field resolves its conflicts. */
+  /** Reads the concurrent writes that lost in a document. A merge that names a field settles its conflicts. */
   conflicts(collection: string, id: string, options: CallOptions = {}): Promise<Conflict[]> {
     return conflicts(this.node, collection, id, options);
   }
@@ -164,6 +173,19 @@ export class BaseClient {
     return syncState(this.node, options);
   }
 
+  /** Yields the documents that were written or deleted on the node, and that no peer has confirmed. */
+  unsent(options: UnsentOptions = {}): AsyncGenerator<{ collection: string; id: string }, void> {
+    return unsent(this.node, options);
+  }
+
+  /**
+   * Counts the documents that `list` would yield, and adds up fields. The result has one group, or one for each value
+   * of `groupBy`. The node reads all documents with the prefix.
+   */
+  aggregate(collection: string, options: AggregateOptions = {}): Promise<Group[]> {
+    return aggregate(this.node, collection, options);
+  }
+
   /** Yields the documents of a collection, or those that `options` select. */
   list<T = Json>(collection: string, options: ListOptions = {}): AsyncGenerator<Document<T>, void> {
     return list(this.node, collection, options);
@@ -173,7 +195,7 @@ export class BaseClient {
    * Yields the whole result of `list`, and again whenever it has changed, until you leave the loop or `signal` aborts.
    * A slow reader gets only the latest. With a limit of up to 10,000, it keeps only so many documents in memory.
    */
-  view<T = Json>(collection: string, options: ListOptions = {}): AsyncGenerator<ViewState<T>, void> {
+  view<T = Json>(collection: string, options: Omit<ListOptions, "onlyConflicts"> = {}): AsyncGenerator<ViewState<T>, void> {
     return view(this.#caller, collection, options);
   }
 

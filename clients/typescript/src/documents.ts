@@ -9,6 +9,9 @@ import { decode, encode, type Json, pointer } from "./values.js";
 export const MAX_ITEMS = 1000;
 const MAX_BYTES = 64_000;
 
+/** In the error of an edit of a transaction in which another one has failed. */
+const NOT_MADE = "not made, because";
+
 /** A document as the node had it. `version` is for the option `ifVersion`. Nothing checks that it fits `T`. */
 export class Document<T = Json> {
   #value?: T;
@@ -44,6 +47,8 @@ export type Patch<T> = unknown extends T
 type NestedPatch<T> = T extends readonly unknown[] | Date ? T : Patch<T>;
 
 export interface DeleteOptions extends CallOptions {
+  /** The write fails with `Aborted` if the document is missing. */
+  ifExists?: boolean;
   /** The write fails with `Aborted` if the document has another version. */
   ifVersion?: string;
   /** Waits until this number of peers have stored the document too. */
@@ -62,7 +67,20 @@ export interface WriteOptions extends DeleteOptions {
   ifAbsent?: boolean;
   /** The document expires after this number of seconds unless it is written again. */
   ttlSeconds?: number;
+  /** The document still expires at the time that an earlier `ttlSeconds` has set. */
+  keepTtl?: boolean;
+  /**
+   * A merge writes each named field, and so beats earlier writes of other nodes. With this it writes only the values
+   * that differ. Set it if you merge the same values again and again.
+   */
+  onlyChanges?: boolean;
 }
+
+/** The options that belong to one edit. */
+export const EDIT_OPTIONS = ["asDefault", "ifAbsent", "ifExists", "ifVersion", "ttlSeconds", "keepTtl", "onlyChanges"] as const;
+
+/** The options of a call with several edits. */
+export type BatchOptions = Omit<DeleteOptions, "ifExists" | "ifVersion">;
 
 /** What `Client.update` changes. Fields of `increment` and `append` are named as for `field`. */
 export interface Changes {
@@ -75,7 +93,7 @@ export interface Changes {
 }
 
 /** An edit for `Client.writeMany`, with the arguments of `put`, `merge`, `update` or `delete`. */
-export type Edit = Pick<WriteOptions, "asDefault" | "ifAbsent" | "ifVersion" | "ttlSeconds"> & {
+export type Edit = Pick<WriteOptions, (typeof EDIT_OPTIONS)[number]> & {
   collection: string;
   id: string;
 } & ({ put: object | string } | { merge: object | string } | { update: Changes } | { delete: true });
@@ -87,7 +105,7 @@ export function seconds(ttl = 0): number {
 }
 
 function message(edit: Edit): api.Edit {
-  const { collection, id, asDefault, ifAbsent, ifVersion, ttlSeconds, ...change } = edit;
+  const { collection, id, asDefault, ifAbsent, ifExists, ifVersion, ttlSeconds, keepTtl, onlyChanges, ...change } = edit;
   const text = (value: object | string) => (typeof value === "string" ? value : encode(value));
   checkOptions(change, ["put", "merge", "update", "delete"]);
   if (Object.keys(change).length !== 1 || ("delete" in change && change.delete !== true)) {
@@ -96,6 +114,9 @@ function message(edit: Edit): api.Edit {
   if ([asDefault, ifAbsent, ifVersion !== undefined].filter(Boolean).length > 1) {
     throw invalid("asDefault, ifAbsent and ifVersion exclude each other");
   }
+  if (ifExists && (asDefault || ifAbsent || ifVersion !== undefined)) {
+    throw invalid("ifExists excludes asDefault, ifAbsent and ifVersion");
+  }
   const ttl = seconds(ttlSeconds);
   const common = {
     collection,
@@ -103,6 +124,9 @@ function message(edit: Edit): api.Edit {
     ifVersion,
     ...(ifAbsent && { ifAbsent: {} }),
     ...(asDefault && { ifAbsent: { asDefault } }),
+    ...(ifExists && { ifExists: {} }),
+    ...(keepTtl && { keepTtl }),
+    ...(onlyChanges && { onlyChanges }),
     ...(ttl && { ttlSecs: `${ttl}` }),
   };
   if ("put" in change) return { ...common, putJson: text(change.put) };
@@ -129,7 +153,8 @@ function updateMessage(changes: Changes): api.Update {
 export async function write(
   node: api.NodeClient,
   edits: Edit[],
-  { storedBy, volumesOnly, ...options }: Omit<DeleteOptions, "ifVersion">,
+  { storedBy, volumesOnly, ...options }: BatchOptions,
+  atomic?: true,
 ): Promise<(string | PeatError)[]> {
   checkOptions(options, ["storedBy", "volumesOnly", "signal", "timeoutMs"]);
   const messages = edits.map((edit) => {
@@ -142,10 +167,10 @@ export async function write(
   let concern: api.Concern | undefined = (storedBy ?? 0) === 0 ? undefined : { peers: storedBy };
   if (volumesOnly) concern = { peers: 1, ...concern, volumesOnly };
   const outcomes: (string | PeatError)[] = [];
-  for (const batch of batches(messages)) {
+  for (const batch of atomic ? [messages] : batches(messages)) {
     try {
-      const { results = [] } = await node.write({ edits: batch, concern }, options);
-      outcomes.push(...results.map((result, index) => outcome(batch[index], result, concern?.peers)));
+      const { results = [] } = await node.write({ edits: batch, concern, atomic }, options);
+      outcomes.push(...results.map((result, index) => outcome(batch[index], result, concern?.peers, atomic)));
     } catch (error) {
       if (!(error instanceof PeatError)) throw error;
       // Later edits are not sent, since they may depend on these.
@@ -155,9 +180,21 @@ export async function write(
   return outcomes;
 }
 
-function outcome(edit: api.Edit, result: api.WriteResult, storedBy?: number): string | PeatError {
-  // A default that is not needed is no failure.
-  if (result.error?.code === "ABORTED" && edit.ifAbsent?.asDefault) return "";
+/** Returns the versions, or throws the error of the edit that has kept all from being made. */
+export async function transact(node: api.NodeClient, edits: Edit[], options: BatchOptions): Promise<string[]> {
+  const results = await write(node, edits, options, true);
+  for (const [index, result] of results.entries()) {
+    if (result instanceof PeatError && !result.message.includes(NOT_MADE)) {
+      result.message = `${edits[index].collection}/${edits[index].id}: ${result.message}`;
+      throw result;
+    }
+  }
+  return results as string[];
+}
+
+function outcome(edit: api.Edit, result: api.WriteResult, storedBy?: number, atomic?: true): string | PeatError {
+  // A default that is not needed is no failure, unless it takes other edits with it.
+  if (result.error?.code === "ABORTED" && edit.ifAbsent?.asDefault && !atomic) return "";
   if (result.error) return failure(result.error);
   if (!storedBy || result.concernMet) return result.version ?? "";
   const reason = `written, but only ${result.storedBy ?? 0} of ${storedBy} peers have stored it in time`;

@@ -40,17 +40,23 @@ export async function conflicts(
 export async function setRules(
   sidecar: api.PeatSidecarClient,
   collection: string,
-  rules: Record<string, MergeRule>,
+  rules: Record<string, MergeRule | null>,
   options: CallOptions,
 ): Promise<void> {
-  const mergeRules = Object.entries(rules).map(([name, rule]) => {
+  const wanted = Object.entries(rules).map(([name, rule]) => {
+    if (rule === null) return { path: pointer(name), kind: undefined };
     if (!RULES.includes(rule)) throw invalid(`${name}: ${rule} is not one of the rules ${RULES.join(", ")}`);
     return { path: pointer(name), kind: `MERGE_RULE_KIND_${rule.toUpperCase()}` as api.MergeRuleKind };
   });
+  // An earlier release replaces all settings, so the others are sent too.
   const config = await policy(sidecar, collection, options);
-  const summary = (rules: api.MergeRule[] = []) => JSON.stringify(rules.map(({ path, kind }) => [path, kind]).sort());
-  if (summary(config.mergeRules) === summary(mergeRules)) return;
-  await sidecar.setCollectionConfig({ config: { ...config, mergeRules } }, options);
+  const present = config.mergeRules ?? [];
+  const changed = wanted.filter(({ path, kind }) => present.find((rule) => rule.path === path)?.kind !== kind);
+  if (changed.length === 0) return;
+  const settings = changed.map(({ path }) => path);
+  const kept = present.filter(({ path = "" }) => !settings.includes(path));
+  const mergeRules = [...kept, ...changed.filter(({ kind }) => kind)];
+  await sidecar.setCollectionConfig({ config: { ...config, mergeRules }, settings }, options);
   if (mergeRules.length > 0 && !(await policy(sidecar, collection, options)).mergeRules) {
     throw new PeatError("UNIMPLEMENTED", "the node runs an earlier release, which has no merge rules");
   }
@@ -65,7 +71,7 @@ export async function setIndexes(
   const indexes = fields.map((names) => ({ paths: [names].flat().map(pointer) }));
   const config = await policy(sidecar, collection, options);
   if (JSON.stringify(config.indexes ?? []) === JSON.stringify(indexes)) return;
-  await sidecar.setCollectionConfig({ config: { ...config, indexes } }, options);
+  await sidecar.setCollectionConfig({ config: { ...config, indexes }, settings: ["indexes"] }, options);
   if (indexes.length > 0 && !(await policy(sidecar, collection, options)).indexes) {
     throw new PeatError("UNIMPLEMENTED", "the node runs an earlier release, which has no indexes");
   }

@@ -4,7 +4,7 @@ import type * as api from "./api.js";
 import { Document, MAX_ITEMS } from "./documents.js";
 import { checkOptions, invalid, PeatError } from "./errors.js";
 import { CALL_OPTIONS, type CallOptions } from "./node.js";
-import { encode, pointer } from "./values.js";
+import { decode, encode, type Json, pointer } from "./values.js";
 
 /** A condition on documents, from `field`, `and`, `or` and `not`. */
 export type Query = api.SubscriptionQuery;
@@ -26,7 +26,10 @@ export interface Field {
   exists(): Query;
 }
 
-/** Names a field: `state`, `position.lat`, `crew.0`, or by a JSON Pointer if a name has a dot: `/hosts/a.example`. */
+/**
+ * Names a field: `state`, `position.lat`, `crew.0`, or `lines.*.part` for that of any element or member. A name with a
+ * dot needs a JSON Pointer: `/hosts/a.example`.
+ */
 export function field(name: string): Field {
   const path = pointer(name);
   const compare = (operator: string) => (value: unknown) => ({ [operator]: { path, value: encode(value) } });
@@ -63,10 +66,14 @@ export interface ListOptions extends CallOptions {
   orderBy?: string;
   descending?: boolean;
   limit?: number;
+  /** Sorts strings as their lower case. */
+  ignoreCase?: boolean;
+  /** Selects the documents that have `Client.conflicts`. */
+  onlyConflicts?: boolean;
 }
 
 export function checkList(options: ListOptions): void {
-  checkOptions(options, ["prefix", "query", "orderBy", "descending", "limit", ...CALL_OPTIONS]);
+  checkOptions(options, ["prefix", "query", "orderBy", "descending", "limit", "ignoreCase", "onlyConflicts", ...CALL_OPTIONS]);
   const { limit = 0 } = options;
   if (!(Number.isInteger(limit) && limit >= 0)) throw invalid(`limit: ${limit} is not a non-negative integer`);
 }
@@ -83,18 +90,22 @@ export async function* list(
   checkList(options);
   const { prefix, query, orderBy, descending } = options;
   const choice = { idPrefix: prefix, query, orderBy: orderBy && field(orderBy).path, descending };
+  // An earlier release refuses even a false.
+  const newer = { ignoreCase: options.ignoreCase || undefined, onlyConflicts: options.onlyConflicts || undefined };
   let pageToken: string | undefined;
   let paged = orderBy ? true : undefined;
   for (let remaining = options.limit ?? Infinity; remaining > 0; ) {
-    const pageSize = Math.min(remaining, MAX_ITEMS);
-    const read = () => node.list({ collection, pageSize, pageToken, paged, includeDocuments: true, ...choice }, options);
+    // The size of a page counts the documents without conflicts too.
+    const pageSize = options.onlyConflicts ? MAX_ITEMS : Math.min(remaining, MAX_ITEMS);
+    const request = { collection, pageSize, pageToken, includeDocuments: true, ...choice, ...newer };
+    const read = () => node.list({ ...request, paged }, options);
     const page = await read().catch((error) => {
       // The node runs an earlier release.
       if (!(error instanceof PeatError && error.message.includes("paged is unknown"))) throw error;
       paged = undefined;
       return read();
     });
-    const { documents = [] } = page;
+    const documents = (page.documents ?? []).slice(0, remaining);
     if (documents.length > 0 && !page.scanned && Object.values(choice).some(Boolean)) {
       throw new PeatError("UNIMPLEMENTED", "this node ignores prefix, query and order: upgrade it");
     }
@@ -116,4 +127,37 @@ export async function* list(
     pageToken = page.nextPageToken;
     if (!pageToken) return;
   }
+}
+
+export interface AggregateOptions extends Pick<ListOptions, "prefix" | "query">, CallOptions {
+  /** The fields to add up, named as for `field`. */
+  sum?: string[];
+  /** Makes a group for each value of this field. */
+  groupBy?: string;
+}
+
+/** The documents with one value. */
+export interface Group {
+  /** Undefined if they lack the field, or without `groupBy`. */
+  value?: Json;
+  count: number;
+  /** By the names in `sum`. */
+  sums: Record<string, number | bigint>;
+  /** The node is a partial replica (`--hold`) that may lack selected documents. */
+  isPartial?: true;
+}
+
+/** See `Client.aggregate`. */
+export async function aggregate(node: api.NodeClient, collection: string, options: AggregateOptions): Promise<Group[]> {
+  checkOptions(options, ["prefix", "query", "sum", "groupBy", ...CALL_OPTIONS]);
+  const { prefix, query, sum = [], groupBy } = options;
+  const request = { collection, idPrefix: prefix, query, sum: sum.map(pointer), groupBy: groupBy && pointer(groupBy) };
+  const { groups = [], undecrypted, partial } = await node.aggregate(request, options);
+  if (undecrypted) console.warn(`peat: ${collection}: the node cannot decrypt ${undecrypted} documents`);
+  return groups.map(({ value, count = "0", sums = [] }) => ({
+    value: value === undefined ? undefined : decode(value),
+    count: Number(count),
+    sums: Object.fromEntries(sum.map((name, index) => [name, decode(sums[index]) as number | bigint])),
+    ...(partial && { isPartial: partial }),
+  }));
 }

@@ -1,8 +1,9 @@
 /** The initial sync of a node, and the state of its sync. */
 
 import type * as api from "./api.js";
-import { invalid, PeatError, Unavailable } from "./errors.js";
-import type { CallOptions } from "./node.js";
+import { MAX_ITEMS } from "./documents.js";
+import { checkOptions, invalid, PeatError, Unavailable } from "./errors.js";
+import { CALL_OPTIONS, type CallOptions } from "./node.js";
 
 /** The time that one call waits. */
 const MAX_WAIT_MS = 5000;
@@ -113,4 +114,26 @@ function ageSeconds(timestamp?: string): number {
 
 function toReason(name?: api.UnsentReason): UnsentReason | undefined {
   return name?.slice("UNSENT_REASON_".length) as UnsentReason | undefined;
+}
+
+export interface UnsentOptions extends CallOptions {
+  /** Default: all collections. */
+  collection?: string;
+  /** Selects the writes of the node's site that the hub has not confirmed instead. */
+  notAtHub?: boolean;
+}
+
+/** See `Client.unsent`. */
+export async function* unsent(
+  node: api.NodeClient,
+  options: UnsentOptions,
+): AsyncGenerator<{ collection: string; id: string }, void> {
+  checkOptions(options, ["collection", "notAtHub", ...CALL_OPTIONS]);
+  const request = { collection: options.collection, notAtHub: options.notAtHub, pageSize: MAX_ITEMS };
+  let pageToken: string | undefined;
+  do {
+    const page: api.ListUnsentResponse = await node.listUnsent({ ...request, pageToken }, options);
+    for (const { collection = "", docId = "" } of page.documents ?? []) yield { collection, id: docId };
+    pageToken = page.nextPageToken;
+  } while (pageToken);
 }

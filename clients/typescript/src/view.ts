@@ -2,7 +2,7 @@
 
 import { NodeClient } from "./api.js";
 import type { Document } from "./documents.js";
-import { Unavailable } from "./errors.js";
+import { invalid, Unavailable } from "./errors.js";
 import type { Node } from "./node.js";
 import { checkList, field, type ListOptions, list, or } from "./query.js";
 import { sleep } from "./time.js";
@@ -20,6 +20,7 @@ export interface ViewState<T = Json> {
 /** See `Client.view`. */
 export async function* view(node: Node, collection: string, options: ListOptions): AsyncGenerator<ViewState, void> {
   checkList(options);
+  if (options.onlyConflicts) throw invalid("a view has no onlyConflicts: use list");
   const { prefix, orderBy, descending, limit } = options;
   // Nodes that cannot report what leaves a query do not know `in` either, and refuse this one.
   const query = options.query && or(options.query, field("id").in([]));
@@ -33,7 +34,8 @@ export async function* view(node: Node, collection: string, options: ListOptions
     else if (event.type === "snapshotComplete") [isComplete, isPartial] = [true, event.partial];
     else isLost = event.type === "lost";
   };
-  const window = { orderBy: orderBy && field(orderBy).path, descending, limit: Math.min(limit ?? 0, 2 ** 31) };
+  const order = { orderBy: orderBy && field(orderBy).path, descending, ignoreCase: options.ignoreCase || undefined };
+  const window = { ...order, limit: Math.min(limit ?? 0, 2 ** 31) };
   const start = (signal: AbortSignal) =>
     watch(node, [collection], { prefix, query, signal, connectionEvents: true }, window);
   const follower = new Follower(start, apply, options.signal);

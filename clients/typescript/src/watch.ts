@@ -28,6 +28,8 @@ export class Upserted<T = Json> extends Document<T> {
     version: string,
     readonly written: string,
     readonly token: string,
+    /** Whether an application on this node made the change. Undefined if the node does not know, as in the snapshot. */
+    readonly isLocal?: boolean,
   ) {
     super(collection, id, json, version);
   }
@@ -43,6 +45,8 @@ export interface Deleted {
   id: string;
   token: string;
   isUnmatched?: true;
+  /** An application on this node has deleted it. */
+  isLocal?: true;
   /** The document has left this partial replica (`--hold`), and may still exist in the mesh. */
   partial?: true;
 }
@@ -194,7 +198,7 @@ class Reader {
     const key = `${collection}:${id}`;
     if (message.changeType === "CHANGE_TYPE_UPSERT") {
       this.#known.set(key, { collection, id, snapshot: this.snapshot });
-      const upserted = new Upserted(collection, id, jsonData, version, written, token);
+      const upserted = new Upserted(collection, id, jsonData, version, written, token, message.local);
       if (message.sortKey) sortKeys.set(upserted, message.sortKey);
       yield upserted;
       return;
@@ -202,7 +206,7 @@ class Reader {
     const isUnmatched = message.changeType === "CHANGE_TYPE_UNMATCHED";
     // Without a snapshot, the reader may have the document from an earlier watch.
     if (this.#known.delete(key) || !isUnmatched || !this.#isComplete) {
-      yield { type: "deleted", collection, id, token, ...(isUnmatched && { isUnmatched }) };
+      yield { type: "deleted", collection, id, token, ...(isUnmatched && { isUnmatched }), ...(message.local && { isLocal: true }) };
     }
   }
 }

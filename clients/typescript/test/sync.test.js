@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Agent, Client, NotFound, Unavailable } from "peat-mesh";
+import { Agent, Client, field, NotFound, Unavailable } from "peat-mesh";
 import { all, atEnd, Node, next, script, waitFor } from "./nodes.js";
 
 /** Two nodes that have had their first sync, and their clients. */
@@ -180,4 +180,42 @@ test("a node that holds less says so", async (t) => {
   assert.equal(warn.mock.calls.filter((call) => call.arguments[0].includes("is a partial replica")).length, 1);
   await waitFor("a covering peer", async () => (await client.syncState()).isCovered);
   assert.deepEqual((await client.syncState()).hold, ["*:aurora"]);
+});
+
+test("a transaction makes all edits or none", async (t) => {
+  const client = (await Node.start(t)).client();
+  await client.setMergeRules("stock", { count: "counter" });
+  await client.put("stock", "oil", { count: 10 }, { ttlSeconds: 600 });
+  const take = { collection: "stock", id: "oil", update: { increment: { count: -3 } }, keepTtl: true };
+  const order = { collection: "orders", id: "1", merge: { oil: 3 } };
+  const failure = { code: "ABORTED", message: /orders\/1: .*does not exist/ };
+  await assert.rejects(client.transaction([take, { ...order, ifExists: true }]), failure);
+  const [, version] = await client.transaction([take, order]);
+  assert.deepEqual((await client.get("stock", "oil")).value, { count: 7 });
+  assert.ok((await client.node.read({ documents: [{ collection: "stock", docId: "oil" }] })).results[0].ttlSecs);
+  assert.deepEqual(await all(client.unsent({ collection: "orders" })), [{ collection: "orders", id: "1" }]);
+  assert.equal(await client.merge("orders", "1", { oil: 3 }, { onlyChanges: true }), version);
+  assert.notEqual(await client.merge("orders", "1", { oil: 3 }), version);
+});
+
+test("rules are removed only on request", async (t) => {
+  const client = (await Node.start(t)).client();
+  await client.setMergeRules("t", { a: "set", b: "counter" });
+  await client.setMergeRules("t", { a: "set" });
+  await client.setMergeRules("t", { c: "whole", a: null });
+  const { config } = await client.sidecar.getCollectionConfig({ collection: "t" });
+  assert.equal(config.mergeRules.map(({ path }) => path).join(), "/b,/c");
+});
+
+test("queries reach into lines, ignore case and add up", async (t) => {
+  const client = (await Node.start(t)).client();
+  await client.put("t", "1", { ship: "Borea", lines: [{ n: 1 }, { n: 2.5 }] });
+  await client.put("t", "2", { ship: "aurora", lines: { x: { n: 2 } } });
+  const found = await all(client.list("t", { query: field("lines.*.n").ge(2), orderBy: "ship", ignoreCase: true }));
+  assert.equal(found.map(({ id }) => id).join(), "2,1");
+  assert.deepEqual(await all(client.list("t", { onlyConflicts: true })), []);
+  assert.deepEqual(await client.aggregate("t", { sum: ["lines.*.n"], groupBy: "ship" }), [
+    { value: "Borea", count: 1, sums: { "lines.*.n": 3.5 } },
+    { value: "aurora", count: 1, sums: { "lines.*.n": 2 } },
+  ]);
 });

@@ -10,7 +10,7 @@ from .errors import Aborted, BatchError, Error, InvalidValue, NotFound, Unavaila
 from .files import FileInfo, FileProgress
 from .fleet import FleetMember, Result
 from .merges import Conflict, MergeRule
-from .query import Field, Query, field
+from .query import Field, Group, Query, field
 from .sync import NotAtHub, Peer, SyncState
 from .view import View, ViewState
 from .watch import Connected, ConnectionEvent, Deleted, Event, Lost, SnapshotComplete, Upserted, Watch
@@ -48,6 +48,7 @@ __all__ = [
     "FileInfo",
     "FileProgress",
     "FleetMember",
+    "Group",
     "InvalidValue",
     "Lost",
     "Merge",

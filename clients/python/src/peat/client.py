@@ -16,7 +16,7 @@ from .files import Content, FileInfo, FileProgress
 from .fleet import COMMANDS, DEPLOYMENTS, KEPT, PLATFORMS, RESULTS, FleetMember, Result, members
 from .merges import Conflict, MergeRule
 from .node import File, Node
-from .query import Query, Selection, select
+from .query import Group, Query, Selection, aggregate, select
 from .sync import SyncState
 from .values import encode, pointer
 from .view import View
@@ -74,22 +74,39 @@ class Client:
         *,
         as_default: bool = False,
         if_absent: bool = False,
+        if_exists: bool = False,
         if_version: str | None = None,
         ttl: float = 0,
+        keep_ttl: bool = False,
+        only_changes: bool = False,
         stored_by: int = 0,
         volumes_only: bool = False,
     ) -> str:
         """Sets some fields of a document and removes those that are None. Creates the document if there is none.
 
-        Returns the new version. Raises `Aborted` if the document exists (`if_absent`) or has another version
-        (`if_version`). The document expires after `ttl` seconds unless it is written again. `stored_by` waits until
-        this number of peers have stored it too. `volumes_only` counts only peers with a volume, and waits for at
-        least one.
+        Returns the new version. Raises `Aborted` if the document exists (`if_absent`), is missing (`if_exists`) or has
+        another version (`if_version`). The document expires after `ttl` seconds unless it is written again, and with
+        `keep_ttl` at the time that an earlier write has set. `stored_by` waits until this number of peers have stored
+        it too. `volumes_only` counts only peers with a volume, and waits for at least one.
+
+        Each named field beats earlier writes of other nodes, even if its value stays. A program that merges the same
+        values again and again sets `only_changes`, which writes only those that differ.
 
         `as_default` writes a default document: any write or delete of the same id, on any node, takes precedence.
         If this node knows of such a write, nothing happens and the version is empty.
         """
-        edit = Merge(collection, id, fields, as_default=as_default, if_absent=if_absent, if_version=if_version, ttl=ttl)
+        edit = Merge(
+            collection,
+            id,
+            fields,
+            as_default=as_default,
+            if_absent=if_absent,
+            if_exists=if_exists,
+            if_version=if_version,
+            ttl=ttl,
+            keep_ttl=keep_ttl,
+            only_changes=only_changes,
+        )
         return self._write(edit, stored_by, volumes_only)
 
     def put(
@@ -100,8 +117,10 @@ class Client:
         *,
         as_default: bool = False,
         if_absent: bool = False,
+        if_exists: bool = False,
         if_version: str | None = None,
         ttl: float = 0,
+        keep_ttl: bool = False,
         stored_by: int = 0,
         volumes_only: bool = False,
     ) -> str:
@@ -109,7 +128,17 @@ class Client:
 
         Has the options of `merge`.
         """
-        edit = Put(collection, id, value, as_default=as_default, if_absent=if_absent, if_version=if_version, ttl=ttl)
+        edit = Put(
+            collection,
+            id,
+            value,
+            as_default=as_default,
+            if_absent=if_absent,
+            if_exists=if_exists,
+            if_version=if_version,
+            ttl=ttl,
+            keep_ttl=keep_ttl,
+        )
         return self._write(edit, stored_by, volumes_only)
 
     def update(
@@ -120,8 +149,11 @@ class Client:
         merge: Mapping[str, Any] | None = None,
         increment: Mapping[str, int] | None = None,
         append: Mapping[str, Any] | None = None,
+        if_exists: bool = False,
         if_version: str | None = None,
         ttl: float = 0,
+        keep_ttl: bool = False,
+        only_changes: bool = False,
         stored_by: int = 0,
         volumes_only: bool = False,
     ) -> str:
@@ -130,7 +162,18 @@ class Client:
         Fields are named as for `field`. A counter needs its rule from `set_merge_rules`. The update is sent only once:
         after `Unavailable` it may or may not have been applied.
         """
-        edit = Update(collection, id, merge=merge, increment=increment, append=append, if_version=if_version, ttl=ttl)
+        edit = Update(
+            collection,
+            id,
+            merge=merge,
+            increment=increment,
+            append=append,
+            if_exists=if_exists,
+            if_version=if_version,
+            ttl=ttl,
+            keep_ttl=keep_ttl,
+            only_changes=only_changes,
+        )
         return self._write(edit, stored_by, volumes_only)
 
     def delete(
@@ -159,11 +202,18 @@ class Client:
             raise BatchError(first.code, reason, results)
         return [result for result in results if isinstance(result, str)]
 
-    def set_merge_rules(self, collection: str, rules: Mapping[str, MergeRule]) -> None:
-        """Replaces the merge rules of a collection on every node, and keeps its other settings.
+    def transaction(self, edits: Iterable[Edit], *, stored_by: int = 0, volumes_only: bool = False) -> Sequence[str]:
+        """Applies up to 1,000 edits in one commit, or none of them, and returns their versions.
 
-        Fields are named as for `field`, with `*` for any one name. Call `wait_first_sync` first: a new node does not
-        have the collection's settings yet, and would overwrite them.
+        Raises the error of the edit that has failed. Conditions are checked on this node only, and other nodes may get
+        the documents one by one.
+        """
+        return documents.transact(self.node, [*edits], stored_by, volumes_only)
+
+    def set_merge_rules(self, collection: str, rules: Mapping[str, MergeRule | None]) -> None:
+        """Sets merge rules of a collection on every node, and removes those that are None. Its other rules stay.
+
+        Fields are named as for `field`, with `*` for any one name.
         """
         merges.set_rules(self.sidecar, collection, rules)
 
@@ -171,12 +221,12 @@ class Client:
         """Replaces the indexes of a collection on every node, and keeps its other settings.
 
         An index is a field, or a list of up to four: first those that queries compare with `eq`, `is_in` or `contains`,
-        and last the one that they sort by or give a range of. Call `wait_first_sync` first, as for `set_merge_rules`.
+        and last the one that they sort by or give a range of. A new node replaces those of the mesh too.
         """
         merges.set_indexes(self.sidecar, collection, indexes)
 
     def conflicts(self, collection: str, id: str) -> Sequence[Conflict]:
-        """Reads the concurrent writes that lost in a document. The next write of a field resolves its conflicts."""
+        """Reads the concurrent writes that lost in a document. A merge that names a field settles its conflicts."""
         return merges.conflicts(self.node, collection, id)
 
     def wait_first_sync(self, timeout: float) -> bool:
@@ -190,6 +240,23 @@ class Client:
         """Reports the node's unsent writes, and whether its peers are up to date."""
         return sync.sync_state(self.node)
 
+    def unsent(self, collection: str = "", *, not_at_hub: bool = False) -> Generator[tuple[str, str], None, None]:
+        """Yields collection and id of each document that was written or deleted here, and that no peer has confirmed.
+
+        With `not_at_hub`, it yields the writes of the node's site that the hub has not confirmed.
+        """
+        return sync.unsent(self.node, collection, not_at_hub)
+
+    def aggregate(
+        self, collection: str, *, prefix: str = "", query: Query | None = None, sum: Sequence[str] = (), group_by: str = ""
+    ) -> Sequence[Group]:
+        """Counts the documents that `list` would yield, and adds up the fields in `sum`.
+
+        The result has one group, or one for each value of the field `group_by`. The node reads all documents with the
+        prefix.
+        """
+        return aggregate(self.node, Selection(collection, prefix, query, "", False, None), sum, group_by)
+
     def list(
         self,
         collection: str,
@@ -199,13 +266,17 @@ class Client:
         order_by: str = "",
         descending: bool = False,
         limit: int | None = None,
+        ignore_case: bool = False,
+        only_conflicts: bool = False,
     ) -> Generator[Document, None, None]:
         """Yields the documents whose id has `prefix` and that match `query`, in the order of their ids.
 
         The node reads only documents with the prefix. `order_by` names a field as `field` does. Without an
-        index from `set_indexes`, a query or an order reads all the others.
+        index from `set_indexes`, a query or an order reads all the others. `ignore_case` sorts strings as their lower
+        case. `only_conflicts` selects the documents that have `conflicts`.
         """
-        return select(self.node, Selection(collection, prefix, query, order_by, descending, limit))
+        selection = Selection(collection, prefix, query, order_by, descending, limit, ignore_case, only_conflicts)
+        return select(self.node, selection)
 
     def view(
         self,
@@ -216,11 +287,14 @@ class Client:
         order_by: str = "",
         descending: bool = False,
         limit: int | None = None,
+        ignore_case: bool = False,
     ) -> View:
         """Yields the result of `list`, and again whenever it changes."""
-        selection = Selection(collection, prefix, query, order_by, descending, limit)
+        selection = Selection(collection, prefix, query, order_by, descending, limit, ignore_case)
         view: stubs.View = {"orderBy": order_by and pointer(order_by), "descending": descending}
         view["limit"] = min(limit or 0, 2**31)
+        if ignore_case:
+            view["ignoreCase"] = True
         watch = self._watch({"collections": [collection], "after": "", "idPrefix": prefix, "view": view}, query, True)
         return View(watch, selection)
 

@@ -17,6 +17,9 @@ T = TypeVar("T")
 MAX_ITEMS = 1000
 MAX_BYTES = 64_000
 
+# Begins the error of an edit of a transaction in which another one has failed.
+NOT_MADE = "not made, because"
+
 
 @dataclass(frozen=True)
 class Document:
@@ -55,16 +58,22 @@ class _Write:
     _: KW_ONLY
     as_default: bool = False
     if_absent: bool = False
+    if_exists: bool = False
     if_version: str | None = None
     ttl: float = 0
+    keep_ttl: bool = False
 
 
 class Put(_Write):
     """An edit for `Client.write_many`, with the arguments of `Client.put`."""
 
 
+@dataclass(frozen=True)
 class Merge(_Write):
     """An edit for `Client.write_many`, with the arguments of `Client.merge`."""
+
+    _: KW_ONLY
+    only_changes: bool = False
 
 
 @dataclass(frozen=True)
@@ -77,8 +86,11 @@ class Update:
     merge: Mapping[str, Any] | None = None
     increment: Mapping[str, int] | None = None
     append: Mapping[str, Any] | None = None
+    if_exists: bool = False
     if_version: str | None = None
     ttl: float = 0
+    keep_ttl: bool = False
+    only_changes: bool = False
 
 
 @dataclass(frozen=True)
@@ -88,6 +100,7 @@ class Delete:
     collection: str
     id: str
     _: KW_ONLY
+    if_exists: bool = False
     if_version: str | None = None
 
 
@@ -105,11 +118,19 @@ def message(edit: Edit) -> api.Edit:
     result: api.Edit = {"collection": edit.collection, "docId": edit.id}
     if edit.if_version is not None:
         result["ifVersion"] = edit.if_version
+    if edit.if_exists:
+        if edit.if_version is not None or (isinstance(edit, _Write) and (edit.as_default or edit.if_absent)):
+            raise Error("INVALID_ARGUMENT", "if_exists excludes as_default, if_absent and if_version")
+        result["ifExists"] = {}
     if isinstance(edit, Delete):
         result["delete"] = {}
         return result
     if edit.ttl:
         result["ttlSecs"] = str(seconds(edit.ttl))
+    if edit.keep_ttl:
+        result["keepTtl"] = True
+    if isinstance(edit, Merge | Update) and edit.only_changes:
+        result["onlyChanges"] = True
     if isinstance(edit, Update):
         result["update"] = update_message(edit)
         return result
@@ -137,7 +158,9 @@ def update_message(edit: Update) -> api.Update:
     return result
 
 
-def write(node: api.NodeClient, edits: Iterable[Edit], stored_by: int, volumes_only: bool) -> list[str | Error]:
+def write(
+    node: api.NodeClient, edits: Iterable[Edit], stored_by: int, volumes_only: bool, is_atomic: bool = False
+) -> list[str | Error]:
     """Returns the version or the error of each edit. Sends nothing if one of them is invalid."""
     if volumes_only and not stored_by:
         stored_by = 1
@@ -148,26 +171,38 @@ def write(node: api.NodeClient, edits: Iterable[Edit], stored_by: int, volumes_o
         except Error as failure:
             raise type(failure)(failure.code, f"{edit.collection}/{edit.id}: {failure.message}") from None
     results: list[str | Error] = []
-    for batch in [*batches(messages)]:
+    for batch in [messages] if is_atomic else [*batches(messages)]:
         request: api.WriteRequest = {"edits": batch}
+        if is_atomic:
+            request["atomic"] = True
         if stored_by:
             request["concern"] = {"peers": stored_by}
         if volumes_only:
             request["concern"]["volumesOnly"] = True
         try:
             answers = node.write(request)["results"]
-            results += (outcome(edit, answer, stored_by) for edit, answer in zip(batch, answers, strict=True))
+            results += (outcome(edit, answer, stored_by, is_atomic) for edit, answer in zip(batch, answers, strict=True))
         except Error as failure:
             # Later edits are not sent, since they may depend on these.
             return results + [failure] * (len(messages) - len(results))
     return results
 
 
-def outcome(edit: api.Edit, result: api.WriteResult, stored_by: int) -> str | Error:
+def transact(node: api.NodeClient, edits: Sequence[Edit], stored_by: int, volumes_only: bool) -> list[str]:
+    """Returns the versions, or raises the error of the edit that has kept all from being made."""
+    results = write(node, edits, stored_by, volumes_only, is_atomic=True)
+    for edit, result in zip(edits, results, strict=True):
+        if isinstance(result, Error) and not result.message.startswith(NOT_MADE):
+            raise type(result)(result.code, f"{edit.collection}/{edit.id}: {result.message}")
+    return [result for result in results if isinstance(result, str)]
+
+
+def outcome(edit: api.Edit, result: api.WriteResult, stored_by: int, is_atomic: bool) -> str | Error:
     if "error" in result:
         failure = error(**result["error"])
-        # A default that is not needed is no failure.
-        return "" if isinstance(failure, Aborted) and edit.get("ifAbsent", {}).get("asDefault") else failure
+        # A default that is not needed is no failure, unless it takes other edits with it.
+        is_unneeded = isinstance(failure, Aborted) and edit.get("ifAbsent", {}).get("asDefault")
+        return "" if is_unneeded and not is_atomic else failure
     if stored_by and not result.get("concernMet"):
         reason = f"written, but only {result.get('storedBy', 0)} of {stored_by} peers have stored it in time"
         return Error("DEADLINE_EXCEEDED", reason)

@@ -46,19 +46,21 @@ def conflict(message: api.Conflict) -> Conflict:
     return Conflict(message["path"], message.get("json"), message.get("endpointIdPrefix", ""), written)
 
 
-def set_rules(sidecar: api.PeatSidecarClient, collection: str, rules: Mapping[str, MergeRule]) -> None:
-    wanted: list[api.MergeRule] = []
+def set_rules(sidecar: api.PeatSidecarClient, collection: str, rules: Mapping[str, MergeRule | None]) -> None:
+    wanted: dict[str, api.MergeRuleKind | None] = {}
     for name, rule in rules.items():
-        if rule not in KINDS:
+        if rule is not None and rule not in KINDS:
             raise Error("INVALID_ARGUMENT", f"{name}: {rule} is not one of the rules {', '.join(KINDS)}")
-        wanted.append({"path": pointer(name), "kind": KINDS[rule]})
+        wanted[pointer(name)] = KINDS[rule] if rule else None
+    # An earlier release replaces all settings, so the others are sent too.
     config = policy(sidecar, collection)
-    present = config.get("mergeRules", [])
-    if len(present) == len(wanted) and all(rule in present for rule in wanted):
+    present = {rule["path"]: rule["kind"] for rule in config.get("mergeRules", [])}
+    changed = [path for path, kind in wanted.items() if present.get(path) != kind]
+    if not changed:
         return
-    config["mergeRules"] = wanted
-    sidecar.set_collection_config({"config": config})
-    if wanted and "mergeRules" not in policy(sidecar, collection):
+    config["mergeRules"] = [{"path": path, "kind": kind} for path, kind in {**present, **wanted}.items() if kind]
+    sidecar.set_collection_config({"config": config, "settings": changed})
+    if config["mergeRules"] and "mergeRules" not in policy(sidecar, collection):
         raise Error("UNIMPLEMENTED", "the node runs an earlier release, which has no merge rules")
 
 
@@ -71,7 +73,7 @@ def set_indexes(sidecar: api.PeatSidecarClient, collection: str, indexes: Iterab
     if config.get("indexes", []) == wanted:
         return
     config["indexes"] = wanted
-    sidecar.set_collection_config({"config": config})
+    sidecar.set_collection_config({"config": config, "settings": ["indexes"]})
     if wanted and "indexes" not in policy(sidecar, collection):
         raise Error("UNIMPLEMENTED", "the node runs an earlier release, which has no indexes")
 

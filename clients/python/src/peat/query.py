@@ -1,8 +1,9 @@
 """Builds queries, and lists the documents that they select."""
 
+import json
 import logging
 import threading
-from collections.abc import Generator, Iterable
+from collections.abc import Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
@@ -73,7 +74,10 @@ class Field:
 
 
 def field(name: str) -> Field:
-    """Names a field: `state`, `position.lat`, `crew.0`. A name with a dot needs a JSON Pointer: `/hosts/a.org`."""
+    """Names a field: `state`, `position.lat`, `crew.0`, or `lines.*.part` for that of any element or member.
+
+    A name with a dot needs a JSON Pointer: `/hosts/a.org`.
+    """
     return Field(pointer(name))
 
 
@@ -87,6 +91,8 @@ class Selection:
     order_by: str
     descending: bool
     limit: int | None
+    ignore_case: bool = False
+    only_conflicts: bool = False
 
     def __post_init__(self) -> None:
         if self.limit is not None and not (isinstance(self.limit, int) and self.limit >= 0):
@@ -102,9 +108,14 @@ def select(node: api.NodeClient, selection: Selection) -> Generator[Document, No
         choice["orderBy"], choice["paged"] = field(selection.order_by).path, True
     if selection.query is not None:
         choice["query"] = selection.query.message
+    if selection.ignore_case:
+        choice["ignoreCase"] = True
+    if selection.only_conflicts:
+        choice["onlyConflicts"] = True
     token = ""
     while remaining != 0:
-        size = min(remaining or MAX_ITEMS, MAX_ITEMS)
+        # The size of a page counts the documents without conflicts too.
+        size = MAX_ITEMS if selection.only_conflicts else min(remaining or MAX_ITEMS, MAX_ITEMS)
         paging: api.ListRequest = {"pageSize": size, "pageToken": token, "includeDocuments": True}
         try:
             page = node.list({"collection": collection, **paging, **choice})
@@ -113,7 +124,7 @@ def select(node: api.NodeClient, selection: Selection) -> Generator[Document, No
             if not (error.message.startswith("paged is unknown") and choice.pop("paged", None)):
                 raise
             continue
-        documents = page.get("documents", [])
+        documents = page.get("documents", [])[:remaining]
         if documents and "scanned" not in page and any(choice.values()):
             raise Error("UNIMPLEMENTED", "this node ignores prefix, query and order: upgrade it")
         if "leftOut" in page and remaining != size:
@@ -131,3 +142,32 @@ def select(node: api.NodeClient, selection: Selection) -> Generator[Document, No
         remaining = remaining and remaining - len(documents)
         if not (token := page.get("nextPageToken", "")):
             return
+
+
+@dataclass(frozen=True)
+class Group:
+    """The documents with one `value`, which is None if they lack the field. `sums` has the sum of each field."""
+
+    value: Any
+    count: int
+    sums: Mapping[str, int | float]
+    is_partial: bool = False
+    """The node is a partial replica (`--hold`) that may lack selected documents."""
+
+
+def aggregate(node: api.NodeClient, selection: Selection, fields: Sequence[str], group_by: str) -> list[Group]:
+    if isinstance(fields, str):
+        raise TypeError("sum takes a list of fields, not a string")
+    request: api.AggregateRequest = {"collection": selection.collection, "idPrefix": selection.prefix}
+    request["sum"], request["groupBy"] = [pointer(name) for name in fields], group_by and pointer(group_by)
+    if selection.query is not None:
+        request["query"] = selection.query.message
+    answer = node.aggregate(request)
+    if "undecrypted" in answer:
+        log.warning("%s: the node cannot decrypt %s documents", selection.collection, answer["undecrypted"])
+
+    def group(message: api.Group) -> Group:
+        sums = {name: json.loads(total) for name, total in zip(fields, message.get("sums", ()), strict=True)}
+        return Group(json.loads(message.get("value", "null")), int(message.get("count", 0)), sums, "partial" in answer)
+
+    return [group(each) for each in answer.get("groups", ())]

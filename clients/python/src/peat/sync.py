@@ -1,11 +1,12 @@
 """The initial sync of a node, and the state of its sync."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
 from . import api
+from .documents import MAX_ITEMS
 from .errors import Error, Unavailable
 from .values import decode
 
@@ -88,6 +89,16 @@ def sync_state(node: api.NodeClient) -> SyncState:
         unsent_reason=reason(answer.get("unsentReason")),
         not_at_hub=not_at_hub(answer["notAtHub"]) if "notAtHub" in answer else None,
     )
+
+
+def unsent(node: api.NodeClient, collection: str, is_for_hub: bool) -> Generator[tuple[str, str], None, None]:
+    token = ""
+    while True:
+        page = node.list_unsent({"collection": collection, "notAtHub": is_for_hub, "pageSize": MAX_ITEMS, "pageToken": token})
+        for document in page.get("documents", ()):
+            yield document["collection"], document["docId"]
+        if not (token := page.get("nextPageToken", "")):
+            return
 
 
 def not_at_hub(message: api.NotAtHub) -> NotAtHub:

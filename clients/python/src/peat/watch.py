@@ -5,7 +5,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, TypeVar
 
@@ -32,6 +32,8 @@ class Upserted(Document):
 
     written: str
     token: str
+    is_local: bool | None = field(default=None, kw_only=True, compare=False)
+    """Whether an application on this node made the change. None if the node does not know, as in the snapshot."""
 
 
 @dataclass(frozen=True)
@@ -51,6 +53,8 @@ class Deleted:
     is_unmatched: bool = False
     partial: bool = False
     """The document has left this partial replica (`--hold`), and may still exist in the mesh."""
+    is_local: bool | None = field(default=None, kw_only=True, compare=False)
+    """As in `Upserted`."""
 
 
 @dataclass(frozen=True)
@@ -212,12 +216,13 @@ class Watch(Iterable[E_co]):
         if message["changeType"] == "CHANGE_TYPE_UPSERT":
             self._known[key] = self._snapshot
             parts = collection, id, message["jsonData"], message["version"], message["written"], token
-            yield Ranked(*parts, message["sortKey"]) if "sortKey" in message else Upserted(*parts)
+            is_local = message.get("local")
+            yield Ranked(*parts, message["sortKey"]) if "sortKey" in message else Upserted(*parts, is_local=is_local)
             return
         is_unmatched = message["changeType"] == "CHANGE_TYPE_UNMATCHED"
         # Without a snapshot, the reader may have the document from an earlier watch.
         if self._known.pop(key, None) or not is_unmatched or not self._is_complete:
-            yield Deleted(collection, id, token, is_unmatched)
+            yield Deleted(collection, id, token, is_unmatched, is_local=message.get("local"))
 
 
 class Follower:

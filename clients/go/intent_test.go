@@ -1,0 +1,60 @@
+// Transactions, rules and sums.
+
+package peat_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"testing"
+	"time"
+
+	peat "peat.mesh/clients/go"
+	nodev1 "peat.mesh/clients/go/gen/peat/node/v1"
+)
+
+func TestTransactionMakesAllEditsOrNone(t *testing.T) {
+	t.Parallel()
+	client, ctx := newNode(t).client(t), t.Context()
+	must(t, client.SetMergeRules(ctx, "stock", map[peat.Field]peat.MergeRule{"count": peat.Counter}))
+	get(client.Put(ctx, "stock", "oil", fields{"count": 10}, peat.TTL(time.Hour)))
+	take := peat.Update("stock", "oil", peat.Changes{Increment: map[peat.Field]int64{"count": -3}}, peat.KeepTTL())
+	_, err := client.Transaction(ctx, []peat.Edit{take, peat.Merge("orders", "1", fields{"oil": 3}, peat.IfExists())})
+	refused(t, "orders/1: aborted: precondition failed", err)
+	equal(t, errors.Is(err, peat.ErrAborted), true)
+	version := get(client.Transaction(ctx, []peat.Edit{take, peat.Merge("orders", "1", fields{"oil": 3})}))[1]
+	request := &nodev1.ReadRequest{Documents: []*nodev1.Reference{{Collection: "stock", DocId: "oil"}}}
+	stock := get(client.Node.Read(ctx, request)).Results[0]
+	equal(t, []any{stock.JsonData, stock.TtlSecs > 0}, []any{`{"count":7}`, true})
+	equal(t, get(first(client.Unsent(ctx, peat.UnsentRequest{Collection: "orders"}))), peat.Reference{Collection: "orders", ID: "1"})
+	equal(t, get(client.Merge(ctx, "orders", "1", fields{"oil": 3}, peat.OnlyChanges())), version)
+	equal(t, bytes.Equal(get(client.Merge(ctx, "orders", "1", fields{"oil": 3})), version), false)
+}
+
+func TestRulesAreRemovedOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	client := newNode(t).client(t)
+	type rules = map[peat.Field]peat.MergeRule
+	for _, named := range []rules{{"a": peat.Set, "b": peat.Counter}, {"a": peat.Set}, {"c": peat.Whole, "a": peat.NoRule}} {
+		must(t, client.SetMergeRules(t.Context(), "t", named))
+	}
+	var paths []string
+	for _, rule := range policy(t, client, "t").Config.MergeRules {
+		paths = append(paths, rule.Path)
+	}
+	equal(t, paths, []string{"/b", "/c"})
+}
+
+func TestQueriesReachIntoLinesIgnoreCaseAndAddUp(t *testing.T) {
+	t.Parallel()
+	client, ctx := newNode(t).client(t), t.Context()
+	get(client.Put(ctx, "t", "1", fields{"ship": "Borea", "lines": []fields{{"n": 1}, {"n": 2.5}}}))
+	get(client.Put(ctx, "t", "2", fields{"ship": "aurora", "lines": fields{"x": fields{"n": 2}}}))
+	const amounts peat.Field = "lines.*.n"
+	selection := peat.Selection{Query: amounts.Ge(2), OrderBy: "ship", IgnoreCase: true}
+	equal(t, ids(get(collect(client.Find(ctx, "t", selection)))), []string{"2", "1"})
+	equal(t, len(get(collect(client.Find(ctx, "t", peat.Selection{OnlyConflicts: true})))), 0)
+	groups := get(client.Aggregate(ctx, "t", peat.Aggregation{Sum: []peat.Field{amounts}, GroupBy: "ship"}))
+	first := peat.Group{Value: json.RawMessage(`"Borea"`), Count: 1, Sums: map[peat.Field]json.Number{amounts: "3.5"}}
+	equal(t, []any{len(groups), groups[0]}, []any{2, first})
+}
