@@ -52,6 +52,7 @@ nav:
       - docs/apps/queries.md
       - docs/apps/consistency.md
       - docs/apps/first-sync.md
+      - docs/apps/testing.md
       - docs/apps/files.md
       - docs/apps/fleets.md
       - docs/operate/import.md
