@@ -129,7 +129,7 @@ func (c *Client) WriteMany(ctx context.Context, edits []Edit, options ...Option)
 
 // Transaction applies up to 1,000 edits in one commit, or none of them, and returns their versions. It has the options of
 // WriteMany, and returns the error of the edit that has failed. Conditions are checked on this node only, and other nodes
-// may get the documents one by one.
+// report the documents as incomplete until they have all of them.
 func (c *Client) Transaction(ctx context.Context, edits []Edit, options ...Option) ([][]byte, error) {
 	request, err := combine("Transaction", edits, options)
 	if err != nil {
@@ -227,7 +227,7 @@ func (c *Client) GetMany(ctx context.Context, collection string, ids []string) (
 						return nil, err
 					}
 				} else if id := batch[i].DocId; result.Found {
-					found[id] = &Document{collection, id, json.RawMessage(result.JsonData), result.Version}
+					found[id] = &Document{collection, id, json.RawMessage(result.JsonData), result.Version, result.Incomplete}
 				}
 			}
 			batch = again

@@ -21,6 +21,8 @@ type Document struct {
 	JSON           json.RawMessage
 	// Version is for IfVersion.
 	Version []byte
+	// IsIncomplete is set if a transaction has edited it, and only some of its edits have reached the node.
+	IsIncomplete bool
 }
 
 // Decode stores the document in value, as json.Unmarshal does. Numbers in an any become a json.Number, which keeps all

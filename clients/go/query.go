@@ -150,7 +150,7 @@ func (c *Client) Find(ctx context.Context, collection string, selection Selectio
 				return
 			}
 			for _, found := range page.Documents {
-				if !yield(&Document{collection, found.DocId, json.RawMessage(found.GetJsonData()), found.Version}, nil) {
+				if !yield(&Document{collection, found.DocId, json.RawMessage(found.GetJsonData()), found.Version, found.Incomplete}, nil) {
 					return
 				}
 			}

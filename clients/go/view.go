@@ -89,7 +89,9 @@ func (c *Client) View(ctx context.Context, collection string, selection Selectio
 }
 
 func (s *ViewState) equals(other *ViewState) bool {
-	isSame := func(a, b *Document) bool { return a.ID == b.ID && bytes.Equal(a.Version, b.Version) }
+	isSame := func(a, b *Document) bool {
+		return a.ID == b.ID && bytes.Equal(a.Version, b.Version) && a.IsIncomplete == b.IsIncomplete
+	}
 	return other != nil && s.IsCurrent == other.IsCurrent && s.IsPartial == other.IsPartial &&
 		slices.EqualFunc(s.Documents, other.Documents, isSame)
 }

@@ -253,7 +253,7 @@ func (w *watch) report(event *nodev1.WatchEvent) bool {
 		// A later watch that resumed from here would never report what is gone.
 		result.Token = nil
 	}
-	result.Document = Document{event.Collection, event.DocId, nil, event.Version}
+	result.Document = Document{event.Collection, event.DocId, nil, event.Version, event.Incomplete}
 	if event.ChangeType == sidecarv1.ChangeType_CHANGE_TYPE_UPSERT {
 		w.known[key] = w.snapshot
 		result.Type, result.JSON, result.sortKey = Upserted, json.RawMessage(event.GetJsonData()), event.SortKey

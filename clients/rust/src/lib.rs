@@ -28,13 +28,18 @@ pub use tls::Connector;
 use address::Address;
 use buffa_types::google::protobuf::Duration as ProtoDuration;
 use connectrpc::client::{CallOptions, ClientConfig, Http2Connection, SharedHttp2Connection};
-use connectrpc::{ConnectError, Protocol};
+use connectrpc::{ConnectError, ErrorCode, Protocol};
 use peat_files::text;
 use peat_names::port;
-use peat_proto::sidecar::peat::node::v1::{FirstSync, NodeClient, PeersRequest, ReadRequest, Reference};
+use peat_proto::sidecar::peat::node::v1::{
+    Edit, FirstSync, NodeClient, PeersRequest, ReadRequest, Reference, WriteRequest,
+};
 use peat_proto::sidecar::peat::sidecar::v1::PeatSidecarClient;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Begins the error of an edit of a transaction in which another one has failed.
+const NOT_MADE: &str = "not made, because";
 
 /// Most calls that wait for the connection. The client makes one at a time.
 const MAX_WAITING_CALLS: usize = 1;
@@ -213,6 +218,25 @@ impl Client {
     pub async fn api_revision(&self) -> Result<u32, CallError> {
         let status = self.call(self.sidecar.get_status_with_options(Default::default(), self.deadline())).await?;
         Ok(status.into_owned().api_revision)
+    }
+
+    /// Makes up to 1,000 edits in one commit, or none of them. Returns their versions.
+    ///
+    /// # Errors
+    /// That of the edit which has failed, or of the call. `Unimplemented` if the node runs an earlier release.
+    pub async fn transaction(&self, edits: Vec<Edit>) -> Result<Vec<Vec<u8>>, CallError> {
+        if self.api_revision().await? == 0 {
+            let message = "the node runs an earlier release, which has no transactions: upgrade it".to_owned();
+            return Err(CallError { code: ErrorCode::Unimplemented, message });
+        }
+        let request = WriteRequest { edits, atomic: true, ..Default::default() };
+        let results = self.call(self.node.write_with_options(request, self.deadline())).await?.into_owned().results;
+        let errors = results.iter().filter_map(|result| result.error.as_option());
+        if let Some(cause) = errors.min_by_key(|error| error.message.starts_with(NOT_MADE)) {
+            let code = cause.code.to_lowercase().parse().unwrap_or(ErrorCode::Unknown);
+            return Err(CallError { code, message: cause.message.clone() });
+        }
+        Ok(results.into_iter().map(|result| result.version).collect())
     }
 
     /// Waits until a stream has started. It has no deadline afterwards.

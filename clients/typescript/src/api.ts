@@ -17,13 +17,13 @@ export class NodeClient {
     this.#node = node;
   }
 
-  /** Makes up to 1,000 edits, each under its own condition. Not atomic: an edit that fails has an error in
-   * its result and does not affect the others. */
+  /** Makes up to 1,000 edits, each under its own condition. An edit that fails has an error in its result. It
+   * does not affect the others, unless the request is atomic. */
   write(request: WriteRequest = {}, options: CallOptions = {}): Promise<WriteResponse> {
     return this.#node.call("/peat.node.v1.Node/Write", request, options);
   }
 
-  /** Reads up to 1,000 documents with their versions. */
+  /** Reads up to 1,000 documents with their versions, as they all were at one moment. */
   read(request: ReadRequest = {}, options: CallOptions = {}): Promise<ReadResponse> {
     return this.#node.call("/peat.node.v1.Node/Read", request, options);
   }
@@ -38,6 +38,18 @@ export class NodeClient {
    * stay below the 4 MiB that gRPC clients accept by default, unless a single document is larger. */
   list(request: ListRequest = {}, options: CallOptions = {}): Promise<ListResponse> {
     return this.#node.call("/peat.node.v1.Node/List", request, options);
+  }
+
+  /** Counts the documents of a collection that match a query, and adds up their fields. Reads all documents
+   * with the prefix. RESOURCE_EXHAUSTED if there are more than about 10,000 groups. */
+  aggregate(request: AggregateRequest = {}, options: CallOptions = {}): Promise<AggregateResponse> {
+    return this.#node.call("/peat.node.v1.Node/Aggregate", request, options);
+  }
+
+  /** Lists the documents that were written or deleted on this node, and that no peer has confirmed since.
+   * UNAVAILABLE while the node is still finding those that a peer has lost. */
+  listUnsent(request: ListUnsentRequest = {}, options: CallOptions = {}): Promise<ListUnsentResponse> {
+    return this.#node.call("/peat.node.v1.Node/ListUnsent", request, options);
   }
 
   /** Counts the documents of a collection and hashes them, to compare two nodes. Reads the whole collection. */
@@ -207,7 +219,8 @@ export class PeatSidecarClient {
     return this.#node.call("/peat.sidecar.v1.PeatSidecar/GetSyncStats", request, options);
   }
 
-  /** Sets the policy of a collection on every node of the mesh. If two nodes set it, the later call wins. */
+  /** Sets the policy of a collection on every node of the mesh. If two nodes change one setting or rule, the
+   * later call wins. Changes of different ones both stay. */
   setCollectionConfig(request: SetCollectionConfigRequest = {}, options: CallOptions = {}): Promise<SetCollectionConfigResponse> {
     return this.#node.call("/peat.sidecar.v1.PeatSidecar/SetCollectionConfig", request, options);
   }
@@ -252,6 +265,10 @@ export interface WriteRequest {
   /** Which peers must have stored the edits before the call returns. Absent: the call returns when they are
    * durable on this node. */
   concern?: Concern;
+  /** The node makes all edits in one commit, in their order, or none. If one fails, the others have the error
+   * ABORTED. Their documents may have 8 MiB together. Other nodes may get the documents one by one, and mark
+   * them as incomplete meanwhile. */
+  atomic?: boolean;
 }
 
 /** A write concern. A peer counts once it has acknowledged that the written state of the document, or a
@@ -290,10 +307,19 @@ export interface Edit {
   ifAbsent?: Absent;
   /** The document must still have this version. */
   ifVersion?: string;
+  /** The document must exist. */
+  ifExists?: Exists;
   /** The document expires so many seconds after this write, on every node, unless it is written again; at
    * most 4294967295. 0: the policy of the collection decides. Not allowed with `delete`, nor in a collection
    * that is IMMUTABLE. */
   ttlSecs?: string;
+  /** If an earlier write has set ttl_secs, the document still expires at that time. Otherwise this edit's
+   * ttl_secs applies. Not allowed with `delete`. */
+  keepTtl?: boolean;
+  /** A merge patch writes each field that it names, and so beats earlier writes of other nodes. With this
+   * option it writes only the values that differ on this node, as a put does. Set it if you merge the same
+   * values again and again. */
+  onlyChanges?: boolean;
 }
 
 /** Changes of one document, made all or none, in the order of these fields. FAILED_PRECONDITION if a field
@@ -324,6 +350,8 @@ export interface Append {
 }
 
 export type Delete = Record<string, never>;
+
+export type Exists = Record<string, never>;
 
 export interface Absent {
   /** Writes a default, also after the first sync: it loses, whole, against anything that was written or
@@ -389,11 +417,15 @@ export interface ReadResult {
   error?: Error;
   /** If the request has include_conflicts: by path, then by time. */
   conflicts?: Conflict[];
-  /** The Edit.ttl_secs of its last write. An edit that does not repeat it cancels that expiry. */
+  /** The Edit.ttl_secs of its last write. An edit that has neither ttl_secs nor keep_ttl cancels that expiry. */
   ttlSecs?: string;
+  /** An atomic write has edited this document, and only some of its edits have arrived. Also set if it is not
+   * found. */
+  incomplete?: boolean;
 }
 
-/** A write of a field that lost against a concurrent one. The next write that names the field settles it. */
+/** A write of a field that lost against a concurrent one. A write that changes the field, or a merge that
+ * names it, settles it. */
 export interface Conflict {
   /** JSON Pointer (RFC 6901) of the field. */
   path?: string;
@@ -436,6 +468,8 @@ export interface View {
    * before those that leave it, and a resumed stream begins with a snapshot too. Otherwise it reports all
    * matches. */
   limit?: number;
+  /** As in ListRequest. */
+  ignoreCase?: boolean;
 }
 
 export interface WatchEvent {
@@ -460,6 +494,12 @@ export interface WatchEvent {
   sortKey?: string;
   /** With snapshot_complete: as in ListResponse. */
   index?: string;
+  /** True if only applications on this node made the change, and false if it came from a peer or is an
+   * expiry. Absent in a snapshot, in the window of a view, and for a reader that is over 1 MiB behind or
+   * resumes after a node restart. */
+  local?: boolean;
+  /** As in ReadResult. The document is reported again when it is complete. */
+  incomplete?: boolean;
 }
 
 export interface ListRequest {
@@ -485,6 +525,11 @@ export interface ListRequest {
   /** Gives a list with order_by next pages. Otherwise it has only one page, with left_out, and fails with
    * RESOURCE_EXHAUSTED if that does not fit into one answer. */
   paged?: boolean;
+  /** Sorts the strings in order_by as if they were in lower case. No index has that order. */
+  ignoreCase?: boolean;
+  /** Only documents with conflicts. The node reads the history of each match, so a page may be short or empty
+   * and still have a next_page_token. With order_by it needs `paged`. */
+  onlyConflicts?: boolean;
 }
 
 export interface ListResponse {
@@ -511,6 +556,59 @@ export interface ListedDocument {
   version?: string;
   /** Canonical JSON, if the request has include_documents. */
   jsonData?: string;
+  /** As in ReadResult. */
+  incomplete?: boolean;
+}
+
+export interface AggregateRequest {
+  collection?: string;
+  /** As in ListRequest. */
+  idPrefix?: string;
+  /** Only documents that match. */
+  query?: SubscriptionQuery;
+  /** Up to 16 fields to add up: top-level names, or JSON Pointers such as `/lines/* /price`. Only numbers
+   * count. */
+  sum?: string[];
+  /** Makes a group for each value of this field. Empty: there is one group. */
+  groupBy?: string;
+}
+
+export interface AggregateResponse {
+  /** In the order of their values, as in ListRequest.order_by. */
+  groups?: Group[];
+  /** As in ListResponse. */
+  undecrypted?: string;
+  /** As in ListResponse. */
+  partial?: boolean;
+}
+
+/** The matching documents with one value. */
+export interface Group {
+  /** As JSON. Absent without group_by, and for the documents that lack the field. */
+  value?: string;
+  /** The number of documents. */
+  count?: string;
+  /** A JSON number for each field of the request. A sum of integers is exact. */
+  sums?: string[];
+}
+
+export interface ListUnsentRequest {
+  /** Empty: all collections, also those of files and settings. */
+  collection?: string;
+  /** Lists the writes of the node's site that the hub has not confirmed instead. A node without a hub has
+   * none. */
+  notAtHub?: boolean;
+  /** Most documents of a page. 0: 100. At most 1,000. */
+  pageSize?: number;
+  /** next_page_token of the previous page. Empty: the first page. */
+  pageToken?: string;
+}
+
+export interface ListUnsentResponse {
+  /** In ascending order of collection and id. A page may be short or empty and still have a next one. */
+  documents?: Reference[];
+  /** Empty after the last page. */
+  nextPageToken?: string;
 }
 
 export interface DigestRequest {
@@ -726,6 +824,10 @@ export interface GetStatusResponse {
   phase?: NodePhase;
   /** Whether the node serves its application: true in the phases READY and SYNCING. */
   ready?: boolean;
+  /** Which options the node knows; over gRPC, it ignores those of later revisions. Revision 1 has atomic
+   * writes, if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Earlier releases
+   * have 0. */
+  apiRevision?: number;
 }
 
 /** Needs an address in `addresses`, one that the node knows from earlier, or this node's own relay. */
@@ -1020,7 +1122,9 @@ export interface QueryEq {
   field?: string;
   /** As JSON text: a string needs quotes. */
   value?: string;
-  /** A field at any depth, as a JSON Pointer (RFC 6901): `/position/lat`, `/crew/0/name`. */
+  /** A field at any depth, as a JSON Pointer (RFC 6901): `/position/lat`, `/crew/0/name`. A `*` stands for
+   * each member of an object or element of a list, as in `/lines/* /part`; the clause matches if one of them
+   * does. */
   path?: string;
 }
 
@@ -1104,12 +1208,32 @@ export interface GetSyncStatsResponse {
 
 export interface SetCollectionConfigRequest {
   config?: CollectionConfig;
+  /** Takes only these settings from `config`, and keeps the others: `deletion_policy` (with
+   * soft_delete_ttl_secs), `tombstone_ttl_secs`, `priority`, `indexes`, or the path of a merge rule. A rule
+   * that `config` lacks is removed. Empty: all settings. */
+  settings?: string[];
+  /** If the call shortens the life of documents, the existing ones stay for so many seconds, in which it can
+   * be undone. Absent: a day, but not for documents of the last minute that are younger than their new
+   * lifetime. */
+  undoSecs?: string;
 }
 
-export type SetCollectionConfigResponse = Record<string, never>;
+export interface SetCollectionConfigResponse {
+  /** Set if the call has shortened the life of documents. */
+  expiring?: Expiring;
+}
+
+/** The existing documents on this node that a shorter life deletes, at the latest when its undo time ends. */
+export interface Expiring {
+  documents?: string;
+  /** There may be more: the node holds only a part, or has stopped counting after a million documents. */
+  atLeast?: boolean;
+}
 
 export interface GetCollectionConfigRequest {
   collection?: string;
+  /** Asks what would be deleted within a day if documents expired after so many seconds. */
+  tryExpirySecs?: string;
 }
 
 export interface GetCollectionConfigResponse {
@@ -1117,6 +1241,8 @@ export interface GetCollectionConfigResponse {
   config?: CollectionConfig;
   /** What is in force, with or without such a policy. */
   effective?: EffectiveConfig;
+  /** The answer to try_expiry_secs. */
+  expiring?: Expiring;
 }
 
 export type ListCollectionConfigsRequest = Record<string, never>;
@@ -1143,6 +1269,8 @@ export interface EffectiveConfig {
   priority?: CollectionPriority;
   /** How far this node is with each index. */
   indexes?: IndexStatus[];
+  /** For so many more seconds, a change of expires_after_secs spares the documents that existed before it. */
+  undoSecs?: string;
 }
 
 /** An index on one node. Queries give the same answers in every state, but read the whole collection unless

@@ -133,6 +133,7 @@ export class BaseClient {
   /**
    * Applies up to 1,000 edits in one commit, or none of them, and returns their versions. Throws the error of the edit
    * that has failed. Conditions are checked on this node only, and other nodes may get the documents one by one.
+   * Until they have all, those have `isIncomplete`.
    */
   transaction(edits: Edit[], options: BatchOptions = {}): Promise<string[]> {
     return transact(this.node, edits, options);

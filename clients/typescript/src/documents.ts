@@ -22,6 +22,8 @@ export class Document<T = Json> {
     /** The text that `value` is read from. */
     readonly json: string,
     readonly version: string,
+    /** A transaction has edited it, and only some of its edits have reached the node. */
+    readonly isIncomplete = false,
   ) {}
 
   /** An integer beyond 2^53 is a bigint if a number would lose digits of it. */
@@ -212,9 +214,9 @@ export async function read(
     while (batch.length > 0) {
       const { results = [] } = await node.read({ documents: batch }, options);
       const again: typeof batch = [];
-      for (const [index, { error, jsonData, version = "" }] of results.entries()) {
+      for (const [index, { error, jsonData, version = "", incomplete }] of results.entries()) {
         const { docId } = batch[index];
-        if (jsonData) found.set(docId, new Document(collection, docId, jsonData, version));
+        if (jsonData) found.set(docId, new Document(collection, docId, jsonData, version, incomplete));
         if (!error) continue;
         again.push(batch[index]);
         // The answer was full. That passes as long as each answer has room for something.

@@ -120,8 +120,8 @@ export async function* list(
       const text = "the node is a partial replica (--hold), so this list and others may lack documents";
       console.warn(`peat: ${collection}: ${text}`);
     }
-    for (const { docId = "", jsonData = "", version = "" } of documents) {
-      yield new Document(collection, docId, jsonData, version);
+    for (const { docId = "", jsonData = "", version = "", incomplete } of documents) {
+      yield new Document(collection, docId, jsonData, version, incomplete);
     }
     remaining -= documents.length;
     pageToken = page.nextPageToken;

@@ -50,7 +50,8 @@ export async function* view(node: Node, collection: string, options: ListOptions
         documents = (await listed(node, collection, options)) ?? documents;
       }
       const state = { documents: documents.slice(0, limit), isCurrent: !isLost, ...(isPartial && { isPartial }) };
-      const summary = JSON.stringify([isLost, isPartial, state.documents.map(({ id, version }) => id + version)]);
+      const versions = state.documents.map(({ id, version, isIncomplete }) => id + version + isIncomplete);
+      const summary = JSON.stringify([isLost, isPartial, versions]);
       if (summary !== last) yield state;
       last = summary;
       // Lets the watch read all that has arrived, so that a burst of changes is ordered once.

@@ -30,8 +30,9 @@ export class Upserted<T = Json> extends Document<T> {
     readonly token: string,
     /** Whether an application on this node made the change. Undefined if the node does not know, as in the snapshot. */
     readonly isLocal?: boolean,
+    isIncomplete = false,
   ) {
-    super(collection, id, json, version);
+    super(collection, id, json, version, isIncomplete);
   }
 }
 
@@ -198,7 +199,7 @@ class Reader {
     const key = `${collection}:${id}`;
     if (message.changeType === "CHANGE_TYPE_UPSERT") {
       this.#known.set(key, { collection, id, snapshot: this.snapshot });
-      const upserted = new Upserted(collection, id, jsonData, version, written, token, message.local);
+      const upserted = new Upserted(collection, id, jsonData, version, written, token, message.local, message.incomplete);
       if (message.sortKey) sortKeys.set(upserted, message.sortKey);
       yield upserted;
       return;

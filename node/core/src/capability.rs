@@ -43,10 +43,12 @@ pub enum Capability {
     /// It leaves [plain expiries](crate::timestamp::Timestamp::is_plain_expiry) out when it compares deletes with a peer
     /// that does so too.
     PlainExpiries = 17,
+    /// It accepts [`Frame::Transactions`](crate::sync::frame::Frame::Transactions) and the frames up to 41.
+    Transactions = 18,
 }
 
 impl Capability {
-    const ALL: [Self; 17] = [
+    const ALL: [Self; 18] = [
         Self::Pieces,
         Self::Packing,
         Self::Metered,
@@ -64,6 +66,7 @@ impl Capability {
         Self::Commits,
         Self::Memory,
         Self::PlainExpiries,
+        Self::Transactions,
     ];
 }
 

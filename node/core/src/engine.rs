@@ -45,6 +45,7 @@ use crate::sync::broadcast::FirstSenders;
 use crate::sync::newest::Newest;
 use crate::sync::send_queue::{Classes, SendQueue};
 use crate::timestamp::Now;
+use crate::transactions::Transactions;
 use crate::wall_clock::{ClockCheckpoint, WallClock};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
@@ -196,6 +197,7 @@ impl MeshEngine {
             me,
             replica: Replica::new(settings, ledger.clone()),
             custody: Custody::new(run, has_content, ledger.clone(), memory.listed_keys()),
+            transactions: Transactions::new(ledger.clone()),
             border: Border::default(),
             stage: first_sync.committed,
             is_leaving: false,
@@ -402,6 +404,7 @@ impl MeshEngine {
     /// The commit of a batch with these keys failed: reverts them to their stored state. Leaves those in `keys` whose
     /// stored state cannot be read yet.
     pub fn revert(&mut self, keys: &mut BTreeSet<Key>, rows: &dyn Rows) {
+        self.local.transactions.revert(keys);
         keys.retain(|key| {
             let was_dispensable = self.local.replica.is_dispensable(key);
             let is_reverted = self.local.replica.revert(key, rows);
@@ -471,7 +474,9 @@ impl MeshEngine {
         };
         let expiry = self.local.replica.next_expiry();
         let correction = self.local.replica.next_correction();
-        let has_work = self.local.custody.handoff().has_released() || self.local.custody.has_sweeps();
+        let has_work = self.local.custody.handoff().has_released()
+            || self.local.custody.has_sweeps()
+            || self.local.transactions.has_completed();
         let work = has_work.then_some(self.local.uptime);
         let ledger = if self.local.disk_fault.is_none() { self.local.custody.ledger_deadline() } else { None };
         [self.peers.deadline(), sync, self.local.custody.concerns().deadline(), expiry, correction, work, ledger]

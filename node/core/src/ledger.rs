@@ -60,6 +60,14 @@ pub(crate) enum Table {
     History = b'h',
     Commit = b'n',
     Peers = b'p',
+    /// Id: the edits of a transaction, and how many are missing. See `transactions/records.rs`.
+    Transactions = b'A',
+    Progress = b'B',
+    /// Key: what transactions have edited a document.
+    Members = b'C',
+    /// Key and edit, without a value.
+    EarlierEdits = b'D',
+    MissingEdits = b'E',
 }
 
 impl Table {

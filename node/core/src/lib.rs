@@ -20,6 +20,7 @@
 //! - [`event`] lists all inputs and outputs, and [`ids`] the names of peers, connections and documents.
 //! - `ledger` has the records that are committed with the rows: the index of their keys, and the receipts that they lack.
 //! - `custody` decides from receipts which rows are stored on another disk, which [`disk_history`] names.
+//! - [`transactions`] finds the documents whose atomic write has arrived only in part.
 //! - [`wall_clock`] decides how far the clock of the machine can be trusted.
 //! - [`peers`] is the peer table, which decides whom to dial.
 //! - [`link`] derives timers and sizes from the round trip and rate to a neighbour.
@@ -49,6 +50,7 @@ mod replica;
 pub mod rows;
 pub mod sync;
 pub mod timestamp;
+pub mod transactions;
 mod unsent;
 pub mod wall_clock;
 

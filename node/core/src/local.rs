@@ -10,6 +10,7 @@ use crate::memory::MemoryPressure;
 use crate::replica::Replica;
 use crate::sync::frame::Stage;
 use crate::sync::newest::Newest;
+use crate::transactions::Transactions;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ pub(crate) struct Local {
     pub(crate) me: PeerId,
     pub(crate) replica: Replica,
     pub(crate) custody: Custody,
+    pub(crate) transactions: Transactions,
     pub(crate) newest: Newest,
     pub(crate) border: Border,
     /// The stage of this node's first sync.
@@ -77,6 +79,7 @@ impl Local {
 
     /// Records that the tombstone of `key` was collected.
     pub(crate) fn record_collection(&mut self, key: &Key) {
+        self.transactions.forget(key);
         if self.replica.is_dispensable(key) {
             self.custody.forget(key);
         } else {

@@ -10,6 +10,7 @@
 //! - `send` lists the kinds of work in the order of their frames.
 //! - `compare` finds differences, `content` sends documents, `documents` merges them, and `deletes` passes on deletes.
 //! - `confirm` turns the peer's answers into receipts, and `answer` answers the peer's questions.
+//! - `transactions` tells the peer which edits belong together.
 
 // The parts.
 mod clock;
@@ -24,6 +25,7 @@ mod receipts;
 mod replies;
 mod status;
 mod streams;
+mod transaction_state;
 mod unqueued;
 mod wants;
 
@@ -37,6 +39,7 @@ mod documents;
 mod lifecycle;
 mod receive;
 mod send;
+mod transactions;
 
 // Rules without state.
 mod filter;
@@ -69,6 +72,7 @@ use replies::Replies;
 use status::PeerStatus;
 use std::time::Duration;
 use streams::SendStreams;
+use transaction_state::TransactionState;
 use wants::Wants;
 
 /// Most buckets in one frame, with sixteen digests each.
@@ -99,6 +103,7 @@ pub(crate) struct Neighbour {
     /// By priority: the pieces that the peer has sent.
     assemblies: [Assembly; 2],
     recent: Recent,
+    transactions: TransactionState,
 
     // What differs between the two nodes.
     comparison: Comparison,
@@ -139,6 +144,7 @@ impl Neighbour {
             push: PushState::new(),
             assemblies: unfinished.assemblies,
             recent: Recent::default(),
+            transactions: TransactionState::default(),
             comparison: Comparison::default(),
             parting: Parting::default(),
             first_sync: FirstSyncProgress::default(),

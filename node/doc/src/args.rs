@@ -139,7 +139,7 @@ pub struct ListArgs {
     /// Only documents whose id begins with this text. The node reads no others
     #[arg(long, value_name = "TEXT")]
     pub prefix: Option<String>,
-    /// Sort by this field instead of the id. Documents without the field come last
+    /// Sort by this field instead of the id. Documents without it come last
     #[arg(long, value_name = "FIELD")]
     pub order_by: Option<String>,
     /// Sort texts as if they were in lower case

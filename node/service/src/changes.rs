@@ -19,7 +19,7 @@ use peat_node_core::hold::Hold;
 use peat_node_core::ids::is_reserved;
 use peat_node_core::ids::{Collection, Key};
 use peat_store::encryption::documents::DocumentCipher;
-use peat_store::{PAGE_BYTES, Position, Row, Seq, Store, StoreError, StoreId};
+use peat_store::{Moment as _, PAGE_BYTES, Position, Present, Row, Seq, Store, StoreError, StoreId};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -115,6 +115,8 @@ pub struct Change {
     pub json: Option<String>,
     /// Whether applications on this node made the change. Only known of recent changes.
     pub is_local: Option<bool>,
+    /// Whether it belongs to an atomic write that has arrived only in part. It is reported again when that is complete.
+    pub is_incomplete: bool,
 }
 
 /// An event of the feed.
@@ -168,16 +170,38 @@ impl FeedSource {
         // `Feed::new` may fail. The first step returns its error, as the only item of the stream.
         let pages = stream::try_unfold(Feed::new(self, start, filter, memory), async |feed| {
             let mut feed = feed?;
-            let page = feed.next_page().await?;
-            Ok::<_, FeedError>(Some((page, Ok(feed))))
+            let (items, reservation) = feed.next_page().await?;
+            let incomplete = feed.source.incomplete(&items).await?;
+            Ok::<_, FeedError>(Some(((items, incomplete, reservation), Ok(feed))))
         });
-        pages.map_ok(move |(mut items, reservation)| {
+        pages.map_ok(move |(mut items, incomplete, reservation)| {
             items.retain(|item| match item {
                 Item::Stored(key, _) | Item::Changed(key, ..) => hold.has(key),
                 Item::Complete(_) => true,
             });
-            FeedPage::new(items, reservation, cipher.clone())
+            FeedPage::new(items, incomplete, reservation, cipher.clone())
         })
+    }
+
+    /// The documents of `items` that are incomplete now.
+    async fn incomplete(&self, items: &[Item]) -> Result<BTreeSet<Key>, StoreError> {
+        // Only a snapshot may have rows whose commit is not published yet.
+        if !self.recent.has_incomplete() && !matches!(items.first(), Some(Item::Stored(..))) {
+            return Ok(BTreeSet::new());
+        }
+        let key = |item: &Item| match item {
+            Item::Stored(key, _) | Item::Changed(key, ..) => Some(key.clone()),
+            Item::Complete(_) => None,
+        };
+        let mut keys: BTreeSet<Key> = items.iter().filter_map(key).collect();
+        let store = Arc::clone(&self.store);
+        blocking(move || {
+            let store = Present(&*store);
+            let is_any = store.is_incomplete(None);
+            keys.retain(|key| is_any && store.is_incomplete(Some(key)));
+            Ok(keys)
+        })
+        .await
     }
 }
 
@@ -401,7 +425,15 @@ pub(crate) fn change(key: Key, row: &Row, cipher: &DocumentCipher) -> Result<Cha
         Ok(view) => {
             let (written, json) = (UNIX_EPOCH + view.revision.written(), cipher.text(&key, &view));
             let json = json.map(Cow::into_owned);
-            Ok(Change { resume: Some(row.seq), key, version: view.version, written, json, is_local: None })
+            Ok(Change {
+                resume: Some(row.seq),
+                key,
+                version: view.version,
+                written,
+                json,
+                is_local: None,
+                is_incomplete: false,
+            })
         }
         Err(source) => Err(StoreError::Corrupt { key, source: Box::new(source) }),
     }

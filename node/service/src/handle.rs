@@ -8,6 +8,7 @@ mod damage;
 mod documents;
 mod files;
 mod images;
+mod reader;
 mod releases;
 mod scan;
 mod sync_state;
@@ -18,6 +19,7 @@ pub use damage::Damage;
 pub use documents::{Items, ListedDocument};
 pub use files::{File, FileError, NewFile, file_key};
 pub use images::{ManifestError, NewManifest};
+pub use reader::DocumentReader;
 pub use scan::ScannedDocument;
 
 use crate::budget::{Budget, DiskUse};

@@ -5,6 +5,7 @@
 //! does that at once and, if it fails, at each following commit, so that a full disk needs no restart of the process.
 
 mod backup_readers;
+mod moment;
 
 use crate::damage::{DamagedParts, DamagedRecords, MarkedForRepair, has_space_for_copy, needs_rebuild};
 use crate::db::{FjallStore, Incarnations, OpenError, Written, history, is_damage, is_disk_failure, ledger};
@@ -18,11 +19,12 @@ use crate::losses::{LossRecord, Losses};
 use crate::rebuild::{self, finish_interrupted, remove_leftovers};
 use crate::usage::UsageCounter;
 use crate::{
-    BackupEntries, FOLDER, Footprint, Incarnation, Position, Quarantine, Row, RowScanner, RowVisitor, Seq, Store,
-    StoreError, StoreId, Usage,
+    BackupEntries, FOLDER, Footprint, Incarnation, Moment, Position, Present, Quarantine, Row, RowScanner, RowVisitor,
+    Seq, Store, StoreError, StoreId, Usage,
 };
 use backup_readers::BackupReaders;
-use fjall::KvPair;
+use fjall::{KvPair, Slice};
+use moment::DiskMoment;
 use peat_node_core::event::{LedgerChanges, StorageFault, Write};
 use peat_node_core::ids::Key;
 use peat_node_core::rows::LedgerVisitor;
@@ -139,7 +141,10 @@ impl DiskStore {
     /// Runs `work` with the open engine. Notes it if a part of the store turns out to be damaged.
     fn with<T>(&self, work: impl FnOnce(&FjallStore) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let engine = self.engine.read().unwrap_or_else(PoisonError::into_inner);
-        let done = work(engine.as_ref().ok_or(StoreError::Closed)?);
+        self.note_damage(work(engine.as_ref().ok_or(StoreError::Closed)?))
+    }
+
+    fn note_damage<T>(&self, done: Result<T, StoreError>) -> Result<T, StoreError> {
         if let Err(StoreError::Read { source } | StoreError::Commit { source, .. }) = &done
             && let Some(error) = source.downcast_ref()
         {
@@ -150,6 +155,14 @@ impl DiskStore {
             }
         }
         done
+    }
+
+    fn decode_row(&self, engine: &FjallStore, key: &Key, value: Option<Slice>) -> Result<Option<Row>, StoreError> {
+        let corrupt = |source| {
+            self.damaged_records.add_row(key.as_bytes());
+            StoreError::Corrupt { key: key.clone(), source: Box::new(source) }
+        };
+        value.map(|value| engine.decode(key.as_bytes(), &value).map_err(corrupt)).transpose()
     }
 
     /// Sets the result of [`Store::id`]. For callers that hold the engine for writing.
@@ -322,14 +335,18 @@ impl Store for DiskStore {
     }
 
     fn read(&self, key: &Key) -> Result<Option<Row>, StoreError> {
-        self.with(|engine| {
-            let value = engine.rows.get(key.as_bytes()).map_err(StoreError::read)?;
-            let corrupt = |source| {
-                self.damaged_records.add_row(key.as_bytes());
-                StoreError::Corrupt { key: key.clone(), source: Box::new(source) }
-            };
-            value.map(|value| engine.decode(key.as_bytes(), &value).map_err(corrupt)).transpose()
-        })
+        self.with(|engine| self.decode_row(engine, key, engine.rows.get(key.as_bytes()).map_err(StoreError::read)?))
+    }
+
+    fn at_one_moment(&self, read: &mut dyn FnMut(&dyn Moment)) {
+        let done = self.with(|engine| {
+            read(&DiskMoment { store: self, engine, snapshot: engine.database.snapshot() });
+            Ok(())
+        });
+        if done.is_err() {
+            // Each read reports that the store is closed.
+            read(&Present(self));
+        }
     }
 
     fn history(&self, key: &Key, count: u16) -> Result<Option<Vec<u8>>, StoreError> {

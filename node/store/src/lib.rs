@@ -21,6 +21,7 @@ mod format;
 mod high_water;
 mod losses;
 mod memory;
+mod moment;
 mod position;
 mod read_only;
 mod rebuild;
@@ -35,6 +36,7 @@ pub use error::{StoreError, is_disk_error};
 pub use fjall_files::Extent;
 pub use losses::Losses;
 pub use memory::MemoryStore;
+pub use moment::{Moment, Present};
 pub use position::Position;
 pub use read_only::open;
 pub use usage::{Footprint, Usage};
@@ -140,6 +142,11 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// # Errors
     /// [`StoreError::Read`], and [`StoreError::Corrupt`] for a wrong checksum.
     fn read(&self, key: &Key) -> Result<Option<Row>, StoreError>;
+
+    /// Calls `read` once, with the store as it is now. Commits go on meanwhile.
+    fn at_one_moment(&self, read: &mut dyn FnMut(&dyn Moment)) {
+        read(&Present(self));
+    }
 
     /// The first `count` history records of `key`, concatenated; `None` if one is missing or damaged.
     ///

@@ -73,6 +73,8 @@ async fn numbers_keep_value_and_type_and_the_root_is_an_object() {
             let at = json!({"collection": collection, "docId": "n"});
             let of = |json: &str| json!({"collection": collection, "docId": "n", "jsonData": json});
             for (written, read) in NUMBERS {
+                // A put keeps the stored spelling of an equal number.
+                assert_eq!(http.call("PutDocument", &of("{}")).await.0, 200);
                 let put = http.call("PutDocument", &of(&format!("{{\"n\":{written}}}"))).await;
                 assert_eq!(put, (200, json!({})), "{written} under {flags:?}");
                 let stored = http.call("GetDocument", &at).await.1;

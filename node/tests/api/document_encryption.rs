@@ -63,7 +63,7 @@ async fn encrypted_documents_support_patches_and_conditions() {
     let mut http = JsonClient::tcp(&api).await;
     let first = write(&mut http, "a", json!({"putJson": SECRET})).await["version"].clone();
     assert_eq!(write(&mut http, "a", json!({"putJson": SECRET})).await["version"], first, "equal content is no change");
-    let same = json!({"mergeJson": r#"{"n":1}"#});
+    let same = json!({"mergeJson": r#"{"n":1}"#, "onlyChanges": true});
     assert_eq!(write(&mut http, "a", same).await["version"], first, "a patch without effect is no change");
     let patched = write(&mut http, "a", json!({"mergeJson": r#"{"n":null,"m":2}"#, "ifVersion": first})).await;
     assert_eq!(api.node.get("papers", "a").await.as_deref(), Some(r#"{"classified":"top-secret","m":2}"#));

@@ -194,6 +194,10 @@ class WriteRequest(TypedDict, total=False):
     concern: Concern
     """Which peers must have stored the edits before the call returns. Absent: the call returns when they are
     durable on this node."""
+    atomic: bool
+    """The node makes all edits in one commit, in their order, or none. If one fails, the others have the error
+    ABORTED. Their documents may have 8 MiB together. Other nodes may get the documents one by one, and mark
+    them as incomplete meanwhile."""
 
 
 class Concern(TypedDict, total=False):
@@ -232,10 +236,19 @@ class Edit(TypedDict, total=False):
     """The document must not exist. Before its first sync a node cannot know that, and writes it as a default."""
     ifVersion: str
     """The document must still have this version."""
+    ifExists: Exists
+    """The document must exist."""
     ttlSecs: str
     """The document expires so many seconds after this write, on every node, unless it is written again; at
     most 4294967295. 0: the policy of the collection decides. Not allowed with `delete`, nor in a collection
     that is IMMUTABLE."""
+    keepTtl: bool
+    """If an earlier write has set ttl_secs, the document still expires at that time. Otherwise this edit's
+    ttl_secs applies. Not allowed with `delete`."""
+    onlyChanges: bool
+    """A merge patch writes each field that it names, and so beats earlier writes of other nodes. With this
+    option it writes only the values that differ on this node, as a put does. Set it if you merge the same
+    values again and again."""
 
 
 class Update(TypedDict, total=False):
@@ -266,6 +279,10 @@ class Append(TypedDict, total=False):
 
 
 class Delete(TypedDict, total=False):
+    pass
+
+
+class Exists(TypedDict, total=False):
     pass
 
 
@@ -334,11 +351,15 @@ class ReadResult(TypedDict, total=False):
     conflicts: list[Conflict]
     """If the request has include_conflicts: by path, then by time."""
     ttlSecs: str
-    """The Edit.ttl_secs of its last write. An edit that does not repeat it cancels that expiry."""
+    """The Edit.ttl_secs of its last write. An edit that has neither ttl_secs nor keep_ttl cancels that expiry."""
+    incomplete: bool
+    """An atomic write has edited this document, and only some of its edits have arrived. Also set if it is not
+    found."""
 
 
 class Conflict(TypedDict, total=False):
-    """A write of a field that lost against a concurrent one. The next write that names the field settles it."""
+    """A write of a field that lost against a concurrent one. A write that changes the field, or a merge that
+    names it, settles it."""
     path: str
     """JSON Pointer (RFC 6901) of the field."""
     json: str
@@ -380,6 +401,8 @@ class View(TypedDict, total=False):
     """From 1 to 10,000: the node reports only this window of the list. It sends the documents that enter it
     before those that leave it, and a resumed stream begins with a snapshot too. Otherwise it reports all
     matches."""
+    ignoreCase: bool
+    """As in ListRequest."""
 
 
 class WatchEvent(TypedDict, total=False):
@@ -404,6 +427,12 @@ class WatchEvent(TypedDict, total=False):
     """In an upsert of a view: ASCII text whose ascending order is that of the list."""
     index: str
     """With snapshot_complete: as in ListResponse."""
+    local: bool
+    """True if only applications on this node made the change, and false if it came from a peer or is an
+    expiry. Absent in a snapshot, in the window of a view, and for a reader that is over 1 MiB behind or
+    resumes after a node restart."""
+    incomplete: bool
+    """As in ReadResult. The document is reported again when it is complete."""
 
 
 class ListRequest(TypedDict, total=False):
@@ -429,6 +458,11 @@ class ListRequest(TypedDict, total=False):
     paged: bool
     """Gives a list with order_by next pages. Otherwise it has only one page, with left_out, and fails with
     RESOURCE_EXHAUSTED if that does not fit into one answer."""
+    ignoreCase: bool
+    """Sorts the strings in order_by as if they were in lower case. No index has that order."""
+    onlyConflicts: bool
+    """Only documents with conflicts. The node reads the history of each match, so a page may be short or empty
+    and still have a next_page_token. With order_by it needs `paged`."""
 
 
 class ListResponse(TypedDict, total=False):
@@ -455,6 +489,59 @@ class ListedDocument(TypedDict, total=False):
     """16 bytes, for Edit.if_version."""
     jsonData: str
     """Canonical JSON, if the request has include_documents."""
+    incomplete: bool
+    """As in ReadResult."""
+
+
+class AggregateRequest(TypedDict, total=False):
+    collection: str
+    idPrefix: str
+    """As in ListRequest."""
+    query: SubscriptionQuery
+    """Only documents that match."""
+    sum: list[str]
+    """Up to 16 fields to add up: top-level names, or JSON Pointers such as `/lines/*/price`. Only numbers
+    count."""
+    groupBy: str
+    """Makes a group for each value of this field. Empty: there is one group."""
+
+
+class AggregateResponse(TypedDict, total=False):
+    groups: list[Group]
+    """In the order of their values, as in ListRequest.order_by."""
+    undecrypted: str
+    """As in ListResponse."""
+    partial: bool
+    """As in ListResponse."""
+
+
+class Group(TypedDict, total=False):
+    """The matching documents with one value."""
+    value: str
+    """As JSON. Absent without group_by, and for the documents that lack the field."""
+    count: str
+    """The number of documents."""
+    sums: list[str]
+    """A JSON number for each field of the request. A sum of integers is exact."""
+
+
+class ListUnsentRequest(TypedDict, total=False):
+    collection: str
+    """Empty: all collections, also those of files and settings."""
+    notAtHub: bool
+    """Lists the writes of the node's site that the hub has not confirmed instead. A node without a hub has
+    none."""
+    pageSize: int
+    """Most documents of a page. 0: 100. At most 1,000."""
+    pageToken: str
+    """next_page_token of the previous page. Empty: the first page."""
+
+
+class ListUnsentResponse(TypedDict, total=False):
+    documents: list[Reference]
+    """In ascending order of collection and id. A page may be short or empty and still have a next one."""
+    nextPageToken: str
+    """Empty after the last page."""
 
 
 class DigestRequest(TypedDict, total=False):
@@ -678,6 +765,10 @@ class GetStatusResponse(TypedDict, total=False):
     """Whether the node is starting, running or stopping."""
     ready: bool
     """Whether the node serves its application: true in the phases READY and SYNCING."""
+    apiRevision: int
+    """Which options the node knows; over gRPC, it ignores those of later revisions. Revision 1 has atomic
+    writes, if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Earlier releases
+    have 0."""
 
 
 class ConnectPeerRequest(TypedDict, total=False):
@@ -994,7 +1085,9 @@ class QueryEq(TypedDict, total=False):
     value: str
     """As JSON text: a string needs quotes."""
     path: str
-    """A field at any depth, as a JSON Pointer (RFC 6901): `/position/lat`, `/crew/0/name`."""
+    """A field at any depth, as a JSON Pointer (RFC 6901): `/position/lat`, `/crew/0/name`. A `*` stands for
+    each member of an object or element of a list, as in `/lines/*/part`; the clause matches if one of them
+    does."""
 
 
 class QueryCmp(TypedDict, total=False):
@@ -1089,14 +1182,32 @@ class GetSyncStatsResponse(TypedDict, total=False):
 
 class SetCollectionConfigRequest(TypedDict, total=False):
     config: CollectionConfig
+    settings: list[str]
+    """Takes only these settings from `config`, and keeps the others: `deletion_policy` (with
+    soft_delete_ttl_secs), `tombstone_ttl_secs`, `priority`, `indexes`, or the path of a merge rule. A rule
+    that `config` lacks is removed. Empty: all settings."""
+    undoSecs: str
+    """If the call shortens the life of documents, the existing ones stay for so many seconds, in which it can
+    be undone. Absent: a day, but not for documents of the last minute that are younger than their new
+    lifetime."""
 
 
 class SetCollectionConfigResponse(TypedDict, total=False):
-    pass
+    expiring: Expiring
+    """Set if the call has shortened the life of documents."""
+
+
+class Expiring(TypedDict, total=False):
+    """The existing documents on this node that a shorter life deletes, at the latest when its undo time ends."""
+    documents: str
+    atLeast: bool
+    """There may be more: the node holds only a part, or has stopped counting after a million documents."""
 
 
 class GetCollectionConfigRequest(TypedDict, total=False):
     collection: str
+    tryExpirySecs: str
+    """Asks what would be deleted within a day if documents expired after so many seconds."""
 
 
 class GetCollectionConfigResponse(TypedDict, total=False):
@@ -1104,6 +1215,8 @@ class GetCollectionConfigResponse(TypedDict, total=False):
     """The policy that was set. Absent if there is none."""
     effective: EffectiveConfig
     """What is in force, with or without such a policy."""
+    expiring: Expiring
+    """The answer to try_expiry_secs."""
 
 
 class ListCollectionConfigsRequest(TypedDict, total=False):
@@ -1132,6 +1245,8 @@ class EffectiveConfig(TypedDict, total=False):
     priority: CollectionPriority
     indexes: list[IndexStatus]
     """How far this node is with each index."""
+    undoSecs: str
+    """For so many more seconds, a change of expires_after_secs spares the documents that existed before it."""
 
 
 class IndexStatus(TypedDict, total=False):
@@ -1308,14 +1423,14 @@ class NodeClient:
     def write(
         self, request: WriteRequest | None = None, *, timeout: float | None = None
     ) -> WriteResponse:
-        """Makes up to 1,000 edits, each under its own condition. Not atomic: an edit that fails has an error in
-        its result and does not affect the others."""
+        """Makes up to 1,000 edits, each under its own condition. An edit that fails has an error in its result. It
+        does not affect the others, unless the request is atomic."""
         return self._caller.call("/peat.node.v1.Node/Write", request or {}, timeout)
 
     def read(
         self, request: ReadRequest | None = None, *, timeout: float | None = None
     ) -> ReadResponse:
-        """Reads up to 1,000 documents with their versions."""
+        """Reads up to 1,000 documents with their versions, as they all were at one moment."""
         return self._caller.call("/peat.node.v1.Node/Read", request or {}, timeout)
 
     def watch(
@@ -1331,6 +1446,20 @@ class NodeClient:
         """Lists a collection page by page, or those of its documents that have a prefix or match a query. Pages
         stay below the 4 MiB that gRPC clients accept by default, unless a single document is larger."""
         return self._caller.call("/peat.node.v1.Node/List", request or {}, timeout)
+
+    def aggregate(
+        self, request: AggregateRequest | None = None, *, timeout: float | None = None
+    ) -> AggregateResponse:
+        """Counts the documents of a collection that match a query, and adds up their fields. Reads all documents
+        with the prefix. RESOURCE_EXHAUSTED if there are more than about 10,000 groups."""
+        return self._caller.call("/peat.node.v1.Node/Aggregate", request or {}, timeout)
+
+    def list_unsent(
+        self, request: ListUnsentRequest | None = None, *, timeout: float | None = None
+    ) -> ListUnsentResponse:
+        """Lists the documents that were written or deleted on this node, and that no peer has confirmed since.
+        UNAVAILABLE while the node is still finding those that a peer has lost."""
+        return self._caller.call("/peat.node.v1.Node/ListUnsent", request or {}, timeout)
 
     def digest(
         self, request: DigestRequest | None = None, *, timeout: float | None = None
@@ -1385,14 +1514,14 @@ class AsyncNodeClient:
     async def write(
         self, request: WriteRequest | None = None, *, timeout: float | None = None
     ) -> WriteResponse:
-        """Makes up to 1,000 edits, each under its own condition. Not atomic: an edit that fails has an error in
-        its result and does not affect the others."""
+        """Makes up to 1,000 edits, each under its own condition. An edit that fails has an error in its result. It
+        does not affect the others, unless the request is atomic."""
         return await self._caller.call("/peat.node.v1.Node/Write", request or {}, timeout)
 
     async def read(
         self, request: ReadRequest | None = None, *, timeout: float | None = None
     ) -> ReadResponse:
-        """Reads up to 1,000 documents with their versions."""
+        """Reads up to 1,000 documents with their versions, as they all were at one moment."""
         return await self._caller.call("/peat.node.v1.Node/Read", request or {}, timeout)
 
     def watch(
@@ -1408,6 +1537,20 @@ class AsyncNodeClient:
         """Lists a collection page by page, or those of its documents that have a prefix or match a query. Pages
         stay below the 4 MiB that gRPC clients accept by default, unless a single document is larger."""
         return await self._caller.call("/peat.node.v1.Node/List", request or {}, timeout)
+
+    async def aggregate(
+        self, request: AggregateRequest | None = None, *, timeout: float | None = None
+    ) -> AggregateResponse:
+        """Counts the documents of a collection that match a query, and adds up their fields. Reads all documents
+        with the prefix. RESOURCE_EXHAUSTED if there are more than about 10,000 groups."""
+        return await self._caller.call("/peat.node.v1.Node/Aggregate", request or {}, timeout)
+
+    async def list_unsent(
+        self, request: ListUnsentRequest | None = None, *, timeout: float | None = None
+    ) -> ListUnsentResponse:
+        """Lists the documents that were written or deleted on this node, and that no peer has confirmed since.
+        UNAVAILABLE while the node is still finding those that a peer has lost."""
+        return await self._caller.call("/peat.node.v1.Node/ListUnsent", request or {}, timeout)
 
     async def digest(
         self, request: DigestRequest | None = None, *, timeout: float | None = None
@@ -1605,7 +1748,8 @@ class PeatSidecarClient:
     def set_collection_config(
         self, request: SetCollectionConfigRequest | None = None, *, timeout: float | None = None
     ) -> SetCollectionConfigResponse:
-        """Sets the policy of a collection on every node of the mesh. If two nodes set it, the later call wins."""
+        """Sets the policy of a collection on every node of the mesh. If two nodes change one setting or rule, the
+        later call wins. Changes of different ones both stay."""
         return self._caller.call("/peat.sidecar.v1.PeatSidecar/SetCollectionConfig", request or {}, timeout)
 
     def get_collection_config(
@@ -1801,7 +1945,8 @@ class AsyncPeatSidecarClient:
     async def set_collection_config(
         self, request: SetCollectionConfigRequest | None = None, *, timeout: float | None = None
     ) -> SetCollectionConfigResponse:
-        """Sets the policy of a collection on every node of the mesh. If two nodes set it, the later call wins."""
+        """Sets the policy of a collection on every node of the mesh. If two nodes change one setting or rule, the
+        later call wins. Changes of different ones both stay."""
         return await self._caller.call("/peat.sidecar.v1.PeatSidecar/SetCollectionConfig", request or {}, timeout)
 
     async def get_collection_config(

@@ -206,7 +206,7 @@ class Client:
         """Applies up to 1,000 edits in one commit, or none of them, and returns their versions.
 
         Raises the error of the edit that has failed. Conditions are checked on this node only, and other nodes may get
-        the documents one by one.
+        the documents one by one; until they have all, those have `is_incomplete`.
         """
         return documents.transact(self.node, [*edits], stored_by, volumes_only)
 

@@ -3,7 +3,7 @@
 import json
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, field
 from functools import cached_property
 from typing import Any, TypeVar
 
@@ -29,6 +29,8 @@ class Document:
     id: str
     json: str
     version: str
+    is_incomplete: bool = field(default=False, kw_only=True, compare=False)
+    """A transaction has edited it, and only some of its edits have reached the node."""
 
     @cached_property
     def value(self) -> dict[str, Any]:
@@ -218,7 +220,8 @@ def read(node: api.NodeClient, collection: str, ids: Sequence[str]) -> list[Docu
             for reference, result in zip(batch, node.read({"documents": batch})["results"], strict=True):
                 id = reference["docId"]
                 if result.get("found"):
-                    found[id] = Document(collection, id, result["jsonData"], result["version"])
+                    parts = collection, id, result["jsonData"], result["version"]
+                    found[id] = Document(*parts, is_incomplete=result.get("incomplete", False))
                 elif "error" in result:
                     again.append(reference)
                     # The answer was full. That passes as long as each answer has room for something.

@@ -138,7 +138,8 @@ def select(node: api.NodeClient, selection: Selection) -> Generator[Document, No
                 collection,
             )
         for document in documents:
-            yield Document(collection, document["docId"], document["jsonData"], document["version"])
+            parts = collection, document["docId"], document["jsonData"], document["version"]
+            yield Document(*parts, is_incomplete=document.get("incomplete", False))
         remaining = remaining and remaining - len(documents)
         if not (token := page.get("nextPageToken", "")):
             return

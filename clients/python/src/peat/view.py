@@ -65,7 +65,7 @@ class Table:
                     self._is_changed = False
                     entries, is_current, is_partial = [*self._documents.values()], not self._is_lost, self._is_partial
                 documents = self._ordered(entries, is_current)
-                summary = is_current, is_partial, [(each.id, each.version) for each in documents]
+                summary = is_current, is_partial, [(it.id, it.version, it.is_incomplete) for it in documents]
                 if summary != last:
                     last = summary
                     yield ViewState(documents, is_current, is_partial)

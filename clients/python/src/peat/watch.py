@@ -216,8 +216,11 @@ class Watch(Iterable[E_co]):
         if message["changeType"] == "CHANGE_TYPE_UPSERT":
             self._known[key] = self._snapshot
             parts = collection, id, message["jsonData"], message["version"], message["written"], token
-            is_local = message.get("local")
-            yield Ranked(*parts, message["sortKey"]) if "sortKey" in message else Upserted(*parts, is_local=is_local)
+            is_incomplete = message.get("incomplete", False)
+            if "sortKey" in message:
+                yield Ranked(*parts, message["sortKey"], is_incomplete=is_incomplete)
+            else:
+                yield Upserted(*parts, is_local=message.get("local"), is_incomplete=is_incomplete)
             return
         is_unmatched = message["changeType"] == "CHANGE_TYPE_UNMATCHED"
         # Without a snapshot, the reader may have the document from an earlier watch.

@@ -4,13 +4,14 @@
 //! valid while documents are added and deleted.
 
 use super::cost;
-use super::documents::Documents;
+use super::documents::{Documents, on_blocking_pool};
 use super::search::{Entry, Goal, Page, Search, Selection};
 use crate::status::OrStatus as _;
 use connectrpc::ConnectError;
 use peat_node_core::ids::Key;
 use peat_node_query::{Order, Rank, Selector, Strictness};
 use peat_node_service::call_memory::Purpose;
+use peat_node_service::handle::DocumentReader;
 use peat_proto::sidecar::peat::node::v1 as proto;
 use serde_json::Map;
 use std::sync::Arc;
@@ -66,17 +67,37 @@ pub(super) async fn list(
         (_, _, Some((_, key))) => response.next_page_token = key.as_bytes().to_vec(),
         (_, _, None) => response.next_page_token = rest.unwrap_or_default(),
     }
-    for (_, Entry { key, version, json }) in page.into_entries() {
+    let entries = page.into_entries().map(|(_, entry)| entry).collect();
+    for (Entry { key, version, json }, incomplete) in with_completeness(documents, entries).await? {
         if !request.only_conflicts || !documents.handle.conflicts(key.clone()).await.or_status()?.is_empty() {
             response.documents.push(proto::ListedDocument {
                 doc_id: key.doc_id().to_owned(),
                 version: version.to_vec(),
                 json_data: json,
+                incomplete,
                 ..Default::default()
             });
         }
     }
     Ok(response)
+}
+
+/// Each entry with whether it is incomplete now.
+async fn with_completeness(documents: &Documents, entries: Vec<Entry>) -> Result<Vec<(Entry, bool)>, ConnectError> {
+    let handle = documents.handle.clone();
+    let mut entries: Vec<(Entry, bool)> = entries.into_iter().map(|entry| (entry, false)).collect();
+    on_blocking_pool(move || {
+        let mut mark = |reader: &DocumentReader<'_>| {
+            if reader.is_incomplete(None) {
+                for (entry, is_incomplete) in &mut entries {
+                    *is_incomplete = reader.is_incomplete(Some(&entry.key));
+                }
+            }
+        };
+        handle.at_one_moment(&mut mark).or_status()?;
+        Ok(entries)
+    })
+    .await
 }
 
 fn page_size(request: &proto::ListRequest, goal: Goal) -> Result<usize, ConnectError> {

@@ -9,7 +9,7 @@ use peat_node_core::docs::Kind;
 use peat_node_core::docs::full::Conflict;
 use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_service::call_memory::{Purpose, Reservation, Shortage};
-use peat_node_service::handle::NodeHandle;
+use peat_node_service::handle::{DocumentReader, NodeHandle};
 use peat_proto::sidecar::peat::node::v1 as proto;
 use ring::digest::{Context, SHA256};
 use std::convert::Infallible;
@@ -56,7 +56,7 @@ pub(super) async fn read(
         };
         let references = Arc::clone(&references);
         let cancelled = cancelled.clone();
-        match on_blocking_pool(move || Ok(reader.read_all(&references, &cancelled, reservation))).await? {
+        match on_blocking_pool(move || reader.read_all(&references, &cancelled, reservation)).await? {
             Ok((results, _reservation)) => return Ok(results),
             Err(shortage) => reservation = documents.memory.reserve_more(shortage).await.or_status()?,
         }
@@ -79,47 +79,72 @@ impl BatchReader {
         references: &[proto::Reference],
         cancelled: &CancellationToken,
         mut reservation: Reservation,
-    ) -> Result<(Vec<proto::ReadResult>, Reservation), Shortage> {
+    ) -> Result<Result<(Vec<proto::ReadResult>, Reservation), Shortage>, ConnectError> {
         let mut results = Vec::new();
-        for reference in references {
-            if cancelled.is_cancelled() {
-                break;
-            }
-            let failed = |error| proto::ReadResult { error: to_proto_error(error).into(), ..Default::default() };
-            results.push(self.read(reference).unwrap_or_else(failed));
-            reservation.try_grow(cost::answer(self.budget.used + size_of_val(&results[..])))?;
+        let mut grown = Ok(());
+        let handle = self.handle.clone();
+        let mut read = |reader: &DocumentReader<'_>| {
+            let has_incomplete = reader.is_incomplete(None);
+            grown = references.iter().take_while(|_| !cancelled.is_cancelled()).try_for_each(|reference| {
+                results.push(self.read(reader, reference, has_incomplete).unwrap_or_else(failed));
+                reservation.try_grow(cost::answer(self.budget.used + size_of_val(&results[..])))
+            });
+        };
+        handle.at_one_moment(&mut read).or_status()?;
+        if let (Ok(()), Some(runtime)) = (&grown, self.runtime.take()) {
+            let fixed = size_of_val(&results[..]);
+            (self.budget.used, self.is_full) = (0, false);
+            let found = references.iter().zip(&mut results).filter(|(_, result)| result.found);
+            grown = found.take_while(|_| !cancelled.is_cancelled()).try_for_each(|(reference, result)| {
+                if let Err(error) = self.add_conflicts(&runtime, reference, result) {
+                    *result = failed(error);
+                }
+                reservation.try_grow(cost::answer(self.budget.used + fixed))
+            });
         }
-        Ok((results, reservation))
+        Ok(grown.map(|()| (results, reservation)))
     }
 
-    fn read(&mut self, reference: &proto::Reference) -> Result<proto::ReadResult, ConnectError> {
+    fn read(
+        &mut self,
+        reader: &DocumentReader<'_>,
+        reference: &proto::Reference,
+        has_incomplete: bool,
+    ) -> Result<proto::ReadResult, ConnectError> {
         let key = parse_key(&reference.collection, &reference.doc_id)?;
+        let incomplete = has_incomplete && reader.is_incomplete(Some(&key));
+        let missing = proto::ReadResult { incomplete, ..Default::default() };
         if self.is_full {
-            return if self.handle.exists(&key).or_status()? {
-                Err(self.full_error())
-            } else {
-                Ok(proto::ReadResult::default())
-            };
+            return if reader.exists(&key).or_status()? { Err(self.full_error()) } else { Ok(missing) };
         }
-        let Some((json_data, version, ttl)) = self.handle.get_text(&key).or_status()? else {
-            return Ok(proto::ReadResult::default());
-        };
-        let conflicts = self
-            .runtime
-            .as_ref()
-            .map(|runtime| runtime.block_on(self.handle.conflicts(key)))
-            .transpose()
-            .or_status()?;
-        let conflicts: Vec<proto::Conflict> = conflicts.into_iter().flatten().map(to_conflict).collect();
-        let lost = conflicts.iter().map(|lost| lost.path.len() + lost.json.as_ref().map_or(0, String::len));
-        if !self.budget.reserve(json_data.len() + lost.sum::<usize>()) {
-            self.is_full = true;
-            return Err(self.full_error());
-        }
+        let Some((json_data, version, ttl)) = reader.text(&key).or_status()? else { return Ok(missing) };
+        self.reserve(json_data.len())?;
         // The longest time never ends. Documents that were created only if absent have it.
         let ttl_secs = ttl.filter(|ttl| *ttl < Ttl::LONGEST).map(|ttl| ttl.duration().as_secs());
         let (version, ttl_secs) = (version.to_vec(), ttl_secs.unwrap_or_default());
-        Ok(proto::ReadResult { found: true, json_data, version, conflicts, ttl_secs, ..Default::default() })
+        Ok(proto::ReadResult { found: true, json_data, version, ttl_secs, ..missing })
+    }
+
+    /// Waits for the driver, so the store must not be held meanwhile.
+    fn add_conflicts(
+        &mut self,
+        runtime: &Handle,
+        reference: &proto::Reference,
+        result: &mut proto::ReadResult,
+    ) -> Result<(), ConnectError> {
+        if self.is_full {
+            return Err(self.full_error());
+        }
+        let key = parse_key(&reference.collection, &reference.doc_id)?;
+        let conflicts = runtime.block_on(self.handle.conflicts(key)).or_status()?;
+        result.conflicts = conflicts.into_iter().map(to_conflict).collect();
+        let lost = result.conflicts.iter().map(|lost| lost.path.len() + lost.json.as_ref().map_or(0, String::len));
+        self.reserve(result.json_data.len() + lost.sum::<usize>())
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Result<(), ConnectError> {
+        self.is_full = !self.budget.reserve(bytes);
+        if self.is_full { Err(self.full_error()) } else { Ok(()) }
     }
 
     fn full_error(&self) -> ConnectError {
@@ -127,6 +152,10 @@ impl BatchReader {
         let text = format!("the response has reached its limit of {limit} bytes: read this document in another call");
         ConnectError::resource_exhausted(text)
     }
+}
+
+fn failed(error: ConnectError) -> proto::ReadResult {
+    proto::ReadResult { error: to_proto_error(error).into(), ..Default::default() }
 }
 
 fn to_conflict(Conflict { path, value, author, timestamp }: Conflict) -> proto::Conflict {

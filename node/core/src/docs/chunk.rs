@@ -5,6 +5,7 @@
 //! Container Format".
 
 use super::leb128;
+use crate::timestamp::Timestamp;
 use flate2::Compression;
 use flate2::bufread::{DeflateDecoder, DeflateEncoder};
 use sha2::{Digest as _, Sha256};
@@ -108,17 +109,35 @@ pub(crate) fn first_dependency(bytes: &[u8]) -> Option<Range<usize>> {
 
 /// The start of the actor of a change, plain or compressed. None also if the change has many dependencies.
 pub(super) fn actor_start<const N: usize>(change: &[u8]) -> Option<[u8; N]> {
+    after_dependencies(change, |mut actor| {
+        let length = leb128::take(&mut actor)?;
+        actor.first_chunk().copied().filter(|_| length >= N as u64)
+    })
+}
+
+/// The timestamp of a change, under the same conditions. It follows the actor, the sequence number and the first operation.
+pub(crate) fn timestamp(change: &[u8]) -> Option<Timestamp> {
+    after_dependencies(change, |mut rest| {
+        let length = usize::try_from(leb128::take(&mut rest)?).ok()?;
+        rest.split_off(..length)?;
+        leb128::take(&mut rest)?;
+        leb128::take(&mut rest)?;
+        // The number is signed, but no timestamp is negative.
+        leb128::take(&mut rest).map(Timestamp)
+    })
+}
+
+/// Passes what follows the dependencies of a change to `read`. Only the start of a compressed one is inflated.
+fn after_dependencies<T>(change: &[u8], read: impl FnOnce(&[u8]) -> Option<T>) -> Option<T> {
     let mut inflated = Vec::new();
-    let start = if change.get(HEAD - 1) == Some(&COMPRESSED) {
+    let mut start = if change.get(HEAD - 1) == Some(&COMPRESSED) {
         DeflateDecoder::new(content(change)?).take(DEFLATE_OVER as u64).read_to_end(&mut inflated).ok()?;
         &inflated
     } else {
         plain_content(change)?
     };
-    let (dependencies, width) = leb128::read(start)?;
-    let actor = start.get(width..)?.get(usize::try_from(dependencies).ok()?.checked_mul(32)?..)?;
-    let (length, width) = leb128::read(actor)?;
-    actor[width..].first_chunk().copied().filter(|_| length >= N as u64)
+    let dependencies = usize::try_from(leb128::take(&mut start)?).ok()?;
+    read(start.get(dependencies.checked_mul(32)?..)?)
 }
 
 /// The hash of a plain change.

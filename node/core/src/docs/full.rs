@@ -172,6 +172,12 @@ impl FullDoc {
         self.doc.get_changes(heads).into_iter().map(|mut change| change.bytes().into_owned()).collect()
     }
 
+    /// Those of all changes.
+    pub(crate) fn timestamps(&self) -> Result<BTreeSet<Timestamp>, FullError> {
+        let changes = catch_panic(|| Ok(self.doc.get_changes_meta(&[])))?;
+        Ok(changes.iter().map(|change| from_change_time(change.timestamp)).collect())
+    }
+
     /// The heads of the changes up to `time`, without those that depend on a later one.
     pub(crate) fn heads_at(&self, time: Timestamp) -> Result<Vec<ChangeHash>, FullError> {
         let (mut included, mut heads) = (BTreeSet::new(), BTreeSet::new());

@@ -2,7 +2,7 @@
 
 use super::MeshEngine;
 use crate::batch::PendingRows;
-use crate::event::Outputs;
+use crate::event::{Outputs, Write};
 use crate::rows::Rows;
 use crate::sync::send_queue::Since;
 use crate::timestamp::Now;
@@ -29,6 +29,7 @@ impl MeshEngine {
         self.local.custody.advance_sweeps(&self.local.replica);
         self.review_refusals(None);
         self.count_memory();
+        self.report_completed(batch);
         self.local.custody.number_commit(batch.outputs);
         if self.sync_active {
             self.exchange_hub_reports();
@@ -36,12 +37,26 @@ impl MeshEngine {
         } else {
             self.neighbours.values_mut().for_each(|neighbour| neighbour.flush_paused(&self.local, batch.outputs));
         }
+        self.local.transactions.end_batch();
         let is_due = self.local.custody.is_ledger_due(now.uptime, self.local.is_leaving);
         // A failed commit drops the frames of its batch, and a node whose disk fails must still send its rows.
         if !outputs.writes.is_empty() || (is_due && self.local.disk_fault.is_none()) {
             self.local.replica.save_keys();
             self.local.custody.save();
             outputs.ledger = self.ledger.take_batch();
+        }
+    }
+
+    /// Has watches report the documents again that are no longer incomplete.
+    fn report_completed(&mut self, batch: &mut PendingRows<'_>) {
+        for key in self.local.transactions.take_completed() {
+            if let Some(write) = batch.outputs.writes.get_mut(&key) {
+                write.visible |= self.local.replica.index.has(&key);
+            } else if self.local.replica.index.has(&key)
+                && let Ok(Some(row)) = batch.read(&key)
+            {
+                batch.outputs.writes.insert(key, Write { row, history: None, visible: true, is_local: false });
+            }
         }
     }
 

@@ -40,6 +40,7 @@ impl MeshEngine {
             // One that cannot be read is acknowledged again on the next connection.
             if self.local.replica.drop_row(&key, batch).unwrap_or(false) {
                 self.local.custody.record_drop(&key);
+                self.local.transactions.forget(&key);
             }
         }
     }

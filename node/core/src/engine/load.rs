@@ -79,6 +79,7 @@ impl MeshEngine {
             self.local.stage = Stage::New;
         }
         self.local.newest = Newest::of(recent.iter().filter_map(RowSummary::replicated));
+        self.local.transactions.load();
         self.local.replica.reload_policies();
         self.local.custody.restore_replication(&earlier, &self.local.replica);
         self.local.custody.begin_handoff(self.unheld_rows());
@@ -121,6 +122,7 @@ impl MeshEngine {
         } else if let Err(error) = self.build_keys(store, now.wall, &EarlierCounts::default()) {
             self.ledger.fail(error);
         }
+        self.local.transactions.load();
         self.local.replica.reload_policies();
         self.count_leftovers();
         self.ledger.on_loaded();

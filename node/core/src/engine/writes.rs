@@ -2,12 +2,17 @@
 
 use super::{MAX_WRITTEN_ALONE, MeshEngine};
 use crate::batch::PendingRows;
+use crate::docs::Kind;
 use crate::docs::full::FullError;
 use crate::docs::row::Version;
 use crate::event::{Condition, DocumentEdit, Edit, Reply, RequestError, StorageFault, WriteOptions};
 use crate::ids::Key;
+use crate::local::Local;
 use crate::replica::{Changed, MAX_CONTENT, ReplicaError};
 use crate::sync::frame::Stage;
+use crate::timestamp::Timestamp;
+use rand::RngCore as _;
+use std::collections::BTreeSet;
 
 /// Most bytes of the documents that one atomic write changes. They are all in memory until the commit.
 const MAX_ATOMIC_BYTES: usize = 8 << 20;
@@ -50,12 +55,31 @@ impl MeshEngine {
                 }
             }
         }
+        let changed = edits.iter().zip(&made).filter(|(_, (changed, _))| changed.is_some());
+        self.record_transaction(&changed.map(|(edit, _)| &edit.key).collect(), batch);
         let mut versions = Vec::with_capacity(edits.len());
         for (edit, (changed, version)) in edits.iter().zip(made) {
             self.publish(&edit.key, changed, batch);
             versions.push(version);
         }
         Ok(Reply::WrittenAll(versions))
+    }
+
+    /// Lets other nodes know that the last edits of these documents belong together.
+    fn record_transaction(&mut self, keys: &BTreeSet<&Key>, batch: &PendingRows<'_>) {
+        let Local { replica, transactions, rng, .. } = &mut self.local;
+        let mut edits = Vec::with_capacity(keys.len());
+        let mut replaced = BTreeSet::new();
+        for &key in keys {
+            let Ok(Some(revision)) = replica.stored_revision(key, batch) else { continue };
+            edits.push((key.clone(), revision.newest()));
+            if revision.kind() == Kind::Latest {
+                replaced.insert(key);
+            }
+        }
+        if let [(_, Timestamp(time)), _, ..] = edits[..] {
+            transactions.add_own(edits, || rng.next_u64() ^ time, |key| replaced.contains(key));
+        }
     }
 
     /// Changes the row. Nothing but the replica knows of that until it is [published](Self::publish).

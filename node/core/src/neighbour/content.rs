@@ -153,6 +153,7 @@ impl Neighbour {
             let Ok(Some(version)) = local.replica.version(&key, batch) else { continue };
             let bytes = payload_size(&payload);
             let needs_pieces = self.connection.needs_pieces(bytes);
+            size += self.queue_transactions(local, (&key, &since), &payload, priority);
             if !needs_pieces {
                 size += key.as_bytes().len() + bytes;
                 docs.push((key.clone(), version, payload));

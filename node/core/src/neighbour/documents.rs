@@ -1,5 +1,6 @@
 //! Answers requests for documents, and merges their content.
 
+use super::transactions::Expected;
 use super::{Event, Neighbour, full_disk};
 use crate::batch::PendingRows;
 use crate::docs::row::{Revision, Version};
@@ -97,10 +98,14 @@ impl Neighbour {
         events: &mut Vec<Event>,
     ) {
         for (key, version, payload) in docs {
+            let expected = Expected::of(local, &key, &payload);
             if let Some(payload) = full_disk::admit(local, &key, payload)
                 && self.on_doc(local, &key, version, payload, batch, events).is_err()
             {
                 local.counters.merges_failed += 1;
+            }
+            if let Some(expected) = expected {
+                expected.on_merged(local, &key, local.replica.index.version(&key) == Some(version), batch);
             }
             // The sum of a receipt has every document that has arrived, stored or not.
             if self.connection.has_receipts() {

@@ -44,6 +44,11 @@ pub(super) fn filter(
             tombstones.retain(|(key, _)| flow.may_write(key));
             buckets.clear();
         }
+        Frame::Transactions(transactions) => {
+            transactions.iter_mut().for_each(|transaction| transaction.edits.retain(|(key, _)| flow.may_write(key)));
+        }
+        Frame::EditsWanted(wanted) => wanted.retain(|(key, _)| flow.sends(key)),
+        Frame::EditsFound(found) => found.retain(|(key, ..)| flow.receives(key)),
         // A receipt confirms only documents that this node has sent.
         Frame::Deletes { .. } | Frame::Receipt { .. } => {}
         // These name no documents.

@@ -251,6 +251,7 @@ impl Neighbour {
         self.first_sync.restart(local.uptime);
         self.status.on_frames_dropped();
         self.streams.on_frames_dropped();
+        self.transactions.on_frames_dropped();
         self.pending.queue(Signal::Clock);
         self.recent = Recent::default();
         self.comparison.compare_again();

@@ -59,7 +59,7 @@ impl Event {
 }
 
 impl Neighbour {
-    /// Handles a frame. While sync is off, only the peer's notices about its own sync, clock and commits count.
+    /// Handles a frame. While sync is off, only the peer's notices about its own sync, clock, commits and transactions count.
     pub(crate) fn on_frame(
         &mut self,
         local: &mut Local,
@@ -86,8 +86,8 @@ impl Neighbour {
         if matches!(frame, Ok(Frame::FirstSync { .. })) {
             self.status.on_sync_on();
         }
-        // The time is not repeated, and the first documents after the pause need it.
-        if !sync_active && !matches!(frame, Ok(Frame::Clock(_) | Frame::ClockReport(_))) {
+        // These are not repeated, and the first documents after the pause need them.
+        if !sync_active && !matches!(frame, Ok(Frame::Clock(_) | Frame::ClockReport(_) | Frame::Transactions(_))) {
             return events;
         }
         self.first_sync.on_any_frame();
@@ -158,6 +158,7 @@ impl Neighbour {
             Frame::Refusal(refusals) => self.on_refusals(local, refusals, batch, events),
             Frame::Disk(fault) => {
                 self.status.on_disk_report(fault);
+                self.transactions.on_frames_dropped();
                 self.resume_unless_full(local);
             }
             Frame::HubReport(report) => {
@@ -174,6 +175,9 @@ impl Neighbour {
             // A node that shuts down accepts no documents.
             Frame::Docs(_) if local.is_leaving => {}
             Frame::Docs(docs) => self.on_docs(local, docs, batch, events),
+            Frame::Transactions(theirs) => self.on_transactions(local, theirs, batch),
+            Frame::EditsWanted(question) => self.on_edits_wanted(question),
+            Frame::EditsFound(found) => self.on_edits_found(local, found, batch),
             Frame::AckRequest(requests) => {
                 for (key, number, theirs) in requests {
                     if self.on_ack_request(local, key, number, &theirs, batch).is_err() {

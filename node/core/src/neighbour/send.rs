@@ -52,6 +52,8 @@ enum Work {
     Probe,
     Content,
     Announce,
+    EditsFound,
+    EditsWanted,
     DeletesResult,
     DeletesPrompt,
     ProbeDeletes,
@@ -96,6 +98,9 @@ impl Work {
             || visit(Self::Probe)
             || visit(Self::Content)
             || visit(Self::Announce)
+            // After the documents, which mostly make them needless.
+            || visit(Self::EditsFound)
+            || visit(Self::EditsWanted)
             // After the documents, because their comparison finds recent deletes too.
             || visit(Self::DeletesResult)
             || visit(Self::DeletesPrompt)
@@ -171,6 +176,9 @@ impl Neighbour {
     fn send_pending(&mut self, local: &mut Local, batch: &mut PendingRows<'_>) {
         for priority in [Priority::Urgent, Priority::Normal] {
             while let Some(frame) = self.next_frame(priority, local, batch) {
+                if let Some(transactions) = self.transactions.take_queued() {
+                    self.send(priority, &transactions, local, batch.outputs);
+                }
                 self.send(priority, &frame, local, batch.outputs);
             }
         }
@@ -252,6 +260,8 @@ impl Neighbour {
             Work::Probe => self.confirmation.questions().has_probes(),
             Work::Content => !self.queue.is_empty() || !self.comparison.unqueued.is_empty(),
             Work::Announce => self.push.has_announcements(),
+            Work::EditsFound => self.transactions.has_question(),
+            Work::EditsWanted => self.must_ask_for_edits(local),
             Work::DeletesResult => self.replies.has_deletes_results(),
             Work::DeletesPrompt => self.deletes.is_prompt_due(),
             Work::ProbeDeletes => self.deletes.questions().has_probes(),
@@ -323,6 +333,8 @@ impl Neighbour {
             Work::Probe => self.confirmation.probe_frame(&local.replica.index, connection, &self.queue),
             Work::Content => self.content_frame(priority, local, batch),
             Work::Announce => self.announce_frame(local),
+            Work::EditsFound => self.edits_found_frame(local, batch),
+            Work::EditsWanted => self.edits_wanted_frame(local, batch),
             Work::DeletesResult => Some(self.replies.deletes_result_frame()),
             Work::DeletesPrompt => Some(self.deletes.prompt_frame()),
             Work::ProbeDeletes | Work::Deletes if !self.may_probe_deletes(local.uptime) => None,

@@ -1,5 +1,6 @@
 //! Whether a row contains the state that a peer has of its document. Only then this node acknowledges that state.
 
+use super::loaded::Loaded;
 use super::{Replica, ReplicaError};
 use crate::batch::PendingRows;
 use crate::docs::Kind;
@@ -7,6 +8,7 @@ use crate::docs::lifecycle::Lifecycle;
 use crate::docs::row::Revision;
 use crate::ids::{Key, PeerId};
 use crate::timestamp::Timestamp;
+use std::collections::BTreeSet;
 
 /// How the local row relates to the revision of a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +69,36 @@ impl Replica {
             }
             Revision::Full { .. } | Revision::Latest { .. } => Containment::Lacks,
         })
+    }
+}
+
+/// The edits of transactions.
+impl Replica {
+    /// Those `timestamps` whose write of `key` the row has, or has replaced. It may not show one from before a compaction.
+    pub(crate) fn writes_among(
+        &mut self,
+        key: &Key,
+        mut timestamps: BTreeSet<Timestamp>,
+        batch: &PendingRows<'_>,
+    ) -> Result<BTreeSet<Timestamp>, ReplicaError> {
+        let revision = if timestamps.is_empty() { None } else { self.stored_revision(key, batch)? };
+        let Some(revision) = revision else { return Ok(BTreeSet::new()) };
+        timestamps.retain(|timestamp| *timestamp <= revision.newest());
+        let Revision::Full { lifecycle, .. } = revision else { return Ok(timestamps) };
+        let is_deleted = |timestamp: &Timestamp| Some(*timestamp) <= lifecycle.tombstone;
+        if timestamps.iter().all(is_deleted) {
+            return Ok(timestamps);
+        }
+        let Some(Loaded::Full(full)) = self.load(key, batch)? else { return Ok(BTreeSet::new()) };
+        let written = full.doc.timestamps()?;
+        self.put_back(key, Loaded::Full(full));
+        timestamps.retain(|timestamp| is_deleted(timestamp) || written.contains(timestamp));
+        Ok(timestamps)
+    }
+
+    /// Whether `key` has a row that each write replaces.
+    pub(crate) fn is_replaced_whole(&self, key: &Key, batch: &PendingRows<'_>) -> bool {
+        matches!(self.stored_revision(key, batch), Ok(Some(Revision::Latest { .. })))
     }
 }
 

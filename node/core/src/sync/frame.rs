@@ -10,6 +10,7 @@ mod lanes;
 pub mod packing;
 mod permissions;
 mod receipts;
+mod transactions;
 mod wire;
 
 use super::digest::{Bucket, Digest, FAN_OUT, VersionPrefix};
@@ -34,6 +35,9 @@ use receipts::{
     put_commit, put_history, put_hub_report, take_commit, take_fault, take_history, take_hub_report, take_obstacle,
 };
 use std::time::Duration;
+pub(crate) use transactions::MAX_EDITS;
+pub use transactions::{EditId, Transaction};
+use transactions::{put_edits, take_edits};
 use wire::*;
 
 /// Longest frame in bytes. A longer one is rejected before it is read.
@@ -170,6 +174,13 @@ pub enum Frame {
     DiskHistory(DiskHistory),
     /// The number of the sender's last commit. The following frames on this stream describe no later one.
     Commit(u64),
+    /// The atomic writes that the next documents on this stream belong to. Needs the capability `Transactions`, like the
+    /// frames below.
+    Transactions(Vec<Transaction>),
+    /// Asks about edits of transactions that the sender has not found in its rows.
+    EditsWanted(Vec<(Key, Vec<EditId>)>),
+    /// Answers for those that the sender has, each with its present revision of the document.
+    EditsFound(Vec<(Key, Option<Revision>, Vec<EditId>)>),
 }
 
 /// What a node of a site knows about the writes that have not reached the hub.
@@ -391,6 +402,9 @@ const CLOCK_REPORT: u8 = 35;
 const DISK_HISTORY: u8 = 36;
 const COMMIT: u8 = 37;
 const HUB_REPORT_WITH_ROWS: u8 = 38;
+const TRANSACTIONS: u8 = 39;
+const EDITS_WANTED: u8 = 40;
+const EDITS_FOUND: u8 = 41;
 
 /// Frames with fewer bytes of documents are not compressed: one small document hardly shrinks.
 const MIN_COMPRESSED: usize = 4 << 10;
@@ -534,6 +548,25 @@ impl Frame {
                 out.put_u8(COMMIT);
                 put_commit(&mut out, *number);
             }
+            Self::Transactions(transactions) => {
+                out.put_u8(TRANSACTIONS);
+                put_list(&mut out, transactions, |out, transaction| transaction.encode(out));
+            }
+            Self::EditsWanted(wanted) => {
+                out.put_u8(EDITS_WANTED);
+                put_list(&mut out, wanted, |out, (key, edits)| {
+                    put_key(out, key);
+                    put_edits(out, edits);
+                });
+            }
+            Self::EditsFound(found) => {
+                out.put_u8(EDITS_FOUND);
+                put_list(&mut out, found, |out, (key, revision, edits)| {
+                    put_key(out, key);
+                    put_option(out, revision.as_ref(), put_revision);
+                    put_edits(out, edits);
+                });
+            }
             Self::Leave => out.put_u8(LEAVE),
             Self::Paused => out.put_u8(PAUSED),
             Self::ClockReport(report) => {
@@ -648,6 +681,11 @@ impl Frame {
             }
             DISK_HISTORY => Self::DiskHistory(take_history(input)?),
             COMMIT => Self::Commit(take_commit(input)?),
+            TRANSACTIONS => Self::Transactions(take_list(input, 9, Transaction::decode)?),
+            EDITS_WANTED => Self::EditsWanted(take_list(input, 9, |input| Ok((take_key(input)?, take_edits(input)?)))?),
+            EDITS_FOUND => Self::EditsFound(take_list(input, 10, |input| {
+                Ok((take_key(input)?, take_option(input, take_revision)?, take_edits(input)?))
+            })?),
             LEAVE => Self::Leave,
             PAUSED => Self::Paused,
             CLOCK => Self::Clock(take_u64(input)?),

@@ -7,7 +7,7 @@ use peat_node_core::event::{Condition, DocumentEdit, Edit, Reply, RequestError};
 use peat_node_core::ids::RequestId;
 use serde_json::json;
 
-fn atomic(edits: Vec<(&str, Edit, Condition)>) -> Input {
+pub(crate) fn atomic(edits: Vec<(&str, Edit, Condition)>) -> Input {
     let edit =
         |(id, edit, condition): (_, _, Condition)| DocumentEdit { key: key(id), edit, options: condition.into() };
     Input::WriteAll { request: RequestId(0), edits: edits.into_iter().map(edit).collect() }

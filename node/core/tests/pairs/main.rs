@@ -16,6 +16,7 @@ mod encryption;
 mod expiry;
 mod first_sync;
 mod full_disk;
+mod incomplete;
 mod intent;
 mod invalid_changes;
 mod ledger;

@@ -16,6 +16,7 @@ use peat_node_core::link::Link;
 use peat_node_core::memory::MemoryBudget;
 use peat_node_core::rows::{MemoryRows, Unreadable};
 use peat_node_core::sync::frame::{Frame, VERSION_4};
+use peat_node_core::transactions;
 use peat_node_core::wall_clock::ClockCheckpoint;
 use peat_node_core::{Config, DrainFor, Input, MeshEngine, NetworkAction, Now, Outputs, Replication, Stats, Verdict};
 use std::collections::BTreeSet;
@@ -334,6 +335,25 @@ impl TestNode {
     pub(crate) fn read(&self, id: &str) -> Option<String> {
         let row = self.disk.rows.get(&key(id))?;
         RowView::parse(row).unwrap().text().map(str::to_owned)
+    }
+
+    /// Whether readers are told that an atomic write of the document has arrived only in part.
+    pub(crate) fn is_incomplete(&self, id: &str) -> bool {
+        [None, Some(&key(id))].into_iter().all(|key| {
+            let record = self.disk.ledger().record(&transactions::record_name(key)).unwrap();
+            record.is_some_and(|value| transactions::is_incomplete(key, &value))
+        })
+    }
+
+    /// How many records of its ledger are about transactions.
+    pub(crate) fn transaction_records(&self) -> usize {
+        let mut count = 0;
+        let mut visit = |_: &[u8], _: &[u8]| {
+            count += 1;
+            std::ops::ControlFlow::Continue(())
+        };
+        self.disk.ledger().records(b"A", b"F", &mut visit).unwrap();
+        count
     }
 
     /// Lets time pass, and collects the tombstones that are due then.

@@ -5,18 +5,25 @@ use crate::call_memory::{Reservation, Shortage};
 use peat_node_core::ids::Key;
 use peat_store::Row;
 use peat_store::encryption::documents::DocumentCipher;
+use std::collections::BTreeSet;
 
 /// Some events of a feed. Each returns its memory when it is taken.
 #[derive(Debug)]
 pub struct FeedPage {
     items: std::vec::IntoIter<Item>,
+    incomplete: BTreeSet<Key>,
     reservation: Reservation,
     cipher: DocumentCipher,
 }
 
 impl FeedPage {
-    pub(super) fn new(items: Vec<Item>, reservation: Reservation, cipher: DocumentCipher) -> Self {
-        Self { items: items.into_iter(), reservation, cipher }
+    pub(super) fn new(
+        items: Vec<Item>,
+        incomplete: BTreeSet<Key>,
+        reservation: Reservation,
+        cipher: DocumentCipher,
+    ) -> Self {
+        Self { items: items.into_iter(), incomplete, reservation, cipher }
     }
 }
 
@@ -28,7 +35,11 @@ impl Iterator for FeedPage {
             if let Item::Stored(key, row) | Item::Changed(key, row, _) = &item {
                 self.reservation.shrink(self.reservation.bytes().saturating_sub(cost(key, row)));
             }
-            item.decode(&self.cipher).map_err(FeedError::from).transpose()
+            let mut event = item.decode(&self.cipher).map_err(FeedError::from).transpose();
+            if let Some(Ok(FeedEvent::Change(change))) = &mut event {
+                change.is_incomplete = self.incomplete.contains(&change.key);
+            }
+            event
         })
     }
 }

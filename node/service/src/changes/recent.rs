@@ -9,6 +9,7 @@ use peat_node_core::event::Write;
 use peat_node_core::ids::Key;
 use peat_store::{PAGE_BYTES, Row, Seq};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 /// Room for some thousands of small documents.
@@ -19,7 +20,10 @@ const ENTRY_BYTES: usize = 96;
 
 /// Written by the driver, read by all feeds.
 #[derive(Debug, Default)]
-pub struct RecentChanges(Mutex<Window>);
+pub struct RecentChanges {
+    window: Mutex<Window>,
+    has_incomplete: AtomicBool,
+}
 
 /// Rows with consecutive sequence numbers.
 #[derive(Debug, Default)]
@@ -31,12 +35,21 @@ struct Window {
 }
 
 impl RecentChanges {
+    /// Records whether the store has an incomplete document, before its last commit is published.
+    pub(crate) fn set_has_incomplete(&self, has_incomplete: bool) {
+        self.has_incomplete.store(has_incomplete, Ordering::Release);
+    }
+
+    pub(super) fn has_incomplete(&self) -> bool {
+        self.has_incomplete.load(Ordering::Acquire)
+    }
+
     /// Adds the visible rows of a commit, whose last sequence number is `last`. Numbers them in key order, as the store
     /// does.
     pub(crate) fn push(&self, last: Seq, writes: BTreeMap<Key, Write>) {
         let visible: Vec<_> = writes.into_iter().filter(|(_, write)| write.visible).collect();
         let before = last.saturating_sub(visible.len() as Seq);
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
         // After a failed commit, the disk may have kept rows that were never added here. Feeds read them from the log.
         if window.rows.back().is_some_and(|(_, row)| row.seq != before) {
             *window = Window::default();
@@ -48,14 +61,14 @@ impl RecentChanges {
 
     /// Whether applications on this node made the change with this number. None if the window lacks it.
     pub(super) fn is_local(&self, seq: Seq) -> Option<bool> {
-        let window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
         let place = seq.checked_sub(window.rows.front()?.1.seq)?;
         window.are_local.get(usize::try_from(place).ok()?).copied()
     }
 
     /// Like [`super::log_page`], with every version. None if the window no longer reaches back to `after`.
     pub(super) fn page(&self, after: Seq, until: Seq, filter: &CollectionFilter) -> Option<LogPage> {
-        let window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
         let first = window.rows.front()?.1.seq;
         let skipped = usize::try_from((after + 1).checked_sub(first)?).ok()?;
         let (mut rows, mut bytes, mut end) = (Vec::new(), 0, after);

@@ -21,7 +21,7 @@ use peat_node_core::event::{LedgerChanges, RequestError, StorageFault, Write};
 use peat_node_core::ids::{Collection, Key};
 use peat_node_core::sync::frame::Frame;
 use peat_node_core::{Input, MeshEngine, Now, Outputs, ReadError, RowSummary, Rows};
-use peat_store::{Position, Seq, Store, StoreError};
+use peat_store::{Moment as _, Position, Present, Seq, Store, StoreError};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -125,6 +125,7 @@ impl Storage {
         }
         let is_ledger_kept = was_current && !loader.has_read_rows();
         self.index_journal.load(is_ledger_kept);
+        self.recent.set_has_incomplete(Present(&*self.store).is_incomplete(None));
         Ok(())
     }
 
@@ -261,6 +262,7 @@ impl Storage {
             Ok(seq) => {
                 self.indexes.apply(updates);
                 self.metrics.committed(&writes, started.elapsed());
+                self.recent.set_has_incomplete(Present(&*self.store).is_incomplete(None));
                 self.recent.push(seq, writes);
                 self.committed.send_replace(seq);
                 self.commit_succeeded(engine);

@@ -6,7 +6,6 @@ use crate::changes::{self, Change, CollectionFilter, FeedEvent, FeedPage, FeedSo
 use crate::command_policy::CommandPolicy;
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use peat_node_core::docs::full::Conflict;
-use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_core::docs::row::{RowError, RowView, Version};
 use peat_node_core::docs::rules::RuleError;
 use peat_node_core::docs::{Document, Kind, encrypted};
@@ -17,7 +16,7 @@ use peat_node_identity::hold::{self, Part};
 use peat_node_messages::Request;
 use peat_store::backup::Encoder;
 use peat_store::encryption::documents::{Content, DocumentCipher};
-use peat_store::{Incarnation, Position, Row, Seq, StoreError, StoreId};
+use peat_store::{Incarnation, Moment, Position, Present, Row, Seq, StoreError, StoreId};
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,29 +52,8 @@ impl NodeHandle {
     /// As [`NodeHandle::get`].
     pub fn get_blocking(&self, key: &Key) -> Result<Option<(Content, Version)>, HandleError> {
         let backend = self.backend()?;
-        let Some(row) = backend.read(key)? else { return Ok(None) };
+        let Some(row) = backend.read(&Present(&*backend.store), key)? else { return Ok(None) };
         Ok(content(&backend.document_cipher, key, &row)?)
-    }
-
-    /// Like [`NodeHandle::get_blocking`], as the stored text, and with the time to live of the last write.
-    ///
-    /// # Errors
-    /// As [`NodeHandle::get`].
-    pub fn get_text(&self, key: &Key) -> Result<Option<(String, Version, Option<Ttl>)>, HandleError> {
-        let backend = self.backend()?;
-        let Some(row) = backend.read(key)? else { return Ok(None) };
-        let view = parse(key, &row)?;
-        let text = backend.document_cipher.text(key, &view);
-        Ok(text.map(|text| (text.into_owned(), view.version, view.revision.ttl())))
-    }
-
-    /// Whether a document exists. Blocks: call it on the blocking pool.
-    ///
-    /// # Errors
-    /// As [`NodeHandle::get`].
-    pub fn exists(&self, key: &Key) -> Result<bool, HandleError> {
-        let Some(row) = self.backend()?.read(key)? else { return Ok(false) };
-        Ok(parse(key, &row)?.is_live())
     }
 
     /// Lists the ids of a collection in byte order.
@@ -290,7 +268,9 @@ impl NodeHandle {
     pub fn read_version(&self, key: &Key) -> Result<Option<Change>, HandleError> {
         let Backend { store, hold, document_cipher, .. } = self.backend()?;
         let row = if hold.has(key) { store.read(key)? } else { None };
-        Ok(row.map(|row| changes::change(key.clone(), &row, document_cipher)).transpose()?)
+        let change = row.map(|row| changes::change(key.clone(), &row, document_cipher)).transpose()?;
+        let is_incomplete = || [None, Some(key)].into_iter().all(|key| Present(&**store).is_incomplete(key));
+        Ok(change.map(|change| Change { is_incomplete: is_incomplete(), ..change }))
     }
 
     /// The number of open change feeds, and the number of changes that the slowest has not read yet.
@@ -327,11 +307,11 @@ impl Backend {
     }
 
     /// Reads a row for an application.
-    fn read(&self, key: &Key) -> Result<Option<Row>, HandleError> {
+    pub(super) fn read(&self, store: &dyn Moment, key: &Key) -> Result<Option<Row>, HandleError> {
         if !self.hold.has(key) {
             return Err(RequestError::not_held(key).into());
         }
-        Ok(self.store.read(key)?.filter(|row| self.shows(key, row)))
+        Ok(store.read(key)?.filter(|row| self.shows(key, row)))
     }
 
     /// False for a command that no issuer has signed.

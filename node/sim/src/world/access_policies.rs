@@ -240,6 +240,9 @@ pub(super) fn named_keys(frame: &Frame) -> (Vec<&Key>, Vec<&Key>) {
         Frame::Ack(answers) => (Vec::new(), answers.iter().map(|(key, _)| key).collect()),
         Frame::Refusal(answers) => (Vec::new(), answers.iter().map(|(key, _, _)| key).collect()),
         Frame::Deletes { tombstones, .. } => (tombstones.iter().map(|(key, _)| key).collect(), Vec::new()),
+        Frame::Transactions(all) => (all.iter().flat_map(|it| &it.edits).map(|(key, _)| key).collect(), Vec::new()),
+        Frame::EditsWanted(wanted) => (Vec::new(), wanted.iter().map(|(key, _)| key).collect()),
+        Frame::EditsFound(found) => (found.iter().map(|(key, ..)| key).collect(), Vec::new()),
         // A receipt repeats only keys that its receiver has sent.
         Frame::Receipt { .. } | Frame::ReceiptRequest(_) | Frame::Disk(_) | Frame::HubReport(_) => {
             (Vec::new(), Vec::new())

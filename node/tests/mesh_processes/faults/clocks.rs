@@ -60,7 +60,7 @@ async fn set_ttl_policy(node: &Node, collection: &str) {
         soft_delete_ttl_secs: Some(TTL),
         ..Default::default()
     };
-    let request = SetCollectionConfigRequest { config: config.into(), ..Default::default() };
+    let request = SetCollectionConfigRequest { config: config.into(), undo_secs: Some(0), ..Default::default() };
     node.client().set_collection_config(request).await.unwrap();
 }
 

@@ -17,6 +17,7 @@ mod rerouted;
 mod soak;
 mod stalled;
 mod thin_links;
+mod transactions;
 
 /// A number from an environment variable.
 pub(crate) fn number(name: &str, default: u64) -> u64 {

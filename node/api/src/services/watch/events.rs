@@ -20,6 +20,7 @@ pub(super) fn without_document(change: &Change, change_type: ChangeType) -> Watc
         version: change.version.to_vec(),
         written: Some(to_timestamp(change.written)).into(),
         local: change.is_local,
+        incomplete: change.is_incomplete,
         ..Default::default()
     }
 }

@@ -80,8 +80,8 @@ struct Window {
     places: HashMap<Key, Rank>,
     /// None: it has all matches.
     end: Option<Rank>,
-    /// What the caller has.
-    shown: HashMap<Key, Version>,
+    /// What the caller has, and whether it was incomplete.
+    shown: HashMap<Key, (Version, bool)>,
     /// Documents that have changed, and are not read yet.
     marked: Vec<Key>,
     feed: Items<FeedPage>,
@@ -104,7 +104,8 @@ impl Window {
             if self.ranks.len() < self.limit && self.end.is_some() {
                 self.search().await?;
             }
-            let is_new = |(key, version): &&(Key, Version)| self.shown.get(key) != Some(version);
+            let is_new =
+                |(key, version): &&(Key, Version)| self.shown.get(key).is_none_or(|(shown, _)| shown != version);
             self.marked = self.ranks.values().take(self.limit).filter(is_new).map(|(key, _)| key.clone()).collect();
             self.marked.reverse();
         }
@@ -195,8 +196,8 @@ impl Window {
         self.reserve_entries()?;
         let (hidden, resume) = (self.ranks.keys().nth(self.limit), self.is_live.then_some(self.seq));
         changes.retain(|(rank, change)| {
-            hidden.is_none_or(|hidden| rank < hidden)
-                && self.shown.insert(change.key.clone(), change.version) != Some(change.version)
+            let state = (change.version, change.is_incomplete);
+            hidden.is_none_or(|hidden| rank < hidden) && self.shown.insert(change.key.clone(), state) != Some(state)
         });
         Ok(changes.into_iter().map(|(rank, change)| (upsert(change, Some(&rank)), resume)).collect())
     }

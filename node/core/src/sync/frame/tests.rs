@@ -68,6 +68,16 @@ fn samples() -> Vec<Frame> {
         }),
         Frame::DiskHistory(DiskHistory::decode(&[0, 0, 0, 1, 5, 0, 0, 0, 2, 6]).unwrap()),
         Frame::Commit(300),
+        Frame::Transactions(vec![Transaction {
+            id: 7,
+            edits: vec![(key.clone(), Timestamp::MAX), (key.clone(), Timestamp(3))],
+        }]),
+        Frame::EditsWanted(vec![(key.clone(), vec![EditId { timestamp: Timestamp(3), transaction: 7 }])]),
+        Frame::EditsFound(vec![(
+            key.clone(),
+            Some(revision.clone()),
+            vec![EditId { timestamp: Timestamp(3), transaction: 7 }],
+        )]),
         Frame::Permissions(Permissions::new(
             Permission::NONE,
             [("ships", Permission::ALL), ("c", Permission { read: true, write: false })],

@@ -474,7 +474,11 @@ type WriteRequest struct {
 	Edits []*Edit `protobuf:"bytes,1,rep,name=edits,proto3" json:"edits,omitempty"`
 	// Which peers must have stored the edits before the call returns. Absent: the call returns when they are durable on
 	// this node.
-	Concern       *Concern `protobuf:"bytes,2,opt,name=concern,proto3" json:"concern,omitempty"`
+	Concern *Concern `protobuf:"bytes,2,opt,name=concern,proto3" json:"concern,omitempty"`
+	// The node makes all edits in one commit, in their order, or none. If one fails, the others have the error ABORTED.
+	// Their documents may have 8 MiB together. Other nodes may get the documents one by one, and mark them as
+	// incomplete meanwhile.
+	Atomic        bool `protobuf:"varint,3,opt,name=atomic,proto3" json:"atomic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -521,6 +525,13 @@ func (x *WriteRequest) GetConcern() *Concern {
 		return x.Concern
 	}
 	return nil
+}
+
+func (x *WriteRequest) GetAtomic() bool {
+	if x != nil {
+		return x.Atomic
+	}
+	return false
 }
 
 // A write concern. A peer counts once it has acknowledged that the written state of the document, or a later one, is
@@ -618,11 +629,18 @@ type Edit struct {
 	//
 	//	*Edit_IfAbsent
 	//	*Edit_IfVersion
+	//	*Edit_IfExists
 	Condition isEdit_Condition `protobuf_oneof:"condition"`
 	// The document expires so many seconds after this write, on every node, unless it is written again; at most
 	// 4294967295. 0: the policy of the collection decides. Not allowed with `delete`, nor in a collection that is
 	// IMMUTABLE.
-	TtlSecs       uint64 `protobuf:"varint,8,opt,name=ttl_secs,json=ttlSecs,proto3" json:"ttl_secs,omitempty"`
+	TtlSecs uint64 `protobuf:"varint,8,opt,name=ttl_secs,json=ttlSecs,proto3" json:"ttl_secs,omitempty"`
+	// If an earlier write has set ttl_secs, the document still expires at that time. Otherwise this edit's ttl_secs
+	// applies. Not allowed with `delete`.
+	KeepTtl bool `protobuf:"varint,11,opt,name=keep_ttl,json=keepTtl,proto3" json:"keep_ttl,omitempty"`
+	// A merge patch writes each field that it names, and so beats earlier writes of other nodes. With this option it
+	// writes only the values that differ on this node, as a put does. Set it if you merge the same values again and again.
+	OnlyChanges   bool `protobuf:"varint,12,opt,name=only_changes,json=onlyChanges,proto3" json:"only_changes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -739,11 +757,34 @@ func (x *Edit) GetIfVersion() []byte {
 	return nil
 }
 
+func (x *Edit) GetIfExists() *Exists {
+	if x != nil {
+		if x, ok := x.Condition.(*Edit_IfExists); ok {
+			return x.IfExists
+		}
+	}
+	return nil
+}
+
 func (x *Edit) GetTtlSecs() uint64 {
 	if x != nil {
 		return x.TtlSecs
 	}
 	return 0
+}
+
+func (x *Edit) GetKeepTtl() bool {
+	if x != nil {
+		return x.KeepTtl
+	}
+	return false
+}
+
+func (x *Edit) GetOnlyChanges() bool {
+	if x != nil {
+		return x.OnlyChanges
+	}
+	return false
 }
 
 type isEdit_Edit interface {
@@ -795,9 +836,16 @@ type Edit_IfVersion struct {
 	IfVersion []byte `protobuf:"bytes,7,opt,name=if_version,json=ifVersion,proto3,oneof"`
 }
 
+type Edit_IfExists struct {
+	// The document must exist.
+	IfExists *Exists `protobuf:"bytes,10,opt,name=if_exists,json=ifExists,proto3,oneof"`
+}
+
 func (*Edit_IfAbsent) isEdit_Condition() {}
 
 func (*Edit_IfVersion) isEdit_Condition() {}
+
+func (*Edit_IfExists) isEdit_Condition() {}
 
 // Changes of one document, made all or none, in the order of these fields. FAILED_PRECONDITION if a field has another
 // type, or the node encrypts documents.
@@ -1009,6 +1057,42 @@ func (*Delete) Descriptor() ([]byte, []int) {
 	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{6}
 }
 
+type Exists struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Exists) Reset() {
+	*x = Exists{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Exists) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Exists) ProtoMessage() {}
+
+func (x *Exists) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Exists.ProtoReflect.Descriptor instead.
+func (*Exists) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{7}
+}
+
 type Absent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Writes a default, also after the first sync: it loses, whole, against anything that was written or deleted under
@@ -1020,7 +1104,7 @@ type Absent struct {
 
 func (x *Absent) Reset() {
 	*x = Absent{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[7]
+	mi := &file_peat_node_v1_node_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1032,7 +1116,7 @@ func (x *Absent) String() string {
 func (*Absent) ProtoMessage() {}
 
 func (x *Absent) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[7]
+	mi := &file_peat_node_v1_node_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1045,7 +1129,7 @@ func (x *Absent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Absent.ProtoReflect.Descriptor instead.
 func (*Absent) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{7}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Absent) GetAsDefault() bool {
@@ -1065,7 +1149,7 @@ type WriteResponse struct {
 
 func (x *WriteResponse) Reset() {
 	*x = WriteResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[8]
+	mi := &file_peat_node_v1_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1077,7 +1161,7 @@ func (x *WriteResponse) String() string {
 func (*WriteResponse) ProtoMessage() {}
 
 func (x *WriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[8]
+	mi := &file_peat_node_v1_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1090,7 +1174,7 @@ func (x *WriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteResponse.ProtoReflect.Descriptor instead.
 func (*WriteResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{8}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WriteResponse) GetResults() []*WriteResult {
@@ -1116,7 +1200,7 @@ type WriteResult struct {
 
 func (x *WriteResult) Reset() {
 	*x = WriteResult{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[9]
+	mi := &file_peat_node_v1_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1128,7 +1212,7 @@ func (x *WriteResult) String() string {
 func (*WriteResult) ProtoMessage() {}
 
 func (x *WriteResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[9]
+	mi := &file_peat_node_v1_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1141,7 +1225,7 @@ func (x *WriteResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteResult.ProtoReflect.Descriptor instead.
 func (*WriteResult) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{9}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WriteResult) GetVersion() []byte {
@@ -1185,7 +1269,7 @@ type Error struct {
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[10]
+	mi := &file_peat_node_v1_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1197,7 +1281,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[10]
+	mi := &file_peat_node_v1_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1210,7 +1294,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{10}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Error) GetCode() string {
@@ -1239,7 +1323,7 @@ type ReadRequest struct {
 
 func (x *ReadRequest) Reset() {
 	*x = ReadRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[11]
+	mi := &file_peat_node_v1_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1251,7 +1335,7 @@ func (x *ReadRequest) String() string {
 func (*ReadRequest) ProtoMessage() {}
 
 func (x *ReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[11]
+	mi := &file_peat_node_v1_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1264,7 +1348,7 @@ func (x *ReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
 func (*ReadRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{11}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReadRequest) GetDocuments() []*Reference {
@@ -1292,7 +1376,7 @@ type Reference struct {
 
 func (x *Reference) Reset() {
 	*x = Reference{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[12]
+	mi := &file_peat_node_v1_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1304,7 +1388,7 @@ func (x *Reference) String() string {
 func (*Reference) ProtoMessage() {}
 
 func (x *Reference) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[12]
+	mi := &file_peat_node_v1_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1317,7 +1401,7 @@ func (x *Reference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reference.ProtoReflect.Descriptor instead.
 func (*Reference) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{12}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Reference) GetCollection() string {
@@ -1344,7 +1428,7 @@ type ReadResponse struct {
 
 func (x *ReadResponse) Reset() {
 	*x = ReadResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[13]
+	mi := &file_peat_node_v1_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1356,7 +1440,7 @@ func (x *ReadResponse) String() string {
 func (*ReadResponse) ProtoMessage() {}
 
 func (x *ReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[13]
+	mi := &file_peat_node_v1_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1369,7 +1453,7 @@ func (x *ReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
 func (*ReadResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{13}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReadResponse) GetResults() []*ReadResult {
@@ -1392,15 +1476,17 @@ type ReadResult struct {
 	Error *Error `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	// If the request has include_conflicts: by path, then by time.
 	Conflicts []*Conflict `protobuf:"bytes,5,rep,name=conflicts,proto3" json:"conflicts,omitempty"`
-	// The Edit.ttl_secs of its last write. An edit that does not repeat it cancels that expiry.
-	TtlSecs       uint64 `protobuf:"varint,6,opt,name=ttl_secs,json=ttlSecs,proto3" json:"ttl_secs,omitempty"`
+	// The Edit.ttl_secs of its last write. An edit that has neither ttl_secs nor keep_ttl cancels that expiry.
+	TtlSecs uint64 `protobuf:"varint,6,opt,name=ttl_secs,json=ttlSecs,proto3" json:"ttl_secs,omitempty"`
+	// An atomic write has edited this document, and only some of its edits have arrived. Also set if it is not found.
+	Incomplete    bool `protobuf:"varint,7,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadResult) Reset() {
 	*x = ReadResult{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[14]
+	mi := &file_peat_node_v1_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1412,7 +1498,7 @@ func (x *ReadResult) String() string {
 func (*ReadResult) ProtoMessage() {}
 
 func (x *ReadResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[14]
+	mi := &file_peat_node_v1_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1425,7 +1511,7 @@ func (x *ReadResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResult.ProtoReflect.Descriptor instead.
 func (*ReadResult) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{14}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReadResult) GetFound() bool {
@@ -1470,7 +1556,15 @@ func (x *ReadResult) GetTtlSecs() uint64 {
 	return 0
 }
 
-// A write of a field that lost against a concurrent one. The next write that names the field settles it.
+func (x *ReadResult) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
+// A write of a field that lost against a concurrent one. A write that changes the field, or a merge that names it,
+// settles it.
 type Conflict struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// JSON Pointer (RFC 6901) of the field.
@@ -1487,7 +1581,7 @@ type Conflict struct {
 
 func (x *Conflict) Reset() {
 	*x = Conflict{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[15]
+	mi := &file_peat_node_v1_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1499,7 +1593,7 @@ func (x *Conflict) String() string {
 func (*Conflict) ProtoMessage() {}
 
 func (x *Conflict) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[15]
+	mi := &file_peat_node_v1_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1512,7 +1606,7 @@ func (x *Conflict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conflict.ProtoReflect.Descriptor instead.
 func (*Conflict) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{15}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Conflict) GetPath() string {
@@ -1567,7 +1661,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[16]
+	mi := &file_peat_node_v1_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1579,7 +1673,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[16]
+	mi := &file_peat_node_v1_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1592,7 +1686,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{16}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *WatchRequest) GetCollections() []string {
@@ -1653,14 +1747,16 @@ type View struct {
 	Descending bool   `protobuf:"varint,2,opt,name=descending,proto3" json:"descending,omitempty"`
 	// From 1 to 10,000: the node reports only this window of the list. It sends the documents that enter it before those
 	// that leave it, and a resumed stream begins with a snapshot too. Otherwise it reports all matches.
-	Limit         uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	// As in ListRequest.
+	IgnoreCase    bool `protobuf:"varint,4,opt,name=ignore_case,json=ignoreCase,proto3" json:"ignore_case,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *View) Reset() {
 	*x = View{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[17]
+	mi := &file_peat_node_v1_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1672,7 +1768,7 @@ func (x *View) String() string {
 func (*View) ProtoMessage() {}
 
 func (x *View) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[17]
+	mi := &file_peat_node_v1_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1685,7 +1781,7 @@ func (x *View) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use View.ProtoReflect.Descriptor instead.
 func (*View) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{17}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *View) GetOrderBy() string {
@@ -1709,6 +1805,13 @@ func (x *View) GetLimit() uint32 {
 	return 0
 }
 
+func (x *View) GetIgnoreCase() bool {
+	if x != nil {
+		return x.IgnoreCase
+	}
+	return false
+}
+
 type WatchEvent struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Collection string                 `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
@@ -1730,14 +1833,19 @@ type WatchEvent struct {
 	// In an upsert of a view: ASCII text whose ascending order is that of the list.
 	SortKey string `protobuf:"bytes,10,opt,name=sort_key,json=sortKey,proto3" json:"sort_key,omitempty"`
 	// With snapshot_complete: as in ListResponse.
-	Index         string `protobuf:"bytes,11,opt,name=index,proto3" json:"index,omitempty"`
+	Index string `protobuf:"bytes,11,opt,name=index,proto3" json:"index,omitempty"`
+	// True if only applications on this node made the change, and false if it came from a peer or is an expiry. Absent in
+	// a snapshot, in the window of a view, and for a reader that is over 1 MiB behind or resumes after a node restart.
+	Local *bool `protobuf:"varint,12,opt,name=local,proto3,oneof" json:"local,omitempty"`
+	// As in ReadResult. The document is reported again when it is complete.
+	Incomplete    bool `protobuf:"varint,13,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WatchEvent) Reset() {
 	*x = WatchEvent{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[18]
+	mi := &file_peat_node_v1_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1749,7 +1857,7 @@ func (x *WatchEvent) String() string {
 func (*WatchEvent) ProtoMessage() {}
 
 func (x *WatchEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[18]
+	mi := &file_peat_node_v1_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1762,7 +1870,7 @@ func (x *WatchEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEvent.ProtoReflect.Descriptor instead.
 func (*WatchEvent) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *WatchEvent) GetCollection() string {
@@ -1842,6 +1950,20 @@ func (x *WatchEvent) GetIndex() string {
 	return ""
 }
 
+func (x *WatchEvent) GetLocal() bool {
+	if x != nil && x.Local != nil {
+		return *x.Local
+	}
+	return false
+}
+
+func (x *WatchEvent) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
 type ListRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Collection string                 `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
@@ -1864,14 +1986,19 @@ type ListRequest struct {
 	OrderBy string `protobuf:"bytes,8,opt,name=order_by,json=orderBy,proto3" json:"order_by,omitempty"`
 	// Gives a list with order_by next pages. Otherwise it has only one page, with left_out, and fails with
 	// RESOURCE_EXHAUSTED if that does not fit into one answer.
-	Paged         bool `protobuf:"varint,9,opt,name=paged,proto3" json:"paged,omitempty"`
+	Paged bool `protobuf:"varint,9,opt,name=paged,proto3" json:"paged,omitempty"`
+	// Sorts the strings in order_by as if they were in lower case. No index has that order.
+	IgnoreCase bool `protobuf:"varint,10,opt,name=ignore_case,json=ignoreCase,proto3" json:"ignore_case,omitempty"`
+	// Only documents with conflicts. The node reads the history of each match, so a page may be short or empty and still
+	// have a next_page_token. With order_by it needs `paged`.
+	OnlyConflicts bool `protobuf:"varint,11,opt,name=only_conflicts,json=onlyConflicts,proto3" json:"only_conflicts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[19]
+	mi := &file_peat_node_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1883,7 +2010,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[19]
+	mi := &file_peat_node_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1896,7 +2023,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListRequest) GetCollection() string {
@@ -1962,6 +2089,20 @@ func (x *ListRequest) GetPaged() bool {
 	return false
 }
 
+func (x *ListRequest) GetIgnoreCase() bool {
+	if x != nil {
+		return x.IgnoreCase
+	}
+	return false
+}
+
+func (x *ListRequest) GetOnlyConflicts() bool {
+	if x != nil {
+		return x.OnlyConflicts
+	}
+	return false
+}
+
 type ListResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Documents []*ListedDocument      `protobuf:"bytes,1,rep,name=documents,proto3" json:"documents,omitempty"`
@@ -1984,7 +2125,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[20]
+	mi := &file_peat_node_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1996,7 +2137,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[20]
+	mi := &file_peat_node_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2009,7 +2150,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListResponse) GetDocuments() []*ListedDocument {
@@ -2067,14 +2208,16 @@ type ListedDocument struct {
 	// 16 bytes, for Edit.if_version.
 	Version []byte `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
 	// Canonical JSON, if the request has include_documents.
-	JsonData      *string `protobuf:"bytes,3,opt,name=json_data,json=jsonData,proto3,oneof" json:"json_data,omitempty"`
+	JsonData *string `protobuf:"bytes,3,opt,name=json_data,json=jsonData,proto3,oneof" json:"json_data,omitempty"`
+	// As in ReadResult.
+	Incomplete    bool `protobuf:"varint,4,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListedDocument) Reset() {
 	*x = ListedDocument{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[21]
+	mi := &file_peat_node_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2086,7 +2229,7 @@ func (x *ListedDocument) String() string {
 func (*ListedDocument) ProtoMessage() {}
 
 func (x *ListedDocument) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[21]
+	mi := &file_peat_node_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2099,7 +2242,7 @@ func (x *ListedDocument) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedDocument.ProtoReflect.Descriptor instead.
 func (*ListedDocument) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListedDocument) GetDocId() string {
@@ -2123,6 +2266,346 @@ func (x *ListedDocument) GetJsonData() string {
 	return ""
 }
 
+func (x *ListedDocument) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
+type AggregateRequest struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Collection string                 `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
+	// As in ListRequest.
+	IdPrefix string `protobuf:"bytes,2,opt,name=id_prefix,json=idPrefix,proto3" json:"id_prefix,omitempty"`
+	// Only documents that match.
+	Query *v1.SubscriptionQuery `protobuf:"bytes,3,opt,name=query,proto3" json:"query,omitempty"`
+	// Up to 16 fields to add up: top-level names, or JSON Pointers such as `/lines/*/price`. Only numbers count.
+	Sum []string `protobuf:"bytes,4,rep,name=sum,proto3" json:"sum,omitempty"`
+	// Makes a group for each value of this field. Empty: there is one group.
+	GroupBy       string `protobuf:"bytes,5,opt,name=group_by,json=groupBy,proto3" json:"group_by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AggregateRequest) Reset() {
+	*x = AggregateRequest{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AggregateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AggregateRequest) ProtoMessage() {}
+
+func (x *AggregateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AggregateRequest.ProtoReflect.Descriptor instead.
+func (*AggregateRequest) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *AggregateRequest) GetCollection() string {
+	if x != nil {
+		return x.Collection
+	}
+	return ""
+}
+
+func (x *AggregateRequest) GetIdPrefix() string {
+	if x != nil {
+		return x.IdPrefix
+	}
+	return ""
+}
+
+func (x *AggregateRequest) GetQuery() *v1.SubscriptionQuery {
+	if x != nil {
+		return x.Query
+	}
+	return nil
+}
+
+func (x *AggregateRequest) GetSum() []string {
+	if x != nil {
+		return x.Sum
+	}
+	return nil
+}
+
+func (x *AggregateRequest) GetGroupBy() string {
+	if x != nil {
+		return x.GroupBy
+	}
+	return ""
+}
+
+type AggregateResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the order of their values, as in ListRequest.order_by.
+	Groups []*Group `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	// As in ListResponse.
+	Undecrypted uint64 `protobuf:"varint,2,opt,name=undecrypted,proto3" json:"undecrypted,omitempty"`
+	// As in ListResponse.
+	Partial       bool `protobuf:"varint,3,opt,name=partial,proto3" json:"partial,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AggregateResponse) Reset() {
+	*x = AggregateResponse{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AggregateResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AggregateResponse) ProtoMessage() {}
+
+func (x *AggregateResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AggregateResponse.ProtoReflect.Descriptor instead.
+func (*AggregateResponse) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *AggregateResponse) GetGroups() []*Group {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *AggregateResponse) GetUndecrypted() uint64 {
+	if x != nil {
+		return x.Undecrypted
+	}
+	return 0
+}
+
+func (x *AggregateResponse) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
+// The matching documents with one value.
+type Group struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As JSON. Absent without group_by, and for the documents that lack the field.
+	Value *string `protobuf:"bytes,1,opt,name=value,proto3,oneof" json:"value,omitempty"`
+	// The number of documents.
+	Count uint64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	// A JSON number for each field of the request. A sum of integers is exact.
+	Sums          []string `protobuf:"bytes,3,rep,name=sums,proto3" json:"sums,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Group) Reset() {
+	*x = Group{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Group) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Group) ProtoMessage() {}
+
+func (x *Group) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Group.ProtoReflect.Descriptor instead.
+func (*Group) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Group) GetValue() string {
+	if x != nil && x.Value != nil {
+		return *x.Value
+	}
+	return ""
+}
+
+func (x *Group) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Group) GetSums() []string {
+	if x != nil {
+		return x.Sums
+	}
+	return nil
+}
+
+type ListUnsentRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty: all collections, also those of files and settings.
+	Collection string `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
+	// Lists the writes of the node's site that the hub has not confirmed instead. A node without a hub has none.
+	NotAtHub bool `protobuf:"varint,2,opt,name=not_at_hub,json=notAtHub,proto3" json:"not_at_hub,omitempty"`
+	// Most documents of a page. 0: 100. At most 1,000.
+	PageSize uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// next_page_token of the previous page. Empty: the first page.
+	PageToken     []byte `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListUnsentRequest) Reset() {
+	*x = ListUnsentRequest{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListUnsentRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListUnsentRequest) ProtoMessage() {}
+
+func (x *ListUnsentRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListUnsentRequest.ProtoReflect.Descriptor instead.
+func (*ListUnsentRequest) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *ListUnsentRequest) GetCollection() string {
+	if x != nil {
+		return x.Collection
+	}
+	return ""
+}
+
+func (x *ListUnsentRequest) GetNotAtHub() bool {
+	if x != nil {
+		return x.NotAtHub
+	}
+	return false
+}
+
+func (x *ListUnsentRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListUnsentRequest) GetPageToken() []byte {
+	if x != nil {
+		return x.PageToken
+	}
+	return nil
+}
+
+type ListUnsentResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In ascending order of collection and id. A page may be short or empty and still have a next one.
+	Documents []*Reference `protobuf:"bytes,1,rep,name=documents,proto3" json:"documents,omitempty"`
+	// Empty after the last page.
+	NextPageToken []byte `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListUnsentResponse) Reset() {
+	*x = ListUnsentResponse{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListUnsentResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListUnsentResponse) ProtoMessage() {}
+
+func (x *ListUnsentResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListUnsentResponse.ProtoReflect.Descriptor instead.
+func (*ListUnsentResponse) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *ListUnsentResponse) GetDocuments() []*Reference {
+	if x != nil {
+		return x.Documents
+	}
+	return nil
+}
+
+func (x *ListUnsentResponse) GetNextPageToken() []byte {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return nil
+}
+
 type DigestRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Collection    string                 `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
@@ -2132,7 +2615,7 @@ type DigestRequest struct {
 
 func (x *DigestRequest) Reset() {
 	*x = DigestRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[22]
+	mi := &file_peat_node_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2144,7 +2627,7 @@ func (x *DigestRequest) String() string {
 func (*DigestRequest) ProtoMessage() {}
 
 func (x *DigestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[22]
+	mi := &file_peat_node_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2157,7 +2640,7 @@ func (x *DigestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestRequest.ProtoReflect.Descriptor instead.
 func (*DigestRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DigestRequest) GetCollection() string {
@@ -2186,7 +2669,7 @@ type DigestResponse struct {
 
 func (x *DigestResponse) Reset() {
 	*x = DigestResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[23]
+	mi := &file_peat_node_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2198,7 +2681,7 @@ func (x *DigestResponse) String() string {
 func (*DigestResponse) ProtoMessage() {}
 
 func (x *DigestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[23]
+	mi := &file_peat_node_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2211,7 +2694,7 @@ func (x *DigestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestResponse.ProtoReflect.Descriptor instead.
 func (*DigestResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DigestResponse) GetDocumentCount() uint64 {
@@ -2257,7 +2740,7 @@ type PeersRequest struct {
 
 func (x *PeersRequest) Reset() {
 	*x = PeersRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[24]
+	mi := &file_peat_node_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2269,7 +2752,7 @@ func (x *PeersRequest) String() string {
 func (*PeersRequest) ProtoMessage() {}
 
 func (x *PeersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[24]
+	mi := &file_peat_node_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2282,7 +2765,7 @@ func (x *PeersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeersRequest.ProtoReflect.Descriptor instead.
 func (*PeersRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 type PeersResponse struct {
@@ -2341,7 +2824,7 @@ type PeersResponse struct {
 
 func (x *PeersResponse) Reset() {
 	*x = PeersResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[25]
+	mi := &file_peat_node_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2353,7 +2836,7 @@ func (x *PeersResponse) String() string {
 func (*PeersResponse) ProtoMessage() {}
 
 func (x *PeersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[25]
+	mi := &file_peat_node_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2366,7 +2849,7 @@ func (x *PeersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeersResponse.ProtoReflect.Descriptor instead.
 func (*PeersResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PeersResponse) GetPeers() []*Peer {
@@ -2553,7 +3036,7 @@ type NotAtHub struct {
 
 func (x *NotAtHub) Reset() {
 	*x = NotAtHub{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[26]
+	mi := &file_peat_node_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2565,7 +3048,7 @@ func (x *NotAtHub) String() string {
 func (*NotAtHub) ProtoMessage() {}
 
 func (x *NotAtHub) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[26]
+	mi := &file_peat_node_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2578,7 +3061,7 @@ func (x *NotAtHub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotAtHub.ProtoReflect.Descriptor instead.
 func (*NotAtHub) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *NotAtHub) GetDocuments() uint64 {
@@ -2619,7 +3102,7 @@ type AwaitFirstSyncRequest struct {
 
 func (x *AwaitFirstSyncRequest) Reset() {
 	*x = AwaitFirstSyncRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[27]
+	mi := &file_peat_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2631,7 +3114,7 @@ func (x *AwaitFirstSyncRequest) String() string {
 func (*AwaitFirstSyncRequest) ProtoMessage() {}
 
 func (x *AwaitFirstSyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[27]
+	mi := &file_peat_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2644,7 +3127,7 @@ func (x *AwaitFirstSyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitFirstSyncRequest.ProtoReflect.Descriptor instead.
 func (*AwaitFirstSyncRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AwaitFirstSyncRequest) GetWait() *durationpb.Duration {
@@ -2665,7 +3148,7 @@ type AwaitFirstSyncResponse struct {
 
 func (x *AwaitFirstSyncResponse) Reset() {
 	*x = AwaitFirstSyncResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[28]
+	mi := &file_peat_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2677,7 +3160,7 @@ func (x *AwaitFirstSyncResponse) String() string {
 func (*AwaitFirstSyncResponse) ProtoMessage() {}
 
 func (x *AwaitFirstSyncResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[28]
+	mi := &file_peat_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2690,7 +3173,7 @@ func (x *AwaitFirstSyncResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitFirstSyncResponse.ProtoReflect.Descriptor instead.
 func (*AwaitFirstSyncResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AwaitFirstSyncResponse) GetState() FirstSync {
@@ -2753,7 +3236,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[29]
+	mi := &file_peat_node_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2765,7 +3248,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[29]
+	mi := &file_peat_node_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2778,7 +3261,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Peer) GetEndpointId() string {
@@ -2936,7 +3419,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[30]
+	mi := &file_peat_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2948,7 +3431,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[30]
+	mi := &file_peat_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2961,7 +3444,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Connection) GetRemoteAddress() string {
@@ -3054,7 +3537,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[31]
+	mi := &file_peat_node_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3066,7 +3549,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[31]
+	mi := &file_peat_node_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3079,7 +3562,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -3111,7 +3594,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[32]
+	mi := &file_peat_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3123,7 +3606,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[32]
+	mi := &file_peat_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3136,7 +3619,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 type BackupPiece struct {
@@ -3149,7 +3632,7 @@ type BackupPiece struct {
 
 func (x *BackupPiece) Reset() {
 	*x = BackupPiece{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[33]
+	mi := &file_peat_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3161,7 +3644,7 @@ func (x *BackupPiece) String() string {
 func (*BackupPiece) ProtoMessage() {}
 
 func (x *BackupPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[33]
+	mi := &file_peat_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3174,7 +3657,7 @@ func (x *BackupPiece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupPiece.ProtoReflect.Descriptor instead.
 func (*BackupPiece) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *BackupPiece) GetData() []byte {
@@ -3194,7 +3677,7 @@ type DrainRequest struct {
 
 func (x *DrainRequest) Reset() {
 	*x = DrainRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[34]
+	mi := &file_peat_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3206,7 +3689,7 @@ func (x *DrainRequest) String() string {
 func (*DrainRequest) ProtoMessage() {}
 
 func (x *DrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[34]
+	mi := &file_peat_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3219,7 +3702,7 @@ func (x *DrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
 func (*DrainRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DrainRequest) GetWait() *durationpb.Duration {
@@ -3237,7 +3720,7 @@ type DrainResponse struct {
 
 func (x *DrainResponse) Reset() {
 	*x = DrainResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[35]
+	mi := &file_peat_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3249,7 +3732,7 @@ func (x *DrainResponse) String() string {
 func (*DrainResponse) ProtoMessage() {}
 
 func (x *DrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[35]
+	mi := &file_peat_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3262,7 +3745,7 @@ func (x *DrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResponse.ProtoReflect.Descriptor instead.
 func (*DrainResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 type SetLogLevelRequest struct {
@@ -3275,7 +3758,7 @@ type SetLogLevelRequest struct {
 
 func (x *SetLogLevelRequest) Reset() {
 	*x = SetLogLevelRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[36]
+	mi := &file_peat_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3287,7 +3770,7 @@ func (x *SetLogLevelRequest) String() string {
 func (*SetLogLevelRequest) ProtoMessage() {}
 
 func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[36]
+	mi := &file_peat_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3300,7 +3783,7 @@ func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelRequest.ProtoReflect.Descriptor instead.
 func (*SetLogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SetLogLevelRequest) GetLevel() string {
@@ -3320,7 +3803,7 @@ type SetLogLevelResponse struct {
 
 func (x *SetLogLevelResponse) Reset() {
 	*x = SetLogLevelResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[37]
+	mi := &file_peat_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3332,7 +3815,7 @@ func (x *SetLogLevelResponse) String() string {
 func (*SetLogLevelResponse) ProtoMessage() {}
 
 func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[37]
+	mi := &file_peat_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3345,7 +3828,7 @@ func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelResponse.ProtoReflect.Descriptor instead.
 func (*SetLogLevelResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SetLogLevelResponse) GetPrevious() string {
@@ -3359,15 +3842,16 @@ var File_peat_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x17peat/node/v1/node.proto\x12\fpeat.node.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1dpeat/sidecar/v1/sidecar.proto\"i\n" +
+	"\x17peat/node/v1/node.proto\x12\fpeat.node.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1dpeat/sidecar/v1/sidecar.proto\"\x81\x01\n" +
 	"\fWriteRequest\x12(\n" +
 	"\x05edits\x18\x01 \x03(\v2\x12.peat.node.v1.EditR\x05edits\x12/\n" +
-	"\aconcern\x18\x02 \x01(\v2\x15.peat.node.v1.ConcernR\aconcern\"\x94\x01\n" +
+	"\aconcern\x18\x02 \x01(\v2\x15.peat.node.v1.ConcernR\aconcern\x12\x16\n" +
+	"\x06atomic\x18\x03 \x01(\bR\x06atomic\"\x94\x01\n" +
 	"\aConcern\x12\x14\n" +
 	"\x05peers\x18\x01 \x01(\rR\x05peers\x12!\n" +
 	"\fendpoint_ids\x18\x02 \x03(\tR\vendpointIds\x12-\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12!\n" +
-	"\fvolumes_only\x18\x04 \x01(\bR\vvolumesOnly\"\xe1\x02\n" +
+	"\fvolumes_only\x18\x04 \x01(\bR\vvolumesOnly\"\xd4\x03\n" +
 	"\x04Edit\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -3380,8 +3864,12 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x06update\x18\t \x01(\v2\x14.peat.node.v1.UpdateH\x00R\x06update\x123\n" +
 	"\tif_absent\x18\x06 \x01(\v2\x14.peat.node.v1.AbsentH\x01R\bifAbsent\x12\x1f\n" +
 	"\n" +
-	"if_version\x18\a \x01(\fH\x01R\tifVersion\x12\x19\n" +
-	"\bttl_secs\x18\b \x01(\x04R\attlSecsB\x06\n" +
+	"if_version\x18\a \x01(\fH\x01R\tifVersion\x123\n" +
+	"\tif_exists\x18\n" +
+	" \x01(\v2\x14.peat.node.v1.ExistsH\x01R\bifExists\x12\x19\n" +
+	"\bttl_secs\x18\b \x01(\x04R\attlSecs\x12\x19\n" +
+	"\bkeep_ttl\x18\v \x01(\bR\akeepTtl\x12!\n" +
+	"\fonly_changes\x18\f \x01(\bR\vonlyChangesB\x06\n" +
 	"\x04editB\v\n" +
 	"\tcondition\"\x90\x01\n" +
 	"\x06Update\x12\x1d\n" +
@@ -3397,7 +3885,8 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x06Append\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04json\x18\x02 \x01(\tR\x04json\"\b\n" +
-	"\x06Delete\"'\n" +
+	"\x06Delete\"\b\n" +
+	"\x06Exists\"'\n" +
 	"\x06Absent\x12\x1d\n" +
 	"\n" +
 	"as_default\x18\x01 \x01(\bR\tasDefault\"D\n" +
@@ -3421,7 +3910,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"collection\x12\x15\n" +
 	"\x06doc_id\x18\x02 \x01(\tR\x05docId\"B\n" +
 	"\fReadResponse\x122\n" +
-	"\aresults\x18\x01 \x03(\v2\x18.peat.node.v1.ReadResultR\aresults\"\xd5\x01\n" +
+	"\aresults\x18\x01 \x03(\v2\x18.peat.node.v1.ReadResultR\aresults\"\xf5\x01\n" +
 	"\n" +
 	"ReadResult\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x1b\n" +
@@ -3429,7 +3918,10 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\aversion\x18\x03 \x01(\fR\aversion\x12)\n" +
 	"\x05error\x18\x04 \x01(\v2\x13.peat.node.v1.ErrorR\x05error\x124\n" +
 	"\tconflicts\x18\x05 \x03(\v2\x16.peat.node.v1.ConflictR\tconflicts\x12\x19\n" +
-	"\bttl_secs\x18\x06 \x01(\x04R\attlSecs\"\xa4\x01\n" +
+	"\bttl_secs\x18\x06 \x01(\x04R\attlSecs\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\a \x01(\bR\n" +
+	"incomplete\"\xa4\x01\n" +
 	"\bConflict\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x17\n" +
 	"\x04json\x18\x02 \x01(\tH\x00R\x04json\x88\x01\x01\x12,\n" +
@@ -3443,13 +3935,15 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x0eomit_documents\x18\x04 \x01(\bR\romitDocuments\x12\x1b\n" +
 	"\tid_prefix\x18\x05 \x01(\tR\bidPrefix\x12)\n" +
 	"\x10report_unmatched\x18\x06 \x01(\bR\x0freportUnmatched\x12&\n" +
-	"\x04view\x18\a \x01(\v2\x12.peat.node.v1.ViewR\x04view\"W\n" +
+	"\x04view\x18\a \x01(\v2\x12.peat.node.v1.ViewR\x04view\"x\n" +
 	"\x04View\x12\x19\n" +
 	"\border_by\x18\x01 \x01(\tR\aorderBy\x12\x1e\n" +
 	"\n" +
 	"descending\x18\x02 \x01(\bR\n" +
 	"descending\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\rR\x05limit\"\x8f\x03\n" +
+	"\x05limit\x18\x03 \x01(\rR\x05limit\x12\x1f\n" +
+	"\vignore_case\x18\x04 \x01(\bR\n" +
+	"ignoreCase\"\xd4\x03\n" +
 	"\n" +
 	"WatchEvent\x12\x1e\n" +
 	"\n" +
@@ -3466,9 +3960,14 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\apartial\x18\t \x01(\bR\apartial\x12\x19\n" +
 	"\bsort_key\x18\n" +
 	" \x01(\tR\asortKey\x12\x14\n" +
-	"\x05index\x18\v \x01(\tR\x05indexB\f\n" +
+	"\x05index\x18\v \x01(\tR\x05index\x12\x19\n" +
+	"\x05local\x18\f \x01(\bH\x01R\x05local\x88\x01\x01\x12\x1e\n" +
 	"\n" +
-	"_json_data\"\xbe\x02\n" +
+	"incomplete\x18\r \x01(\bR\n" +
+	"incompleteB\f\n" +
+	"\n" +
+	"_json_dataB\b\n" +
+	"\x06_local\"\x86\x03\n" +
 	"\vListRequest\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -3483,7 +3982,11 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"descending\x18\a \x01(\bR\n" +
 	"descending\x12\x19\n" +
 	"\border_by\x18\b \x01(\tR\aorderBy\x12\x14\n" +
-	"\x05paged\x18\t \x01(\bR\x05paged\"\xf9\x01\n" +
+	"\x05paged\x18\t \x01(\bR\x05paged\x12\x1f\n" +
+	"\vignore_case\x18\n" +
+	" \x01(\bR\n" +
+	"ignoreCase\x12%\n" +
+	"\x0eonly_conflicts\x18\v \x01(\bR\ronlyConflicts\"\xf9\x01\n" +
 	"\fListResponse\x12:\n" +
 	"\tdocuments\x18\x01 \x03(\v2\x1c.peat.node.v1.ListedDocumentR\tdocuments\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\x12\x18\n" +
@@ -3491,13 +3994,45 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\bleft_out\x18\x04 \x01(\x04R\aleftOut\x12 \n" +
 	"\vundecrypted\x18\x05 \x01(\x04R\vundecrypted\x12\x18\n" +
 	"\apartial\x18\x06 \x01(\bR\apartial\x12\x14\n" +
-	"\x05index\x18\a \x01(\tR\x05index\"q\n" +
+	"\x05index\x18\a \x01(\tR\x05index\"\x91\x01\n" +
 	"\x0eListedDocument\x12\x15\n" +
 	"\x06doc_id\x18\x01 \x01(\tR\x05docId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\fR\aversion\x12 \n" +
-	"\tjson_data\x18\x03 \x01(\tH\x00R\bjsonData\x88\x01\x01B\f\n" +
+	"\tjson_data\x18\x03 \x01(\tH\x00R\bjsonData\x88\x01\x01\x12\x1e\n" +
 	"\n" +
-	"_json_data\"/\n" +
+	"incomplete\x18\x04 \x01(\bR\n" +
+	"incompleteB\f\n" +
+	"\n" +
+	"_json_data\"\xb6\x01\n" +
+	"\x10AggregateRequest\x12\x1e\n" +
+	"\n" +
+	"collection\x18\x01 \x01(\tR\n" +
+	"collection\x12\x1b\n" +
+	"\tid_prefix\x18\x02 \x01(\tR\bidPrefix\x128\n" +
+	"\x05query\x18\x03 \x01(\v2\".peat.sidecar.v1.SubscriptionQueryR\x05query\x12\x10\n" +
+	"\x03sum\x18\x04 \x03(\tR\x03sum\x12\x19\n" +
+	"\bgroup_by\x18\x05 \x01(\tR\agroupBy\"|\n" +
+	"\x11AggregateResponse\x12+\n" +
+	"\x06groups\x18\x01 \x03(\v2\x13.peat.node.v1.GroupR\x06groups\x12 \n" +
+	"\vundecrypted\x18\x02 \x01(\x04R\vundecrypted\x12\x18\n" +
+	"\apartial\x18\x03 \x01(\bR\apartial\"V\n" +
+	"\x05Group\x12\x19\n" +
+	"\x05value\x18\x01 \x01(\tH\x00R\x05value\x88\x01\x01\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x12\n" +
+	"\x04sums\x18\x03 \x03(\tR\x04sumsB\b\n" +
+	"\x06_value\"\x8d\x01\n" +
+	"\x11ListUnsentRequest\x12\x1e\n" +
+	"\n" +
+	"collection\x18\x01 \x01(\tR\n" +
+	"collection\x12\x1c\n" +
+	"\n" +
+	"not_at_hub\x18\x02 \x01(\bR\bnotAtHub\x12\x1b\n" +
+	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x04 \x01(\fR\tpageToken\"s\n" +
+	"\x12ListUnsentResponse\x125\n" +
+	"\tdocuments\x18\x01 \x03(\v2\x17.peat.node.v1.ReferenceR\tdocuments\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"/\n" +
 	"\rDigestRequest\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -3653,12 +4188,15 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\tDirection\x12\x19\n" +
 	"\x15DIRECTION_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rDIRECTION_OUT\x10\x01\x12\x10\n" +
-	"\fDIRECTION_IN\x10\x022\xc5\x05\n" +
+	"\fDIRECTION_IN\x10\x022\xe4\x06\n" +
 	"\x04Node\x12@\n" +
 	"\x05Write\x12\x1a.peat.node.v1.WriteRequest\x1a\x1b.peat.node.v1.WriteResponse\x12=\n" +
 	"\x04Read\x12\x19.peat.node.v1.ReadRequest\x1a\x1a.peat.node.v1.ReadResponse\x12?\n" +
 	"\x05Watch\x12\x1a.peat.node.v1.WatchRequest\x1a\x18.peat.node.v1.WatchEvent0\x01\x12=\n" +
-	"\x04List\x12\x19.peat.node.v1.ListRequest\x1a\x1a.peat.node.v1.ListResponse\x12C\n" +
+	"\x04List\x12\x19.peat.node.v1.ListRequest\x1a\x1a.peat.node.v1.ListResponse\x12L\n" +
+	"\tAggregate\x12\x1e.peat.node.v1.AggregateRequest\x1a\x1f.peat.node.v1.AggregateResponse\x12O\n" +
+	"\n" +
+	"ListUnsent\x12\x1f.peat.node.v1.ListUnsentRequest\x1a .peat.node.v1.ListUnsentResponse\x12C\n" +
 	"\x06Digest\x12\x1b.peat.node.v1.DigestRequest\x1a\x1c.peat.node.v1.DigestResponse\x12@\n" +
 	"\x05Peers\x12\x1a.peat.node.v1.PeersRequest\x1a\x1b.peat.node.v1.PeersResponse\x12[\n" +
 	"\x0eAwaitFirstSync\x12#.peat.node.v1.AwaitFirstSyncRequest\x1a$.peat.node.v1.AwaitFirstSyncResponse\x12@\n" +
@@ -3679,7 +4217,7 @@ func file_peat_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_peat_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_peat_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_peat_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_peat_node_v1_node_proto_goTypes = []any{
 	(Kind)(0),                      // 0: peat.node.v1.Kind
 	(ClockState)(0),                // 1: peat.node.v1.ClockState
@@ -3695,116 +4233,130 @@ var file_peat_node_v1_node_proto_goTypes = []any{
 	(*Increment)(nil),              // 11: peat.node.v1.Increment
 	(*Append)(nil),                 // 12: peat.node.v1.Append
 	(*Delete)(nil),                 // 13: peat.node.v1.Delete
-	(*Absent)(nil),                 // 14: peat.node.v1.Absent
-	(*WriteResponse)(nil),          // 15: peat.node.v1.WriteResponse
-	(*WriteResult)(nil),            // 16: peat.node.v1.WriteResult
-	(*Error)(nil),                  // 17: peat.node.v1.Error
-	(*ReadRequest)(nil),            // 18: peat.node.v1.ReadRequest
-	(*Reference)(nil),              // 19: peat.node.v1.Reference
-	(*ReadResponse)(nil),           // 20: peat.node.v1.ReadResponse
-	(*ReadResult)(nil),             // 21: peat.node.v1.ReadResult
-	(*Conflict)(nil),               // 22: peat.node.v1.Conflict
-	(*WatchRequest)(nil),           // 23: peat.node.v1.WatchRequest
-	(*View)(nil),                   // 24: peat.node.v1.View
-	(*WatchEvent)(nil),             // 25: peat.node.v1.WatchEvent
-	(*ListRequest)(nil),            // 26: peat.node.v1.ListRequest
-	(*ListResponse)(nil),           // 27: peat.node.v1.ListResponse
-	(*ListedDocument)(nil),         // 28: peat.node.v1.ListedDocument
-	(*DigestRequest)(nil),          // 29: peat.node.v1.DigestRequest
-	(*DigestResponse)(nil),         // 30: peat.node.v1.DigestResponse
-	(*PeersRequest)(nil),           // 31: peat.node.v1.PeersRequest
-	(*PeersResponse)(nil),          // 32: peat.node.v1.PeersResponse
-	(*NotAtHub)(nil),               // 33: peat.node.v1.NotAtHub
-	(*AwaitFirstSyncRequest)(nil),  // 34: peat.node.v1.AwaitFirstSyncRequest
-	(*AwaitFirstSyncResponse)(nil), // 35: peat.node.v1.AwaitFirstSyncResponse
-	(*Peer)(nil),                   // 36: peat.node.v1.Peer
-	(*Connection)(nil),             // 37: peat.node.v1.Connection
-	(*Certificate)(nil),            // 38: peat.node.v1.Certificate
-	(*BackupRequest)(nil),          // 39: peat.node.v1.BackupRequest
-	(*BackupPiece)(nil),            // 40: peat.node.v1.BackupPiece
-	(*DrainRequest)(nil),           // 41: peat.node.v1.DrainRequest
-	(*DrainResponse)(nil),          // 42: peat.node.v1.DrainResponse
-	(*SetLogLevelRequest)(nil),     // 43: peat.node.v1.SetLogLevelRequest
-	(*SetLogLevelResponse)(nil),    // 44: peat.node.v1.SetLogLevelResponse
-	(*durationpb.Duration)(nil),    // 45: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),  // 46: google.protobuf.Timestamp
-	(*v1.SubscriptionQuery)(nil),   // 47: peat.sidecar.v1.SubscriptionQuery
-	(v1.ChangeType)(0),             // 48: peat.sidecar.v1.ChangeType
+	(*Exists)(nil),                 // 14: peat.node.v1.Exists
+	(*Absent)(nil),                 // 15: peat.node.v1.Absent
+	(*WriteResponse)(nil),          // 16: peat.node.v1.WriteResponse
+	(*WriteResult)(nil),            // 17: peat.node.v1.WriteResult
+	(*Error)(nil),                  // 18: peat.node.v1.Error
+	(*ReadRequest)(nil),            // 19: peat.node.v1.ReadRequest
+	(*Reference)(nil),              // 20: peat.node.v1.Reference
+	(*ReadResponse)(nil),           // 21: peat.node.v1.ReadResponse
+	(*ReadResult)(nil),             // 22: peat.node.v1.ReadResult
+	(*Conflict)(nil),               // 23: peat.node.v1.Conflict
+	(*WatchRequest)(nil),           // 24: peat.node.v1.WatchRequest
+	(*View)(nil),                   // 25: peat.node.v1.View
+	(*WatchEvent)(nil),             // 26: peat.node.v1.WatchEvent
+	(*ListRequest)(nil),            // 27: peat.node.v1.ListRequest
+	(*ListResponse)(nil),           // 28: peat.node.v1.ListResponse
+	(*ListedDocument)(nil),         // 29: peat.node.v1.ListedDocument
+	(*AggregateRequest)(nil),       // 30: peat.node.v1.AggregateRequest
+	(*AggregateResponse)(nil),      // 31: peat.node.v1.AggregateResponse
+	(*Group)(nil),                  // 32: peat.node.v1.Group
+	(*ListUnsentRequest)(nil),      // 33: peat.node.v1.ListUnsentRequest
+	(*ListUnsentResponse)(nil),     // 34: peat.node.v1.ListUnsentResponse
+	(*DigestRequest)(nil),          // 35: peat.node.v1.DigestRequest
+	(*DigestResponse)(nil),         // 36: peat.node.v1.DigestResponse
+	(*PeersRequest)(nil),           // 37: peat.node.v1.PeersRequest
+	(*PeersResponse)(nil),          // 38: peat.node.v1.PeersResponse
+	(*NotAtHub)(nil),               // 39: peat.node.v1.NotAtHub
+	(*AwaitFirstSyncRequest)(nil),  // 40: peat.node.v1.AwaitFirstSyncRequest
+	(*AwaitFirstSyncResponse)(nil), // 41: peat.node.v1.AwaitFirstSyncResponse
+	(*Peer)(nil),                   // 42: peat.node.v1.Peer
+	(*Connection)(nil),             // 43: peat.node.v1.Connection
+	(*Certificate)(nil),            // 44: peat.node.v1.Certificate
+	(*BackupRequest)(nil),          // 45: peat.node.v1.BackupRequest
+	(*BackupPiece)(nil),            // 46: peat.node.v1.BackupPiece
+	(*DrainRequest)(nil),           // 47: peat.node.v1.DrainRequest
+	(*DrainResponse)(nil),          // 48: peat.node.v1.DrainResponse
+	(*SetLogLevelRequest)(nil),     // 49: peat.node.v1.SetLogLevelRequest
+	(*SetLogLevelResponse)(nil),    // 50: peat.node.v1.SetLogLevelResponse
+	(*durationpb.Duration)(nil),    // 51: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),  // 52: google.protobuf.Timestamp
+	(*v1.SubscriptionQuery)(nil),   // 53: peat.sidecar.v1.SubscriptionQuery
+	(v1.ChangeType)(0),             // 54: peat.sidecar.v1.ChangeType
 }
 var file_peat_node_v1_node_proto_depIdxs = []int32{
 	9,  // 0: peat.node.v1.WriteRequest.edits:type_name -> peat.node.v1.Edit
 	8,  // 1: peat.node.v1.WriteRequest.concern:type_name -> peat.node.v1.Concern
-	45, // 2: peat.node.v1.Concern.wait:type_name -> google.protobuf.Duration
+	51, // 2: peat.node.v1.Concern.wait:type_name -> google.protobuf.Duration
 	13, // 3: peat.node.v1.Edit.delete:type_name -> peat.node.v1.Delete
 	10, // 4: peat.node.v1.Edit.update:type_name -> peat.node.v1.Update
-	14, // 5: peat.node.v1.Edit.if_absent:type_name -> peat.node.v1.Absent
-	11, // 6: peat.node.v1.Update.increments:type_name -> peat.node.v1.Increment
-	12, // 7: peat.node.v1.Update.appends:type_name -> peat.node.v1.Append
-	16, // 8: peat.node.v1.WriteResponse.results:type_name -> peat.node.v1.WriteResult
-	17, // 9: peat.node.v1.WriteResult.error:type_name -> peat.node.v1.Error
-	19, // 10: peat.node.v1.ReadRequest.documents:type_name -> peat.node.v1.Reference
-	21, // 11: peat.node.v1.ReadResponse.results:type_name -> peat.node.v1.ReadResult
-	17, // 12: peat.node.v1.ReadResult.error:type_name -> peat.node.v1.Error
-	22, // 13: peat.node.v1.ReadResult.conflicts:type_name -> peat.node.v1.Conflict
-	46, // 14: peat.node.v1.Conflict.written:type_name -> google.protobuf.Timestamp
-	47, // 15: peat.node.v1.WatchRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	24, // 16: peat.node.v1.WatchRequest.view:type_name -> peat.node.v1.View
-	48, // 17: peat.node.v1.WatchEvent.change_type:type_name -> peat.sidecar.v1.ChangeType
-	46, // 18: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
-	47, // 19: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	28, // 20: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
-	0,  // 21: peat.node.v1.DigestResponse.kind:type_name -> peat.node.v1.Kind
-	36, // 22: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
-	36, // 23: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
-	3,  // 24: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
-	46, // 25: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
-	2,  // 26: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
-	33, // 27: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
-	1,  // 28: peat.node.v1.PeersResponse.clock:type_name -> peat.node.v1.ClockState
-	46, // 29: peat.node.v1.PeersResponse.time:type_name -> google.protobuf.Timestamp
-	46, // 30: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
-	2,  // 31: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
-	45, // 32: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
-	3,  // 33: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
-	4,  // 34: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
-	5,  // 35: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
-	37, // 36: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
-	46, // 37: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
-	46, // 38: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
-	45, // 39: peat.node.v1.Peer.clock_offset:type_name -> google.protobuf.Duration
-	6,  // 40: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
-	46, // 41: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
-	45, // 42: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
-	38, // 43: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
-	45, // 44: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
-	46, // 45: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
-	46, // 46: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	45, // 47: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
-	7,  // 48: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
-	18, // 49: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
-	23, // 50: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
-	26, // 51: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
-	29, // 52: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
-	31, // 53: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
-	34, // 54: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
-	41, // 55: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
-	43, // 56: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
-	39, // 57: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
-	15, // 58: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
-	20, // 59: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
-	25, // 60: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
-	27, // 61: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
-	30, // 62: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
-	32, // 63: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
-	35, // 64: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
-	42, // 65: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
-	44, // 66: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
-	40, // 67: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
-	58, // [58:68] is the sub-list for method output_type
-	48, // [48:58] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	15, // 5: peat.node.v1.Edit.if_absent:type_name -> peat.node.v1.Absent
+	14, // 6: peat.node.v1.Edit.if_exists:type_name -> peat.node.v1.Exists
+	11, // 7: peat.node.v1.Update.increments:type_name -> peat.node.v1.Increment
+	12, // 8: peat.node.v1.Update.appends:type_name -> peat.node.v1.Append
+	17, // 9: peat.node.v1.WriteResponse.results:type_name -> peat.node.v1.WriteResult
+	18, // 10: peat.node.v1.WriteResult.error:type_name -> peat.node.v1.Error
+	20, // 11: peat.node.v1.ReadRequest.documents:type_name -> peat.node.v1.Reference
+	22, // 12: peat.node.v1.ReadResponse.results:type_name -> peat.node.v1.ReadResult
+	18, // 13: peat.node.v1.ReadResult.error:type_name -> peat.node.v1.Error
+	23, // 14: peat.node.v1.ReadResult.conflicts:type_name -> peat.node.v1.Conflict
+	52, // 15: peat.node.v1.Conflict.written:type_name -> google.protobuf.Timestamp
+	53, // 16: peat.node.v1.WatchRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	25, // 17: peat.node.v1.WatchRequest.view:type_name -> peat.node.v1.View
+	54, // 18: peat.node.v1.WatchEvent.change_type:type_name -> peat.sidecar.v1.ChangeType
+	52, // 19: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
+	53, // 20: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	29, // 21: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
+	53, // 22: peat.node.v1.AggregateRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	32, // 23: peat.node.v1.AggregateResponse.groups:type_name -> peat.node.v1.Group
+	20, // 24: peat.node.v1.ListUnsentResponse.documents:type_name -> peat.node.v1.Reference
+	0,  // 25: peat.node.v1.DigestResponse.kind:type_name -> peat.node.v1.Kind
+	42, // 26: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
+	42, // 27: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
+	3,  // 28: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
+	52, // 29: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
+	2,  // 30: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
+	39, // 31: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
+	1,  // 32: peat.node.v1.PeersResponse.clock:type_name -> peat.node.v1.ClockState
+	52, // 33: peat.node.v1.PeersResponse.time:type_name -> google.protobuf.Timestamp
+	52, // 34: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
+	2,  // 35: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
+	51, // 36: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
+	3,  // 37: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
+	4,  // 38: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
+	5,  // 39: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
+	43, // 40: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
+	52, // 41: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
+	52, // 42: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
+	51, // 43: peat.node.v1.Peer.clock_offset:type_name -> google.protobuf.Duration
+	6,  // 44: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
+	52, // 45: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
+	51, // 46: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
+	44, // 47: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
+	51, // 48: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
+	52, // 49: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
+	52, // 50: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	51, // 51: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
+	7,  // 52: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
+	19, // 53: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
+	24, // 54: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
+	27, // 55: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
+	30, // 56: peat.node.v1.Node.Aggregate:input_type -> peat.node.v1.AggregateRequest
+	33, // 57: peat.node.v1.Node.ListUnsent:input_type -> peat.node.v1.ListUnsentRequest
+	35, // 58: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
+	37, // 59: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
+	40, // 60: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
+	47, // 61: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
+	49, // 62: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
+	45, // 63: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
+	16, // 64: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
+	21, // 65: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
+	26, // 66: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
+	28, // 67: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
+	31, // 68: peat.node.v1.Node.Aggregate:output_type -> peat.node.v1.AggregateResponse
+	34, // 69: peat.node.v1.Node.ListUnsent:output_type -> peat.node.v1.ListUnsentResponse
+	36, // 70: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
+	38, // 71: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
+	41, // 72: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
+	48, // 73: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
+	50, // 74: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
+	46, // 75: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
+	64, // [64:76] is the sub-list for method output_type
+	52, // [52:64] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_peat_node_v1_node_proto_init() }
@@ -3819,17 +4371,19 @@ func file_peat_node_v1_node_proto_init() {
 		(*Edit_Update)(nil),
 		(*Edit_IfAbsent)(nil),
 		(*Edit_IfVersion)(nil),
+		(*Edit_IfExists)(nil),
 	}
-	file_peat_node_v1_node_proto_msgTypes[15].OneofWrappers = []any{}
-	file_peat_node_v1_node_proto_msgTypes[18].OneofWrappers = []any{}
-	file_peat_node_v1_node_proto_msgTypes[21].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[16].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[19].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[22].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peat_node_v1_node_proto_rawDesc), len(file_peat_node_v1_node_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   38,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -886,7 +886,10 @@ type GetStatusResponse struct {
 	// Whether the node is starting, running or stopping.
 	Phase NodePhase `protobuf:"varint,5,opt,name=phase,proto3,enum=peat.sidecar.v1.NodePhase" json:"phase,omitempty"`
 	// Whether the node serves its application: true in the phases READY and SYNCING.
-	Ready         bool `protobuf:"varint,100,opt,name=ready,proto3" json:"ready,omitempty"`
+	Ready bool `protobuf:"varint,100,opt,name=ready,proto3" json:"ready,omitempty"`
+	// Which options the node knows; over gRPC, it ignores those of later revisions. Revision 1 has atomic writes,
+	// if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Earlier releases have 0.
+	ApiRevision   uint32 `protobuf:"varint,101,opt,name=api_revision,json=apiRevision,proto3" json:"api_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -961,6 +964,13 @@ func (x *GetStatusResponse) GetReady() bool {
 		return x.Ready
 	}
 	return false
+}
+
+func (x *GetStatusResponse) GetApiRevision() uint32 {
+	if x != nil {
+		return x.ApiRevision
+	}
+	return 0
 }
 
 // Needs an address in `addresses`, one that the node knows from earlier, or this node's own relay.
@@ -3458,7 +3468,8 @@ type QueryEq struct {
 	Field string `protobuf:"bytes,1,opt,name=field,proto3" json:"field,omitempty"`
 	// As JSON text: a string needs quotes.
 	Value string `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	// A field at any depth, as a JSON Pointer (RFC 6901): `/position/lat`, `/crew/0/name`.
+	// A field at any depth, as a JSON Pointer (RFC 6901): `/position/lat`, `/crew/0/name`. A `*` stands for each member
+	// of an object or element of a list, as in `/lines/*/part`; the clause matches if one of them does.
 	Path          string `protobuf:"bytes,100,opt,name=path,proto3" json:"path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4209,8 +4220,15 @@ func (x *GetSyncStatsResponse) GetBytesReceived() uint64 {
 }
 
 type SetCollectionConfigRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Config        *CollectionConfig      `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Config *CollectionConfig      `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
+	// Takes only these settings from `config`, and keeps the others: `deletion_policy` (with soft_delete_ttl_secs),
+	// `tombstone_ttl_secs`, `priority`, `indexes`, or the path of a merge rule. A rule that `config` lacks is removed.
+	// Empty: all settings.
+	Settings []string `protobuf:"bytes,100,rep,name=settings,proto3" json:"settings,omitempty"`
+	// If the call shortens the life of documents, the existing ones stay for so many seconds, in which it can be undone.
+	// Absent: a day, but not for documents of the last minute that are younger than their new lifetime.
+	UndoSecs      *uint64 `protobuf:"varint,101,opt,name=undo_secs,json=undoSecs,proto3,oneof" json:"undo_secs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4252,8 +4270,24 @@ func (x *SetCollectionConfigRequest) GetConfig() *CollectionConfig {
 	return nil
 }
 
+func (x *SetCollectionConfigRequest) GetSettings() []string {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *SetCollectionConfigRequest) GetUndoSecs() uint64 {
+	if x != nil && x.UndoSecs != nil {
+		return *x.UndoSecs
+	}
+	return 0
+}
+
 type SetCollectionConfigResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Set if the call has shortened the life of documents.
+	Expiring      *Expiring `protobuf:"bytes,100,opt,name=expiring,proto3" json:"expiring,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4288,16 +4322,79 @@ func (*SetCollectionConfigResponse) Descriptor() ([]byte, []int) {
 	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{60}
 }
 
+func (x *SetCollectionConfigResponse) GetExpiring() *Expiring {
+	if x != nil {
+		return x.Expiring
+	}
+	return nil
+}
+
+// The existing documents on this node that a shorter life deletes, at the latest when its undo time ends.
+type Expiring struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Documents uint64                 `protobuf:"varint,1,opt,name=documents,proto3" json:"documents,omitempty"`
+	// There may be more: the node holds only a part, or has stopped counting after a million documents.
+	AtLeast       bool `protobuf:"varint,2,opt,name=at_least,json=atLeast,proto3" json:"at_least,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Expiring) Reset() {
+	*x = Expiring{}
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Expiring) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Expiring) ProtoMessage() {}
+
+func (x *Expiring) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Expiring.ProtoReflect.Descriptor instead.
+func (*Expiring) Descriptor() ([]byte, []int) {
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *Expiring) GetDocuments() uint64 {
+	if x != nil {
+		return x.Documents
+	}
+	return 0
+}
+
+func (x *Expiring) GetAtLeast() bool {
+	if x != nil {
+		return x.AtLeast
+	}
+	return false
+}
+
 type GetCollectionConfigRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Collection    string                 `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Collection string                 `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
+	// Asks what would be deleted within a day if documents expired after so many seconds.
+	TryExpirySecs *uint64 `protobuf:"varint,100,opt,name=try_expiry_secs,json=tryExpirySecs,proto3,oneof" json:"try_expiry_secs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetCollectionConfigRequest) Reset() {
 	*x = GetCollectionConfigRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[61]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4309,7 +4406,7 @@ func (x *GetCollectionConfigRequest) String() string {
 func (*GetCollectionConfigRequest) ProtoMessage() {}
 
 func (x *GetCollectionConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[61]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4322,7 +4419,7 @@ func (x *GetCollectionConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCollectionConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetCollectionConfigRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{61}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *GetCollectionConfigRequest) GetCollection() string {
@@ -4332,19 +4429,28 @@ func (x *GetCollectionConfigRequest) GetCollection() string {
 	return ""
 }
 
+func (x *GetCollectionConfigRequest) GetTryExpirySecs() uint64 {
+	if x != nil && x.TryExpirySecs != nil {
+		return *x.TryExpirySecs
+	}
+	return 0
+}
+
 type GetCollectionConfigResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The policy that was set. Absent if there is none.
 	Config *CollectionConfig `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
 	// What is in force, with or without such a policy.
-	Effective     *EffectiveConfig `protobuf:"bytes,100,opt,name=effective,proto3" json:"effective,omitempty"`
+	Effective *EffectiveConfig `protobuf:"bytes,100,opt,name=effective,proto3" json:"effective,omitempty"`
+	// The answer to try_expiry_secs.
+	Expiring      *Expiring `protobuf:"bytes,101,opt,name=expiring,proto3" json:"expiring,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetCollectionConfigResponse) Reset() {
 	*x = GetCollectionConfigResponse{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[62]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4356,7 +4462,7 @@ func (x *GetCollectionConfigResponse) String() string {
 func (*GetCollectionConfigResponse) ProtoMessage() {}
 
 func (x *GetCollectionConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[62]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4369,7 +4475,7 @@ func (x *GetCollectionConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCollectionConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetCollectionConfigResponse) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{62}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *GetCollectionConfigResponse) GetConfig() *CollectionConfig {
@@ -4386,6 +4492,13 @@ func (x *GetCollectionConfigResponse) GetEffective() *EffectiveConfig {
 	return nil
 }
 
+func (x *GetCollectionConfigResponse) GetExpiring() *Expiring {
+	if x != nil {
+		return x.Expiring
+	}
+	return nil
+}
+
 type ListCollectionConfigsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -4394,7 +4507,7 @@ type ListCollectionConfigsRequest struct {
 
 func (x *ListCollectionConfigsRequest) Reset() {
 	*x = ListCollectionConfigsRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[63]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4406,7 +4519,7 @@ func (x *ListCollectionConfigsRequest) String() string {
 func (*ListCollectionConfigsRequest) ProtoMessage() {}
 
 func (x *ListCollectionConfigsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[63]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4419,7 +4532,7 @@ func (x *ListCollectionConfigsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCollectionConfigsRequest.ProtoReflect.Descriptor instead.
 func (*ListCollectionConfigsRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{63}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{64}
 }
 
 type ListCollectionConfigsResponse struct {
@@ -4435,7 +4548,7 @@ type ListCollectionConfigsResponse struct {
 
 func (x *ListCollectionConfigsResponse) Reset() {
 	*x = ListCollectionConfigsResponse{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[64]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4447,7 +4560,7 @@ func (x *ListCollectionConfigsResponse) String() string {
 func (*ListCollectionConfigsResponse) ProtoMessage() {}
 
 func (x *ListCollectionConfigsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[64]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4460,7 +4573,7 @@ func (x *ListCollectionConfigsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCollectionConfigsResponse.ProtoReflect.Descriptor instead.
 func (*ListCollectionConfigsResponse) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{64}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListCollectionConfigsResponse) GetConfigs() []*CollectionConfig {
@@ -4490,14 +4603,16 @@ type EffectiveConfig struct {
 	TombstoneTtlSecs uint64             `protobuf:"varint,5,opt,name=tombstone_ttl_secs,json=tombstoneTtlSecs,proto3" json:"tombstone_ttl_secs,omitempty"`
 	Priority         CollectionPriority `protobuf:"varint,6,opt,name=priority,proto3,enum=peat.sidecar.v1.CollectionPriority" json:"priority,omitempty"`
 	// How far this node is with each index.
-	Indexes       []*IndexStatus `protobuf:"bytes,7,rep,name=indexes,proto3" json:"indexes,omitempty"`
+	Indexes []*IndexStatus `protobuf:"bytes,7,rep,name=indexes,proto3" json:"indexes,omitempty"`
+	// For so many more seconds, a change of expires_after_secs spares the documents that existed before it.
+	UndoSecs      uint64 `protobuf:"varint,8,opt,name=undo_secs,json=undoSecs,proto3" json:"undo_secs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EffectiveConfig) Reset() {
 	*x = EffectiveConfig{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[65]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4509,7 +4624,7 @@ func (x *EffectiveConfig) String() string {
 func (*EffectiveConfig) ProtoMessage() {}
 
 func (x *EffectiveConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[65]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4522,7 +4637,7 @@ func (x *EffectiveConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EffectiveConfig.ProtoReflect.Descriptor instead.
 func (*EffectiveConfig) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{65}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *EffectiveConfig) GetCollection() string {
@@ -4574,6 +4689,13 @@ func (x *EffectiveConfig) GetIndexes() []*IndexStatus {
 	return nil
 }
 
+func (x *EffectiveConfig) GetUndoSecs() uint64 {
+	if x != nil {
+		return x.UndoSecs
+	}
+	return 0
+}
+
 // An index on one node. Queries give the same answers in every state, but read the whole collection unless it is READY.
 type IndexStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4588,7 +4710,7 @@ type IndexStatus struct {
 
 func (x *IndexStatus) Reset() {
 	*x = IndexStatus{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[66]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4600,7 +4722,7 @@ func (x *IndexStatus) String() string {
 func (*IndexStatus) ProtoMessage() {}
 
 func (x *IndexStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[66]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4613,7 +4735,7 @@ func (x *IndexStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexStatus.ProtoReflect.Descriptor instead.
 func (*IndexStatus) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{66}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *IndexStatus) GetPaths() []string {
@@ -4663,7 +4785,7 @@ type CollectionConfig struct {
 
 func (x *CollectionConfig) Reset() {
 	*x = CollectionConfig{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[67]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4675,7 +4797,7 @@ func (x *CollectionConfig) String() string {
 func (*CollectionConfig) ProtoMessage() {}
 
 func (x *CollectionConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[67]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4688,7 +4810,7 @@ func (x *CollectionConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CollectionConfig.ProtoReflect.Descriptor instead.
 func (*CollectionConfig) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{67}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CollectionConfig) GetCollection() string {
@@ -4752,7 +4874,7 @@ type Index struct {
 
 func (x *Index) Reset() {
 	*x = Index{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[68]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4764,7 +4886,7 @@ func (x *Index) String() string {
 func (*Index) ProtoMessage() {}
 
 func (x *Index) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[68]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4777,7 +4899,7 @@ func (x *Index) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Index.ProtoReflect.Descriptor instead.
 func (*Index) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{68}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Index) GetPaths() []string {
@@ -4799,7 +4921,7 @@ type MergeRule struct {
 
 func (x *MergeRule) Reset() {
 	*x = MergeRule{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[69]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4811,7 +4933,7 @@ func (x *MergeRule) String() string {
 func (*MergeRule) ProtoMessage() {}
 
 func (x *MergeRule) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[69]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4824,7 +4946,7 @@ func (x *MergeRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeRule.ProtoReflect.Descriptor instead.
 func (*MergeRule) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{69}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *MergeRule) GetPath() string {
@@ -4861,7 +4983,7 @@ type FileSpec struct {
 
 func (x *FileSpec) Reset() {
 	*x = FileSpec{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[70]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4873,7 +4995,7 @@ func (x *FileSpec) String() string {
 func (*FileSpec) ProtoMessage() {}
 
 func (x *FileSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[70]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4886,7 +5008,7 @@ func (x *FileSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileSpec.ProtoReflect.Descriptor instead.
 func (*FileSpec) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{70}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *FileSpec) GetRootName() string {
@@ -4947,7 +5069,7 @@ type DistributionScopeSpec struct {
 
 func (x *DistributionScopeSpec) Reset() {
 	*x = DistributionScopeSpec{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[71]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4959,7 +5081,7 @@ func (x *DistributionScopeSpec) String() string {
 func (*DistributionScopeSpec) ProtoMessage() {}
 
 func (x *DistributionScopeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[71]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4972,7 +5094,7 @@ func (x *DistributionScopeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DistributionScopeSpec.ProtoReflect.Descriptor instead.
 func (*DistributionScopeSpec) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{71}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DistributionScopeSpec) GetScope() isDistributionScopeSpec_Scope {
@@ -5055,7 +5177,7 @@ type AllNodesScope struct {
 
 func (x *AllNodesScope) Reset() {
 	*x = AllNodesScope{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[72]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5067,7 +5189,7 @@ func (x *AllNodesScope) String() string {
 func (*AllNodesScope) ProtoMessage() {}
 
 func (x *AllNodesScope) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[72]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5080,7 +5202,7 @@ func (x *AllNodesScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllNodesScope.ProtoReflect.Descriptor instead.
 func (*AllNodesScope) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{72}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{73}
 }
 
 // These nodes.
@@ -5094,7 +5216,7 @@ type NodeListScope struct {
 
 func (x *NodeListScope) Reset() {
 	*x = NodeListScope{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[73]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5106,7 +5228,7 @@ func (x *NodeListScope) String() string {
 func (*NodeListScope) ProtoMessage() {}
 
 func (x *NodeListScope) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[73]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5119,7 +5241,7 @@ func (x *NodeListScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeListScope.ProtoReflect.Descriptor instead.
 func (*NodeListScope) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{73}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *NodeListScope) GetNodeIds() []string {
@@ -5139,7 +5261,7 @@ type FormationScope struct {
 
 func (x *FormationScope) Reset() {
 	*x = FormationScope{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[74]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5151,7 +5273,7 @@ func (x *FormationScope) String() string {
 func (*FormationScope) ProtoMessage() {}
 
 func (x *FormationScope) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[74]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5164,7 +5286,7 @@ func (x *FormationScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormationScope.ProtoReflect.Descriptor instead.
 func (*FormationScope) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{74}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *FormationScope) GetFormationId() string {
@@ -5183,7 +5305,7 @@ type CapableScope struct {
 
 func (x *CapableScope) Reset() {
 	*x = CapableScope{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[75]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5195,7 +5317,7 @@ func (x *CapableScope) String() string {
 func (*CapableScope) ProtoMessage() {}
 
 func (x *CapableScope) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[75]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5208,7 +5330,7 @@ func (x *CapableScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CapableScope.ProtoReflect.Descriptor instead.
 func (*CapableScope) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{75}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{76}
 }
 
 // A bundle of files.
@@ -5225,7 +5347,7 @@ type SendAttachmentsRequest struct {
 
 func (x *SendAttachmentsRequest) Reset() {
 	*x = SendAttachmentsRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[76]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5237,7 +5359,7 @@ func (x *SendAttachmentsRequest) String() string {
 func (*SendAttachmentsRequest) ProtoMessage() {}
 
 func (x *SendAttachmentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[76]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5250,7 +5372,7 @@ func (x *SendAttachmentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendAttachmentsRequest.ProtoReflect.Descriptor instead.
 func (*SendAttachmentsRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{76}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *SendAttachmentsRequest) GetFiles() []*FileSpec {
@@ -5292,7 +5414,7 @@ type SendAttachmentsResponse struct {
 
 func (x *SendAttachmentsResponse) Reset() {
 	*x = SendAttachmentsResponse{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[77]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5304,7 +5426,7 @@ func (x *SendAttachmentsResponse) String() string {
 func (*SendAttachmentsResponse) ProtoMessage() {}
 
 func (x *SendAttachmentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[77]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5317,7 +5439,7 @@ func (x *SendAttachmentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendAttachmentsResponse.ProtoReflect.Descriptor instead.
 func (*SendAttachmentsResponse) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{77}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *SendAttachmentsResponse) GetBundleId() string {
@@ -5347,7 +5469,7 @@ type AttachmentHandle struct {
 
 func (x *AttachmentHandle) Reset() {
 	*x = AttachmentHandle{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[78]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5359,7 +5481,7 @@ func (x *AttachmentHandle) String() string {
 func (*AttachmentHandle) ProtoMessage() {}
 
 func (x *AttachmentHandle) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[78]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5372,7 +5494,7 @@ func (x *AttachmentHandle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachmentHandle.ProtoReflect.Descriptor instead.
 func (*AttachmentHandle) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{78}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *AttachmentHandle) GetFileIndex() uint32 {
@@ -5406,7 +5528,7 @@ type GetAttachmentDistributionRequest struct {
 
 func (x *GetAttachmentDistributionRequest) Reset() {
 	*x = GetAttachmentDistributionRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[79]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5418,7 +5540,7 @@ func (x *GetAttachmentDistributionRequest) String() string {
 func (*GetAttachmentDistributionRequest) ProtoMessage() {}
 
 func (x *GetAttachmentDistributionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[79]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5431,7 +5553,7 @@ func (x *GetAttachmentDistributionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAttachmentDistributionRequest.ProtoReflect.Descriptor instead.
 func (*GetAttachmentDistributionRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{79}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *GetAttachmentDistributionRequest) GetDistributionId() string {
@@ -5457,7 +5579,7 @@ type GetAttachmentDistributionResponse struct {
 
 func (x *GetAttachmentDistributionResponse) Reset() {
 	*x = GetAttachmentDistributionResponse{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[80]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5469,7 +5591,7 @@ func (x *GetAttachmentDistributionResponse) String() string {
 func (*GetAttachmentDistributionResponse) ProtoMessage() {}
 
 func (x *GetAttachmentDistributionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[80]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5482,7 +5604,7 @@ func (x *GetAttachmentDistributionResponse) ProtoReflect() protoreflect.Message 
 
 // Deprecated: Use GetAttachmentDistributionResponse.ProtoReflect.Descriptor instead.
 func (*GetAttachmentDistributionResponse) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{80}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *GetAttachmentDistributionResponse) GetStatus() DistributionStatus {
@@ -5532,7 +5654,7 @@ type NodeTransferState struct {
 
 func (x *NodeTransferState) Reset() {
 	*x = NodeTransferState{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[81]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5544,7 +5666,7 @@ func (x *NodeTransferState) String() string {
 func (*NodeTransferState) ProtoMessage() {}
 
 func (x *NodeTransferState) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[81]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5557,7 +5679,7 @@ func (x *NodeTransferState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTransferState.ProtoReflect.Descriptor instead.
 func (*NodeTransferState) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{81}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *NodeTransferState) GetNodeId() string {
@@ -5591,7 +5713,7 @@ type CancelAttachmentDistributionRequest struct {
 
 func (x *CancelAttachmentDistributionRequest) Reset() {
 	*x = CancelAttachmentDistributionRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[82]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5603,7 +5725,7 @@ func (x *CancelAttachmentDistributionRequest) String() string {
 func (*CancelAttachmentDistributionRequest) ProtoMessage() {}
 
 func (x *CancelAttachmentDistributionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[82]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5616,7 +5738,7 @@ func (x *CancelAttachmentDistributionRequest) ProtoReflect() protoreflect.Messag
 
 // Deprecated: Use CancelAttachmentDistributionRequest.ProtoReflect.Descriptor instead.
 func (*CancelAttachmentDistributionRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{82}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CancelAttachmentDistributionRequest) GetDistributionId() string {
@@ -5637,7 +5759,7 @@ type CancelAttachmentDistributionResponse struct {
 
 func (x *CancelAttachmentDistributionResponse) Reset() {
 	*x = CancelAttachmentDistributionResponse{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[83]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5649,7 +5771,7 @@ func (x *CancelAttachmentDistributionResponse) String() string {
 func (*CancelAttachmentDistributionResponse) ProtoMessage() {}
 
 func (x *CancelAttachmentDistributionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[83]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5662,7 +5784,7 @@ func (x *CancelAttachmentDistributionResponse) ProtoReflect() protoreflect.Messa
 
 // Deprecated: Use CancelAttachmentDistributionResponse.ProtoReflect.Descriptor instead.
 func (*CancelAttachmentDistributionResponse) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{83}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CancelAttachmentDistributionResponse) GetWasCancelled() bool {
@@ -5682,7 +5804,7 @@ type SubscribeAttachmentBundleRequest struct {
 
 func (x *SubscribeAttachmentBundleRequest) Reset() {
 	*x = SubscribeAttachmentBundleRequest{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[84]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5694,7 +5816,7 @@ func (x *SubscribeAttachmentBundleRequest) String() string {
 func (*SubscribeAttachmentBundleRequest) ProtoMessage() {}
 
 func (x *SubscribeAttachmentBundleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[84]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5707,7 +5829,7 @@ func (x *SubscribeAttachmentBundleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeAttachmentBundleRequest.ProtoReflect.Descriptor instead.
 func (*SubscribeAttachmentBundleRequest) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{84}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SubscribeAttachmentBundleRequest) GetBundleId() string {
@@ -5734,7 +5856,7 @@ type AttachmentProgress struct {
 
 func (x *AttachmentProgress) Reset() {
 	*x = AttachmentProgress{}
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[85]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5746,7 +5868,7 @@ func (x *AttachmentProgress) String() string {
 func (*AttachmentProgress) ProtoMessage() {}
 
 func (x *AttachmentProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[85]
+	mi := &file_peat_sidecar_v1_sidecar_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5759,7 +5881,7 @@ func (x *AttachmentProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachmentProgress.ProtoReflect.Descriptor instead.
 func (*AttachmentProgress) Descriptor() ([]byte, []int) {
-	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{85}
+	return file_peat_sidecar_v1_sidecar_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *AttachmentProgress) GetDistributionId() string {
@@ -5816,7 +5938,7 @@ var File_peat_sidecar_v1_sidecar_proto protoreflect.FileDescriptor
 const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\n" +
 	"\x1dpeat/sidecar/v1/sidecar.proto\x12\x0fpeat.sidecar.v1\"\x12\n" +
-	"\x10GetStatusRequest\"\xe3\x01\n" +
+	"\x10GetStatusRequest\"\x86\x02\n" +
 	"\x11GetStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12#\n" +
 	"\rendpoint_addr\x18\x02 \x01(\tR\fendpointAddr\x12\x1f\n" +
@@ -5824,7 +5946,8 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"syncActive\x12'\n" +
 	"\x0fconnected_peers\x18\x04 \x01(\rR\x0econnectedPeers\x120\n" +
 	"\x05phase\x18\x05 \x01(\x0e2\x1a.peat.sidecar.v1.NodePhaseR\x05phase\x12\x14\n" +
-	"\x05ready\x18d \x01(\bR\x05ready\"p\n" +
+	"\x05ready\x18d \x01(\bR\x05ready\x12!\n" +
+	"\fapi_revision\x18e \x01(\rR\vapiRevision\"p\n" +
 	"\x12ConnectPeerRequest\x12\x1f\n" +
 	"\vendpoint_id\x18\x01 \x01(\tR\n" +
 	"endpointId\x12\x1c\n" +
@@ -6057,21 +6180,32 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x0fconnected_peers\x18\x02 \x01(\rR\x0econnectedPeers\x12\x1d\n" +
 	"\n" +
 	"bytes_sent\x18\x03 \x01(\x04R\tbytesSent\x12%\n" +
-	"\x0ebytes_received\x18\x04 \x01(\x04R\rbytesReceived\"W\n" +
+	"\x0ebytes_received\x18\x04 \x01(\x04R\rbytesReceived\"\xa3\x01\n" +
 	"\x1aSetCollectionConfigRequest\x129\n" +
-	"\x06config\x18\x01 \x01(\v2!.peat.sidecar.v1.CollectionConfigR\x06config\"\x1d\n" +
-	"\x1bSetCollectionConfigResponse\"<\n" +
+	"\x06config\x18\x01 \x01(\v2!.peat.sidecar.v1.CollectionConfigR\x06config\x12\x1a\n" +
+	"\bsettings\x18d \x03(\tR\bsettings\x12 \n" +
+	"\tundo_secs\x18e \x01(\x04H\x00R\bundoSecs\x88\x01\x01B\f\n" +
+	"\n" +
+	"_undo_secs\"T\n" +
+	"\x1bSetCollectionConfigResponse\x125\n" +
+	"\bexpiring\x18d \x01(\v2\x19.peat.sidecar.v1.ExpiringR\bexpiring\"C\n" +
+	"\bExpiring\x12\x1c\n" +
+	"\tdocuments\x18\x01 \x01(\x04R\tdocuments\x12\x19\n" +
+	"\bat_least\x18\x02 \x01(\bR\aatLeast\"}\n" +
 	"\x1aGetCollectionConfigRequest\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
-	"collection\"\x98\x01\n" +
+	"collection\x12+\n" +
+	"\x0ftry_expiry_secs\x18d \x01(\x04H\x00R\rtryExpirySecs\x88\x01\x01B\x12\n" +
+	"\x10_try_expiry_secs\"\xcf\x01\n" +
 	"\x1bGetCollectionConfigResponse\x129\n" +
 	"\x06config\x18\x01 \x01(\v2!.peat.sidecar.v1.CollectionConfigR\x06config\x12>\n" +
-	"\teffective\x18d \x01(\v2 .peat.sidecar.v1.EffectiveConfigR\teffective\"\x1e\n" +
+	"\teffective\x18d \x01(\v2 .peat.sidecar.v1.EffectiveConfigR\teffective\x125\n" +
+	"\bexpiring\x18e \x01(\v2\x19.peat.sidecar.v1.ExpiringR\bexpiring\"\x1e\n" +
 	"\x1cListCollectionConfigsRequest\"\x9c\x01\n" +
 	"\x1dListCollectionConfigsResponse\x12;\n" +
 	"\aconfigs\x18\x01 \x03(\v2!.peat.sidecar.v1.CollectionConfigR\aconfigs\x12>\n" +
-	"\teffective\x18d \x03(\v2 .peat.sidecar.v1.EffectiveConfigR\teffective\"\xa7\x03\n" +
+	"\teffective\x18d \x03(\v2 .peat.sidecar.v1.EffectiveConfigR\teffective\"\xc4\x03\n" +
 	"\x0fEffectiveConfig\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -6082,7 +6216,8 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x12expires_after_secs\x18\x04 \x01(\x04H\x00R\x10expiresAfterSecs\x88\x01\x01\x12,\n" +
 	"\x12tombstone_ttl_secs\x18\x05 \x01(\x04R\x10tombstoneTtlSecs\x12?\n" +
 	"\bpriority\x18\x06 \x01(\x0e2#.peat.sidecar.v1.CollectionPriorityR\bpriority\x126\n" +
-	"\aindexes\x18\a \x03(\v2\x1c.peat.sidecar.v1.IndexStatusR\aindexesB\x15\n" +
+	"\aindexes\x18\a \x03(\v2\x1c.peat.sidecar.v1.IndexStatusR\aindexes\x12\x1b\n" +
+	"\tundo_secs\x18\b \x01(\x04R\bundoSecsB\x15\n" +
 	"\x13_expires_after_secs\"u\n" +
 	"\vIndexStatus\x12\x14\n" +
 	"\x05paths\x18\x01 \x03(\tR\x05paths\x121\n" +
@@ -6311,7 +6446,7 @@ func file_peat_sidecar_v1_sidecar_proto_rawDescGZIP() []byte {
 }
 
 var file_peat_sidecar_v1_sidecar_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_peat_sidecar_v1_sidecar_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
+var file_peat_sidecar_v1_sidecar_proto_msgTypes = make([]protoimpl.MessageInfo, 87)
 var file_peat_sidecar_v1_sidecar_proto_goTypes = []any{
 	(NodePhase)(0),                               // 0: peat.sidecar.v1.NodePhase
 	(PlatformStatus)(0),                          // 1: peat.sidecar.v1.PlatformStatus
@@ -6388,157 +6523,160 @@ var file_peat_sidecar_v1_sidecar_proto_goTypes = []any{
 	(*GetSyncStatsResponse)(nil),                 // 72: peat.sidecar.v1.GetSyncStatsResponse
 	(*SetCollectionConfigRequest)(nil),           // 73: peat.sidecar.v1.SetCollectionConfigRequest
 	(*SetCollectionConfigResponse)(nil),          // 74: peat.sidecar.v1.SetCollectionConfigResponse
-	(*GetCollectionConfigRequest)(nil),           // 75: peat.sidecar.v1.GetCollectionConfigRequest
-	(*GetCollectionConfigResponse)(nil),          // 76: peat.sidecar.v1.GetCollectionConfigResponse
-	(*ListCollectionConfigsRequest)(nil),         // 77: peat.sidecar.v1.ListCollectionConfigsRequest
-	(*ListCollectionConfigsResponse)(nil),        // 78: peat.sidecar.v1.ListCollectionConfigsResponse
-	(*EffectiveConfig)(nil),                      // 79: peat.sidecar.v1.EffectiveConfig
-	(*IndexStatus)(nil),                          // 80: peat.sidecar.v1.IndexStatus
-	(*CollectionConfig)(nil),                     // 81: peat.sidecar.v1.CollectionConfig
-	(*Index)(nil),                                // 82: peat.sidecar.v1.Index
-	(*MergeRule)(nil),                            // 83: peat.sidecar.v1.MergeRule
-	(*FileSpec)(nil),                             // 84: peat.sidecar.v1.FileSpec
-	(*DistributionScopeSpec)(nil),                // 85: peat.sidecar.v1.DistributionScopeSpec
-	(*AllNodesScope)(nil),                        // 86: peat.sidecar.v1.AllNodesScope
-	(*NodeListScope)(nil),                        // 87: peat.sidecar.v1.NodeListScope
-	(*FormationScope)(nil),                       // 88: peat.sidecar.v1.FormationScope
-	(*CapableScope)(nil),                         // 89: peat.sidecar.v1.CapableScope
-	(*SendAttachmentsRequest)(nil),               // 90: peat.sidecar.v1.SendAttachmentsRequest
-	(*SendAttachmentsResponse)(nil),              // 91: peat.sidecar.v1.SendAttachmentsResponse
-	(*AttachmentHandle)(nil),                     // 92: peat.sidecar.v1.AttachmentHandle
-	(*GetAttachmentDistributionRequest)(nil),     // 93: peat.sidecar.v1.GetAttachmentDistributionRequest
-	(*GetAttachmentDistributionResponse)(nil),    // 94: peat.sidecar.v1.GetAttachmentDistributionResponse
-	(*NodeTransferState)(nil),                    // 95: peat.sidecar.v1.NodeTransferState
-	(*CancelAttachmentDistributionRequest)(nil),  // 96: peat.sidecar.v1.CancelAttachmentDistributionRequest
-	(*CancelAttachmentDistributionResponse)(nil), // 97: peat.sidecar.v1.CancelAttachmentDistributionResponse
-	(*SubscribeAttachmentBundleRequest)(nil),     // 98: peat.sidecar.v1.SubscribeAttachmentBundleRequest
-	(*AttachmentProgress)(nil),                   // 99: peat.sidecar.v1.AttachmentProgress
+	(*Expiring)(nil),                             // 75: peat.sidecar.v1.Expiring
+	(*GetCollectionConfigRequest)(nil),           // 76: peat.sidecar.v1.GetCollectionConfigRequest
+	(*GetCollectionConfigResponse)(nil),          // 77: peat.sidecar.v1.GetCollectionConfigResponse
+	(*ListCollectionConfigsRequest)(nil),         // 78: peat.sidecar.v1.ListCollectionConfigsRequest
+	(*ListCollectionConfigsResponse)(nil),        // 79: peat.sidecar.v1.ListCollectionConfigsResponse
+	(*EffectiveConfig)(nil),                      // 80: peat.sidecar.v1.EffectiveConfig
+	(*IndexStatus)(nil),                          // 81: peat.sidecar.v1.IndexStatus
+	(*CollectionConfig)(nil),                     // 82: peat.sidecar.v1.CollectionConfig
+	(*Index)(nil),                                // 83: peat.sidecar.v1.Index
+	(*MergeRule)(nil),                            // 84: peat.sidecar.v1.MergeRule
+	(*FileSpec)(nil),                             // 85: peat.sidecar.v1.FileSpec
+	(*DistributionScopeSpec)(nil),                // 86: peat.sidecar.v1.DistributionScopeSpec
+	(*AllNodesScope)(nil),                        // 87: peat.sidecar.v1.AllNodesScope
+	(*NodeListScope)(nil),                        // 88: peat.sidecar.v1.NodeListScope
+	(*FormationScope)(nil),                       // 89: peat.sidecar.v1.FormationScope
+	(*CapableScope)(nil),                         // 90: peat.sidecar.v1.CapableScope
+	(*SendAttachmentsRequest)(nil),               // 91: peat.sidecar.v1.SendAttachmentsRequest
+	(*SendAttachmentsResponse)(nil),              // 92: peat.sidecar.v1.SendAttachmentsResponse
+	(*AttachmentHandle)(nil),                     // 93: peat.sidecar.v1.AttachmentHandle
+	(*GetAttachmentDistributionRequest)(nil),     // 94: peat.sidecar.v1.GetAttachmentDistributionRequest
+	(*GetAttachmentDistributionResponse)(nil),    // 95: peat.sidecar.v1.GetAttachmentDistributionResponse
+	(*NodeTransferState)(nil),                    // 96: peat.sidecar.v1.NodeTransferState
+	(*CancelAttachmentDistributionRequest)(nil),  // 97: peat.sidecar.v1.CancelAttachmentDistributionRequest
+	(*CancelAttachmentDistributionResponse)(nil), // 98: peat.sidecar.v1.CancelAttachmentDistributionResponse
+	(*SubscribeAttachmentBundleRequest)(nil),     // 99: peat.sidecar.v1.SubscribeAttachmentBundleRequest
+	(*AttachmentProgress)(nil),                   // 100: peat.sidecar.v1.AttachmentProgress
 }
 var file_peat_sidecar_v1_sidecar_proto_depIdxs = []int32{
-	0,  // 0: peat.sidecar.v1.GetStatusResponse.phase:type_name -> peat.sidecar.v1.NodePhase
-	22, // 1: peat.sidecar.v1.ListPeersResponse.peers:type_name -> peat.sidecar.v1.PeerInfo
-	1,  // 2: peat.sidecar.v1.Platform.status:type_name -> peat.sidecar.v1.PlatformStatus
-	31, // 3: peat.sidecar.v1.PutPlatformRequest.platform:type_name -> peat.sidecar.v1.Platform
-	31, // 4: peat.sidecar.v1.GetPlatformsResponse.platforms:type_name -> peat.sidecar.v1.Platform
-	2,  // 5: peat.sidecar.v1.Node.status:type_name -> peat.sidecar.v1.NodeStatus
-	36, // 6: peat.sidecar.v1.PutNodeRequest.node:type_name -> peat.sidecar.v1.Node
-	36, // 7: peat.sidecar.v1.GetNodesResponse.nodes:type_name -> peat.sidecar.v1.Node
-	3,  // 8: peat.sidecar.v1.Cell.status:type_name -> peat.sidecar.v1.CellStatus
-	41, // 9: peat.sidecar.v1.PutCellRequest.cell:type_name -> peat.sidecar.v1.Cell
-	41, // 10: peat.sidecar.v1.GetCellsResponse.cells:type_name -> peat.sidecar.v1.Cell
-	4,  // 11: peat.sidecar.v1.Track.category:type_name -> peat.sidecar.v1.TrackCategory
-	46, // 12: peat.sidecar.v1.PutTrackRequest.track:type_name -> peat.sidecar.v1.Track
-	46, // 13: peat.sidecar.v1.GetTracksResponse.tracks:type_name -> peat.sidecar.v1.Track
-	5,  // 14: peat.sidecar.v1.Command.status:type_name -> peat.sidecar.v1.CommandStatus
-	51, // 15: peat.sidecar.v1.PutCommandRequest.command:type_name -> peat.sidecar.v1.Command
-	51, // 16: peat.sidecar.v1.GetCommandsResponse.commands:type_name -> peat.sidecar.v1.Command
-	57, // 17: peat.sidecar.v1.SubscribeRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	58, // 18: peat.sidecar.v1.SubscriptionQuery.eq:type_name -> peat.sidecar.v1.QueryEq
-	59, // 19: peat.sidecar.v1.SubscriptionQuery.lt:type_name -> peat.sidecar.v1.QueryCmp
-	59, // 20: peat.sidecar.v1.SubscriptionQuery.gt:type_name -> peat.sidecar.v1.QueryCmp
-	63, // 21: peat.sidecar.v1.SubscriptionQuery.and:type_name -> peat.sidecar.v1.QueryAnd
-	64, // 22: peat.sidecar.v1.SubscriptionQuery.or:type_name -> peat.sidecar.v1.QueryOr
-	57, // 23: peat.sidecar.v1.SubscriptionQuery.not:type_name -> peat.sidecar.v1.SubscriptionQuery
-	65, // 24: peat.sidecar.v1.SubscriptionQuery.all:type_name -> peat.sidecar.v1.QueryAll
-	59, // 25: peat.sidecar.v1.SubscriptionQuery.le:type_name -> peat.sidecar.v1.QueryCmp
-	59, // 26: peat.sidecar.v1.SubscriptionQuery.ge:type_name -> peat.sidecar.v1.QueryCmp
-	60, // 27: peat.sidecar.v1.SubscriptionQuery.in:type_name -> peat.sidecar.v1.QueryIn
-	62, // 28: peat.sidecar.v1.SubscriptionQuery.exists:type_name -> peat.sidecar.v1.QueryExists
-	61, // 29: peat.sidecar.v1.SubscriptionQuery.contains:type_name -> peat.sidecar.v1.QueryContains
-	57, // 30: peat.sidecar.v1.QueryAnd.clauses:type_name -> peat.sidecar.v1.SubscriptionQuery
-	57, // 31: peat.sidecar.v1.QueryOr.clauses:type_name -> peat.sidecar.v1.SubscriptionQuery
-	6,  // 32: peat.sidecar.v1.DocumentChange.change_type:type_name -> peat.sidecar.v1.ChangeType
-	81, // 33: peat.sidecar.v1.SetCollectionConfigRequest.config:type_name -> peat.sidecar.v1.CollectionConfig
-	81, // 34: peat.sidecar.v1.GetCollectionConfigResponse.config:type_name -> peat.sidecar.v1.CollectionConfig
-	79, // 35: peat.sidecar.v1.GetCollectionConfigResponse.effective:type_name -> peat.sidecar.v1.EffectiveConfig
-	81, // 36: peat.sidecar.v1.ListCollectionConfigsResponse.configs:type_name -> peat.sidecar.v1.CollectionConfig
-	79, // 37: peat.sidecar.v1.ListCollectionConfigsResponse.effective:type_name -> peat.sidecar.v1.EffectiveConfig
-	8,  // 38: peat.sidecar.v1.EffectiveConfig.merge_kind:type_name -> peat.sidecar.v1.MergeKind
-	11, // 39: peat.sidecar.v1.EffectiveConfig.deletion_policy:type_name -> peat.sidecar.v1.DeletionPolicy
-	10, // 40: peat.sidecar.v1.EffectiveConfig.priority:type_name -> peat.sidecar.v1.CollectionPriority
-	80, // 41: peat.sidecar.v1.EffectiveConfig.indexes:type_name -> peat.sidecar.v1.IndexStatus
-	7,  // 42: peat.sidecar.v1.IndexStatus.state:type_name -> peat.sidecar.v1.IndexState
-	11, // 43: peat.sidecar.v1.CollectionConfig.deletion_policy:type_name -> peat.sidecar.v1.DeletionPolicy
-	10, // 44: peat.sidecar.v1.CollectionConfig.priority:type_name -> peat.sidecar.v1.CollectionPriority
-	83, // 45: peat.sidecar.v1.CollectionConfig.merge_rules:type_name -> peat.sidecar.v1.MergeRule
-	82, // 46: peat.sidecar.v1.CollectionConfig.indexes:type_name -> peat.sidecar.v1.Index
-	9,  // 47: peat.sidecar.v1.MergeRule.kind:type_name -> peat.sidecar.v1.MergeRuleKind
-	86, // 48: peat.sidecar.v1.DistributionScopeSpec.all_nodes:type_name -> peat.sidecar.v1.AllNodesScope
-	87, // 49: peat.sidecar.v1.DistributionScopeSpec.node_list:type_name -> peat.sidecar.v1.NodeListScope
-	88, // 50: peat.sidecar.v1.DistributionScopeSpec.formation:type_name -> peat.sidecar.v1.FormationScope
-	89, // 51: peat.sidecar.v1.DistributionScopeSpec.capable:type_name -> peat.sidecar.v1.CapableScope
-	84, // 52: peat.sidecar.v1.SendAttachmentsRequest.files:type_name -> peat.sidecar.v1.FileSpec
-	85, // 53: peat.sidecar.v1.SendAttachmentsRequest.scope:type_name -> peat.sidecar.v1.DistributionScopeSpec
-	12, // 54: peat.sidecar.v1.SendAttachmentsRequest.priority:type_name -> peat.sidecar.v1.AttachmentPriority
-	92, // 55: peat.sidecar.v1.SendAttachmentsResponse.handles:type_name -> peat.sidecar.v1.AttachmentHandle
-	13, // 56: peat.sidecar.v1.GetAttachmentDistributionResponse.status:type_name -> peat.sidecar.v1.DistributionStatus
-	95, // 57: peat.sidecar.v1.GetAttachmentDistributionResponse.per_node:type_name -> peat.sidecar.v1.NodeTransferState
-	13, // 58: peat.sidecar.v1.NodeTransferState.status:type_name -> peat.sidecar.v1.DistributionStatus
-	13, // 59: peat.sidecar.v1.AttachmentProgress.status:type_name -> peat.sidecar.v1.DistributionStatus
-	95, // 60: peat.sidecar.v1.AttachmentProgress.changed_node:type_name -> peat.sidecar.v1.NodeTransferState
-	14, // 61: peat.sidecar.v1.PeatSidecar.GetStatus:input_type -> peat.sidecar.v1.GetStatusRequest
-	16, // 62: peat.sidecar.v1.PeatSidecar.ConnectPeer:input_type -> peat.sidecar.v1.ConnectPeerRequest
-	18, // 63: peat.sidecar.v1.PeatSidecar.DisconnectPeer:input_type -> peat.sidecar.v1.DisconnectPeerRequest
-	20, // 64: peat.sidecar.v1.PeatSidecar.ListPeers:input_type -> peat.sidecar.v1.ListPeersRequest
-	23, // 65: peat.sidecar.v1.PeatSidecar.PutDocument:input_type -> peat.sidecar.v1.PutDocumentRequest
-	25, // 66: peat.sidecar.v1.PeatSidecar.GetDocument:input_type -> peat.sidecar.v1.GetDocumentRequest
-	27, // 67: peat.sidecar.v1.PeatSidecar.DeleteDocument:input_type -> peat.sidecar.v1.DeleteDocumentRequest
-	29, // 68: peat.sidecar.v1.PeatSidecar.ListDocuments:input_type -> peat.sidecar.v1.ListDocumentsRequest
-	32, // 69: peat.sidecar.v1.PeatSidecar.PutPlatform:input_type -> peat.sidecar.v1.PutPlatformRequest
-	34, // 70: peat.sidecar.v1.PeatSidecar.GetPlatforms:input_type -> peat.sidecar.v1.GetPlatformsRequest
-	37, // 71: peat.sidecar.v1.PeatSidecar.PutNode:input_type -> peat.sidecar.v1.PutNodeRequest
-	39, // 72: peat.sidecar.v1.PeatSidecar.GetNodes:input_type -> peat.sidecar.v1.GetNodesRequest
-	42, // 73: peat.sidecar.v1.PeatSidecar.PutCell:input_type -> peat.sidecar.v1.PutCellRequest
-	44, // 74: peat.sidecar.v1.PeatSidecar.GetCells:input_type -> peat.sidecar.v1.GetCellsRequest
-	47, // 75: peat.sidecar.v1.PeatSidecar.PutTrack:input_type -> peat.sidecar.v1.PutTrackRequest
-	49, // 76: peat.sidecar.v1.PeatSidecar.GetTracks:input_type -> peat.sidecar.v1.GetTracksRequest
-	52, // 77: peat.sidecar.v1.PeatSidecar.PutCommand:input_type -> peat.sidecar.v1.PutCommandRequest
-	54, // 78: peat.sidecar.v1.PeatSidecar.GetCommands:input_type -> peat.sidecar.v1.GetCommandsRequest
-	56, // 79: peat.sidecar.v1.PeatSidecar.Subscribe:input_type -> peat.sidecar.v1.SubscribeRequest
-	67, // 80: peat.sidecar.v1.PeatSidecar.StartSync:input_type -> peat.sidecar.v1.StartSyncRequest
-	69, // 81: peat.sidecar.v1.PeatSidecar.StopSync:input_type -> peat.sidecar.v1.StopSyncRequest
-	71, // 82: peat.sidecar.v1.PeatSidecar.GetSyncStats:input_type -> peat.sidecar.v1.GetSyncStatsRequest
-	73, // 83: peat.sidecar.v1.PeatSidecar.SetCollectionConfig:input_type -> peat.sidecar.v1.SetCollectionConfigRequest
-	75, // 84: peat.sidecar.v1.PeatSidecar.GetCollectionConfig:input_type -> peat.sidecar.v1.GetCollectionConfigRequest
-	77, // 85: peat.sidecar.v1.PeatSidecar.ListCollectionConfigs:input_type -> peat.sidecar.v1.ListCollectionConfigsRequest
-	90, // 86: peat.sidecar.v1.PeatSidecar.SendAttachments:input_type -> peat.sidecar.v1.SendAttachmentsRequest
-	93, // 87: peat.sidecar.v1.PeatSidecar.GetAttachmentDistribution:input_type -> peat.sidecar.v1.GetAttachmentDistributionRequest
-	96, // 88: peat.sidecar.v1.PeatSidecar.CancelAttachmentDistribution:input_type -> peat.sidecar.v1.CancelAttachmentDistributionRequest
-	98, // 89: peat.sidecar.v1.PeatSidecar.SubscribeAttachmentBundle:input_type -> peat.sidecar.v1.SubscribeAttachmentBundleRequest
-	15, // 90: peat.sidecar.v1.PeatSidecar.GetStatus:output_type -> peat.sidecar.v1.GetStatusResponse
-	17, // 91: peat.sidecar.v1.PeatSidecar.ConnectPeer:output_type -> peat.sidecar.v1.ConnectPeerResponse
-	19, // 92: peat.sidecar.v1.PeatSidecar.DisconnectPeer:output_type -> peat.sidecar.v1.DisconnectPeerResponse
-	21, // 93: peat.sidecar.v1.PeatSidecar.ListPeers:output_type -> peat.sidecar.v1.ListPeersResponse
-	24, // 94: peat.sidecar.v1.PeatSidecar.PutDocument:output_type -> peat.sidecar.v1.PutDocumentResponse
-	26, // 95: peat.sidecar.v1.PeatSidecar.GetDocument:output_type -> peat.sidecar.v1.GetDocumentResponse
-	28, // 96: peat.sidecar.v1.PeatSidecar.DeleteDocument:output_type -> peat.sidecar.v1.DeleteDocumentResponse
-	30, // 97: peat.sidecar.v1.PeatSidecar.ListDocuments:output_type -> peat.sidecar.v1.ListDocumentsResponse
-	33, // 98: peat.sidecar.v1.PeatSidecar.PutPlatform:output_type -> peat.sidecar.v1.PutPlatformResponse
-	35, // 99: peat.sidecar.v1.PeatSidecar.GetPlatforms:output_type -> peat.sidecar.v1.GetPlatformsResponse
-	38, // 100: peat.sidecar.v1.PeatSidecar.PutNode:output_type -> peat.sidecar.v1.PutNodeResponse
-	40, // 101: peat.sidecar.v1.PeatSidecar.GetNodes:output_type -> peat.sidecar.v1.GetNodesResponse
-	43, // 102: peat.sidecar.v1.PeatSidecar.PutCell:output_type -> peat.sidecar.v1.PutCellResponse
-	45, // 103: peat.sidecar.v1.PeatSidecar.GetCells:output_type -> peat.sidecar.v1.GetCellsResponse
-	48, // 104: peat.sidecar.v1.PeatSidecar.PutTrack:output_type -> peat.sidecar.v1.PutTrackResponse
-	50, // 105: peat.sidecar.v1.PeatSidecar.GetTracks:output_type -> peat.sidecar.v1.GetTracksResponse
-	53, // 106: peat.sidecar.v1.PeatSidecar.PutCommand:output_type -> peat.sidecar.v1.PutCommandResponse
-	55, // 107: peat.sidecar.v1.PeatSidecar.GetCommands:output_type -> peat.sidecar.v1.GetCommandsResponse
-	66, // 108: peat.sidecar.v1.PeatSidecar.Subscribe:output_type -> peat.sidecar.v1.DocumentChange
-	68, // 109: peat.sidecar.v1.PeatSidecar.StartSync:output_type -> peat.sidecar.v1.StartSyncResponse
-	70, // 110: peat.sidecar.v1.PeatSidecar.StopSync:output_type -> peat.sidecar.v1.StopSyncResponse
-	72, // 111: peat.sidecar.v1.PeatSidecar.GetSyncStats:output_type -> peat.sidecar.v1.GetSyncStatsResponse
-	74, // 112: peat.sidecar.v1.PeatSidecar.SetCollectionConfig:output_type -> peat.sidecar.v1.SetCollectionConfigResponse
-	76, // 113: peat.sidecar.v1.PeatSidecar.GetCollectionConfig:output_type -> peat.sidecar.v1.GetCollectionConfigResponse
-	78, // 114: peat.sidecar.v1.PeatSidecar.ListCollectionConfigs:output_type -> peat.sidecar.v1.ListCollectionConfigsResponse
-	91, // 115: peat.sidecar.v1.PeatSidecar.SendAttachments:output_type -> peat.sidecar.v1.SendAttachmentsResponse
-	94, // 116: peat.sidecar.v1.PeatSidecar.GetAttachmentDistribution:output_type -> peat.sidecar.v1.GetAttachmentDistributionResponse
-	97, // 117: peat.sidecar.v1.PeatSidecar.CancelAttachmentDistribution:output_type -> peat.sidecar.v1.CancelAttachmentDistributionResponse
-	99, // 118: peat.sidecar.v1.PeatSidecar.SubscribeAttachmentBundle:output_type -> peat.sidecar.v1.AttachmentProgress
-	90, // [90:119] is the sub-list for method output_type
-	61, // [61:90] is the sub-list for method input_type
-	61, // [61:61] is the sub-list for extension type_name
-	61, // [61:61] is the sub-list for extension extendee
-	0,  // [0:61] is the sub-list for field type_name
+	0,   // 0: peat.sidecar.v1.GetStatusResponse.phase:type_name -> peat.sidecar.v1.NodePhase
+	22,  // 1: peat.sidecar.v1.ListPeersResponse.peers:type_name -> peat.sidecar.v1.PeerInfo
+	1,   // 2: peat.sidecar.v1.Platform.status:type_name -> peat.sidecar.v1.PlatformStatus
+	31,  // 3: peat.sidecar.v1.PutPlatformRequest.platform:type_name -> peat.sidecar.v1.Platform
+	31,  // 4: peat.sidecar.v1.GetPlatformsResponse.platforms:type_name -> peat.sidecar.v1.Platform
+	2,   // 5: peat.sidecar.v1.Node.status:type_name -> peat.sidecar.v1.NodeStatus
+	36,  // 6: peat.sidecar.v1.PutNodeRequest.node:type_name -> peat.sidecar.v1.Node
+	36,  // 7: peat.sidecar.v1.GetNodesResponse.nodes:type_name -> peat.sidecar.v1.Node
+	3,   // 8: peat.sidecar.v1.Cell.status:type_name -> peat.sidecar.v1.CellStatus
+	41,  // 9: peat.sidecar.v1.PutCellRequest.cell:type_name -> peat.sidecar.v1.Cell
+	41,  // 10: peat.sidecar.v1.GetCellsResponse.cells:type_name -> peat.sidecar.v1.Cell
+	4,   // 11: peat.sidecar.v1.Track.category:type_name -> peat.sidecar.v1.TrackCategory
+	46,  // 12: peat.sidecar.v1.PutTrackRequest.track:type_name -> peat.sidecar.v1.Track
+	46,  // 13: peat.sidecar.v1.GetTracksResponse.tracks:type_name -> peat.sidecar.v1.Track
+	5,   // 14: peat.sidecar.v1.Command.status:type_name -> peat.sidecar.v1.CommandStatus
+	51,  // 15: peat.sidecar.v1.PutCommandRequest.command:type_name -> peat.sidecar.v1.Command
+	51,  // 16: peat.sidecar.v1.GetCommandsResponse.commands:type_name -> peat.sidecar.v1.Command
+	57,  // 17: peat.sidecar.v1.SubscribeRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	58,  // 18: peat.sidecar.v1.SubscriptionQuery.eq:type_name -> peat.sidecar.v1.QueryEq
+	59,  // 19: peat.sidecar.v1.SubscriptionQuery.lt:type_name -> peat.sidecar.v1.QueryCmp
+	59,  // 20: peat.sidecar.v1.SubscriptionQuery.gt:type_name -> peat.sidecar.v1.QueryCmp
+	63,  // 21: peat.sidecar.v1.SubscriptionQuery.and:type_name -> peat.sidecar.v1.QueryAnd
+	64,  // 22: peat.sidecar.v1.SubscriptionQuery.or:type_name -> peat.sidecar.v1.QueryOr
+	57,  // 23: peat.sidecar.v1.SubscriptionQuery.not:type_name -> peat.sidecar.v1.SubscriptionQuery
+	65,  // 24: peat.sidecar.v1.SubscriptionQuery.all:type_name -> peat.sidecar.v1.QueryAll
+	59,  // 25: peat.sidecar.v1.SubscriptionQuery.le:type_name -> peat.sidecar.v1.QueryCmp
+	59,  // 26: peat.sidecar.v1.SubscriptionQuery.ge:type_name -> peat.sidecar.v1.QueryCmp
+	60,  // 27: peat.sidecar.v1.SubscriptionQuery.in:type_name -> peat.sidecar.v1.QueryIn
+	62,  // 28: peat.sidecar.v1.SubscriptionQuery.exists:type_name -> peat.sidecar.v1.QueryExists
+	61,  // 29: peat.sidecar.v1.SubscriptionQuery.contains:type_name -> peat.sidecar.v1.QueryContains
+	57,  // 30: peat.sidecar.v1.QueryAnd.clauses:type_name -> peat.sidecar.v1.SubscriptionQuery
+	57,  // 31: peat.sidecar.v1.QueryOr.clauses:type_name -> peat.sidecar.v1.SubscriptionQuery
+	6,   // 32: peat.sidecar.v1.DocumentChange.change_type:type_name -> peat.sidecar.v1.ChangeType
+	82,  // 33: peat.sidecar.v1.SetCollectionConfigRequest.config:type_name -> peat.sidecar.v1.CollectionConfig
+	75,  // 34: peat.sidecar.v1.SetCollectionConfigResponse.expiring:type_name -> peat.sidecar.v1.Expiring
+	82,  // 35: peat.sidecar.v1.GetCollectionConfigResponse.config:type_name -> peat.sidecar.v1.CollectionConfig
+	80,  // 36: peat.sidecar.v1.GetCollectionConfigResponse.effective:type_name -> peat.sidecar.v1.EffectiveConfig
+	75,  // 37: peat.sidecar.v1.GetCollectionConfigResponse.expiring:type_name -> peat.sidecar.v1.Expiring
+	82,  // 38: peat.sidecar.v1.ListCollectionConfigsResponse.configs:type_name -> peat.sidecar.v1.CollectionConfig
+	80,  // 39: peat.sidecar.v1.ListCollectionConfigsResponse.effective:type_name -> peat.sidecar.v1.EffectiveConfig
+	8,   // 40: peat.sidecar.v1.EffectiveConfig.merge_kind:type_name -> peat.sidecar.v1.MergeKind
+	11,  // 41: peat.sidecar.v1.EffectiveConfig.deletion_policy:type_name -> peat.sidecar.v1.DeletionPolicy
+	10,  // 42: peat.sidecar.v1.EffectiveConfig.priority:type_name -> peat.sidecar.v1.CollectionPriority
+	81,  // 43: peat.sidecar.v1.EffectiveConfig.indexes:type_name -> peat.sidecar.v1.IndexStatus
+	7,   // 44: peat.sidecar.v1.IndexStatus.state:type_name -> peat.sidecar.v1.IndexState
+	11,  // 45: peat.sidecar.v1.CollectionConfig.deletion_policy:type_name -> peat.sidecar.v1.DeletionPolicy
+	10,  // 46: peat.sidecar.v1.CollectionConfig.priority:type_name -> peat.sidecar.v1.CollectionPriority
+	84,  // 47: peat.sidecar.v1.CollectionConfig.merge_rules:type_name -> peat.sidecar.v1.MergeRule
+	83,  // 48: peat.sidecar.v1.CollectionConfig.indexes:type_name -> peat.sidecar.v1.Index
+	9,   // 49: peat.sidecar.v1.MergeRule.kind:type_name -> peat.sidecar.v1.MergeRuleKind
+	87,  // 50: peat.sidecar.v1.DistributionScopeSpec.all_nodes:type_name -> peat.sidecar.v1.AllNodesScope
+	88,  // 51: peat.sidecar.v1.DistributionScopeSpec.node_list:type_name -> peat.sidecar.v1.NodeListScope
+	89,  // 52: peat.sidecar.v1.DistributionScopeSpec.formation:type_name -> peat.sidecar.v1.FormationScope
+	90,  // 53: peat.sidecar.v1.DistributionScopeSpec.capable:type_name -> peat.sidecar.v1.CapableScope
+	85,  // 54: peat.sidecar.v1.SendAttachmentsRequest.files:type_name -> peat.sidecar.v1.FileSpec
+	86,  // 55: peat.sidecar.v1.SendAttachmentsRequest.scope:type_name -> peat.sidecar.v1.DistributionScopeSpec
+	12,  // 56: peat.sidecar.v1.SendAttachmentsRequest.priority:type_name -> peat.sidecar.v1.AttachmentPriority
+	93,  // 57: peat.sidecar.v1.SendAttachmentsResponse.handles:type_name -> peat.sidecar.v1.AttachmentHandle
+	13,  // 58: peat.sidecar.v1.GetAttachmentDistributionResponse.status:type_name -> peat.sidecar.v1.DistributionStatus
+	96,  // 59: peat.sidecar.v1.GetAttachmentDistributionResponse.per_node:type_name -> peat.sidecar.v1.NodeTransferState
+	13,  // 60: peat.sidecar.v1.NodeTransferState.status:type_name -> peat.sidecar.v1.DistributionStatus
+	13,  // 61: peat.sidecar.v1.AttachmentProgress.status:type_name -> peat.sidecar.v1.DistributionStatus
+	96,  // 62: peat.sidecar.v1.AttachmentProgress.changed_node:type_name -> peat.sidecar.v1.NodeTransferState
+	14,  // 63: peat.sidecar.v1.PeatSidecar.GetStatus:input_type -> peat.sidecar.v1.GetStatusRequest
+	16,  // 64: peat.sidecar.v1.PeatSidecar.ConnectPeer:input_type -> peat.sidecar.v1.ConnectPeerRequest
+	18,  // 65: peat.sidecar.v1.PeatSidecar.DisconnectPeer:input_type -> peat.sidecar.v1.DisconnectPeerRequest
+	20,  // 66: peat.sidecar.v1.PeatSidecar.ListPeers:input_type -> peat.sidecar.v1.ListPeersRequest
+	23,  // 67: peat.sidecar.v1.PeatSidecar.PutDocument:input_type -> peat.sidecar.v1.PutDocumentRequest
+	25,  // 68: peat.sidecar.v1.PeatSidecar.GetDocument:input_type -> peat.sidecar.v1.GetDocumentRequest
+	27,  // 69: peat.sidecar.v1.PeatSidecar.DeleteDocument:input_type -> peat.sidecar.v1.DeleteDocumentRequest
+	29,  // 70: peat.sidecar.v1.PeatSidecar.ListDocuments:input_type -> peat.sidecar.v1.ListDocumentsRequest
+	32,  // 71: peat.sidecar.v1.PeatSidecar.PutPlatform:input_type -> peat.sidecar.v1.PutPlatformRequest
+	34,  // 72: peat.sidecar.v1.PeatSidecar.GetPlatforms:input_type -> peat.sidecar.v1.GetPlatformsRequest
+	37,  // 73: peat.sidecar.v1.PeatSidecar.PutNode:input_type -> peat.sidecar.v1.PutNodeRequest
+	39,  // 74: peat.sidecar.v1.PeatSidecar.GetNodes:input_type -> peat.sidecar.v1.GetNodesRequest
+	42,  // 75: peat.sidecar.v1.PeatSidecar.PutCell:input_type -> peat.sidecar.v1.PutCellRequest
+	44,  // 76: peat.sidecar.v1.PeatSidecar.GetCells:input_type -> peat.sidecar.v1.GetCellsRequest
+	47,  // 77: peat.sidecar.v1.PeatSidecar.PutTrack:input_type -> peat.sidecar.v1.PutTrackRequest
+	49,  // 78: peat.sidecar.v1.PeatSidecar.GetTracks:input_type -> peat.sidecar.v1.GetTracksRequest
+	52,  // 79: peat.sidecar.v1.PeatSidecar.PutCommand:input_type -> peat.sidecar.v1.PutCommandRequest
+	54,  // 80: peat.sidecar.v1.PeatSidecar.GetCommands:input_type -> peat.sidecar.v1.GetCommandsRequest
+	56,  // 81: peat.sidecar.v1.PeatSidecar.Subscribe:input_type -> peat.sidecar.v1.SubscribeRequest
+	67,  // 82: peat.sidecar.v1.PeatSidecar.StartSync:input_type -> peat.sidecar.v1.StartSyncRequest
+	69,  // 83: peat.sidecar.v1.PeatSidecar.StopSync:input_type -> peat.sidecar.v1.StopSyncRequest
+	71,  // 84: peat.sidecar.v1.PeatSidecar.GetSyncStats:input_type -> peat.sidecar.v1.GetSyncStatsRequest
+	73,  // 85: peat.sidecar.v1.PeatSidecar.SetCollectionConfig:input_type -> peat.sidecar.v1.SetCollectionConfigRequest
+	76,  // 86: peat.sidecar.v1.PeatSidecar.GetCollectionConfig:input_type -> peat.sidecar.v1.GetCollectionConfigRequest
+	78,  // 87: peat.sidecar.v1.PeatSidecar.ListCollectionConfigs:input_type -> peat.sidecar.v1.ListCollectionConfigsRequest
+	91,  // 88: peat.sidecar.v1.PeatSidecar.SendAttachments:input_type -> peat.sidecar.v1.SendAttachmentsRequest
+	94,  // 89: peat.sidecar.v1.PeatSidecar.GetAttachmentDistribution:input_type -> peat.sidecar.v1.GetAttachmentDistributionRequest
+	97,  // 90: peat.sidecar.v1.PeatSidecar.CancelAttachmentDistribution:input_type -> peat.sidecar.v1.CancelAttachmentDistributionRequest
+	99,  // 91: peat.sidecar.v1.PeatSidecar.SubscribeAttachmentBundle:input_type -> peat.sidecar.v1.SubscribeAttachmentBundleRequest
+	15,  // 92: peat.sidecar.v1.PeatSidecar.GetStatus:output_type -> peat.sidecar.v1.GetStatusResponse
+	17,  // 93: peat.sidecar.v1.PeatSidecar.ConnectPeer:output_type -> peat.sidecar.v1.ConnectPeerResponse
+	19,  // 94: peat.sidecar.v1.PeatSidecar.DisconnectPeer:output_type -> peat.sidecar.v1.DisconnectPeerResponse
+	21,  // 95: peat.sidecar.v1.PeatSidecar.ListPeers:output_type -> peat.sidecar.v1.ListPeersResponse
+	24,  // 96: peat.sidecar.v1.PeatSidecar.PutDocument:output_type -> peat.sidecar.v1.PutDocumentResponse
+	26,  // 97: peat.sidecar.v1.PeatSidecar.GetDocument:output_type -> peat.sidecar.v1.GetDocumentResponse
+	28,  // 98: peat.sidecar.v1.PeatSidecar.DeleteDocument:output_type -> peat.sidecar.v1.DeleteDocumentResponse
+	30,  // 99: peat.sidecar.v1.PeatSidecar.ListDocuments:output_type -> peat.sidecar.v1.ListDocumentsResponse
+	33,  // 100: peat.sidecar.v1.PeatSidecar.PutPlatform:output_type -> peat.sidecar.v1.PutPlatformResponse
+	35,  // 101: peat.sidecar.v1.PeatSidecar.GetPlatforms:output_type -> peat.sidecar.v1.GetPlatformsResponse
+	38,  // 102: peat.sidecar.v1.PeatSidecar.PutNode:output_type -> peat.sidecar.v1.PutNodeResponse
+	40,  // 103: peat.sidecar.v1.PeatSidecar.GetNodes:output_type -> peat.sidecar.v1.GetNodesResponse
+	43,  // 104: peat.sidecar.v1.PeatSidecar.PutCell:output_type -> peat.sidecar.v1.PutCellResponse
+	45,  // 105: peat.sidecar.v1.PeatSidecar.GetCells:output_type -> peat.sidecar.v1.GetCellsResponse
+	48,  // 106: peat.sidecar.v1.PeatSidecar.PutTrack:output_type -> peat.sidecar.v1.PutTrackResponse
+	50,  // 107: peat.sidecar.v1.PeatSidecar.GetTracks:output_type -> peat.sidecar.v1.GetTracksResponse
+	53,  // 108: peat.sidecar.v1.PeatSidecar.PutCommand:output_type -> peat.sidecar.v1.PutCommandResponse
+	55,  // 109: peat.sidecar.v1.PeatSidecar.GetCommands:output_type -> peat.sidecar.v1.GetCommandsResponse
+	66,  // 110: peat.sidecar.v1.PeatSidecar.Subscribe:output_type -> peat.sidecar.v1.DocumentChange
+	68,  // 111: peat.sidecar.v1.PeatSidecar.StartSync:output_type -> peat.sidecar.v1.StartSyncResponse
+	70,  // 112: peat.sidecar.v1.PeatSidecar.StopSync:output_type -> peat.sidecar.v1.StopSyncResponse
+	72,  // 113: peat.sidecar.v1.PeatSidecar.GetSyncStats:output_type -> peat.sidecar.v1.GetSyncStatsResponse
+	74,  // 114: peat.sidecar.v1.PeatSidecar.SetCollectionConfig:output_type -> peat.sidecar.v1.SetCollectionConfigResponse
+	77,  // 115: peat.sidecar.v1.PeatSidecar.GetCollectionConfig:output_type -> peat.sidecar.v1.GetCollectionConfigResponse
+	79,  // 116: peat.sidecar.v1.PeatSidecar.ListCollectionConfigs:output_type -> peat.sidecar.v1.ListCollectionConfigsResponse
+	92,  // 117: peat.sidecar.v1.PeatSidecar.SendAttachments:output_type -> peat.sidecar.v1.SendAttachmentsResponse
+	95,  // 118: peat.sidecar.v1.PeatSidecar.GetAttachmentDistribution:output_type -> peat.sidecar.v1.GetAttachmentDistributionResponse
+	98,  // 119: peat.sidecar.v1.PeatSidecar.CancelAttachmentDistribution:output_type -> peat.sidecar.v1.CancelAttachmentDistributionResponse
+	100, // 120: peat.sidecar.v1.PeatSidecar.SubscribeAttachmentBundle:output_type -> peat.sidecar.v1.AttachmentProgress
+	92,  // [92:121] is the sub-list for method output_type
+	63,  // [63:92] is the sub-list for method input_type
+	63,  // [63:63] is the sub-list for extension type_name
+	63,  // [63:63] is the sub-list for extension extendee
+	0,   // [0:63] is the sub-list for field type_name
 }
 
 func init() { file_peat_sidecar_v1_sidecar_proto_init() }
@@ -6567,25 +6705,27 @@ func file_peat_sidecar_v1_sidecar_proto_init() {
 		(*SubscriptionQuery_Contains)(nil),
 	}
 	file_peat_sidecar_v1_sidecar_proto_msgTypes[52].OneofWrappers = []any{}
-	file_peat_sidecar_v1_sidecar_proto_msgTypes[65].OneofWrappers = []any{}
-	file_peat_sidecar_v1_sidecar_proto_msgTypes[67].OneofWrappers = []any{}
-	file_peat_sidecar_v1_sidecar_proto_msgTypes[70].OneofWrappers = []any{}
-	file_peat_sidecar_v1_sidecar_proto_msgTypes[71].OneofWrappers = []any{
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[59].OneofWrappers = []any{}
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[62].OneofWrappers = []any{}
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[66].OneofWrappers = []any{}
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[68].OneofWrappers = []any{}
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[71].OneofWrappers = []any{}
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[72].OneofWrappers = []any{
 		(*DistributionScopeSpec_AllNodes)(nil),
 		(*DistributionScopeSpec_NodeList)(nil),
 		(*DistributionScopeSpec_Formation)(nil),
 		(*DistributionScopeSpec_Capable)(nil),
 	}
-	file_peat_sidecar_v1_sidecar_proto_msgTypes[76].OneofWrappers = []any{}
-	file_peat_sidecar_v1_sidecar_proto_msgTypes[80].OneofWrappers = []any{}
-	file_peat_sidecar_v1_sidecar_proto_msgTypes[85].OneofWrappers = []any{}
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[77].OneofWrappers = []any{}
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[81].OneofWrappers = []any{}
+	file_peat_sidecar_v1_sidecar_proto_msgTypes[86].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peat_sidecar_v1_sidecar_proto_rawDesc), len(file_peat_sidecar_v1_sidecar_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   86,
+			NumMessages:   87,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -44,6 +44,10 @@ const (
 	NodeWatchProcedure = "/peat.node.v1.Node/Watch"
 	// NodeListProcedure is the fully-qualified name of the Node's List RPC.
 	NodeListProcedure = "/peat.node.v1.Node/List"
+	// NodeAggregateProcedure is the fully-qualified name of the Node's Aggregate RPC.
+	NodeAggregateProcedure = "/peat.node.v1.Node/Aggregate"
+	// NodeListUnsentProcedure is the fully-qualified name of the Node's ListUnsent RPC.
+	NodeListUnsentProcedure = "/peat.node.v1.Node/ListUnsent"
 	// NodeDigestProcedure is the fully-qualified name of the Node's Digest RPC.
 	NodeDigestProcedure = "/peat.node.v1.Node/Digest"
 	// NodePeersProcedure is the fully-qualified name of the Node's Peers RPC.
@@ -60,10 +64,10 @@ const (
 
 // NodeClient is a client for the peat.node.v1.Node service.
 type NodeClient interface {
-	// Makes up to 1,000 edits, each under its own condition. Not atomic: an edit that fails has an error in its result
-	// and does not affect the others.
+	// Makes up to 1,000 edits, each under its own condition. An edit that fails has an error in its result. It does not
+	// affect the others, unless the request is atomic.
 	Write(context.Context, *v1.WriteRequest) (*v1.WriteResponse, error)
-	// Reads up to 1,000 documents with their versions.
+	// Reads up to 1,000 documents with their versions, as they all were at one moment.
 	Read(context.Context, *v1.ReadRequest) (*v1.ReadResponse, error)
 	// Streams every stored document, or what changed since a token, then every change. FAILED_PRECONDITION: the node
 	// cannot resume from this token; call again without one.
@@ -71,6 +75,12 @@ type NodeClient interface {
 	// Lists a collection page by page, or those of its documents that have a prefix or match a query. Pages stay below
 	// the 4 MiB that gRPC clients accept by default, unless a single document is larger.
 	List(context.Context, *v1.ListRequest) (*v1.ListResponse, error)
+	// Counts the documents of a collection that match a query, and adds up their fields. Reads all documents with the
+	// prefix. RESOURCE_EXHAUSTED if there are more than about 10,000 groups.
+	Aggregate(context.Context, *v1.AggregateRequest) (*v1.AggregateResponse, error)
+	// Lists the documents that were written or deleted on this node, and that no peer has confirmed since. UNAVAILABLE
+	// while the node is still finding those that a peer has lost.
+	ListUnsent(context.Context, *v1.ListUnsentRequest) (*v1.ListUnsentResponse, error)
 	// Counts the documents of a collection and hashes them, to compare two nodes. Reads the whole collection.
 	Digest(context.Context, *v1.DigestRequest) (*v1.DigestResponse, error)
 	// Lists every peer that this node knows or is connected to, with its connection or the reason why there is none.
@@ -124,6 +134,18 @@ func NewNodeClient(httpClient connect.HTTPClient, baseURL string, opts ...connec
 			connect.WithSchema(nodeMethods.ByName("List")),
 			connect.WithClientOptions(opts...),
 		),
+		aggregate: connect.NewClient[v1.AggregateRequest, v1.AggregateResponse](
+			httpClient,
+			baseURL+NodeAggregateProcedure,
+			connect.WithSchema(nodeMethods.ByName("Aggregate")),
+			connect.WithClientOptions(opts...),
+		),
+		listUnsent: connect.NewClient[v1.ListUnsentRequest, v1.ListUnsentResponse](
+			httpClient,
+			baseURL+NodeListUnsentProcedure,
+			connect.WithSchema(nodeMethods.ByName("ListUnsent")),
+			connect.WithClientOptions(opts...),
+		),
 		digest: connect.NewClient[v1.DigestRequest, v1.DigestResponse](
 			httpClient,
 			baseURL+NodeDigestProcedure,
@@ -169,6 +191,8 @@ type nodeClient struct {
 	read           *connect.Client[v1.ReadRequest, v1.ReadResponse]
 	watch          *connect.Client[v1.WatchRequest, v1.WatchEvent]
 	list           *connect.Client[v1.ListRequest, v1.ListResponse]
+	aggregate      *connect.Client[v1.AggregateRequest, v1.AggregateResponse]
+	listUnsent     *connect.Client[v1.ListUnsentRequest, v1.ListUnsentResponse]
 	digest         *connect.Client[v1.DigestRequest, v1.DigestResponse]
 	peers          *connect.Client[v1.PeersRequest, v1.PeersResponse]
 	awaitFirstSync *connect.Client[v1.AwaitFirstSyncRequest, v1.AwaitFirstSyncResponse]
@@ -203,6 +227,24 @@ func (c *nodeClient) Watch(ctx context.Context, req *v1.WatchRequest) (*connect.
 // List calls peat.node.v1.Node.List.
 func (c *nodeClient) List(ctx context.Context, req *v1.ListRequest) (*v1.ListResponse, error) {
 	response, err := c.list.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// Aggregate calls peat.node.v1.Node.Aggregate.
+func (c *nodeClient) Aggregate(ctx context.Context, req *v1.AggregateRequest) (*v1.AggregateResponse, error) {
+	response, err := c.aggregate.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListUnsent calls peat.node.v1.Node.ListUnsent.
+func (c *nodeClient) ListUnsent(ctx context.Context, req *v1.ListUnsentRequest) (*v1.ListUnsentResponse, error) {
+	response, err := c.listUnsent.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -261,10 +303,10 @@ func (c *nodeClient) Backup(ctx context.Context, req *v1.BackupRequest) (*connec
 
 // NodeHandler is an implementation of the peat.node.v1.Node service.
 type NodeHandler interface {
-	// Makes up to 1,000 edits, each under its own condition. Not atomic: an edit that fails has an error in its result
-	// and does not affect the others.
+	// Makes up to 1,000 edits, each under its own condition. An edit that fails has an error in its result. It does not
+	// affect the others, unless the request is atomic.
 	Write(context.Context, *v1.WriteRequest) (*v1.WriteResponse, error)
-	// Reads up to 1,000 documents with their versions.
+	// Reads up to 1,000 documents with their versions, as they all were at one moment.
 	Read(context.Context, *v1.ReadRequest) (*v1.ReadResponse, error)
 	// Streams every stored document, or what changed since a token, then every change. FAILED_PRECONDITION: the node
 	// cannot resume from this token; call again without one.
@@ -272,6 +314,12 @@ type NodeHandler interface {
 	// Lists a collection page by page, or those of its documents that have a prefix or match a query. Pages stay below
 	// the 4 MiB that gRPC clients accept by default, unless a single document is larger.
 	List(context.Context, *v1.ListRequest) (*v1.ListResponse, error)
+	// Counts the documents of a collection that match a query, and adds up their fields. Reads all documents with the
+	// prefix. RESOURCE_EXHAUSTED if there are more than about 10,000 groups.
+	Aggregate(context.Context, *v1.AggregateRequest) (*v1.AggregateResponse, error)
+	// Lists the documents that were written or deleted on this node, and that no peer has confirmed since. UNAVAILABLE
+	// while the node is still finding those that a peer has lost.
+	ListUnsent(context.Context, *v1.ListUnsentRequest) (*v1.ListUnsentResponse, error)
 	// Counts the documents of a collection and hashes them, to compare two nodes. Reads the whole collection.
 	Digest(context.Context, *v1.DigestRequest) (*v1.DigestResponse, error)
 	// Lists every peer that this node knows or is connected to, with its connection or the reason why there is none.
@@ -321,6 +369,18 @@ func NewNodeHandler(svc NodeHandler, opts ...connect.HandlerOption) (string, htt
 		connect.WithSchema(nodeMethods.ByName("List")),
 		connect.WithHandlerOptions(opts...),
 	)
+	nodeAggregateHandler := connect.NewUnaryHandlerSimple(
+		NodeAggregateProcedure,
+		svc.Aggregate,
+		connect.WithSchema(nodeMethods.ByName("Aggregate")),
+		connect.WithHandlerOptions(opts...),
+	)
+	nodeListUnsentHandler := connect.NewUnaryHandlerSimple(
+		NodeListUnsentProcedure,
+		svc.ListUnsent,
+		connect.WithSchema(nodeMethods.ByName("ListUnsent")),
+		connect.WithHandlerOptions(opts...),
+	)
 	nodeDigestHandler := connect.NewUnaryHandlerSimple(
 		NodeDigestProcedure,
 		svc.Digest,
@@ -367,6 +427,10 @@ func NewNodeHandler(svc NodeHandler, opts ...connect.HandlerOption) (string, htt
 			nodeWatchHandler.ServeHTTP(w, r)
 		case NodeListProcedure:
 			nodeListHandler.ServeHTTP(w, r)
+		case NodeAggregateProcedure:
+			nodeAggregateHandler.ServeHTTP(w, r)
+		case NodeListUnsentProcedure:
+			nodeListUnsentHandler.ServeHTTP(w, r)
 		case NodeDigestProcedure:
 			nodeDigestHandler.ServeHTTP(w, r)
 		case NodePeersProcedure:
@@ -402,6 +466,14 @@ func (UnimplementedNodeHandler) Watch(context.Context, *v1.WatchRequest, *connec
 
 func (UnimplementedNodeHandler) List(context.Context, *v1.ListRequest) (*v1.ListResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("peat.node.v1.Node.List is not implemented"))
+}
+
+func (UnimplementedNodeHandler) Aggregate(context.Context, *v1.AggregateRequest) (*v1.AggregateResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("peat.node.v1.Node.Aggregate is not implemented"))
+}
+
+func (UnimplementedNodeHandler) ListUnsent(context.Context, *v1.ListUnsentRequest) (*v1.ListUnsentResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("peat.node.v1.Node.ListUnsent is not implemented"))
 }
 
 func (UnimplementedNodeHandler) Digest(context.Context, *v1.DigestRequest) (*v1.DigestResponse, error) {

@@ -162,7 +162,8 @@ type PeatSidecarClient interface {
 	StopSync(context.Context, *v1.StopSyncRequest) (*v1.StopSyncResponse, error)
 	// Returns whether the node exchanges documents, and its traffic with peers.
 	GetSyncStats(context.Context, *v1.GetSyncStatsRequest) (*v1.GetSyncStatsResponse, error)
-	// Sets the policy of a collection on every node of the mesh. If two nodes set it, the later call wins.
+	// Sets the policy of a collection on every node of the mesh. If two nodes change one setting or rule, the later call
+	// wins. Changes of different ones both stay.
 	SetCollectionConfig(context.Context, *v1.SetCollectionConfigRequest) (*v1.SetCollectionConfigResponse, error)
 	// Returns the policy that was set for a collection, and how the node treats its documents.
 	GetCollectionConfig(context.Context, *v1.GetCollectionConfigRequest) (*v1.GetCollectionConfigResponse, error)
@@ -708,7 +709,8 @@ type PeatSidecarHandler interface {
 	StopSync(context.Context, *v1.StopSyncRequest) (*v1.StopSyncResponse, error)
 	// Returns whether the node exchanges documents, and its traffic with peers.
 	GetSyncStats(context.Context, *v1.GetSyncStatsRequest) (*v1.GetSyncStatsResponse, error)
-	// Sets the policy of a collection on every node of the mesh. If two nodes set it, the later call wins.
+	// Sets the policy of a collection on every node of the mesh. If two nodes change one setting or rule, the later call
+	// wins. Changes of different ones both stay.
 	SetCollectionConfig(context.Context, *v1.SetCollectionConfigRequest) (*v1.SetCollectionConfigResponse, error)
 	// Returns the policy that was set for a collection, and how the node treats its documents.
 	GetCollectionConfig(context.Context, *v1.GetCollectionConfigRequest) (*v1.GetCollectionConfigResponse, error)

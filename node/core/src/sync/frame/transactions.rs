@@ -1,0 +1,93 @@
+//! What nodes tell each other about atomic writes, and its encoding.
+
+use super::FrameError;
+use super::wire::{put_key, put_list, take_key, take_list, take_u64};
+use crate::docs::leb128;
+use crate::ids::Key;
+use crate::timestamp::Timestamp;
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+
+/// Most edits of a transaction, and of a question about edits.
+pub(crate) const MAX_EDITS: usize = 1024;
+
+/// The edits of one atomic write, as far as a node may know them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Transaction {
+    /// Unique in the mesh.
+    pub id: u64,
+    /// Each document with the timestamp of its edit.
+    pub edits: Vec<(Key, Timestamp)>,
+}
+
+/// Names the edit of a transaction among those of one document.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EditId {
+    /// That of the edit.
+    pub timestamp: Timestamp,
+    /// The [`Transaction::id`].
+    pub transaction: u64,
+}
+
+impl Transaction {
+    /// Its id, the number of edits, and each key with its timestamp. That is a LEB128 of the bits that differ from the
+    /// previous one, which is mostly one byte.
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
+        out.put_u64(self.id);
+        put_number(out, self.edits.len() as u64);
+        let mut previous = 0;
+        for (key, Timestamp(timestamp)) in &self.edits {
+            put_key(out, key);
+            put_number(out, timestamp ^ previous);
+            previous = *timestamp;
+        }
+    }
+
+    pub(crate) fn decode(input: &mut Bytes) -> Result<Self, FrameError> {
+        let id = take_u64(input)?;
+        let count = take_number(input)?;
+        if count > MAX_EDITS as u64 {
+            return Err(FrameError::Field("transaction"));
+        }
+        let mut edits = Vec::new();
+        let mut previous = 0;
+        for _ in 0..count {
+            let key = take_key(input)?;
+            previous ^= take_number(input)?;
+            edits.push((key, Timestamp(previous)));
+        }
+        Ok(Self { id, edits })
+    }
+
+    /// About the length of its encoding.
+    pub(crate) fn bytes(&self) -> usize {
+        17 + self.edits.iter().map(|(key, _)| key.as_bytes().len() + 3).sum::<usize>()
+    }
+}
+
+fn put_number(out: &mut BytesMut, number: u64) {
+    let mut bytes = Vec::with_capacity(leb128::MAX_WIDTH);
+    leb128::put(&mut bytes, number);
+    out.put_slice(&bytes);
+}
+
+fn take_number(input: &mut Bytes) -> Result<u64, FrameError> {
+    let (number, width) = leb128::read(input).ok_or(FrameError::Short)?;
+    let mut shortest = BytesMut::new();
+    put_number(&mut shortest, number);
+    if input[..width] != shortest {
+        return Err(FrameError::Field("number"));
+    }
+    input.advance(width);
+    Ok(number)
+}
+
+pub(super) fn put_edits(out: &mut BytesMut, edits: &[EditId]) {
+    put_list(out, edits, |out, edit| {
+        out.put_u64(edit.timestamp.0);
+        out.put_u64(edit.transaction);
+    });
+}
+
+pub(super) fn take_edits(input: &mut Bytes) -> Result<Vec<EditId>, FrameError> {
+    take_list(input, 16, |input| Ok(EditId { timestamp: Timestamp(take_u64(input)?), transaction: take_u64(input)? }))
+}
