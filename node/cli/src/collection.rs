@@ -47,8 +47,9 @@ pub struct SetArgs {
     #[arg(long, requires = "expire_after")]
     pub yes: bool,
     /// How long a shorter time spares the existing documents, so that you can undo it. With 0 they may expire at once
-    #[arg(long, value_name = "TIME", default_value = "1d", requires = "expire_after", value_parser = peat_cli::value::seconds)]
-    pub undo_time: u64,
+    /// [default: 1d]
+    #[arg(long, value_name = "TIME", requires = "expire_after", value_parser = peat_cli::value::seconds)]
+    pub undo_time: Option<u64>,
     #[command(flatten)]
     pub api: ClientArgs,
 }

@@ -348,6 +348,15 @@ pub struct Write {
     pub visible: bool,
     /// Whether applications on this node have made all of that difference.
     pub is_local: bool,
+    /// The place of its edit in an atomic write that this batch completes, and otherwise 0.
+    pub place: usize,
+}
+
+/// The rows of a batch in the order in which the change feed reports them: by their [`Write::place`], then by key.
+pub fn in_feed_order<K, W: std::borrow::Borrow<Write>>(writes: impl IntoIterator<Item = (K, W)>) -> Vec<(K, W)> {
+    let mut writes = Vec::from_iter(writes);
+    writes.sort_by_key(|(_, write)| write.borrow().place);
+    writes
 }
 
 pub use crate::ledger::LedgerChanges;

@@ -6,16 +6,20 @@
 
 mod records;
 
+use crate::hold::Hold;
 use crate::ids::Key;
 use crate::ledger::{Ledger, Table, behind};
 use crate::sync::frame::{EditId, MAX_EDITS, Transaction};
 use crate::timestamp::Timestamp;
 use records::{Member, Progress, Totals};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Most edits that a document lists beside its last one. That is about as many as its history has.
 const MAX_EARLIER: u64 = 1024;
+
+/// The same if each write replaces the document. Nothing shows which of them a peer has, so each connection sends all.
+const MAX_EARLIER_REPLACED: u64 = 15;
 
 /// A batch takes no further transactions of peers once it has so many changes of the ledger.
 const MAX_PENDING: usize = 1 << 18;
@@ -48,7 +52,16 @@ pub(crate) struct Transactions {
     arrived: Vec<(Key, EditId)>,
     uncommitted: Vec<(Key, EditId)>,
     /// Documents that have become complete, until watches are told.
-    completed: BTreeSet<Key>,
+    completed: BTreeMap<Key, Completed>,
+}
+
+/// How a document has become complete.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Completed {
+    /// The highest place of its edit in these transactions.
+    pub(crate) place: usize,
+    /// False after local ones.
+    pub(crate) was_incomplete: bool,
 }
 
 impl Transactions {
@@ -61,7 +74,7 @@ impl Transactions {
             last_id: None,
             arrived: Vec::new(),
             uncommitted: Vec::new(),
-            completed: BTreeSet::new(),
+            completed: BTreeMap::new(),
         }
     }
 
@@ -81,7 +94,7 @@ impl Transactions {
     }
 
     /// The documents that have become complete since the last call.
-    pub(crate) fn take_completed(&mut self) -> BTreeSet<Key> {
+    pub(crate) fn take_completed(&mut self) -> BTreeMap<Key, Completed> {
         std::mem::take(&mut self.completed)
     }
 
@@ -124,17 +137,19 @@ impl Transactions {
         let transaction = Transaction { id, edits };
         records::save_transaction(&self.ledger, &transaction);
         Progress { missing: 0, listed: count }.save(&self.ledger, id);
-        for (key, timestamp) in &transaction.edits {
-            self.list(key, EditId { timestamp: *timestamp, transaction: id }, is_replaced(key));
+        for (place, (key, timestamp)) in transaction.edits.into_iter().enumerate() {
+            self.list(&key, EditId { timestamp, transaction: id }, is_replaced(&key));
+            self.complete(key, place, false);
         }
     }
 
-    /// Adds one of a peer, or those of its edits that other peers could not name. Returns the new edits, which count as
-    /// missing.
+    /// Adds one of a peer, or those of its edits that other peers could not name. Returns the new edits of documents that
+    /// this node holds, which count as missing. It only passes the others on.
     pub(crate) fn add_received(
         &mut self,
         Transaction { id, edits }: Transaction,
         uptime: Duration,
+        hold: &Hold,
         is_replaced: impl Fn(&Key) -> bool,
     ) -> Vec<(Key, Timestamp)> {
         if self.ledger.pending() > MAX_PENDING || self.ledger.is_full() {
@@ -143,8 +158,9 @@ impl Transactions {
         let mut transaction = self.get(id).unwrap_or(Transaction { id, edits: Vec::new() });
         let mut keys: BTreeSet<Key> = transaction.edits.iter().map(|(key, _)| key.clone()).collect();
         let is_new = |(key, timestamp): &(Key, Timestamp)| *timestamp <= Timestamp::MAX && keys.insert(key.clone());
-        let new: Vec<_> = edits.into_iter().filter(is_new).collect();
-        if new.is_empty() || !(2..=MAX_EDITS).contains(&keys.len()) {
+        let mut new: Vec<_> = edits.into_iter().filter(is_new).collect();
+        let is_relevant = keys.iter().any(|key| hold.has(key));
+        if new.is_empty() || !is_relevant || !(2..=MAX_EDITS).contains(&keys.len()) {
             return Vec::new();
         }
         if self.missing_since().is_none() {
@@ -156,12 +172,15 @@ impl Transactions {
         }
         transaction.edits.extend_from_slice(&new);
         records::save_transaction(&self.ledger, &transaction);
+        new.retain(|(key, _)| hold.has(key));
         let count = new.len() as u64;
         progress.missing += count;
         progress.listed += count;
         progress.save(&self.ledger, id);
         self.totals.get_or_insert_default().missing += count;
-        self.mark(id, true);
+        if progress.is_incomplete() {
+            self.mark(id, true);
+        }
         for (key, timestamp) in &new {
             let edit = EditId { timestamp: *timestamp, transaction: id };
             self.change(key, |member, ledger| member.missing.add(ledger, Table::MissingEdits, key, edit));
@@ -178,14 +197,10 @@ impl Transactions {
         let dropped = self.change(key, |member, ledger| {
             let displaced = member.last.map(|last| last.min(edit));
             member.last = member.last.max(Some(edit));
-            let most = if is_replaced { 0 } else { MAX_EARLIER };
-            if is_replaced && member.earlier.count == 0 {
-                return Vec::from_iter(displaced);
-            }
             if let Some(displaced) = displaced {
                 member.earlier.add(ledger, Table::EarlierEdits, key, displaced);
             }
-            drop_earlier(member, ledger, key, most)
+            drop_earlier(member, ledger, key, if is_replaced { MAX_EARLIER_REPLACED } else { MAX_EARLIER })
         });
         dropped.into_iter().for_each(|edit| self.release(edit.transaction));
     }
@@ -284,13 +299,18 @@ impl Transactions {
     /// The transaction has become incomplete, or is so no longer.
     fn mark(&mut self, id: u64, is_incomplete: bool) {
         step(&mut self.totals.get_or_insert_default().incomplete, is_incomplete);
-        for (key, _) in self.get(id).into_iter().flat_map(|transaction| transaction.edits) {
-            if self.change(&key, |member, _| step(&mut member.incomplete, is_incomplete)) == 0 {
-                self.completed.insert(key);
-            } else {
-                self.completed.remove(&key);
+        for (place, (key, _)) in self.get(id).into_iter().flat_map(|transaction| transaction.edits).enumerate() {
+            let others = self.change(&key, |member, _| step(&mut member.incomplete, is_incomplete));
+            if others == 0 || self.completed.contains_key(&key) {
+                self.complete(key, place, true);
             }
         }
+    }
+
+    fn complete(&mut self, key: Key, place: usize, was_incomplete: bool) {
+        let completed = self.completed.entry(key).or_default();
+        completed.place = completed.place.max(place);
+        completed.was_incomplete |= was_incomplete;
     }
 }
 

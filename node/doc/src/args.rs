@@ -136,7 +136,7 @@ pub struct ListArgs {
     /// Only documents that meet this condition, such as `state=open`. If the flag is repeated, all must hold
     #[arg(long = "where", value_name = "CONDITION")]
     pub conditions: Vec<String>,
-    /// Only documents whose id begins with this text. The node reads no others
+    /// Only documents whose id begins with this text. No others are read
     #[arg(long, value_name = "TEXT")]
     pub prefix: Option<String>,
     /// Sort by this field instead of the id. Documents without it come last
@@ -157,7 +157,7 @@ pub struct ListArgs {
     /// Print each document after its id
     #[arg(long)]
     pub documents: bool,
-    /// Say on standard error how many documents the node has read, and by which index
+    /// Report how many documents the node has read, and by which index
     #[arg(long)]
     pub explain: bool,
 }
@@ -170,7 +170,7 @@ pub struct CountArgs {
     /// Only documents that meet this condition, as for `doc list`. If the flag is repeated, all must hold
     #[arg(long = "where", value_name = "CONDITION")]
     pub conditions: Vec<String>,
-    /// Only documents whose id begins with this text. The node reads no others
+    /// Only documents whose id begins with this text. No others are read
     #[arg(long, value_name = "TEXT")]
     pub prefix: Option<String>,
     /// Add up the numbers in this field. Can be repeated

@@ -20,6 +20,7 @@ use peat_node_core::ids::is_reserved;
 use peat_node_core::ids::{Collection, Key};
 use peat_store::encryption::documents::DocumentCipher;
 use peat_store::{Moment as _, PAGE_BYTES, Position, Present, Row, Seq, Store, StoreError, StoreId};
+use recent::Circumstances;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -183,17 +184,16 @@ impl FeedSource {
         })
     }
 
-    /// The documents of `items` that are incomplete now.
+    /// The documents of `items` that are incomplete now, except for recent changes.
     async fn incomplete(&self, items: &[Item]) -> Result<BTreeSet<Key>, StoreError> {
-        // Only a snapshot may have rows whose commit is not published yet.
-        if !self.recent.has_incomplete() && !matches!(items.first(), Some(Item::Stored(..))) {
-            return Ok(BTreeSet::new());
-        }
         let key = |item: &Item| match item {
-            Item::Stored(key, _) | Item::Changed(key, ..) => Some(key.clone()),
-            Item::Complete(_) => None,
+            Item::Stored(key, _) | Item::Changed(key, _, None) => Some(key.clone()),
+            Item::Changed(_, _, Some(_)) | Item::Complete(_) => None,
         };
         let mut keys: BTreeSet<Key> = items.iter().filter_map(key).collect();
+        if keys.is_empty() {
+            return Ok(keys);
+        }
         let store = Arc::clone(&self.store);
         blocking(move || {
             let store = Present(&*store);
@@ -268,8 +268,8 @@ enum Item {
     Stored(Key, Row),
     /// The end of the snapshot.
     Complete(Seq),
-    /// A row of the log, with its [`Change::is_local`].
-    Changed(Key, Row, Option<bool>),
+    /// A row of the log. The circumstances of a recent one are known.
+    Changed(Key, Row, Option<Circumstances>),
 }
 
 impl Feed {
@@ -360,8 +360,8 @@ impl Feed {
         }
         let rows = rows.into_iter().filter(|(_, row)| !self.sent_early.contains(&row.seq));
         let item = |(key, row): (Key, Row)| {
-            let is_local = self.source.recent.is_local(row.seq);
-            Item::Changed(key, row, is_local)
+            let circumstances = self.source.recent.circumstances(row.seq);
+            Item::Changed(key, row, circumstances)
         };
         let page = rows.map(item).collect();
         self.sent_early = self.sent_early.split_off(&(end + 1));
@@ -379,8 +379,10 @@ impl Item {
                 change.json.is_some().then_some(FeedEvent::Change(change))
             }
             Self::Complete(resume) => Some(FeedEvent::SnapshotComplete { resume }),
-            Self::Changed(key, row, is_local) => {
-                Some(FeedEvent::Change(Change { is_local, ..change(key, &row, cipher)? }))
+            Self::Changed(key, row, circumstances) => {
+                let is_local = circumstances.map(|it| it.is_local);
+                let is_incomplete = circumstances.is_some_and(|it| it.is_incomplete);
+                Some(FeedEvent::Change(Change { is_local, is_incomplete, ..change(key, &row, cipher)? }))
             }
         })
     }

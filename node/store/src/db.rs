@@ -31,7 +31,7 @@ use fjall::{
     Readable as _, Slice,
 };
 use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
-use peat_node_core::event::{LedgerChanges, Write};
+use peat_node_core::event::{LedgerChanges, Write, in_feed_order};
 use peat_node_core::ids::Key;
 use std::collections::BTreeMap;
 use std::io;
@@ -297,7 +297,7 @@ impl FjallStore {
         incarnations.record(self, &mut batch, last + 1);
         let (mut last, mut added, mut removed) = (last, Usage::default(), Usage::default());
         let mut has_removed = false;
-        for (key, write) in writes {
+        for (key, write) in in_feed_order(writes) {
             let before = self.rows.get(key.as_bytes())?;
             let old = before.as_ref().and_then(|value| codec::unchecked_seq(value)).unwrap_or(0);
             removed.add(before.as_ref().map(|value| self.usage(key.as_bytes(), value)).unwrap_or_default());

@@ -5,7 +5,7 @@ use crate::{
     BackupEntries, Footprint, Incarnation, Position, Quarantine, Row, RowScanner, RowVisitor, Seq, Store, StoreError,
     StoreId, Usage,
 };
-use peat_node_core::event::{History, LedgerChanges, Write};
+use peat_node_core::event::{History, LedgerChanges, Write, in_feed_order};
 use peat_node_core::ids::Key;
 use peat_node_core::rows::LedgerVisitor;
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ impl Tables {
                 None => self.ledger.remove(name),
             };
         }
-        for (key, write) in writes {
+        for (key, write) in in_feed_order(writes) {
             let old = self.rows.get(key).map_or(0, |row| row.seq);
             let seq = if write.visible { self.last + 1 } else { old };
             if write.visible {

@@ -40,7 +40,7 @@ async fn atomic_write_makes_no_edit_if_one_fails_for_any_reason() {
             (vec![order("1", "{")], "INVALID_ARGUMENT"),
             (vec![order("1", "{}"), order("2", "{}")], "RESOURCE_EXHAUSTED"),
         ] {
-            let edits = [&[take.clone()], &others[..]].concat();
+            let edits = [std::slice::from_ref(&take), &others[..]].concat();
             let results = call(&api, "Write", json!({"edits": edits, "atomic": true})).await["results"].take();
             let cause = format!("not made, because edits[{}] has failed", others.len());
             assert_eq!(results[0]["error"], json!({"code": "ABORTED", "message": cause}));
@@ -49,6 +49,37 @@ async fn atomic_write_makes_no_edit_if_one_fails_for_any_reason() {
         }
         call(&api, "Write", json!({"edits": [take, order("1", "{}")], "atomic": true})).await;
         assert_eq!([output(&api, "doc get stock oil"), output(&api, "doc list orders")], [r#"{"n":7}"#, "1"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_of_both_nodes_report_complete_documents_in_the_order_of_their_edits() {
+    let (hub, ship) = pair().await;
+    let mut watches = Vec::new();
+    for api in [&hub, &ship] {
+        let mut http = JsonClient::tcp(api).await;
+        let mut events =
+            http.open_stream("/peat.node.v1.Node/Watch", &json!({"collections": ["orders", "parts"]})).await;
+        assert_eq!(events.next().await.unwrap().1["snapshotComplete"], true);
+        watches.push((http, events));
+    }
+    for id in 0..100 {
+        let edits =
+            ["parts", "orders"].map(|name| json!({"collection": name, "docId": id.to_string(), "putJson": "{}"}));
+        call(&ship, "Write", json!({"edits": edits, "atomic": true})).await;
+    }
+    connect(&ship, &hub).await;
+    for (_, events) in &mut watches {
+        let (mut parts, mut orders) = (Vec::new(), 0);
+        while orders < 100 {
+            let event = events.next().await.unwrap().1;
+            if event["collection"] == "parts" {
+                parts.push(event["docId"].clone());
+            } else if event["incomplete"] != true {
+                assert!(parts.contains(&event["docId"]), "{event}");
+                orders += 1;
+            }
+        }
     }
 }
 
@@ -67,7 +98,10 @@ async fn shorter_lifetime_says_what_it_deletes_and_spares_it_for_its_undo_time()
     output(&api, "doc put orders new {}");
     wait_for_ids(&api.node, "orders", &["a", "b", "own"]).await;
     output(&api, "collection set orders --expire-after never");
-    output(&api, "collection set orders --expire-after 1s --yes --undo-time 0");
+    output(&api, "collection set orders --expire-after 1s --yes");
+    assert!(run(&api, "collection set orders --expire-after 1s --undo-time 0").2.contains("add --yes"));
+    let (_, _, advice) = run(&api, "collection set orders --expire-after 1s --yes --undo-time 0");
+    assert!(advice.contains("this deletes 2 documents") && !advice.contains("already"), "{advice}");
     wait_for_ids(&api.node, "orders", &["own"]).await;
 }
 
@@ -89,6 +123,27 @@ async fn settings_that_a_call_does_not_name_stay() {
     assert_eq!(note, "");
     output(&api, "doc put stock oil {}");
     assert!(run(&api, "export").2.contains("leaves out the policies, merge rules and indexes of `stock`"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rules_that_overlap_or_are_too_many_after_a_merge_stay_and_block_nothing() {
+    let (hub, ship) = pair().await;
+    for (api, name, rule) in [(&hub, "a", "p=whole"), (&ship, "b", "p.n=counter")] {
+        let rules: String = (0..40).map(|number| format!(" --rule {name}{number}=counter")).collect();
+        output(api, &format!("collection set stock --rule {rule}{rules}"));
+    }
+    connect(&ship, &hub).await;
+    let count = async || {
+        call(&hub, "GetCollectionConfig", json!({"collection": "stock"})).await["config"]["mergeRules"]
+            .as_array()
+            .unwrap()
+            .len()
+    };
+    peat_test_kit::node::wait_until("all rules", async || count().await == 82).await;
+    output(&hub, "collection set stock --priority high --rule p=whole");
+    output(&hub, "collection set stock --rule a0=none");
+    assert!(run(&hub, "collection set stock --rule c=set").2.contains("over the limit of 64"));
+    assert!(run(&hub, "collection set stock --rule lines[*].n=counter").2.contains("write * for each member"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -108,7 +108,7 @@ async fn index_is_built_again_whenever_it_may_be_wrong() {
     store.load(&|_, _| true).unwrap();
     let key = |number: usize| Key::decode(format!("c\0{number:0900}").as_bytes()).unwrap();
     let row = store.read(&key(1)).unwrap().unwrap().bytes;
-    store.commit(&[(key(2), Write { row, history: None, visible: true, is_local: false })].into()).unwrap();
+    store.commit(&[(key(2), Write { row, history: None, visible: true, is_local: false, place: 0 })].into()).unwrap();
     drop(store);
     let saved = logged(&api, SAVED);
     assert!(!restart(&mut api, &[]).await);

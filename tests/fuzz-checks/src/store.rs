@@ -116,7 +116,8 @@ fn create_store(folder: &Path) -> Vec<usize> {
 fn rows(numbers: std::ops::Range<u8>) -> BTreeMap<Key, Write> {
     let collection = Collection::parse("ferries").expect("a name");
     let keys = numbers.map(|n| Key::new(&collection, &n.to_string()).expect("a key"));
-    keys.map(|key| (key.clone(), Write { row: row_of(&key), history: None, visible: true, is_local: false })).collect()
+    keys.map(|key| (key.clone(), Write { row: row_of(&key), history: None, visible: true, is_local: false, place: 0 }))
+        .collect()
 }
 
 /// The row of a key. The store does not interpret it.

@@ -9,7 +9,7 @@ use super::documents::{Documents, parse_collection, parse_key};
 use crate::status::OrStatus as _;
 use buffa::EnumValue;
 use connectrpc::ConnectError;
-use peat_node_core::docs::rules::{Rule, Rules};
+use peat_node_core::docs::rules::{InvalidRules, Rule, Rules};
 use peat_node_core::docs::{Document, Kind};
 use peat_node_core::ids::{Key, POLICY_COLLECTION};
 use peat_node_core::policy::{DEFAULT_POLICIES, Deletion, Policy, PriorityClass, UNDO_TIME};
@@ -199,9 +199,9 @@ fn parse_rules(rules: Vec<MergeRule>) -> Result<Rules, ConnectError> {
         let known = [Rule::Whole, Rule::Set, Rule::Counter].into_iter().find(is_named);
         Ok((rule.path, known.ok_or_else(|| ConnectError::invalid_argument(unknown()))?))
     };
-    check_rules(rules.into_iter().enumerate().map(rule).collect::<Result<_, ConnectError>>()?)
+    Rules::new(rules.into_iter().enumerate().map(rule).collect::<Result<_, ConnectError>>()?).map_err(invalid_rules)
 }
 
-fn check_rules(rules: Vec<(String, Rule)>) -> Result<Rules, ConnectError> {
-    Rules::new(rules).map_err(|error| ConnectError::invalid_argument(format!("config.merge_rules: {error}")))
+fn invalid_rules(error: InvalidRules) -> ConnectError {
+    ConnectError::invalid_argument(format!("config.merge_rules: {error}"))
 }

@@ -7,6 +7,7 @@ use crate::{CollectionArgs, Format};
 use peat_cli::output::printable;
 use peat_client::Client;
 use peat_doc::condition::{check_field, pointer};
+use peat_node_core::policy::UNDO_TIME;
 use peat_proto::sidecar::peat::sidecar::v1 as proto;
 use proto::{CollectionConfig, CollectionPriority, DeletionPolicy, EffectiveConfig, MergeRuleKind};
 use serde_json::json;
@@ -57,28 +58,38 @@ async fn set(args: SetArgs) -> Result<(), CommandError> {
         return Err(CommandError::Failed(format!("this node may not have the present settings yet: {advice}")));
     }
     let proto::GetCollectionConfigResponse { config, effective, .. } = read(&client, name).await?;
-    let is_shorter = |seconds| effective.expires_after_secs.is_none_or(|old| seconds < old);
-    if !args.yes
-        && let Some(Lifetime(Some(seconds))) = args.expire_after
-        && is_shorter(seconds)
-    {
-        check_no_documents(&client, name, seconds).await?;
+    let undo_time = args.undo_time.unwrap_or(UNDO_TIME.as_secs());
+    // A shorter lifetime deletes documents, and so does the end of the undo time of an earlier one.
+    let ends_undo_time = undo_time == 0 && effective.undo_secs > 0;
+    let is_deleting = |seconds: &u64| ends_undo_time || effective.expires_after_secs.is_none_or(|old| *seconds < old);
+    let deleting = args.expire_after.and_then(|Lifetime(seconds)| seconds).filter(is_deleting);
+    if let Some(seconds) = deleting {
+        if !args.yes {
+            check_no_documents(&client, name, seconds).await?;
+        }
+        if undo_time > 0 && client.api_revision().await? == 0 {
+            let fact = "the node is of a release that has no undo time";
+            if args.undo_time.is_some() {
+                return Err(CommandError::Failed(format!("nothing was changed: {fact}. Upgrade it, or set that to 0")));
+            }
+            note(&format!("{fact}, so older documents expire at once"));
+        }
     }
     let old = config.into_option();
     let config = changed(old.clone().unwrap_or_else(|| built_in(&effective)), &args)?;
-    if old.as_ref() == Some(&config) {
+    if old.as_ref() == Some(&config) && deleting.is_none() {
         note(&format!("`{name}` has these settings already"));
     }
     let request = proto::SetCollectionConfigRequest {
         settings: named_settings(&args, old.as_ref(), &config),
         config: config.into(),
-        undo_secs: args.expire_after.map(|_| args.undo_time),
+        undo_secs: args.expire_after.map(|_| undo_time),
         ..Default::default()
     };
     let call = client.sidecar.set_collection_config_with_options(request, client.deadline());
     let answer = client.call(call).await?.into_owned();
     if let Some(expiring) = answer.expiring.as_option().filter(|it| it.documents > 0 || it.at_least) {
-        note(&undo_advice(expiring, &args, effective.expires_after_secs));
+        note(&undo_advice(expiring, name, undo_time, effective.expires_after_secs));
     }
     if !args.index.is_empty() && read(&client, name).await?.config.indexes.is_empty() {
         return Err(CommandError::Failed("the node is of a release that has no indexes: upgrade it".to_owned()));
@@ -111,14 +122,14 @@ fn count(expiring: &proto::Expiring) -> String {
     format!("{at_least}{}", plural(expiring.documents, "document", "documents"))
 }
 
-/// `old_lifetime`: in seconds.
-fn undo_advice(expiring: &proto::Expiring, args: &SetArgs, old_lifetime: Option<u64>) -> String {
-    if args.undo_time == 0 {
+/// The times are in seconds.
+fn undo_advice(expiring: &proto::Expiring, name: &str, undo_time: u64, old_lifetime: Option<u64>) -> String {
+    if undo_time == 0 {
         return format!("this deletes {} on all nodes", count(expiring));
     }
     let old = old_lifetime.map_or_else(|| "never".to_owned(), |seconds| format!("{seconds}s"));
-    let undo = format!("`peat-node collection set {} --expire-after {old}`", printable(&args.collection));
-    format!("{} will be deleted on all nodes in {} s. Until then, {undo} undoes this", count(expiring), args.undo_time)
+    let undo = format!("`peat-node collection set {} --expire-after {old}`", printable(name));
+    format!("{} will be deleted on all nodes in {undo_time} s. Until then, {undo} undoes this", count(expiring))
 }
 
 /// The settings that the flags name. Changes of others stay, also those that have not reached this node.
@@ -186,6 +197,10 @@ fn changed(mut config: CollectionConfig, args: &SetArgs) -> Result<CollectionCon
         config.indexes.extend(Some(index("--index", fields)?).filter(|new| !config.indexes.contains(new)));
     }
     for (field, rule) in &args.rule {
+        if *rule != Rule::None && field.contains("[*]") {
+            let advice = "write * for each member of an object, as in lines.*.count. Elements of lists have no rules";
+            return Err(CommandError::Usage(format!("--rule `{}`: {advice}", printable(field))));
+        }
         let path = &pointer(field);
         if *rule == Rule::None && config.merge_rules.iter().all(|old| old.path != *path) {
             note(&format!("there is no rule for `{path}` to remove"));

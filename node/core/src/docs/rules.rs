@@ -2,10 +2,14 @@
 
 use super::{Document, path};
 use serde_json::{Map, Value};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Most rules of a collection: a write compares every field with each.
 const MAX_RULES: usize = 64;
+
+/// Nodes that were apart may each have added so many.
+const MAX_MERGED_RULES: usize = 4 * MAX_RULES;
 
 /// Their member in a policy document.
 pub(crate) const MEMBER: &str = "merge_rules";
@@ -71,6 +75,11 @@ pub enum RuleError {
     Duplicate(String),
 }
 
+/// Whether two paths may name one field, or one inside the other.
+fn overlap(one: &str, other: &str) -> bool {
+    one.split('/').zip(other.split('/')).all(|(a, b)| a == b || a == "*" || b == "*")
+}
+
 impl Rules {
     /// Checks rules that an application sets.
     ///
@@ -85,9 +94,27 @@ impl Rules {
         }
         rules.sort_by(|(one, _), (other, _)| one.cmp(other));
         for (index, (path, _)) in rules.iter().enumerate() {
-            let overlaps =
-                |other: &str| path.split('/').zip(other.split('/')).all(|(a, b)| a == b || a == "*" || b == "*");
-            if let Some((other, _)) = rules[..index].iter().find(|(other, _)| overlaps(other)) {
+            if let Some((other, _)) = rules[..index].iter().find(|(other, _)| overlap(path, other)) {
+                return Err(InvalidRules::Overlap(other.clone(), path.clone()));
+            }
+        }
+        Ok(Self(rules.into()))
+    }
+
+    /// These rules, with those of `wanted` at `paths`. Only what that adds is checked, because a merge may have left rules
+    /// that overlap, or too many.
+    ///
+    /// # Errors
+    /// [`InvalidRules`].
+    pub fn with(&self, paths: &BTreeSet<String>, wanted: &Self) -> Result<Self, InvalidRules> {
+        let kept = self.iter().filter(|(path, _)| !paths.contains(path));
+        let mut rules: Vec<_> = kept.chain(wanted.iter().filter(|(path, _)| paths.contains(path))).cloned().collect();
+        if rules.len() > MAX_RULES.max(self.0.len()) {
+            return Err(InvalidRules::Count(rules.len()));
+        }
+        rules.sort_by(|(one, _), (other, _)| one.cmp(other));
+        for (path, _) in rules.iter().filter(|rule| !self.0.contains(rule)) {
+            if let Some((other, _)) = rules.iter().find(|(other, _)| other != path && overlap(path, other)) {
                 return Err(InvalidRules::Overlap(other.clone(), path.clone()));
             }
         }
@@ -98,7 +125,7 @@ impl Rules {
     pub fn of_policy(policy: &Document) -> Self {
         let members = policy.as_map().get(MEMBER).and_then(Value::as_object).into_iter().flatten();
         let rule = |name: &Value| NAMES.into_iter().find(|(_, known)| name == known).map(|(rule, _)| rule);
-        Self(members.filter_map(|(path, name)| Some((path.clone(), rule(name)?))).take(MAX_RULES).collect())
+        Self(members.filter_map(|(path, name)| Some((path.clone(), rule(name)?))).take(MAX_MERGED_RULES).collect())
     }
 
     /// The policy document with these rules.

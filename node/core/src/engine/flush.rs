@@ -6,6 +6,7 @@ use crate::event::{Outputs, Write};
 use crate::rows::Rows;
 use crate::sync::send_queue::Since;
 use crate::timestamp::Now;
+use crate::transactions::Completed;
 
 impl MeshEngine {
     /// Makes frames of what neighbours lack, as far as their windows allow. Call once for each batch, after the last
@@ -47,15 +48,16 @@ impl MeshEngine {
         }
     }
 
-    /// Has watches report the documents again that are no longer incomplete.
+    /// Has watches report the documents of complete transactions in the order of their edits, also those that came earlier.
     fn report_completed(&mut self, batch: &mut PendingRows<'_>) {
-        for key in self.local.transactions.take_completed() {
+        for (key, Completed { place, was_incomplete }) in self.local.transactions.take_completed() {
             if let Some(write) = batch.outputs.writes.get_mut(&key) {
-                write.visible |= self.local.replica.index.has(&key);
+                write.visible |= was_incomplete && self.local.replica.index.has(&key);
+                write.place = place;
             } else if self.local.replica.index.has(&key)
                 && let Ok(Some(row)) = batch.read(&key)
             {
-                batch.outputs.writes.insert(key, Write { row, history: None, visible: true, is_local: false });
+                batch.outputs.writes.insert(key, Write { row, history: None, visible: true, is_local: false, place });
             }
         }
     }

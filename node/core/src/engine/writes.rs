@@ -56,7 +56,7 @@ impl MeshEngine {
             }
         }
         let changed = edits.iter().zip(&made).filter(|(_, (changed, _))| changed.is_some());
-        self.record_transaction(&changed.map(|(edit, _)| &edit.key).collect(), batch);
+        self.record_transaction(changed.map(|(edit, _)| &edit.key), batch);
         let mut versions = Vec::with_capacity(edits.len());
         for (edit, (changed, version)) in edits.iter().zip(made) {
             self.publish(&edit.key, changed, batch);
@@ -66,11 +66,11 @@ impl MeshEngine {
     }
 
     /// Lets other nodes know that the last edits of these documents belong together.
-    fn record_transaction(&mut self, keys: &BTreeSet<&Key>, batch: &PendingRows<'_>) {
+    fn record_transaction<'a>(&mut self, keys: impl Iterator<Item = &'a Key>, batch: &PendingRows<'_>) {
         let Local { replica, transactions, rng, .. } = &mut self.local;
-        let mut edits = Vec::with_capacity(keys.len());
-        let mut replaced = BTreeSet::new();
-        for &key in keys {
+        let mut edits = Vec::new();
+        let (mut seen, mut replaced) = (BTreeSet::new(), BTreeSet::new());
+        for key in keys.filter(|key| seen.insert(*key)) {
             let Ok(Some(revision)) = replica.stored_revision(key, batch) else { continue };
             edits.push((key.clone(), revision.newest()));
             if revision.kind() == Kind::Latest {

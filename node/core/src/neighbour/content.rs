@@ -129,7 +129,7 @@ impl Neighbour {
         let mut size = 0;
         let mut postponed = 0;
         while size < frame_bytes && docs.len() < most_docs && postponed < MAX_POSTPONED_BYTES {
-            let Some((key, mut since)) = self.queue.next(priority) else { break };
+            let Some((key, mut since)) = self.next_document(priority, local) else { break };
             self.comparison.on_dequeued();
             self.confirmation.on_dequeued(&key, &self.queue);
 

@@ -98,7 +98,7 @@ impl Neighbour {
         events: &mut Vec<Event>,
     ) {
         for (key, version, payload) in docs {
-            let expected = Expected::of(local, &key, &payload);
+            let expected = Expected::of(local, &key, version, &payload);
             if let Some(payload) = full_disk::admit(local, &key, payload)
                 && self.on_doc(local, &key, version, payload, batch, events).is_err()
             {

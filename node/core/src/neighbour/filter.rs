@@ -1,6 +1,7 @@
 //! Everything that a neighbour sends passes this filter.
 
 use crate::batch::PendingRows;
+use crate::ids::Key;
 use crate::local::Local;
 use crate::sync::flow::Flow;
 use crate::sync::frame::Frame;
@@ -45,7 +46,9 @@ pub(super) fn filter(
             buckets.clear();
         }
         Frame::Transactions(transactions) => {
-            transactions.iter_mut().for_each(|transaction| transaction.edits.retain(|(key, _)| flow.may_write(key)));
+            // Also documents that this node does not hold, because a further one may.
+            let is_permitted = |key: &Key| flow.ours().permissions.at(key.collection(), key.partition()).write;
+            transactions.iter_mut().for_each(|transaction| transaction.edits.retain(|(key, _)| is_permitted(key)));
         }
         Frame::EditsWanted(wanted) => wanted.retain(|(key, _)| flow.sends(key)),
         Frame::EditsFound(found) => found.retain(|(key, ..)| flow.receives(key)),

@@ -4,7 +4,7 @@ use crate::event::Priority;
 use crate::ids::Key;
 use crate::link::Link;
 use crate::sync::frame::{EditId, Frame, Transaction};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Edits that are lost for good must not keep a link busy.
@@ -19,6 +19,8 @@ pub(super) struct TransactionState {
     sent: [BTreeSet<u64>; 2],
     /// Those that go ahead of the next frame.
     queued: Vec<Transaction>,
+    /// The documents that leave next on each stream, if they are queued.
+    companions: [VecDeque<Key>; 2],
     /// The peer's last question, until it is answered.
     question: Question,
     /// The uptime of this node's last question, and its last edit if there are more.
@@ -48,6 +50,14 @@ impl TransactionState {
 
     pub(super) fn take_queued(&mut self) -> Option<Frame> {
         (!self.queued.is_empty()).then(|| Frame::Transactions(std::mem::take(&mut self.queued)))
+    }
+
+    pub(super) fn set_companions(&mut self, keys: VecDeque<Key>, priority: Priority) {
+        self.companions[priority as usize] = keys;
+    }
+
+    pub(super) fn take_companion(&mut self, priority: Priority) -> Option<Key> {
+        self.companions[priority as usize].pop_front()
     }
 
     /// The peer may lack what was sent.

@@ -9,7 +9,8 @@ use crate::batch::PendingRows;
 use crate::capability::Capability;
 use crate::docs::Kind;
 use crate::docs::chunk;
-use crate::docs::row::Revision;
+use crate::docs::lifecycle::Lifecycle;
+use crate::docs::row::{Revision, Version};
 use crate::event::Priority;
 use crate::ids::Key;
 use crate::local::Local;
@@ -24,6 +25,33 @@ const MAX_BYTES_AHEAD: usize = 256 << 10;
 
 /// Sending.
 impl Neighbour {
+    /// Takes the next document from the queue. Those of one transaction leave together, in the order of their edits.
+    pub(super) fn next_document(&mut self, priority: Priority, local: &Local) -> Option<(Key, Since)> {
+        if let Some(companion) = self.next_companion(priority) {
+            return Some(companion);
+        }
+        let (key, since) = self.queue.next(priority)?;
+        if local.transactions.is_unused() || self.queue.is_empty() {
+            return Some((key, since));
+        }
+        let last = local.transactions.last_edit(&key).map(|edit| edit.transaction);
+        let unsent = last.filter(|id| self.transactions.is_unsent(*id, priority));
+        let Some(transaction) = unsent.and_then(|id| local.transactions.get(id)) else { return Some((key, since)) };
+        self.queue.set(&key, since);
+        let keys = transaction.edits.into_iter().map(|(key, _)| key).filter(|key| self.queue.priority(key) == priority);
+        self.transactions.set_companions(keys.chain([key]).collect(), priority);
+        self.next_companion(priority)
+    }
+
+    fn next_companion(&mut self, priority: Priority) -> Option<(Key, Since)> {
+        while let Some(key) = self.transactions.take_companion(priority) {
+            if let Some(since) = self.queue.take(&key) {
+                return Some((key, since));
+            }
+        }
+        None
+    }
+
     /// Queues the transactions that `payload` may have edits of, unless the peer has got them. Returns their bytes.
     pub(super) fn queue_transactions(
         &mut self,
@@ -36,13 +64,14 @@ impl Neighbour {
             return 0;
         }
         let Some(last) = local.transactions.last_edit(key) else { return 0 };
-        let earliest = if *since == Since::Start { Timestamp::default() } else { earliest_edit(payload) };
-        let is_replaced = payload.kind() == Kind::Latest || !payload.is_live();
+        let is_whole = *since == Since::Start || payload.kind() == Kind::Latest;
+        let earliest = if is_whole { Timestamp::default() } else { earliest_edit(payload) };
         let mut edits = Vec::new();
-        if last.timestamp > earliest && !is_replaced {
+        if last.timestamp > earliest && payload.is_live() {
             edits = local.transactions.earlier_edits(key, earliest);
         }
-        if last.timestamp >= earliest || is_replaced {
+        // The timestamp of a delete may have been corrected since.
+        if last.timestamp >= earliest || !payload.is_live() {
             edits.push(last);
         }
         let mut bytes = 0;
@@ -51,7 +80,9 @@ impl Neighbour {
                 && self.transactions.is_unsent(edit.transaction, priority)
                 && let Some(mut transaction) = local.transactions.get(edit.transaction)
             {
-                transaction.edits.retain(|(key, _)| self.flow().sends(key));
+                transaction
+                    .edits
+                    .retain(|(key, _)| self.flow().ours().permissions.at(key.collection(), key.partition()).read);
                 bytes += transaction.bytes();
                 self.transactions.queue(transaction, priority, self.most_queued);
             }
@@ -113,10 +144,11 @@ impl Neighbour {
     /// The peer will send documents of these transactions.
     pub(super) fn on_transactions(&mut self, local: &mut Local, theirs: Vec<Transaction>, batch: &PendingRows<'_>) {
         let mut new: BTreeMap<Key, Vec<EditId>> = BTreeMap::new();
+        let hold = &self.connection.flow().ours().hold;
         for transaction in theirs {
             let id = transaction.id;
             let is_replaced = |key: &Key| local.replica.is_replaced_whole(key, batch);
-            for (key, timestamp) in local.transactions.add_received(transaction, local.uptime, is_replaced) {
+            for (key, timestamp) in local.transactions.add_received(transaction, local.uptime, hold, is_replaced) {
                 new.entry(key).or_default().push(EditId { timestamp, transaction: id });
             }
         }
@@ -166,11 +198,11 @@ pub(super) struct Expected {
 
 impl Expected {
     /// Call it before the merge.
-    pub(super) fn of(local: &Local, key: &Key, payload: &Payload) -> Option<Self> {
+    pub(super) fn of(local: &Local, key: &Key, version: Version, payload: &Payload) -> Option<Self> {
         local.transactions.missing_since()?;
         let (since, timestamps) = match payload {
-            // An empty document has no change, and neither has an edit that only renews its time to live.
-            Payload::Changes { lifecycle, changes } if payload.is_live() && changes.is_empty() => {
+            // It has no change. Of other documents, a peer may have the timestamps without the changes.
+            Payload::Changes { lifecycle, changes } if changes.is_empty() && is_empty_document(*lifecycle, version) => {
                 (lifecycle.newest(), BTreeSet::from([lifecycle.newest()]))
             }
             Payload::Changes { changes, .. } if payload.is_live() => {
@@ -195,6 +227,10 @@ impl Expected {
         }
         find_in_row(local, key, self.others, batch);
     }
+}
+
+fn is_empty_document(lifecycle: Lifecycle, version: Version) -> bool {
+    lifecycle.is_live() && Revision::Full { heads: Vec::new(), lifecycle }.version() == version
 }
 
 /// Records the arrival of those `edits` that the row of `key` shows, and returns the others.

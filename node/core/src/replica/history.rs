@@ -153,7 +153,10 @@ impl Replica {
         let visible = batch.outputs.writes.get(key).is_some_and(|write| write.visible);
         let history = Some(History::Replace { saved: Vec::new(), records: view.layout.records });
         // `save_full` replaces the empty row and keeps the removal of the old records.
-        batch.outputs.writes.insert(key.clone(), Write { row: Vec::new(), history, visible, is_local: false });
+        batch
+            .outputs
+            .writes
+            .insert(key.clone(), Write { row: Vec::new(), history, visible, is_local: false, place: 0 });
         self.save_full(key, Full { doc, lifecycle, layout: HistoryLayout::default() }, added, None, visible, batch);
         self.repairs += 1;
         Ok(())

@@ -87,7 +87,7 @@ impl Replica {
         let history = layout.add(added, pending.and_then(|write| write.history), encode_all);
         let row = row::encode(&revision, layout, text.as_deref());
         self.record_row(key, &revision, text.is_some(), row.len());
-        batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false });
+        batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false, place: 0 });
     }
 
     /// Saves a `latest` document.
@@ -101,7 +101,7 @@ impl Replica {
         let visible = visible || pending.as_ref().is_some_and(|write| write.visible);
         // If the document was a `full` one until now, `drop_history` has queued the removal of its records here.
         let history = pending.and_then(|write| write.history);
-        batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false });
+        batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false, place: 0 });
     }
 
     /// Updates all that the replica knows of a row with so many `bytes`.
@@ -129,6 +129,6 @@ impl Replica {
             Some(History::Append { .. }) | None => full.layout.records,
         };
         let history = Some(History::Replace { saved: Vec::new(), records: count });
-        batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false });
+        batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false, place: 0 });
     }
 }

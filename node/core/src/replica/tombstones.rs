@@ -216,5 +216,5 @@ fn replace_without_history(key: &Key, before: &RowView<'_>, row: Vec<u8>, batch:
         Some(History::Append { .. }) | None => before.layout.records,
     };
     let history = (count > 0).then_some(History::Replace { saved: Vec::new(), records: count });
-    batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false });
+    batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false, place: 0 });
 }

@@ -207,6 +207,11 @@ impl SendQueue {
         large.flatten().or_else(|| self.small.next(priority))
     }
 
+    /// Takes a document out of its turn, unless it waits for a transfer.
+    pub(crate) fn take(&mut self, key: &Key) -> Option<Since> {
+        self.small.0[self.classes.of(key) as usize].documents.remove(key)
+    }
+
     /// Queues a document that [`SendQueue::next`] returned and that has to wait for the end of a transfer.
     pub(crate) fn add_large(&mut self, key: Key, since: Since) {
         self.large.0[self.classes.of(&key) as usize].documents.insert(key, since);

@@ -110,6 +110,9 @@ fn delete_is_awaited_and_a_document_that_is_not_held_is_not() {
     exchange(&mut hub, &mut site, 50);
     assert!(site.read("done/1").is_some() && !site.is_incomplete("done/1"));
     part(&mut hub, &mut site);
+    let mut behind = TestNode::new(4);
+    exchange(&mut site, &mut behind, 50);
+    assert!(behind.read("done/1").is_some() && behind.is_incomplete("done/1"), "it holds both");
     sync_once(&mut ship, &mut hub);
     assert!(hub.read("open/1").is_none() && !hub.is_incomplete("done/1"));
 }
@@ -131,7 +134,7 @@ fn edit_whose_commit_fails_is_missing_again() {
 #[test]
 fn records_do_not_grow_with_the_transactions_of_the_same_documents() {
     let mut node = TestNode::new(1);
-    for (ids, full_after) in [(["tracks/1", "tracks/2"], 1), (["accounts/1", "accounts/2"], 1025)] {
+    for (ids, full_after) in [(["tracks/1", "tracks/2"], 16), (["accounts/1", "accounts/2"], 1025)] {
         for number in 0..full_after {
             let edits = ids.map(|id| (id, patch(&json!({ "n": number })), Condition::Always));
             node.handle_batch(vec![atomic(edits.into())]);
@@ -165,7 +168,8 @@ fn lists_of_edits_add_less_than_a_fifth_to_the_traffic() {
 #[test]
 fn reader_sees_all_edits_or_none_or_is_told() {
     let mut told = 0;
-    for seed in 0..SEEDS {
+    let seeds = std::env::var("PEAT_SIM_SEEDS").map_or(SEEDS, |count| count.parse().unwrap());
+    for seed in 0..seeds {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut nodes = [1, 2, 3].map(if seed % 2 == 0 { TestNode::new } else { TestNode::compacting });
         nodes.iter_mut().for_each(|node| node.link = if seed % 4 < 2 { Link::FAST } else { thin() });
@@ -221,4 +225,32 @@ fn reader_sees_all_edits_or_none_or_is_told() {
         }
     }
     assert!(told > 1000, "{told}");
+}
+
+#[test]
+fn queued_documents_leave_in_the_order_of_their_edits() {
+    let [mut ship, mut hub] = [1, 2].map(TestNode::new);
+    for number in 0..3 {
+        write(&mut ship, &[&format!("parts/{number}"), &format!("orders/{number}")], "a");
+    }
+    hub.connect(&ship);
+    ship.connect(&hub);
+    let key = |frame| if let Frame::Docs(docs) = frame { Some(format!("{:?}", docs[0].0)) } else { None };
+    let sent: Vec<String> = flight(&mut ship).into_iter().filter_map(key).collect();
+    assert_eq!(sent, ["parts/0", "orders/0", "parts/1", "orders/1", "parts/2", "orders/2"]);
+}
+
+#[test]
+fn second_transaction_of_a_replaced_document_keeps_the_mark_of_the_first() {
+    let [mut ship, mut hub] = [1, 2].map(TestNode::new);
+    write(&mut ship, &["tracks/job", "tracks/stock"], "a");
+    write(&mut ship, &["tracks/job", "tracks/log"], "b");
+    hub.connect(&ship);
+    ship.connect(&hub);
+    for frame in flight(&mut ship) {
+        if !matches!(&frame, Frame::Docs(docs) if docs[0].0.doc_id() == "stock") {
+            hub.receive(&ship, frame);
+        }
+    }
+    assert!(has(&hub, "tracks/job", "a") && hub.is_incomplete("tracks/job") && !hub.is_incomplete("tracks/log"));
 }

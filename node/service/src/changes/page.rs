@@ -37,7 +37,7 @@ impl Iterator for FeedPage {
             }
             let mut event = item.decode(&self.cipher).map_err(FeedError::from).transpose();
             if let Some(Ok(FeedEvent::Change(change))) = &mut event {
-                change.is_incomplete = self.incomplete.contains(&change.key);
+                change.is_incomplete |= self.incomplete.contains(&change.key);
             }
             event
         })

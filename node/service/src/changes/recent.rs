@@ -5,11 +5,10 @@
 //! behind reads the log.
 
 use super::{CollectionFilter, LOG_PAGE, LogPage};
-use peat_node_core::event::Write;
+use peat_node_core::event::{Write, in_feed_order};
 use peat_node_core::ids::Key;
 use peat_store::{PAGE_BYTES, Row, Seq};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 /// Room for some thousands of small documents.
@@ -20,55 +19,54 @@ const ENTRY_BYTES: usize = 96;
 
 /// Written by the driver, read by all feeds.
 #[derive(Debug, Default)]
-pub struct RecentChanges {
-    window: Mutex<Window>,
-    has_incomplete: AtomicBool,
+pub struct RecentChanges(Mutex<Window>);
+
+/// What was true of a change when it was committed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Circumstances {
+    /// See [`Write::is_local`].
+    pub(super) is_local: bool,
+    pub(super) is_incomplete: bool,
 }
 
 /// Rows with consecutive sequence numbers.
 #[derive(Debug, Default)]
 struct Window {
     rows: VecDeque<(Key, Row)>,
-    /// The [`Write::is_local`] of each.
-    are_local: VecDeque<bool>,
+    circumstances: VecDeque<Circumstances>,
     bytes: usize,
 }
 
 impl RecentChanges {
-    /// Records whether the store has an incomplete document, before its last commit is published.
-    pub(crate) fn set_has_incomplete(&self, has_incomplete: bool) {
-        self.has_incomplete.store(has_incomplete, Ordering::Release);
-    }
-
-    pub(super) fn has_incomplete(&self) -> bool {
-        self.has_incomplete.load(Ordering::Acquire)
-    }
-
-    /// Adds the visible rows of a commit, whose last sequence number is `last`. Numbers them in key order, as the store
-    /// does.
-    pub(crate) fn push(&self, last: Seq, writes: BTreeMap<Key, Write>) {
-        let visible: Vec<_> = writes.into_iter().filter(|(_, write)| write.visible).collect();
+    /// Adds the visible rows of a commit, whose last sequence number is `last`. Numbers them as the store does.
+    pub(crate) fn push(&self, last: Seq, writes: BTreeMap<Key, Write>, is_incomplete: impl Fn(&Key) -> bool) {
+        let describe = |(key, write): (Key, Write)| {
+            let circumstances = Circumstances { is_local: write.is_local, is_incomplete: is_incomplete(&key) };
+            (key, write.row, circumstances)
+        };
+        let visible = in_feed_order(writes.into_iter().filter(|(_, write)| write.visible));
+        let visible: Vec<_> = visible.into_iter().map(describe).collect();
         let before = last.saturating_sub(visible.len() as Seq);
-        let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // After a failed commit, the disk may have kept rows that were never added here. Feeds read them from the log.
         if window.rows.back().is_some_and(|(_, row)| row.seq != before) {
             *window = Window::default();
         }
-        for ((key, write), seq) in visible.into_iter().zip(before + 1..) {
-            window.push(key, Row { seq, bytes: write.row }, write.is_local);
+        for ((key, bytes, circumstances), seq) in visible.into_iter().zip(before + 1..) {
+            window.push(key, Row { seq, bytes }, circumstances);
         }
     }
 
-    /// Whether applications on this node made the change with this number. None if the window lacks it.
-    pub(super) fn is_local(&self, seq: Seq) -> Option<bool> {
-        let window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Those of the change with this number. None if the window lacks it.
+    pub(super) fn circumstances(&self, seq: Seq) -> Option<Circumstances> {
+        let window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let place = seq.checked_sub(window.rows.front()?.1.seq)?;
-        window.are_local.get(usize::try_from(place).ok()?).copied()
+        window.circumstances.get(usize::try_from(place).ok()?).copied()
     }
 
     /// Like [`super::log_page`], with every version. None if the window no longer reaches back to `after`.
     pub(super) fn page(&self, after: Seq, until: Seq, filter: &CollectionFilter) -> Option<LogPage> {
-        let window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
+        let window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let first = window.rows.front()?.1.seq;
         let skipped = usize::try_from((after + 1).checked_sub(first)?).ok()?;
         let (mut rows, mut bytes, mut end) = (Vec::new(), 0, after);
@@ -87,13 +85,13 @@ impl RecentChanges {
 }
 
 impl Window {
-    fn push(&mut self, key: Key, row: Row, is_local: bool) {
+    fn push(&mut self, key: Key, row: Row, circumstances: Circumstances) {
         self.bytes += size(&key, &row);
         self.rows.push_back((key, row));
-        self.are_local.push_back(is_local);
+        self.circumstances.push_back(circumstances);
         while self.bytes > MAX_BYTES {
             let Some((key, row)) = self.rows.pop_front() else { return };
-            self.are_local.pop_front();
+            self.circumstances.pop_front();
             self.bytes -= size(&key, &row);
         }
     }
@@ -114,9 +112,9 @@ mod tests {
 
     /// Commits a visible row of `bytes` for each id, the last of which gets the number `last`, and an invisible row.
     fn push(recent: &RecentChanges, last: Seq, ids: impl IntoIterator<Item = u64>, bytes: usize) {
-        let write = |visible| Write { row: vec![7; bytes], history: None, visible, is_local: false };
+        let write = |visible| Write { row: vec![7; bytes], history: None, visible, is_local: false, place: 0 };
         let writes = ids.into_iter().map(|id| (key(id), write(true))).chain([(key(999_999), write(false))]);
-        recent.push(last, writes.collect());
+        recent.push(last, writes.collect(), |_| false);
     }
 
     fn seqs(recent: &RecentChanges, position: Seq, until: Seq) -> Option<Vec<Seq>> {

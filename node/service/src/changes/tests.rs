@@ -45,7 +45,7 @@ impl Fixture {
         let mut outputs = Outputs::default();
         self.node.handle(now, input, &StoredRows(&self.store), &mut outputs);
         let seq = self.store.commit(&outputs.writes).unwrap();
-        self.recent.push(seq, outputs.writes);
+        self.recent.push(seq, outputs.writes, |_| false);
         self.committed.send_replace(seq);
     }
 

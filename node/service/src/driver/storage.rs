@@ -125,7 +125,6 @@ impl Storage {
         }
         let is_ledger_kept = was_current && !loader.has_read_rows();
         self.index_journal.load(is_ledger_kept);
-        self.recent.set_has_incomplete(Present(&*self.store).is_incomplete(None));
         Ok(())
     }
 
@@ -262,8 +261,9 @@ impl Storage {
             Ok(seq) => {
                 self.indexes.apply(updates);
                 self.metrics.committed(&writes, started.elapsed());
-                self.recent.set_has_incomplete(Present(&*self.store).is_incomplete(None));
-                self.recent.push(seq, writes);
+                let store = Present(&*self.store);
+                let has_incomplete = store.is_incomplete(None);
+                self.recent.push(seq, writes, |key| has_incomplete && store.is_incomplete(Some(key)));
                 self.committed.send_replace(seq);
                 self.commit_succeeded(engine);
                 Ok(())
@@ -346,7 +346,7 @@ impl Storage {
     /// already allocated. None if the store is empty.
     fn probe_batch(&self) -> Option<BTreeMap<Key, Write>> {
         // Readers see no difference, and the history stays.
-        let unchanged = |row| Write { row, history: None, visible: false, is_local: false };
+        let unchanged = |row| Write { row, history: None, visible: false, is_local: false, place: 0 };
         if self.store.is_closed() {
             // Any commit opens a closed store, which then refuses the batch. So this document is never stored.
             let key = Key::new(&Collection::parse("peat.trial").ok()?, "nothing").ok()?;

@@ -449,7 +449,8 @@ async fn new_ledger_leaves_the_last_space_to_deletes() {
     let earlier = Fixture::start().await;
     earlier.put("a", "{}").await.unwrap();
     let row = earlier.store.read(&key("a")).unwrap().unwrap().bytes;
-    let write = || peat_node_core::event::Write { row: row.clone(), history: None, visible: true, is_local: false };
+    let write =
+        || peat_node_core::event::Write { row: row.clone(), history: None, visible: true, is_local: false, place: 0 };
     let store = Arc::new(MemoryStore::default());
     store.commit(&(0..10_000).map(|id| (key(&id.to_string()), write())).collect()).unwrap();
     store.set_free_bytes(1 << 20);

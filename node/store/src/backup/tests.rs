@@ -17,7 +17,7 @@ fn fill(store: &dyn Store, ids: impl Iterator<Item = u32>) {
         let history = Some(History::Append { number: 0, record: format!("history {id}").into_bytes() });
         (
             key(&format!("{id:05}")),
-            Write { row: vec![id as u8; 500], history, visible: !id.is_multiple_of(5), is_local: false },
+            Write { row: vec![id as u8; 500], history, visible: !id.is_multiple_of(5), is_local: false, place: 0 },
         )
     };
     store.commit(&ids.map(write).collect()).unwrap();

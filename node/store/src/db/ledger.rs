@@ -108,7 +108,7 @@ mod tests {
             };
             let rows = [(
                 Key::decode(b"logs\0a").unwrap(),
-                Write { row: vec![1; 5], history: None, visible, is_local: false },
+                Write { row: vec![1; 5], history: None, visible, is_local: false, place: 0 },
             )]
             .into();
             open().commit_with_ledger(&rows, &changes(&["ra", "rb", "s"], Some(&[7]))).unwrap();

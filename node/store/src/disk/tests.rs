@@ -21,7 +21,7 @@ pub(crate) fn key(id: &str) -> Key {
 }
 
 pub(crate) fn put(store: &dyn Store, id: &str, row: &[u8], history: History) {
-    let write = Write { row: row.to_vec(), history: Some(history), visible: true, is_local: false };
+    let write = Write { row: row.to_vec(), history: Some(history), visible: true, is_local: false, place: 0 };
     store.commit(&BTreeMap::from([(key(id), write)])).unwrap();
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn commit(store: &DiskStore, id: &str) -> crate::Seq {
 }
 
 fn visible(row: Vec<u8>) -> Write {
-    Write { row, history: None, visible: true, is_local: false }
+    Write { row, history: None, visible: true, is_local: false, place: 0 }
 }
 
 fn writes<'a>(rows: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> BTreeMap<Key, Write> {
@@ -100,7 +100,10 @@ fn id_is_available_while_engine_reopens() {
 fn invisible_write_keeps_log_entry() {
     let (_folder, store) = empty_store();
     let unseen = |id: &str| {
-        BTreeMap::from([(key(id), Write { row: b"unseen".to_vec(), history: None, visible: false, is_local: false })])
+        BTreeMap::from([(
+            key(id),
+            Write { row: b"unseen".to_vec(), history: None, visible: false, is_local: false, place: 0 },
+        )])
     };
     store.commit(&writes([("a", &b"1"[..])])).unwrap();
     assert_eq!(store.commit(&unseen("a")).unwrap(), 1);
@@ -521,7 +524,9 @@ fn removed_row_leaves_nothing_and_its_number_is_not_assigned_again() {
     let history = Some(History::Append { number: 0, record: b"changes".to_vec() });
     store.commit(&[(key("a"), Write { history, ..visible(b"row".to_vec()) })].into()).unwrap();
     let history = Some(History::Replace { saved: Vec::new(), records: 1 });
-    store.commit(&[(key("a"), Write { row: Vec::new(), history, visible: false, is_local: false })].into()).unwrap();
+    store
+        .commit(&[(key("a"), Write { row: Vec::new(), history, visible: false, is_local: false, place: 0 })].into())
+        .unwrap();
     assert_eq!((store.usage(), store.log(0, 9, 9).unwrap()), (Usage::default(), Vec::new()));
     drop(store);
     let store = DiskStore::open(folder.path()).unwrap();

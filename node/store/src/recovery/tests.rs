@@ -98,7 +98,7 @@ fn write(number: usize, round: usize, rng: &mut StdRng) -> Write {
     let revision = Revision::Full { heads: Vec::new(), lifecycle: Lifecycle::default() };
     let layout = HistoryLayout { records: 1, saved: saved.len() as u32, appended: 0 };
     let row = encode(&revision, layout, if is_delete { None } else { Some(&text) });
-    Write { row, history: Some(History::Replace { saved, records: 1 }), visible: true, is_local: false }
+    Write { row, history: Some(History::Replace { saved, records: 1 }), visible: true, is_local: false, place: 0 }
 }
 
 /// All files below `folder` that are not empty, in a fixed order.

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 fn row(text: Option<&str>) -> Write {
     let have = Revision::Latest { timestamp: Timestamp(7), writer: PeerId([3; 32]), ttl: None };
     let history = Some(History::Append { number: 0, record: b"change".to_vec() });
-    Write { row: encode(&have, HistoryLayout::default(), text), history, visible: true, is_local: false }
+    Write { row: encode(&have, HistoryLayout::default(), text), history, visible: true, is_local: false, place: 0 }
 }
 
 fn options(with_damaged: bool) -> SalvageOptions {

@@ -1,7 +1,7 @@
 //! `SetCollectionConfig`: changes all settings of a collection, or those that the call names.
 
 use super::{
-    Settings, built_in, check_rules, effective, indexes_key, parse_deletion, parse_priority, parse_rules, read,
+    Settings, built_in, effective, indexes_key, invalid_rules, parse_deletion, parse_priority, parse_rules, read,
     to_deletion_policy, to_priority,
 };
 use crate::services::documents::{Documents, parse_collection, parse_key, reject_reserved};
@@ -58,10 +58,7 @@ impl Named {
 
     /// Takes the named settings from `wanted`, and the others from `old`.
     fn apply(&self, (policy, rules, indexes): Settings, old: &Settings) -> Result<Settings, ConnectError> {
-        let kept = old.1.iter().filter(|(path, _)| !self.rules.contains(path));
-        let set = rules.iter().filter(|(path, _)| self.rules.contains(path));
-        let rules =
-            if self.rules.is_empty() { old.1.clone() } else { check_rules(kept.chain(set).cloned().collect())? };
+        let rules = old.1.with(&self.rules, &rules).map_err(invalid_rules)?;
         let mut document = old.0.to_document();
         document.merge(&self.patch(policy, &Rules::default()));
         Ok((Policy::from_document(&document).unwrap_or(policy), rules, indexes))
@@ -79,7 +76,7 @@ pub(in crate::services) async fn set(
     documents: &Documents,
     request: SetCollectionConfigRequest,
 ) -> Result<SetCollectionConfigResponse, ConnectError> {
-    let config = request.config.into_option().ok_or_else(|| ConnectError::invalid_argument("config is missing"))?;
+    let mut config = request.config.into_option().ok_or_else(|| ConnectError::invalid_argument("config is missing"))?;
     let collection = parse_collection(&config.collection)?;
     let name = collection.as_str();
     if name != FILE_COLLECTION {
@@ -87,8 +84,10 @@ pub(in crate::services) async fn set(
     }
     let undo_time = parse_undo_time(request.undo_secs)?;
     let named = (!request.settings.is_empty()).then(|| Named::parse(request.settings)).transpose()?;
+    // Callers send the other rules too, for earlier releases.
+    config.merge_rules.retain(|rule| named.as_ref().is_none_or(|named| named.rules.contains(&rule.path)));
     let wanted = parse_config(config)?;
-    if wanted.1.iter().any(|(path, _)| named.as_ref().is_none_or(|named| named.rules.contains(path))) {
+    if !wanted.1.is_empty() {
         documents.handle.check_merges_fields(&collection).or_status()?;
     }
     let earlier = read(documents, name).await.ok().flatten();
@@ -99,7 +98,9 @@ pub(in crate::services) async fn set(
         None => wanted,
     };
     let mut expiring = None;
-    if let Some(lifetime) = policy.document_lifetime().filter(|_| policy.shortens(&old.0)) {
+    let ends_undo_time =
+        undo_time == Some(Duration::ZERO) && old.0.spared.is_some_and(|spared| spared.until > documents.handle.time());
+    if let Some(lifetime) = policy.document_lifetime().filter(|_| policy.shortens(&old.0) || ends_undo_time) {
         expiring = Some(count_expiring(documents, &collection, lifetime, undo_time.unwrap_or(UNDO_TIME)).await?);
     }
     policy.spared = policy.sparing(&old.0, documents.handle.time(), undo_time);

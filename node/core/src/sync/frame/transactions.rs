@@ -15,7 +15,7 @@ pub(crate) const MAX_EDITS: usize = 1024;
 pub struct Transaction {
     /// Unique in the mesh.
     pub id: u64,
-    /// Each document with the timestamp of its edit.
+    /// Each document with the timestamp of its edit, in the order of the write.
     pub edits: Vec<(Key, Timestamp)>,
 }
 

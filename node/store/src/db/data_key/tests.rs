@@ -24,7 +24,7 @@ fn key(id: u32) -> Key {
 fn fill(store: &DiskStore, ids: std::ops::Range<u32>) {
     let write = |id: u32| {
         let history = Some(History::Append { number: 0, record: PAST.to_vec() });
-        Write { row: [SECRET, &id.to_be_bytes()].concat(), history, visible: true, is_local: false }
+        Write { row: [SECRET, &id.to_be_bytes()].concat(), history, visible: true, is_local: false, place: 0 }
     };
     store.commit(&ids.map(|id| (key(id), write(id))).collect()).unwrap();
 }

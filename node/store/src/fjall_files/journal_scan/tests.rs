@@ -29,7 +29,8 @@ impl Killed {
         let store = DiskStore::open(running.path()).unwrap();
         let key = |id: &str| Key::new(&Collection::parse("agents").unwrap(), id).unwrap();
         for id in ROWS {
-            let write = Write { row: id.repeat(length).into_bytes(), history: None, visible: true, is_local: false };
+            let write =
+                Write { row: id.repeat(length).into_bytes(), history: None, visible: true, is_local: false, place: 0 };
             store.commit(&BTreeMap::from([(key(id), write)])).unwrap();
         }
         copy_folder(running.path(), data.path());
