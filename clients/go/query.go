@@ -9,10 +9,13 @@ import (
 	"iter"
 	"log/slog"
 	"reflect"
+	"slices"
 	"strings"
 	"sync/atomic"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
 
 	nodev1 "peat.mesh/clients/go/gen/peat/node/v1"
 	sidecarv1 "peat.mesh/clients/go/gen/peat/sidecar/v1"
@@ -134,6 +137,23 @@ func (s Selection) check() error {
 	return nil
 }
 
+// hasWildcard reports whether a path has a *, which an earlier release takes for a name.
+func hasWildcard(query *Query) bool {
+	if query == nil {
+		return false
+	}
+	found := false
+	// It never fails, because the function does not.
+	_ = protorange.Range(query.ProtoReflect(), func(values protopath.Values) error {
+		last := values.Index(-1)
+		if field := last.Step.FieldDescriptor(); field != nil && field.Name() == "path" {
+			found = found || slices.Contains(strings.Split(last.Value.String(), "/"), "*")
+		}
+		return nil
+	})
+	return found
+}
+
 // Find reads the documents of a collection that selection chooses. It ends after an error.
 func (c *Client) Find(ctx context.Context, collection string, selection Selection) iter.Seq2[*Document, error] {
 	return func(yield func(*Document, error) bool) {
@@ -171,8 +191,8 @@ func (c *Client) page(ctx context.Context, request *nodev1.ListRequest, selectio
 		return nil, err
 	}
 	isLast := selection.Limit > 0 && selection.Limit-count <= maxItems
-	if count == 0 && (selection.IgnoreCase || selection.OnlyConflicts) {
-		if err := c.requireRevision(ctx, "IgnoreCase and OnlyConflicts"); err != nil {
+	if count == 0 && (selection.IgnoreCase || selection.OnlyConflicts || hasWildcard(selection.Query)) {
+		if err := c.requireRevision(ctx, "*, IgnoreCase and OnlyConflicts"); err != nil {
 			return nil, err
 		}
 	}

@@ -153,6 +153,12 @@ class Sync(NodeTest):
                 with self.assertRaisesRegex(peat.Error, "^UNIMPLEMENTED"):
                     call()
 
+    def test_only_a_query_with_a_wildcard_has_an_option_that_earlier_releases_refuse(self):
+        with Script([{}] * 2) as script:
+            for name in ("lines.*.part", "lines.part"):
+                [*peat.Client(script.api).list("t", query=~peat.field(name).eq("*") & peat.field("a").exists())]
+            self.assertEqual([request.get("onlyConflicts") for request in script.requests], [False, None])
+
     def test_wait_for_the_first_sync_is_cancelled_with_its_task(self):
         async def main(client):
             self.assertEqual((await client.sync_state()).first_sync, "ALONE")

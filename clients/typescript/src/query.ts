@@ -78,6 +78,13 @@ export function checkList(options: ListOptions): void {
   if (!(Number.isInteger(limit) && limit >= 0)) throw invalid(`limit: ${limit} is not a non-negative integer`);
 }
 
+/** Whether a path has a `*`, which an earlier release takes for a name. */
+export function hasWildcard(part: unknown): boolean {
+  if (typeof part !== "object" || part === null) return false;
+  const isHere = "path" in part && String(part.path).split("/").includes("*");
+  return isHere || Object.values(part).some(hasWildcard);
+}
+
 /** Keeps the warning to one for each process. */
 let hasWarnedOfPart = false;
 
@@ -91,7 +98,8 @@ export async function* list(
   const { prefix, query, orderBy, descending } = options;
   const choice = { idPrefix: prefix, query, orderBy: orderBy && field(orderBy).path, descending };
   // An earlier release refuses even a false.
-  const newer = { ignoreCase: options.ignoreCase || undefined, onlyConflicts: options.onlyConflicts || undefined };
+  const onlyConflicts = options.onlyConflicts || (hasWildcard(query) ? false : undefined);
+  const newer = { ignoreCase: options.ignoreCase || undefined, onlyConflicts };
   let pageToken: string | undefined;
   let paged = orderBy ? true : undefined;
   for (let remaining = options.limit ?? Infinity; remaining > 0; ) {
@@ -101,6 +109,9 @@ export async function* list(
     const read = () => node.list({ ...request, paged }, options);
     const page = await read().catch((error) => {
       // The node runs an earlier release.
+      if (error instanceof PeatError && /(ignoreCase|onlyConflicts) is unknown/.test(error.message)) {
+        throw new PeatError("UNIMPLEMENTED", "this node has no *, ignoreCase or onlyConflicts: upgrade it");
+      }
       if (!(error instanceof PeatError && error.message.includes("paged is unknown"))) throw error;
       paged = undefined;
       return read();

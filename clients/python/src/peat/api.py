@@ -353,7 +353,7 @@ class ReadResult(TypedDict, total=False):
     ttlSecs: str
     """The Edit.ttl_secs of its last write. An edit that has neither ttl_secs nor keep_ttl cancels that expiry."""
     incomplete: bool
-    """An atomic write has edited this document, and only some of its edits have arrived. Also set if it is not
+    """An atomic write has edited this document, and not all of its edits have arrived. Also set if it is not
     found."""
 
 

@@ -100,6 +100,17 @@ class Selection:
         if not isinstance(self.query, Query | None):
             raise Error("INVALID_ARGUMENT", "query: build it with `peat.field`")
 
+    @property
+    def has_wildcard(self) -> bool:
+        """Whether a path has a `*`, which an earlier release takes for a name."""
+        return self.query is not None and has_wildcard(self.query.message)
+
+
+def has_wildcard(part: object) -> bool:
+    if isinstance(part, dict):
+        return "*" in part.get("path", "").split("/") or any(map(has_wildcard, part.values()))
+    return isinstance(part, list) and any(map(has_wildcard, part))
+
 
 def select(node: api.NodeClient, selection: Selection) -> Generator[Document, None, None]:
     collection, remaining = selection.collection, selection.limit
@@ -110,8 +121,9 @@ def select(node: api.NodeClient, selection: Selection) -> Generator[Document, No
         choice["query"] = selection.query.message
     if selection.ignore_case:
         choice["ignoreCase"] = True
-    if selection.only_conflicts:
-        choice["onlyConflicts"] = True
+    if selection.only_conflicts or selection.has_wildcard:
+        # An earlier release refuses even a false.
+        choice["onlyConflicts"] = selection.only_conflicts
     token = ""
     while remaining != 0:
         # The size of a page counts the documents without conflicts too.
@@ -121,6 +133,8 @@ def select(node: api.NodeClient, selection: Selection) -> Generator[Document, No
             page = node.list({"collection": collection, **paging, **choice})
         except Error as error:
             # The node runs an earlier release.
+            if error.message.startswith(("ignoreCase is unknown", "onlyConflicts is unknown")):
+                raise Error("UNIMPLEMENTED", "this node has no *, ignore_case or only_conflicts: upgrade it") from None
             if not (error.message.startswith("paged is unknown") and choice.pop("paged", None)):
                 raise
             continue

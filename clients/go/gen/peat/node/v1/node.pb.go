@@ -1478,7 +1478,7 @@ type ReadResult struct {
 	Conflicts []*Conflict `protobuf:"bytes,5,rep,name=conflicts,proto3" json:"conflicts,omitempty"`
 	// The Edit.ttl_secs of its last write. An edit that has neither ttl_secs nor keep_ttl cancels that expiry.
 	TtlSecs uint64 `protobuf:"varint,6,opt,name=ttl_secs,json=ttlSecs,proto3" json:"ttl_secs,omitempty"`
-	// An atomic write has edited this document, and only some of its edits have arrived. Also set if it is not found.
+	// An atomic write has edited this document, and not all of its edits have arrived. Also set if it is not found.
 	Incomplete    bool `protobuf:"varint,7,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
