@@ -55,7 +55,12 @@ func typescript(api *api) string {
 			begin("", message, "export type %s = Record<string, never>;\n", message.Name())
 			continue
 		}
-		begin("", message, "export interface %s {\n", message.Name())
+		opening, closing := "export interface %s {\n", "}\n"
+		if message.Name() == "SetCollectionConfigResponse" {
+			// Earlier releases have it without fields, and it must still fit that type.
+			opening, closing = "export type %s = Record<string, never> & {\n", "};\n"
+		}
+		begin("", message, opening, message.Name())
 		for _, field := range all(message.Fields()) {
 			name := typeName(field, scalars{"string", "boolean", "number", "string", "number"})
 			if field.IsList() {
@@ -63,7 +68,7 @@ func typescript(api *api) string {
 			}
 			begin("  ", field, "  %s?: %s;\n", field.JSONName(), name)
 		}
-		out.WriteString("}\n")
+		out.WriteString(closing)
 	}
 	for _, enum := range api.enums {
 		out.WriteString("\n")

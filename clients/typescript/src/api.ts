@@ -1218,10 +1218,10 @@ export interface SetCollectionConfigRequest {
   undoSecs?: string;
 }
 
-export interface SetCollectionConfigResponse {
+export type SetCollectionConfigResponse = Record<string, never> & {
   /** Set if the call has shortened the life of documents. */
   expiring?: Expiring;
-}
+};
 
 /** The existing documents on this node that a shorter life deletes, at the latest when its undo time ends. */
 export interface Expiring {
