@@ -20,8 +20,8 @@ func TestTransactionMakesAllEditsOrNone(t *testing.T) {
 	get(client.Put(ctx, "stock", "oil", fields{"count": 10}, peat.TTL(time.Hour)))
 	take := peat.Update("stock", "oil", peat.Changes{Increment: map[peat.Field]int64{"count": -3}}, peat.KeepTTL())
 	_, err := client.Transaction(ctx, []peat.Edit{take, peat.Merge("orders", "1", fields{"oil": 3}, peat.IfExists())})
-	refused(t, "orders/1: aborted: precondition failed", err)
 	equal(t, errors.Is(err, peat.ErrAborted), true)
+	equal(t, err.Error(), "orders/1: aborted: precondition failed: the document does not exist")
 	version := get(client.Transaction(ctx, []peat.Edit{take, peat.Merge("orders", "1", fields{"oil": 3})}))[1]
 	request := &nodev1.ReadRequest{Documents: []*nodev1.Reference{{Collection: "stock", DocId: "oil"}}}
 	stock := get(client.Node.Read(ctx, request)).Results[0]
