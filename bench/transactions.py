@@ -12,7 +12,7 @@ import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Generator
 from contextlib import contextmanager
 
 import peat
@@ -23,7 +23,7 @@ SIZES = [(2, 600), (100, 40), (1000, 10)]
 
 
 @contextmanager
-def writer(node: str) -> Iterator[peat.Client]:
+def writer(node: str) -> Generator[peat.Client, None, None]:
     """One of two new nodes."""
     command = [node, "dev", "--nodes=2", "--output=json"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as mesh:
