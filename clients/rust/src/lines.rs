@@ -9,6 +9,7 @@ use peat_proto::sidecar::peat::node::v1 as node;
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
+use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Read};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -82,10 +83,7 @@ type Line = (u64, Result<Imported, String>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome<'a> {
     /// The document is stored.
-    Imported {
-        /// Where it is.
-        collection: &'a str,
-    },
+    Imported,
     /// The document existed and stays as it is.
     Kept,
     /// The line is invalid, or the node refused the document.
@@ -136,8 +134,15 @@ pub async fn import(
     keep_existing: bool,
     report: impl FnMut(Outcome<'_>) -> io::Result<()>,
 ) -> Result<(), ImportError> {
-    let read = |batches: &mut _| read_lines(BufReader::with_capacity(BATCH_BYTES, text::decode(input)), batches);
-    import_from(client, read, keep_existing, report).await
+    import_from(client, |batches| read_export(input, batches), keep_existing, report).await
+}
+
+/// Pushes the documents of an export. It may block.
+///
+/// # Errors
+/// As [`import`].
+pub fn read_export(input: impl Read + Send + 'static, batches: &mut Batches) -> Result<(), ImportError> {
+    read_lines(BufReader::with_capacity(BATCH_BYTES, text::decode(input)), batches)
 }
 
 /// As [`import`], with the documents that `read` pushes. It may block.
@@ -148,8 +153,21 @@ pub async fn import_from(
     client: &Client,
     read: impl FnOnce(&mut Batches) -> Result<(), ImportError> + Send + 'static,
     keep_existing: bool,
-    mut report: impl FnMut(Outcome<'_>) -> io::Result<()>,
+    report: impl FnMut(Outcome<'_>) -> io::Result<()>,
 ) -> Result<(), ImportError> {
+    import_collections(client, read, keep_existing, report).await.map(drop)
+}
+
+/// As [`import_from`]. Returns the collections that have got documents.
+///
+/// # Errors
+/// As [`import`].
+pub async fn import_collections(
+    client: &Client,
+    read: impl FnOnce(&mut Batches) -> Result<(), ImportError> + Send + 'static,
+    keep_existing: bool,
+    mut report: impl FnMut(Outcome<'_>) -> io::Result<()>,
+) -> Result<BTreeSet<String>, ImportError> {
     let (sender, mut receiver) = mpsc::channel(BATCHES_AHEAD);
     // A thread of its own does not keep the process from ending while it waits for a line.
     std::thread::spawn(move || {
@@ -159,10 +177,11 @@ pub async fn import_from(
             let _ = batches.sender.blocking_send(Err(error));
         }
     });
+    let mut collections = BTreeSet::new();
     while let Some(batch) = receiver.recv().await {
-        write(client, batch?, keep_existing, &mut report).await?;
+        write(client, batch?, keep_existing, &mut collections, &mut report).await?;
     }
-    Ok(())
+    Ok(collections)
 }
 
 /// Collects documents for the calls of an import.
@@ -243,6 +262,7 @@ async fn write(
     client: &Client,
     batch: Vec<Line>,
     keep_existing: bool,
+    collections: &mut BTreeSet<String>,
     report: &mut impl FnMut(Outcome<'_>) -> io::Result<()>,
 ) -> Result<(), ImportError> {
     let mut documents = Vec::with_capacity(batch.len());
@@ -259,7 +279,7 @@ async fn write(
         let request = node::WriteRequest { edits, ..Default::default() };
         match client.call(client.node.write_with_options(request, client.deadline())).await {
             Ok(answer) => {
-                let over_rate = report_results(part, answer.into_owned().results, keep_existing, report)?;
+                let over_rate = report_results(part, answer.into_owned().results, keep_existing, collections, report)?;
                 if !over_rate.is_empty() {
                     tokio::time::sleep(RATE_PAUSE).await;
                     parts.push(over_rate);
@@ -293,6 +313,7 @@ fn report_results(
     part: Vec<(u64, Imported)>,
     results: Vec<node::WriteResult>,
     keep_existing: bool,
+    collections: &mut BTreeSet<String>,
     report: &mut impl FnMut(Outcome<'_>) -> io::Result<()>,
 ) -> io::Result<Vec<(u64, Imported)>> {
     let mut over_rate: Vec<(u64, Imported)> = Vec::new();
@@ -308,7 +329,10 @@ fn report_results(
                 let reason = format!("{}: {}", error.code, error.message);
                 report(Outcome::Failed { line, reason: &reason })?;
             }
-            (None, _) => report(Outcome::Imported { collection: &document.collection })?,
+            (None, _) => {
+                collections.insert(document.collection);
+                report(Outcome::Imported)?;
+            }
         }
     }
     Ok(over_rate)

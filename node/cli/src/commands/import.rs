@@ -50,17 +50,18 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
         counts.shown = SHOWN_FAILURES;
         counts.progress.set_total(plan.total);
         let read = move |batches: &mut _| plan.write(&collection, batches).map_err(ImportError::Read);
-        lines::import_from(&client, read, args.keep_existing, |outcome| counts.add(outcome)).await
+        lines::import_collections(&client, read, args.keep_existing, |outcome| counts.add(outcome)).await
     } else {
         let input: Box<dyn Read + Send> = match file {
             Some(file) => Box::new(file),
             None => Box::new(io::stdin()),
         };
-        lines::import(&client, input, args.keep_existing, |outcome| counts.add(outcome)).await
+        let read = |batches: &mut _| lines::read_export(input, batches);
+        lines::import_collections(&client, read, args.keep_existing, |outcome| counts.add(outcome)).await
     };
-    result.map_err(|error| CommandError::of_import(error, from))?;
+    let collections = result.map_err(|error| CommandError::of_import(error, from))?;
     counts.progress.clear();
-    note_expiries(&client, &counts.collections).await;
+    note_expiries(&client, &collections).await;
     counts.finish(&args)
 }
 
@@ -82,8 +83,6 @@ async fn note_expiries(client: &Client, collections: &BTreeSet<String>) {
 /// The outcomes so far.
 struct Counts {
     imported: u64,
-    /// Those that have got documents.
-    collections: BTreeSet<String>,
     kept: u64,
     failed: u64,
     /// Documents that the node does not hold, and whether they are no failures.
@@ -97,24 +96,12 @@ struct Counts {
 impl Counts {
     fn new(only_held: bool) -> Self {
         let progress = Progress::new("imported");
-        Self {
-            imported: 0,
-            collections: BTreeSet::new(),
-            kept: 0,
-            failed: 0,
-            not_held: 0,
-            only_held,
-            shown: u64::MAX,
-            progress,
-        }
+        Self { imported: 0, kept: 0, failed: 0, not_held: 0, only_held, shown: u64::MAX, progress }
     }
 
     fn add(&mut self, outcome: Outcome<'_>) -> io::Result<()> {
         match outcome {
-            Outcome::Imported { collection } => {
-                if !self.collections.contains(collection) {
-                    self.collections.insert(collection.to_owned());
-                }
+            Outcome::Imported => {
                 self.imported += 1;
                 self.progress.add(1);
             }
@@ -138,7 +125,7 @@ impl Counts {
     }
 
     fn finish(self, args: &ImportArgs) -> Result<(), CommandError> {
-        let Self { imported, kept, mut failed, not_held, only_held, shown, progress, .. } = self;
+        let Self { imported, kept, mut failed, not_held, only_held, shown, progress } = self;
         progress.finish();
         if failed > shown {
             writeln!(io::stderr(), "and {} more", failed - shown)?;
