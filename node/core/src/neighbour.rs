@@ -10,7 +10,7 @@
 //! - `send` lists the kinds of work in the order of their frames.
 //! - `compare` finds differences, `content` sends documents, `documents` merges them, and `deletes` passes on deletes.
 //! - `confirm` turns the peer's answers into receipts, and `answer` answers the peer's questions.
-//! - `transactions` tells the peer which edits belong together.
+//! - `transactions` sends the lists of edits that belong together.
 
 // The parts.
 mod clock;

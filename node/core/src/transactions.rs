@@ -1,4 +1,4 @@
-//! Tells readers when only some edits of an atomic write have arrived. See ADR 45.
+//! Marks the documents of an atomic write until all of its edits have arrived. See ADR 45.
 //!
 //! Documents travel one by one, so a node sends the list of a transaction's edits ahead of the first of them. The ledger
 //! keeps these lists, and which of their edits are missing. A document is *incomplete* while one of its transactions
@@ -51,7 +51,7 @@ pub(crate) struct Transactions {
     /// The edits that have arrived in this batch, and in the last one, whose commit may fail.
     arrived: Vec<(Key, EditId)>,
     uncommitted: Vec<(Key, EditId)>,
-    /// Documents that have become complete, until watches are told.
+    /// Documents that have become complete, until the change feed reports them.
     completed: BTreeMap<Key, Completed>,
 }
 

@@ -157,7 +157,8 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// Writes all rows or none, and returns the last sequence number. By then the rows survive a power cut.
     ///
     /// Each row with a visible change gets the next sequence number and a log entry for it, in the
-    /// [order of the feed](peat_node_core::event::in_feed_order). Any other row keeps those it has; a new one gets 0 and no entry. An empty row removes both.
+    /// [order of the feed](peat_node_core::event::in_feed_order). Any other row keeps those it has; a new one gets
+    /// 0 and no entry. An empty row removes both.
     ///
     /// # Errors
     /// [`StoreError::Commit`]. The outcome is then unknown, as after a crash: a later start may find the rows.

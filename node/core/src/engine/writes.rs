@@ -119,7 +119,7 @@ impl MeshEngine {
     }
 }
 
-/// What the caller is told.
+/// The error for the caller.
 pub(super) fn refusal(error: ReplicaError) -> RequestError {
     match error {
         ReplicaError::Memory(excess) => RequestError::Oversized(excess),

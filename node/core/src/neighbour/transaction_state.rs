@@ -1,4 +1,4 @@
-//! What a connection has told about transactions, and when it asks about missing edits.
+//! The transactions that were sent on a connection, and when this node asks about missing edits.
 
 use crate::event::Priority;
 use crate::ids::Key;
@@ -26,7 +26,7 @@ pub(super) struct TransactionState {
     /// The uptime of this node's last question, and its last edit if there are more.
     asked_at: Option<Duration>,
     asked_until: Option<(Key, EditId)>,
-    /// The uptime of the first question, or at which the peer last told something new.
+    /// The uptime of the first question, or at which the peer last sent a new transaction or a useful answer.
     news_at: Option<Duration>,
 }
 

@@ -167,7 +167,7 @@ fn lists_of_edits_add_less_than_a_fifth_to_the_traffic() {
 /// Three nodes write to shared and new documents, compact, restart, and lose their links at any frame.
 #[test]
 fn reader_sees_all_edits_or_none_or_is_told() {
-    let mut told = 0;
+    let mut marked = 0;
     let seeds = std::env::var("PEAT_SIM_SEEDS").map_or(SEEDS, |count| count.parse().unwrap());
     for seed in 0..seeds {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
@@ -179,7 +179,7 @@ fn reader_sees_all_edits_or_none_or_is_told() {
                 let arrived = ids.iter().filter(|id| has(node, id, field)).count();
                 if 0 < arrived && arrived < ids.len() {
                     assert!(ids.iter().all(|id| node.is_incomplete(id)), "seed {seed}: {field} of {ids:?}");
-                    told += 1;
+                    marked += 1;
                 }
             }
         };
@@ -224,7 +224,7 @@ fn reader_sees_all_edits_or_none_or_is_told() {
             assert!(ids.iter().all(|id| has(node, id, field) && !node.is_incomplete(id)), "seed {seed}: {field}");
         }
     }
-    assert!(told > 1000, "{told}");
+    assert!(marked > 1000, "{marked}");
 }
 
 #[test]

@@ -337,7 +337,7 @@ impl TestNode {
         RowView::parse(row).unwrap().text().map(str::to_owned)
     }
 
-    /// Whether readers are told that an atomic write of the document has arrived only in part.
+    /// Whether the document is marked because an atomic write of it has arrived only in part.
     pub(crate) fn is_incomplete(&self, id: &str) -> bool {
         [None, Some(&key(id))].into_iter().all(|key| {
             let record = self.disk.ledger().record(&transactions::record_name(key)).unwrap();

@@ -66,9 +66,7 @@ pub(super) fn take_history(input: &mut Bytes) -> Result<DiskHistory, FrameError>
 
 /// As LEB128, because it accompanies each write.
 pub(super) fn put_commit(out: &mut BytesMut, number: u64) {
-    let mut encoded = Vec::new();
-    leb128::put(&mut encoded, number);
-    out.put_slice(&encoded);
+    super::wire::put_number(out, number);
 }
 
 pub(super) fn take_commit(input: &mut Bytes) -> Result<u64, FrameError> {

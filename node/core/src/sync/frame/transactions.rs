@@ -1,7 +1,7 @@
-//! What nodes tell each other about atomic writes, and its encoding.
+//! The lists of the edits of atomic writes, and their encoding.
 
 use super::FrameError;
-use super::wire::{put_key, put_list, take_key, take_list, take_u64};
+use super::wire::{put_key, put_list, put_number, take_key, take_list, take_u64};
 use crate::docs::leb128;
 use crate::ids::Key;
 use crate::timestamp::Timestamp;
@@ -62,12 +62,6 @@ impl Transaction {
     pub(crate) fn bytes(&self) -> usize {
         17 + self.edits.iter().map(|(key, _)| key.as_bytes().len() + 3).sum::<usize>()
     }
-}
-
-fn put_number(out: &mut BytesMut, number: u64) {
-    let mut bytes = Vec::with_capacity(leb128::MAX_WIDTH);
-    leb128::put(&mut bytes, number);
-    out.put_slice(&bytes);
 }
 
 fn take_number(input: &mut Bytes) -> Result<u64, FrameError> {

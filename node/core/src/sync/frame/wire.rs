@@ -4,6 +4,7 @@
 use super::{FrameError, MAX_FRAME_BYTES, Payload, Piece};
 use crate::docs::full::received::MAX_HEADS;
 use crate::docs::generation::{Compaction, Generation};
+use crate::docs::leb128;
 use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{Revision, Version};
 use crate::event::Priority;
@@ -39,6 +40,13 @@ pub(super) fn put_key(out: &mut BytesMut, key: &Key) {
 pub(super) fn put_numbered(out: &mut BytesMut, key: &Key, number: u64) {
     put_key(out, key);
     out.put_u64(number);
+}
+
+/// As LEB128.
+pub(super) fn put_number(out: &mut BytesMut, number: u64) {
+    let mut encoded = Vec::with_capacity(leb128::MAX_WIDTH);
+    leb128::put(&mut encoded, number);
+    out.put_slice(&encoded);
 }
 
 fn put_bytes(out: &mut BytesMut, bytes: &Bytes) {
