@@ -172,6 +172,13 @@ impl FullDoc {
         self.doc.get_changes(heads).into_iter().map(|mut change| change.bytes().into_owned()).collect()
     }
 
+    /// The latest timestamp of its heads.
+    pub(crate) fn last_timestamp(&self) -> Timestamp {
+        let heads = self.doc.get_heads();
+        let changes = heads.iter().filter_map(|head| self.doc.get_change_meta_by_hash(head));
+        changes.map(|change| from_change_time(change.timestamp)).max().unwrap_or_default()
+    }
+
     /// Those of all changes.
     pub(crate) fn timestamps(&self) -> Result<BTreeSet<Timestamp>, FullError> {
         let changes = catch_panic(|| Ok(self.doc.get_changes_meta(&[])))?;

@@ -41,11 +41,11 @@ impl Ttl {
 pub struct Lifecycle {
     /// Which history it has.
     pub generation: Generation,
-    /// Timestamp of the last edit.
+    /// Timestamp of the last edit, unless that has kept the time to live of an earlier one.
     pub edited: Option<Timestamp>,
     /// Timestamp of the last delete. It stays when the document is written again.
     pub tombstone: Option<Timestamp>,
-    /// Time to live, as set by the last edit.
+    /// Time to live, from `edited` on.
     pub ttl: Option<Ttl>,
 }
 

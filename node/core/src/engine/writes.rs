@@ -72,7 +72,7 @@ impl MeshEngine {
         let (mut seen, mut replaced) = (BTreeSet::new(), BTreeSet::new());
         for key in keys.filter(|key| seen.insert(*key)) {
             let Ok(Some(revision)) = replica.stored_revision(key, batch) else { continue };
-            edits.push((key.clone(), revision.newest()));
+            edits.push((key.clone(), replica.timestamp_of_write(key, &revision, batch)));
             if revision.kind() == Kind::Latest {
                 replaced.insert(key);
             }

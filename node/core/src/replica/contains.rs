@@ -74,7 +74,20 @@ impl Replica {
 
 /// The edits of transactions.
 impl Replica {
-    /// Those `timestamps` whose write of `key` the row has, or has replaced. It may not show one from before a compaction.
+    /// The timestamp of the write that has just made this `revision` of `key`.
+    pub(crate) fn timestamp_of_write(&mut self, key: &Key, revision: &Revision, batch: &PendingRows<'_>) -> Timestamp {
+        let may_have_kept_ttl =
+            matches!(revision, Revision::Full { lifecycle, .. } if lifecycle.is_live() && lifecycle.ttl.is_some());
+        if may_have_kept_ttl && let Ok(Some(Loaded::Full(full))) = self.load(key, batch) {
+            let written = full.doc.last_timestamp();
+            self.put_back(key, Loaded::Full(full));
+            return written.max(revision.newest());
+        }
+        revision.newest()
+    }
+
+    /// Those `timestamps` whose write of `key` the row has, or has replaced. It may not show one from before a compaction,
+    /// or one that has kept the time to live.
     pub(crate) fn writes_among(
         &mut self,
         key: &Key,

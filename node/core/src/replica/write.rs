@@ -336,6 +336,8 @@ impl Replica {
         self.afford_edit(full.doc.weight(), content, patch)?;
         let since = Since::Heads(full.doc.heads());
         let last_write = LastWrite::from(full.lifecycle);
+        // The last change may have kept the time to live, and then it is later than the row shows.
+        self.timestamps.observe(full.doc.last_timestamp(), self.clock.time());
         let stamp = self.timestamp_of_put(key, Some(last_write), ttl, batch)?;
         let is_recreated = !full.lifecycle.is_live();
         let mut added = clear_deleted(&mut full)?;
@@ -352,7 +354,10 @@ impl Replica {
         let written = written.unwrap_or_default();
         check_size(&written)?;
         added.extend(written);
-        full.lifecycle = Lifecycle { edited: Some(stamp), ttl, ..full.lifecycle };
+        // A later edit with the old deadline would undo what another node has made of the time to live meanwhile.
+        if is_recreated || !life.is_kept {
+            full.lifecycle = Lifecycle { edited: Some(stamp), ttl, ..full.lifecycle };
+        }
         let text = document.to_json();
         let visible = !is_same && (encoding.asserted.is_none() || !self.shows_text(key, &text, batch)?);
         // If compaction fails, the history continues as it is.

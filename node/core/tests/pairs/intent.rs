@@ -246,6 +246,48 @@ fn write_can_keep_the_expiry_and_require_the_document() {
     }
 }
 
+#[test]
+fn write_that_keeps_the_expiry_undoes_no_concurrent_change_of_it() {
+    let keeping = WriteOptions { keeps_ttl: true, asserts: true, ..WriteOptions::default() };
+    // 0 cancels the expiry.
+    for (seconds, is_live) in [(86_400, true), (0, true), (30, false)] {
+        for (change, meet_late) in [json!({}), json!({"title": "pump"})].iter().flat_map(|it| [(it, true), (it, false)]) {
+            let mut mesh = Mesh::new(2, &json!({}));
+            put(mesh.at(0), "one", r#"{"title":"pump"}"#, 600);
+            mesh.converge();
+            mesh.at(0).write("one", patch(change), lasting(seconds)).unwrap();
+            mesh.at(1).advance(Duration::from_secs(5));
+            mesh.at(1).write("one", patch(&json!({"note": "worn"})), keeping).unwrap();
+            if !meet_late {
+                mesh.converge();
+            }
+            let wait = if is_live { HOUR / 4 } else { Duration::from_secs(120) };
+            for node in 0..2 {
+                mesh.at(node).advance(wait);
+            }
+            mesh.meet(0, 1);
+            let expected = if is_live { json!({"title": "pump", "note": "worn"}) } else { Value::Null };
+            for node in &mesh.nodes {
+                assert_eq!(read(node, "one"), expected, "{seconds} {change} {meet_late}");
+            }
+        }
+    }
+}
+
+#[test]
+fn later_of_two_writes_that_keep_the_expiry_wins_a_field() {
+    let keeping = WriteOptions { keeps_ttl: true, asserts: true, ..WriteOptions::default() };
+    let mut mesh = Mesh::new(2, &json!({}));
+    put(mesh.at(0), "one", r#"{"n":0}"#, 600);
+    mesh.converge();
+    for n in 1..5 {
+        mesh.at(0).write("one", patch(&json!({"n": n})), keeping).unwrap();
+    }
+    mesh.at(1).advance(Duration::from_secs(5));
+    mesh.at(1).write("one", patch(&json!({"n": 9})), keeping).unwrap();
+    assert_eq!(mesh.converge(), json!({"n": 9}));
+}
+
 /// What the calls have named, in the order of their times.
 #[derive(Default)]
 struct Intent {
