@@ -10,6 +10,9 @@ use std::cell::RefCell;
 /// Most records that one search reads of a count that is not in memory.
 const SEARCHED_RECORDS: usize = 1 << 11;
 
+/// It reads so many at a time, because most searches end at their first key.
+const RECORDS_AT_ONCE: usize = 32;
+
 /// What custody remembers about a count besides its rows.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
@@ -90,9 +93,17 @@ impl<'a> Unconfirmed<'a> {
         if let Some(all) = self.all_within(scope) {
             return Box::new(all.cloned());
         }
-        let page = self.rows.page(&[self.count], scope, self.notes.searched.take().as_ref(), SEARCHED_RECORDS);
-        self.notes.searched.replace(page.last);
-        Box::new(page.keys.into_iter())
+        let mut is_at_end = false;
+        let pages = std::iter::from_fn(move || {
+            if is_at_end {
+                return None;
+            }
+            let page = self.rows.page(&[self.count], scope, self.notes.searched.take().as_ref(), RECORDS_AT_ONCE);
+            is_at_end = page.last.is_none();
+            self.notes.searched.replace(page.last);
+            Some(page.keys)
+        });
+        Box::new(pages.take(SEARCHED_RECORDS / RECORDS_AT_ONCE).flatten())
     }
 
     /// The documents of `scope` behind `after`. Looks at no more than `most` keys.
