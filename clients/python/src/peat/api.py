@@ -351,7 +351,7 @@ class ReadResult(TypedDict, total=False):
     conflicts: list[Conflict]
     """If the request has include_conflicts: by path, then by time."""
     ttlSecs: str
-    """The Edit.ttl_secs of its last write. An edit that has neither ttl_secs nor keep_ttl cancels that expiry."""
+    """The Edit.ttl_secs that applies. An edit that has neither ttl_secs nor keep_ttl cancels that expiry."""
     incomplete: bool
     """An atomic write has edited this document, and not all of its edits have arrived. Also set if it is not
     found."""
@@ -419,7 +419,8 @@ class WatchEvent(TypedDict, total=False):
     """Marks the end of the initial snapshot: the caller now has every document that was stored when the stream
     began. This event has only a token, `partial` and `index`. Sent once, and not in a resumed stream."""
     written: str
-    """When the document was last written or deleted, by the clock of the node that did it."""
+    """When the document was last written or deleted, by the clock of the node that did it. An edit that keeps
+    an earlier ttl_secs counts only in a last-writer-wins collection."""
     partial: bool
     """With snapshot_complete: the node holds only a part of what is watched (--hold), and reports no other
     documents."""

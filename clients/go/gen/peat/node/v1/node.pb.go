@@ -1476,7 +1476,7 @@ type ReadResult struct {
 	Error *Error `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	// If the request has include_conflicts: by path, then by time.
 	Conflicts []*Conflict `protobuf:"bytes,5,rep,name=conflicts,proto3" json:"conflicts,omitempty"`
-	// The Edit.ttl_secs of its last write. An edit that has neither ttl_secs nor keep_ttl cancels that expiry.
+	// The Edit.ttl_secs that applies. An edit that has neither ttl_secs nor keep_ttl cancels that expiry.
 	TtlSecs uint64 `protobuf:"varint,6,opt,name=ttl_secs,json=ttlSecs,proto3" json:"ttl_secs,omitempty"`
 	// An atomic write has edited this document, and not all of its edits have arrived. Also set if it is not found.
 	Incomplete    bool `protobuf:"varint,7,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
@@ -1826,7 +1826,8 @@ type WatchEvent struct {
 	// Marks the end of the initial snapshot: the caller now has every document that was stored when the stream began.
 	// This event has only a token, `partial` and `index`. Sent once, and not in a resumed stream.
 	SnapshotComplete bool `protobuf:"varint,7,opt,name=snapshot_complete,json=snapshotComplete,proto3" json:"snapshot_complete,omitempty"`
-	// When the document was last written or deleted, by the clock of the node that did it.
+	// When the document was last written or deleted, by the clock of the node that did it. An edit that keeps an earlier
+	// ttl_secs counts only in a last-writer-wins collection.
 	Written *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=written,proto3" json:"written,omitempty"`
 	// With snapshot_complete: the node holds only a part of what is watched (--hold), and reports no other documents.
 	Partial bool `protobuf:"varint,9,opt,name=partial,proto3" json:"partial,omitempty"`
@@ -4202,7 +4203,8 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x0eAwaitFirstSync\x12#.peat.node.v1.AwaitFirstSyncRequest\x1a$.peat.node.v1.AwaitFirstSyncResponse\x12@\n" +
 	"\x05Drain\x12\x1a.peat.node.v1.DrainRequest\x1a\x1b.peat.node.v1.DrainResponse\x12R\n" +
 	"\vSetLogLevel\x12 .peat.node.v1.SetLogLevelRequest\x1a!.peat.node.v1.SetLogLevelResponse\x12B\n" +
-	"\x06Backup\x12\x1b.peat.node.v1.BackupRequest\x1a\x19.peat.node.v1.BackupPiece0\x01b\x06proto3"
+	"\x06Backup\x12\x1b.peat.node.v1.BackupRequest\x1a\x19.peat.node.v1.BackupPiece0\x01B\x1d\n" +
+	"\fpeat.node.v1\xaa\x02\fPeat.Node.V1b\x06proto3"
 
 var (
 	file_peat_node_v1_node_proto_rawDescOnce sync.Once

@@ -6431,7 +6431,8 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x0fSendAttachments\x12'.peat.sidecar.v1.SendAttachmentsRequest\x1a(.peat.sidecar.v1.SendAttachmentsResponse\x12\x82\x01\n" +
 	"\x19GetAttachmentDistribution\x121.peat.sidecar.v1.GetAttachmentDistributionRequest\x1a2.peat.sidecar.v1.GetAttachmentDistributionResponse\x12\x8b\x01\n" +
 	"\x1cCancelAttachmentDistribution\x124.peat.sidecar.v1.CancelAttachmentDistributionRequest\x1a5.peat.sidecar.v1.CancelAttachmentDistributionResponse\x12u\n" +
-	"\x19SubscribeAttachmentBundle\x121.peat.sidecar.v1.SubscribeAttachmentBundleRequest\x1a#.peat.sidecar.v1.AttachmentProgress0\x01b\x06proto3"
+	"\x19SubscribeAttachmentBundle\x121.peat.sidecar.v1.SubscribeAttachmentBundleRequest\x1a#.peat.sidecar.v1.AttachmentProgress0\x01B#\n" +
+	"\x0fpeat.sidecar.v1\xaa\x02\x0fPeat.Sidecar.V1b\x06proto3"
 
 var (
 	file_peat_sidecar_v1_sidecar_proto_rawDescOnce sync.Once
