@@ -187,6 +187,14 @@ func (w *watch) follow(ctx context.Context, client *Client) (hasEvents bool, fai
 		cancel(nil)
 		w.hasSynced = errors.Is(context.Cause(ctx), errSynced)
 	}()
+	if hasWildcard(w.request.Query) {
+		if err := client.requireRevision(ctx, "*"); err != nil {
+			if failure, ok := errors.AsType[*Error](err); ok {
+				return false, failure
+			}
+			return false, newError(ctx, err)
+		}
+	}
 	if w.isEarly = false; w.isDoubtful && !w.hasSynced {
 		state, err := firstSync(ctx, client, 0)
 		if err != nil {

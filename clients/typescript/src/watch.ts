@@ -4,6 +4,7 @@ import * as api from "./api.js";
 import { Document } from "./documents.js";
 import { checkOptions, PeatError, Unavailable } from "./errors.js";
 import { CALL_OPTIONS, type Node } from "./node.js";
+import { hasWildcard } from "./query.js";
 import { awaitFirstSync } from "./sync.js";
 import { pauses, sleep, Timer } from "./time.js";
 import type { Json } from "./values.js";
@@ -100,6 +101,7 @@ export async function* watch(
     reader.snapshot++;
     const end = new Timer(signal);
     try {
+      if (hasWildcard(query)) await requireWildcards(node, end);
       reader.isEarly = reader.isDoubtful && !hasSynced && (await firstSync(node, 0, end)) !== "FIRST_SYNC_DONE";
       if (reader.isEarly) void abortAtFirstSync(node, end);
       else if (reader.isDoubtful) request.after = "";
@@ -142,6 +144,11 @@ export async function* watch(
     isConnected = false;
     await sleep(tries.next().value, signal);
   }
+}
+
+async function requireWildcards(node: Node, { signal }: Timer): Promise<void> {
+  const { apiRevision } = await new api.PeatSidecarClient(node).getStatus({}, { signal });
+  if (!apiRevision) throw new PeatError("UNIMPLEMENTED", "this node takes a * for a name: upgrade it");
 }
 
 /** Ends a stream, so that the next snapshot shows what is gone. */

@@ -13,6 +13,7 @@ from . import api
 from .documents import Document
 from .errors import Error, Unavailable
 from .node import Node, pauses
+from .query import has_wildcard
 from .scope import Scope
 from .sync import await_first_sync
 
@@ -164,6 +165,8 @@ class Watch(Iterable[E_co]):
         """One stream. If it is early, it breaks at the initial sync and sets `has_synced` for the next."""
         must_ask = self._is_doubtful and not has_synced.is_set()
         has_synced.clear()
+        if has_wildcard(self._request.get("query")):
+            self._scope.run(self._require_wildcards)
         self._is_early = must_ask and self._scope.run(lambda: self._first_sync(0)) != "FIRST_SYNC_DONE"
         if self._is_doubtful and not self._is_early:
             self._request["after"] = ""
@@ -177,6 +180,10 @@ class Watch(Iterable[E_co]):
                 work = partial(self._break_at_first_sync, waiting, has_synced)
                 threading.Thread(target=waiting.run, args=[work], daemon=True).start()
             yield from stream
+
+    def _require_wildcards(self) -> None:
+        if not api.PeatSidecarClient(self._node).get_status({}).get("apiRevision"):
+            raise Error("UNIMPLEMENTED", "this node takes a * for a name: upgrade it")
 
     def _break_at_first_sync(self, own: Scope, has_synced: threading.Event) -> None:
         while not own.cancelled.is_set():
