@@ -256,8 +256,8 @@ impl AdminServer {
 }
 
 async fn open_store(config: &Config) -> Result<Arc<dyn Store>, RunError> {
-    let (folder, keys) = (config.data_dir.clone(), config.store_keys.clone());
-    let opened = spawn_blocking(move || peat_store::open(&folder, &keys)).await;
+    let (folder, keys, limit) = (config.data_dir.clone(), config.store_keys.clone(), config.disk_limit);
+    let opened = spawn_blocking(move || peat_store::open(&folder, &keys, limit)).await;
     Ok(opened.map_err(|_| StoreError::Closed)??)
 }
 

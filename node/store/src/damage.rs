@@ -144,6 +144,16 @@ pub(crate) fn has_space_for_copy(folder: &Path) -> bool {
     has_space().unwrap_or(true)
 }
 
+/// Whether the data directory stays within `limit` while the store in `folder` is copied. The file system does not show
+/// the limit of an `emptyDir`, and the kubelet evicts a pod that exceeds it.
+pub(crate) fn fits_twice(folder: &Path, limit: u64) -> bool {
+    let data_dir = folder.parent().unwrap_or(folder);
+    let needed = || -> io::Result<u64> {
+        Ok(allocated_bytes(data_dir.to_owned())? + allocated_bytes(folder.to_owned())? + COPY_OVERHEAD)
+    };
+    needed().is_ok_and(|needed| needed <= limit)
+}
+
 /// Why a store is rebuilt before this process found damage in it.
 #[derive(Debug, thiserror::Error)]
 #[error("a part of the store could not be read before the restart")]

@@ -7,7 +7,7 @@
 mod backup_readers;
 mod moment;
 
-use crate::damage::{DamagedParts, DamagedRecords, MarkedForRepair, has_space_for_copy, needs_rebuild};
+use crate::damage::{DamagedParts, DamagedRecords, MarkedForRepair, fits_twice, has_space_for_copy, needs_rebuild};
 use crate::db::{FjallStore, Incarnations, OpenError, Written, history, is_damage, is_disk_failure, ledger};
 use crate::disk_space::{free_bytes, probe_write};
 use crate::encryption::at_rest::StoreKeys;
@@ -52,6 +52,8 @@ struct Reopened;
 pub struct DiskStore {
     folder: PathBuf,
     keys: StoreKeys,
+    /// Most bytes of the data directory. None: the file system decides.
+    limit: Option<u64>,
     /// The fjall database. `None` between a failed commit and the next successful opening.
     engine: RwLock<Option<FjallStore>>,
     /// Its id. Kept beside it so that [`Store::id`] does not wait while the engine is opened again.
@@ -91,6 +93,11 @@ impl DiskStore {
         Self::open_encrypted(data_dir, &StoreKeys::default())
     }
 
+    /// Makes the store leave out a copy that only speeds it up, if the data directory would then exceed `limit`.
+    pub(crate) const fn set_limit(&mut self, limit: Option<u64>) {
+        self.limit = limit;
+    }
+
     /// Opens the store in `data_dir`, or creates it. With `keys`, its values are encrypted; those of a plain store are
     /// encrypted now. A damaged store is quarantined, and its readable rows are copied to a new one. Blocks. Other
     /// processes are locked out until the value is dropped.
@@ -117,6 +124,7 @@ impl DiskStore {
         let quarantined_stores = engine.raise_quarantined_stores(0).map_err(StoreError::read)?;
         Ok(Self {
             keys: keys.clone(),
+            limit: None,
             id: Mutex::new(Some(engine.id)),
             is_closed: AtomicBool::new(false),
             read_only_reason: Mutex::default(),
@@ -243,11 +251,10 @@ impl DiskStore {
     /// Copies a store that has [outgrown its options](FjallStore::has_outgrown_its_options), if the disk allows that.
     fn renew_options(&self) -> Result<(), StoreError> {
         let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);
-        let Some(old) =
-            engine.as_ref().filter(|old| old.has_outgrown_its_options() && has_space_for_copy(&self.folder))
-        else {
+        let Some(old) = engine.as_ref().filter(|old| old.has_outgrown_its_options()) else { return Ok(()) };
+        if !has_space_for_copy(&self.folder) || self.limit.is_some_and(|limit| !fits_twice(&self.folder, limit)) {
             return Ok(());
-        };
+        }
         if let Err(error) = rebuild::copy_with_new_options(old, &self.folder, &self.keys) {
             let error: &dyn std::error::Error = &error;
             warn!(error, "the store could not be copied: it stays as it is, and the next start tries again");

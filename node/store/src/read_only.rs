@@ -33,11 +33,11 @@ const FREED_BYTES: u64 = 4 << 20;
 const RETRY_AFTER: Duration = Duration::from_secs(600);
 
 /// Opens the store in `data_dir` as [`DiskStore::open_encrypted`] does. If the disk is read-only, full or failing, opens
-/// it for reading only.
+/// it for reading only. `limit`: most bytes of `data_dir`.
 ///
 /// # Errors
 /// Those of [`DiskStore::open_encrypted`].
-pub fn open(data_dir: &Path, keys: &StoreKeys) -> Result<Arc<dyn Store>, StoreError> {
+pub fn open(data_dir: &Path, keys: &StoreKeys, limit: Option<u64>) -> Result<Arc<dyn Store>, StoreError> {
     let opened = match DiskStore::open_encrypted(data_dir, keys) {
         // One failed request does not show that the disk is broken.
         Err(error) if error.disk_error().is_some() && error.fault() != StorageFault::DiskFull => {
@@ -46,7 +46,10 @@ pub fn open(data_dir: &Path, keys: &StoreKeys) -> Result<Arc<dyn Store>, StoreEr
         opened => opened,
     };
     let error = match opened {
-        Ok(store) => return Ok(Arc::new(store)),
+        Ok(mut store) => {
+            store.set_limit(limit);
+            return Ok(Arc::new(store));
+        }
         Err(error) => error,
     };
     let folder = data_dir.join(FOLDER);

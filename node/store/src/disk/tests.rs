@@ -620,8 +620,12 @@ fn large_store_with_the_options_of_an_earlier_release_is_copied_whole() {
     store.close();
     drop(store);
 
+    let mut store = DiskStore::open(data.path()).unwrap();
+    store.set_limit(Some(64 << 20));
+    assert!(all(&store).len() == 34 && is_outgrown(&store), "a copy would exceed the limit");
+    drop(store);
+
     let store = DiskStore::open(data.path()).unwrap();
-    assert!(is_outgrown(&store));
     let rows = all(&store);
     assert!(rows.len() == 34 && rows.iter().all(|(_, found)| *found == row));
     assert!(!is_outgrown(&store));
